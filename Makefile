@@ -13,7 +13,7 @@ BUILD_PACKAGES := g++ libclang-dev
 TEST_PACKAGES := git redis-server redis-tools python3 python3-venv iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
 
-.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
+.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
@@ -42,6 +42,7 @@ help:
 	@echo "make bench-tls            clients with TLS beside plain ones, and beside redis-server with TLS, with ratios"
 	@echo "make bench-keys           one node with 10^5, 10^6 and 10^7 keys"
 	@echo "make bench-memory         a million keys of 1 KB in memory, beside valkey-server, with ratios"
+	@echo "make bench-steady [MINUTES=n]   a mixed load at full speed: latency and disk space, minute by minute"
 	@echo "make bench-large          one node with ten times more data than memory"
 	@echo "make bench-cold           one node on a disk with every cache empty; as root"
 	@echo "make bench-cluster        three nodes beside three of etcd"
@@ -172,6 +173,9 @@ bench-keys: test-packages build
 
 bench-memory: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- memory $(ROUNDS)
+
+bench-steady: test-packages build
+	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- steady $(MINUTES)
 
 bench-large: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- large

@@ -89,7 +89,7 @@ mod zset;
 pub use block::Block;
 pub use calls::{CallCount, ScriptCalls};
 pub use change::{Change, Changes, Owner, key_count, settle};
-pub use collection::members::named_member;
+pub use collection::members::NamedMember;
 pub use context::{Context, Limits, Mode, Outcome};
 pub use cursors::{CursorTable, Cursors};
 pub use error::{CorruptReason, ViewError};

@@ -46,8 +46,9 @@ impl<E: Engine> Node<E> {
     ///
     /// The engine or the log cannot be read, or they do not match.
     pub fn new(parts: NodeParts<E>, now: Now) -> Result<Self, NodeError> {
-        let NodeParts { engine, log, identity, key, founders, contacts, peer_address, pass, limits, facts, host, seed } =
-            parts;
+        let NodeParts {
+            engine, log, identity, key, founders, contacts, peer_address, pass, limits, facts, host, ..
+        } = parts;
         let inflight_bytes_max = limits.inflight_bytes_max;
         let (client_address, version) = (facts.client_address.clone(), facts.version);
         let clients = GatewayParts { identity, facts, limits: limits.clone(), spans: first_spans() };
@@ -64,7 +65,8 @@ impl<E: Engine> Node<E> {
             pass,
             limits,
             host,
-            seed,
+            seed: parts.seed,
+            cache_seed: parts.cache_seed,
         };
         Ok(Node {
             gateway: Gateway::new(clients, now),

@@ -39,4 +39,6 @@ pub struct NodeParts<E> {
     pub host: Box<dyn Host>,
     /// Random seed; must differ at every start.
     pub seed: u64,
+    /// Another random number, which keys the hash of the cache. Clients must not learn it, and cursors of scans reveal `seed`.
+    pub cache_seed: u64,
 }

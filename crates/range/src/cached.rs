@@ -9,9 +9,11 @@
 //!
 //! ```text
 //!  apply ──> gathered ──full──> settling ──Settlement::run──> engine
-//!    └─────> cache, where it has the key
+//!    └─────> cache, if it has the key or all user data
 //!  read  ──> cache ──> gathered ──> settling ──> engine
 //! ```
+//!
+//! After a start, the same thread loads all user data into the cache, if it fits: see [`warm_up`].
 //!
 //! No data is lost this way: on a power failure the engine loses what it has not flushed anyway, and the log still has
 //! it. Each batch includes the applied state of every range, so the engine is always at an exact log position of each.
@@ -23,20 +25,20 @@
 //! cache has the newest of them. The engine gets operations in the order in which they were applied: no write overtakes
 //! a settling batch. A refused write changes nothing.
 
+mod warm_up;
+
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use dstore_storage::layout::key::{self, KeyBuf};
+use dstore_kv::NamedMember;
+use dstore_storage::layout::key;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
 use dstore_wire::{Command, planted};
 
 use crate::gathered::{Gathered, Layers, Merged};
-use crate::records::Records;
-
-/// Larger values are not cached here: the engine's block cache serves them as well.
-const VALUE_BYTES_MAX: usize = 64 << 10;
+use crate::records::{Coverage, Known, Records, VALUE_BYTES_MAX};
 
 /// An engine with a cache and a write buffer.
 pub struct Cached<E> {
@@ -51,8 +53,10 @@ pub struct Cached<E> {
 pub struct GatheredMax {
     /// Number of records; 0: no gathering.
     pub records: usize,
-    /// Bytes of everything that was applied, including records replaced since: their memory is shared with others.
+    /// Bytes of their keys and values.
     pub bytes: usize,
+    /// The same, including records that were replaced since. The log has to keep all of them.
+    pub written_bytes: usize,
 }
 
 /// State shared by the loop, the settling thread, and a thread that installs a snapshot.
@@ -73,9 +77,15 @@ struct State {
     asked: bool,
     /// A snapshot is being installed: no other write may reach the engine.
     installing: bool,
+    /// Records that one step of a warm-up loads; 0: no warm-up.
+    warm_up_records: usize,
+    /// Counts the writes to the engine that were made without `writing`.
+    direct_writes: u64,
+    #[cfg(feature = "planted")]
+    planted: Option<dstore_wire::Planted>,
 }
 
-/// A batch of gathered operations for the engine, to be written on another thread.
+/// Work for another thread: a batch of gathered operations for the engine, and the next step of a warm-up.
 pub struct Settlement {
     work: Arc<dyn Settle>,
 }
@@ -115,7 +125,9 @@ trait Settle: Send + Sync {
 impl<E: Engine> Settle for Shared<E> {
     fn settle(&self) -> Result<(), EngineError> {
         let _writing = lock(&self.writing);
-        self.write_settling()
+        self.write_settling()?;
+        self.warm_up();
+        Ok(())
     }
 }
 
@@ -125,7 +137,7 @@ impl<E: Engine> Shared<E> {
         // Read it again: a snapshot may have replaced parts of it since the settlement was created.
         let (settling, cleared) = {
             let mut state = lock(&self.state);
-            (state.settling.clone(), state.records.cleared())
+            (state.settling.clone(), state.records.take_cleared())
         };
         drop(cleared);
         if settling.is_empty() {
@@ -146,6 +158,26 @@ impl State {
         [&self.gathered, &self.settling].into_iter().filter(|layer| !layer.is_empty()).cloned().collect()
     }
 
+    /// Empties the cache, and begins a warm-up.
+    fn reset_cache(&mut self) {
+        self.records.clear();
+        if self.warm_up_records > 0 {
+            self.records.begin_warm_up();
+            // The warm-up only finds the records that are in the engine.
+            self.layers().iter().rev().flat_map(|layer| layer.ops()).for_each(|op| self.note(&op));
+        }
+    }
+
+    /// Tells the cache of an operation.
+    fn note(&mut self, op: &WriteOp) {
+        match op {
+            WriteOp::Put { key, value } => self.records.update(Known::unless_long(key, value)),
+            WriteOp::Delete { key } => self.records.update(Known::new(key, None)),
+            // Range deletes are rare and mostly cover a whole database. Clearing the cache is cheaper than searching it.
+            WriteOp::DeleteRange { .. } => self.reset_cache(),
+        }
+    }
+
     /// Moves the gathered operations to `settling`, if the previous batch has settled.
     fn begin_to_settle(&mut self) -> Result<(), EngineError> {
         if !self.settling.is_empty() {
@@ -159,11 +191,19 @@ impl State {
 }
 
 impl<E: Engine> Cached<E> {
-    /// Wraps `engine` with a cache of at most `bytes_max` bytes and a buffer of up to `gathered_max`.
-    pub fn new(engine: E, bytes_max: usize, gathered_max: GatheredMax) -> Cached<E> {
-        let records = Records::new(bytes_max);
-        let state =
-            State { records, gathered: Arc::default(), settling: Arc::default(), asked: false, installing: false };
+    /// Wraps `engine` with a cache of at most `bytes_max` bytes and a buffer of up to `gathered_max`. Clients must not know `seed`.
+    pub fn new(engine: E, bytes_max: usize, gathered_max: GatheredMax, seed: u64) -> Cached<E> {
+        let state = State {
+            records: Records::new(bytes_max, seed),
+            gathered: Arc::default(),
+            settling: Arc::default(),
+            asked: false,
+            installing: false,
+            warm_up_records: 0,
+            direct_writes: 0,
+            #[cfg(feature = "planted")]
+            planted: None,
+        };
         Cached {
             shared: Arc::new(Shared { engine, writing: Mutex::new(()), state: Mutex::new(state) }),
             gathered_max,
@@ -172,10 +212,19 @@ impl<E: Engine> Cached<E> {
         }
     }
 
+    /// Loads all user data into the cache if it fits, so many records with each [`Settlement`]. Does so again whenever
+    /// the cache was cleared. With 0, the cache only gets what is read.
+    pub fn keep_warm(&self, records_at_once: usize) {
+        let mut state = self.state();
+        state.warm_up_records = records_at_once;
+        state.reset_cache();
+    }
+
     /// Plants a bug for the simulator to find.
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.planted = Some(bug);
+        self.state().planted = Some(bug);
     }
 
     /// The engine itself, without the cache and the gathered operations. For reads only.
@@ -187,24 +236,23 @@ impl<E: Engine> Cached<E> {
         lock(&self.shared.state)
     }
 
-    /// Loads the records of the keys that these commands name into the processor's caches, all of them together.
+    /// Loads the records that these commands name into the processor's caches: those of their keys, then those of members.
     pub fn preload_for<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
-        self.preload(commands.flat_map(data_keys));
-    }
-
-    /// The same for the members of large collections that these commands name. The records of their keys come first.
-    pub(crate) fn preload_members<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
-        let state = self.state();
-        state.records.preload(commands.filter_map(|command| {
-            let key = data_keys(command).next()?;
-            let head = state.records.get(&key)??;
-            dstore_kv::named_member(command.spec, &command.args, &key, &head)
-        }));
+        let records = &self.state().records;
+        let mut members = Vec::new();
+        records.preload(|load| {
+            for command in commands {
+                command.spec.keys(&command.args).for_each(|name| load(&key::encode_buf(command.db, name)));
+                members.extend(NamedMember::of(command.spec, command.db, &command.args));
+            }
+        });
+        let head = |key: &[u8]| records.get(key)?;
+        records.preload(|load| members.iter().filter_map(|member| member.record_key(head)).for_each(|key| load(&key)));
     }
 
     /// Loads the records of these keys. See [`Records::preload`].
     pub(crate) fn preload<K: AsRef<[u8]>>(&self, keys: impl Iterator<Item = K>) {
-        self.state().records.preload(keys);
+        self.state().records.preload(|load| keys.for_each(|key| load(key.as_ref())));
     }
 
     /// Changes the size of the cache.
@@ -236,12 +284,27 @@ impl<E: Engine> Cached<E> {
         let mut state = self.state();
         let State { records, gathered, .. } = &mut *state;
         let gathered = Arc::make_mut(gathered);
+        let mut is_full = false;
         for op in ops {
-            note(records, &op);
-            gathered.add(op);
+            // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
+            let known = match op {
+                // It settles at once, and copying all of a very long value would stop the loop.
+                WriteOp::Put { key, value } if gathered.bytes() + value.len() > self.gathered_max.bytes => {
+                    is_full = true;
+                    records.update(Known::elsewhere(&key));
+                    gathered.add((key, Some(value)));
+                    continue;
+                }
+                WriteOp::Put { key, value } => Known::new(&key, Some(&value)),
+                WriteOp::Delete { key } => Known::new(&key, None),
+                WriteOp::DeleteRange { .. } => panic!("what is removed by range goes to the engine at once"),
+            };
+            gathered.add(known.share());
+            records.update(known);
         }
-        if gathered.len() > self.gathered_max.records {
-            // If it is busy, the next call that makes room does it.
+        let max = self.gathered_max;
+        if is_full || gathered.len() > max.records || gathered.written_bytes() > max.written_bytes {
+            // If it is busy, a later call does it.
             let _busy = state.begin_to_settle();
         }
     }
@@ -255,7 +318,8 @@ impl<E: Engine> Cached<E> {
     /// The batch to write to the engine, if there is one and no thread has it yet.
     pub fn settlement(&self) -> Option<Settlement> {
         let mut state = self.state();
-        if state.asked || (state.settling.is_empty() && !state.records.has_cleared()) {
+        let warms_up = matches!(state.records.coverage(), Coverage::Before(_));
+        if state.asked || (state.settling.is_empty() && !state.records.has_cleared() && !warms_up) {
             return None;
         }
         state.asked = true;
@@ -276,16 +340,6 @@ impl<E: Engine> Cached<E> {
         let _writing = lock(&self.shared.writing);
         self.shared.write_settling()?;
         if self.state().gathered.is_empty() { Ok(()) } else { self.write(&[]) }
-    }
-}
-
-fn note(records: &mut Records, op: &WriteOp) {
-    match op {
-        WriteOp::Put { key, value } if value.len() > VALUE_BYTES_MAX => records.remove(key),
-        WriteOp::Put { key, value } => records.update(key, value),
-        WriteOp::Delete { key } => records.remove(key),
-        // Range deletes are rare and mostly cover a whole database. Clearing the cache is cheaper than searching it.
-        WriteOp::DeleteRange { .. } => records.clear(),
     }
 }
 
@@ -313,7 +367,6 @@ impl<E: Engine> Stage for CachedStage<E> {
         let result = stage.commit(ops);
         let mut state = lock(&shared.state);
         state.installing = false;
-        state.records.clear();
         if result.is_ok() {
             let State { gathered, settling, .. } = &mut *state;
             for layer in [gathered, settling].map(Arc::make_mut) {
@@ -321,13 +374,9 @@ impl<E: Engine> Stage for CachedStage<E> {
                 ops.iter().for_each(|op| layer.forget(op));
             }
         }
+        state.reset_cache();
         result
     }
-}
-
-/// The data keys of the keys that a command names.
-fn data_keys(command: &Command) -> impl Iterator<Item = KeyBuf> {
-    command.spec.keys(&command.args).map(|name| key::encode_buf(command.db, name))
 }
 
 /// The result of a point read from an engine.
@@ -350,7 +399,7 @@ impl<E: Engine> Cached<E> {
         }
         let value = read(&self.shared.engine)?;
         if value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
-            self.state().records.insert(key, value.as_deref());
+            self.state().records.insert(Known::new(key, value.as_deref()));
         }
         Ok(value)
     }
@@ -401,10 +450,11 @@ impl<E: Engine> Engine for Cached<E> {
         batch.extend_from_slice(ops);
         self.shared.engine.write(&batch)?;
         state.gathered = Arc::default();
+        state.direct_writes += 1;
         // The cache knows what had gathered.
         for op in ops {
             if !(planted!(self, KeepDeletedRange) && matches!(op, WriteOp::DeleteRange { .. })) {
-                note(&mut state.records, op);
+                state.note(op);
             }
         }
         Ok(())
@@ -458,7 +508,12 @@ mod tests {
 
     /// A small cache in which so many records may gather.
     fn small(records: usize) -> Cached<MemoryEngine> {
-        Cached::new(MemoryEngine::new(), 8 << 10, GatheredMax { records, bytes: BYTES_MAX })
+        Cached::new(
+            MemoryEngine::new(),
+            8 << 10,
+            GatheredMax { records, bytes: BYTES_MAX, written_bytes: 4 * BYTES_MAX },
+            1,
+        )
     }
 
     fn random(state: &mut u64) -> u64 {
@@ -595,6 +650,16 @@ mod tests {
         assert_eq!(cached.inner().get(b"k10").unwrap(), Some("2".into()));
         assert_eq!(cached.inner().get(b"k12").unwrap(), Some("1".into()));
         assert_eq!(cached.inner().get(b"k13").unwrap(), None);
+    }
+
+    #[test]
+    fn a_key_that_is_written_often_settles_only_so_that_the_log_can_be_cut() {
+        let cached = small(10);
+        let put = || apply(&cached, WriteOp::Put { key: "k".into(), value: vec![7; BYTES_MAX / 4 - 1].into() });
+        (0..16).for_each(|_| put().unwrap());
+        assert!(cached.settlement().is_none());
+        put().unwrap();
+        assert!(cached.settlement().is_some());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! [`Commits`]: how long the leader's entries take from their proposal to their commit.
+//! [`Commits`]: when the leader's entries were proposed, and how long they take until their commit.
 
 use std::collections::VecDeque;
 
@@ -30,6 +30,11 @@ impl Commits {
         while let Some((_, since)) = self.waiting.pop_front_if(|(last, _)| *last <= commit) {
             self.took_us.record(u64::try_from(now.since(since).as_micros()).unwrap_or(u64::MAX));
         }
+    }
+
+    /// When the newest entry was proposed, unless it is committed.
+    pub(crate) fn last_proposed_at(&self) -> Option<Time> {
+        self.waiting.back().map(|(_, since)| *since)
     }
 
     /// This node leads no more: the next leader decides about its entries.

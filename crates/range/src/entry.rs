@@ -1,9 +1,9 @@
-//! The payload of a log entry: a stamp and the effects of the commands executed in one turn of the loop.
+//! The payload of a log entry: a stamp and the effects of the commands that share it.
 //!
 //! ```text
 //!  offset  size  field
 //!  0       1     version of this format: 1
-//!  1       8     stamp, little-endian: what expiry was judged by, and the version of the first key written
+//!  1       8     stamp, little-endian: the time of the first command, and the version of the first key written
 //!  9       8     last stamp, little-endian: the highest version given out; the next entry's stamp is above it
 //!  17      4     number of operations, little-endian
 //!  21      ...   the operations
@@ -33,7 +33,7 @@ const DELETE_RANGE: u8 = 3;
 /// The decoded payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The time that expiry was judged by. Above the `last_stamp` of every earlier entry of the range.
+    /// The time of the first command. Above the `last_stamp` of every earlier entry of the range.
     pub stamp: Stamp,
     /// The highest version assigned in this entry; `stamp <= last_stamp`.
     pub last_stamp: Stamp,

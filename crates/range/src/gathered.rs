@@ -16,14 +16,16 @@ use crate::keyed::Keyed;
 pub(crate) struct Gathered {
     /// `None` means deleted.
     records: Keyed<Option<Bytes>>,
-    /// Bytes of everything that was added, including operations replaced since.
+    /// Bytes of keys and values. Not reduced by [`Gathered::retain`] and [`Gathered::forget`].
     bytes: usize,
+    /// Bytes of everything that was added, including operations replaced since.
+    written_bytes: usize,
 }
 
 impl Gathered {
     /// Creates an empty buffer with capacity for `records` records.
     pub(crate) fn with_capacity(records: usize) -> Gathered {
-        Gathered { records: Keyed::with_capacity(records), bytes: 0 }
+        Gathered { records: Keyed::with_capacity(records), ..Gathered::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -38,18 +40,21 @@ impl Gathered {
         self.bytes
     }
 
+    pub(crate) fn written_bytes(&self) -> usize {
+        self.written_bytes
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
         self.records.get(key)
     }
 
-    pub(crate) fn add(&mut self, op: WriteOp) {
-        let (key, value) = match op {
-            WriteOp::Put { key, value } => (key, Some(value)),
-            WriteOp::Delete { key } => (key, None),
-            WriteOp::DeleteRange { .. } => panic!("what is removed by range goes to the engine at once"),
-        };
-        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-        *self.records.get_or_insert(&key, None) = value;
+    /// Adds a record; without a value, it is deleted.
+    pub(crate) fn add(&mut self, (key, value): (Bytes, Option<Bytes>)) {
+        let key_bytes = key.len();
+        let bytes = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, Bytes::len);
+        self.written_bytes += bytes(&value);
+        self.bytes += bytes(&value);
+        self.bytes -= self.records.replace(key, value).as_ref().map_or(0, bytes);
     }
 
     /// All operations, sorted by key.

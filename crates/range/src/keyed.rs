@@ -12,15 +12,15 @@ use bytes::Bytes;
 use dstore_kv::Bounds;
 use dstore_storage::Direction;
 use dstore_storage::layout::tag;
+use foldhash::fast::RandomState;
 use hashbrown::HashMap;
-use hashbrown::hash_map::EntryRef;
-use quick_cache::DefaultHashBuilder;
+use hashbrown::hash_map::{EntryRef, RawEntryMut};
 
 /// A map by encoded key. See the [module](self).
 #[derive(Clone, Debug)]
 pub(crate) struct Keyed<V> {
     /// Entries whose key has the tag of user data.
-    users: HashMap<Bytes, V, DefaultHashBuilder>,
+    users: HashMap<Bytes, V, RandomState>,
     /// The sorted keys of `users`; unset until the first scan.
     order: OnceLock<BTreeSet<Bytes>>,
     others: BTreeMap<Bytes, V>,
@@ -32,14 +32,15 @@ impl<V> Default for Keyed<V> {
     }
 }
 
-fn is_users(key: &[u8]) -> bool {
+/// Whether a key belongs to user data.
+pub(crate) fn is_users(key: &[u8]) -> bool {
     key.first() == Some(&tag::USER)
 }
 
 impl<V> Keyed<V> {
     /// Creates an empty map with capacity for `users` user keys.
     pub(crate) fn with_capacity(users: usize) -> Keyed<V> {
-        Keyed { users: HashMap::with_capacity_and_hasher(users, DefaultHashBuilder::default()), ..Keyed::default() }
+        Keyed { users: HashMap::with_capacity_and_hasher(users, RandomState::default()), ..Keyed::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -65,6 +66,29 @@ impl<V> Keyed<V> {
             order.insert(key.clone());
         }
         self.users.entry(key.clone()).or_insert(new)
+    }
+
+    /// Sets the value of `key` and returns the old one. A key may share its memory with its value: that is not kept beyond the value.
+    pub(crate) fn replace(&mut self, key: Bytes, value: V) -> Option<V> {
+        if !is_users(&key) {
+            return match self.others.get_mut(&key) {
+                Some(old) => Some(std::mem::replace(old, value)),
+                None => self.others.insert(Bytes::copy_from_slice(&key), value),
+            };
+        }
+        if let Some(order) = self.order.get_mut() {
+            order.replace(key.clone());
+        }
+        match self.users.raw_entry_mut().from_key(&key) {
+            RawEntryMut::Occupied(mut entry) => {
+                entry.insert_key(key);
+                Some(entry.insert(value))
+            }
+            RawEntryMut::Vacant(entry) => {
+                entry.insert(key, value);
+                None
+            }
+        }
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
@@ -103,7 +127,7 @@ impl<V> Keyed<V> {
     pub(crate) fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &V)> {
         let other = pick(self.others.range::<[u8], _>(bounds), direction);
         let user = if self.may_have_users(bounds) {
-            let order = self.order.get_or_init(|| self.users.keys().cloned().collect());
+            let order = self.order.get_or_init(|| self.sorted_users().map(|(key, _)| key.clone()).collect());
             pick(order.range::<[u8], _>(bounds), direction)
         } else {
             None
@@ -232,6 +256,7 @@ mod tests {
                             assert_eq!(keyed.nearest(bounds, direction), expected, "seed {seed}");
                         }
                     }
+                    40..70 => assert_eq!(keyed.replace(key.clone(), step), tree.insert(key, step), "seed {seed}"),
                     _ => {
                         *keyed.get_or_insert(&key, 0) = step;
                         tree.insert(key.clone(), step);

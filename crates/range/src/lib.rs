@@ -42,6 +42,7 @@ mod long_reads;
 mod long_writes;
 #[cfg(feature = "marks")]
 pub mod marks;
+mod open;
 mod outcomes;
 mod output;
 mod overlay;

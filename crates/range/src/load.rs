@@ -13,7 +13,7 @@ use dstore_kv::Meter;
 use dstore_wire::{NodeLimits, Work};
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
-const PORTIONS_A_TURN: u64 = 16;
+const PORTIONS_A_TURN: u64 = 4;
 
 /// The limit for a script that may write: restarting it on another thread costs more than restarting a read.
 const SCRIPT_PORTIONS: u64 = 4;

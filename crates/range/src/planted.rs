@@ -17,8 +17,26 @@ pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Ve
             effects.retain(|op| !matches!(op, WriteOp::Put { key, .. } if table_of(key) == Some(MEMBERS)));
         }
         Planted::OrphansUnnamed => effects.retain(|op| !names_orphans(op) && !removes_chunk(op)),
+        Planted::LoseLateCounts => effects.iter_mut().for_each(lose_late_counts),
         _ => {}
     }
+}
+
+/// Bytes of a large sorted set's fields before its late changes: see `dstore_kv`.
+const SORTED_SET_BYTES: usize = 14;
+
+fn lose_late_counts(op: &mut WriteOp) {
+    if let WriteOp::Put { key, value } = op
+        && let Some(head) = head_of(key, value).filter(|head| head.kind == Kind::SortedSet && head.generation.is_some())
+    {
+        value.truncate(head.encoded_len() + SORTED_SET_BYTES);
+    }
+}
+
+/// The head in a record, if it is that of a key.
+fn head_of(key: &[u8], value: &[u8]) -> Option<Head> {
+    let is_head = key.first() == Some(&tag::USER) && key::decode(key).is_ok_and(|decoded| decoded.sub.is_empty());
+    is_head.then(|| Head::decode(value).ok())?
 }
 
 /// The table of members in a large collection: see `dstore_kv`.
@@ -32,9 +50,7 @@ fn table_of(key: &[u8]) -> Option<u8> {
 /// A write that hands the live parts of a partially changed value to the sweep: chunks of a string, or members of a collection.
 fn living(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Option<WriteOp> {
     let WriteOp::Put { key, value } = op else { return None };
-    let head =
-        Some(key).filter(|key| key.first() == Some(&tag::USER) && key::decode(key).is_ok_and(|k| k.sub.is_empty()));
-    let head = head.and_then(|_| Head::decode(value).ok()).filter(|head| (head.kind == Kind::String) == of_strings)?;
+    let head = head_of(key, value).filter(|head| (head.kind == Kind::String) == of_strings)?;
     let living = head.sub_records().filter(|_| head.generation != Some(head.version))?;
     let key = local::expiry_key(range, stamp.ms() + 1, &living.prefix(key));
     Some(WriteOp::Put { key, value: Bytes::new() })

@@ -1,123 +1,108 @@
-//! [`Records`]: a cache of small records. Key and value share one allocation.
+//! [`Records`]: a cache of small records.
 //!
-//! With many records, every memory access of a lookup is a cache miss of the processor. A lookup needs only three: the
-//! table, the entry, and its data. The table is indexed by the key's hash alone, and the key is compared in the data.
-//! If two keys have the same hash, only one of them is cached.
+//! With many records, every memory access of a lookup is a cache miss of the processor. A lookup needs only two: the
+//! slot in a [`Table`], and the record.
+//!
+//! From the end of a warm-up until its first eviction, the cache has all user data ([`Coverage`]). A key that it lacks
+//! then does not exist, so a write of a new key need not ask the engine.
 
-use std::hash::{BuildHasher, Hasher};
+mod known;
+mod table;
+
+use std::hash::Hasher;
 use std::hint::black_box;
 
 use bytes::Bytes;
-use dstore_storage::join;
-use quick_cache::unsync::{Cache, DefaultLifecycle};
-use quick_cache::{DefaultHashBuilder, Weighter};
+use dstore_storage::layout::tag;
+use foldhash::SharedSeed;
+use foldhash::quality::FoldHasher;
 use smallvec::SmallVec;
 
-/// Memory of an entry besides key and value: allocator rounding, the entry itself, its table slot.
-const ENTRY_OVERHEAD_BYTES: u64 = 112;
+pub(crate) use self::known::{Known, VALUE_BYTES_MAX};
+use self::table::{Evicted, Table};
+use crate::keyed::is_users;
 
-/// Typical size of an entry, for sizing the table.
-const ENTRY_BYTES_TYPICAL: usize = 256;
+/// The cache has a table for each part of this size. Each grows by itself: growing one of a million records would stop the
+/// loop for tens of milliseconds, and one that is large from the start does not fit into the processor's caches.
+const TABLE_BYTES: usize = 8 << 20;
 
 /// Fewer records than this are mostly in the processor's caches anyway.
-const PROCESSOR_CACHE_BYTES: u64 = 8 << 20;
+const PROCESSOR_CACHE_BYTES: usize = 512 << 10;
 
 /// See the [module](self).
 pub(crate) struct Records {
     bytes_max: usize,
-    hasher: DefaultHashBuilder,
-    known: Table,
-    /// Tables that were cleared, until [`Records::cleared`].
+    /// Keys the hash, so that clients cannot choose keys that collide.
+    seeds: (u64, SharedSeed),
+    /// Their number is a power of two.
+    tables: Vec<Table>,
+    coverage: Coverage,
+    /// Tables that were cleared, until [`Records::take_cleared`].
     cleared: Vec<Table>,
 }
 
-type Table = Cache<u64, Known, Weight, Hashed>;
-
-/// The cached state of a key.
-#[derive(Clone)]
-struct Known {
-    /// The key followed by its value.
-    block: Bytes,
-    key_len: u32,
-    /// If false, the engine has no such record.
-    is_there: bool,
-}
-
-impl Known {
-    fn new(key: &[u8], value: Option<&[u8]>) -> Known {
-        let key_len = u32::try_from(key.len()).expect("keys are bounded far below 4 GiB");
-        Known { block: join(&[key, value.unwrap_or_default()]), key_len, is_there: value.is_some() }
-    }
-
-    fn is_of(&self, key: &[u8]) -> bool {
-        self.block[..self.key_len as usize] == *key
-    }
-
-    fn value(&self) -> Option<Bytes> {
-        self.is_there.then(|| self.block.slice(self.key_len as usize..))
-    }
-}
-
-#[derive(Clone)]
-struct Weight;
-
-impl Weighter<u64, Known> for Weight {
-    fn weight(&self, _: &u64, known: &Known) -> u64 {
-        known.block.len() as u64 + ENTRY_OVERHEAD_BYTES
-    }
-}
-
-/// A hasher for values that are hashes already.
-#[derive(Clone, Default)]
-struct Hashed(u64);
-
-impl BuildHasher for Hashed {
-    type Hasher = Hashed;
-
-    fn build_hasher(&self) -> Hashed {
-        Hashed(0)
-    }
-}
-
-impl Hasher for Hashed {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, _: &[u8]) {
-        unreachable!("entries are found by number");
-    }
-
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
-    }
-}
-
-fn table(bytes_max: usize) -> Table {
-    let (entries, weight) = (bytes_max / ENTRY_BYTES_TYPICAL, bytes_max as u64);
-    let mut table = Cache::with(entries, weight, Weight, Hashed::default(), DefaultLifecycle::default());
-    // Growing the table of a million records would take tens of milliseconds. Reserved memory that is not used costs nothing.
-    table.reserve(entries);
-    table
+/// The records of user data that are certainly in the cache.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Coverage {
+    /// All before this key, and all that were written since the warm-up began.
+    Before(Bytes),
+    /// All.
+    Whole,
+    /// None: the data does not fit.
+    Partial,
 }
 
 impl Records {
     /// Creates a cache of about `bytes_max`, including overhead.
-    pub(crate) fn new(bytes_max: usize) -> Records {
-        Records { bytes_max, hasher: DefaultHashBuilder::default(), known: table(bytes_max), cleared: Vec::new() }
+    pub(crate) fn new(bytes_max: usize, seed: u64) -> Records {
+        let count = (bytes_max / TABLE_BYTES).next_power_of_two();
+        let tables = (0..count).map(|_| Table::new(bytes_max / count)).collect();
+        Records {
+            bytes_max,
+            seeds: (seed, SharedSeed::from_u64(seed)),
+            tables,
+            coverage: Coverage::Partial,
+            cleared: Vec::new(),
+        }
+    }
+
+    pub(crate) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    pub(crate) fn coverage(&self) -> &Coverage {
+        &self.coverage
+    }
+
+    /// Begins a warm-up: from now on, every written record is cached.
+    pub(crate) fn begin_warm_up(&mut self) {
+        self.coverage = Coverage::Before(Bytes::from_static(&[tag::USER]));
+    }
+
+    /// The warm-up has come so far, unless a record was evicted meanwhile.
+    pub(crate) fn advance_warm_up(&mut self, coverage: Coverage) {
+        if self.coverage != Coverage::Partial {
+            self.coverage = coverage;
+        }
     }
 
     /// Changes the size, and removes records that no longer fit.
     pub(crate) fn resize(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
-        self.known.set_capacity(bytes_max as u64);
+        let table_bytes = bytes_max / self.tables.len();
+        for table in &mut self.tables {
+            if table.resize(table_bytes) == Evicted::Some {
+                self.coverage = Coverage::Partial;
+            }
+        }
     }
 
-    /// Removes all records. Their memory is not freed yet, see [`Records::cleared`].
+    /// Removes all records. Their memory is not freed yet, see [`Records::take_cleared`].
     pub(crate) fn clear(&mut self) {
-        if !self.known.is_empty() {
-            self.cleared.push(std::mem::replace(&mut self.known, table(self.bytes_max)));
-        }
+        self.coverage = Coverage::Partial;
+        let table_bytes = self.bytes_max / self.tables.len();
+        let used = self.tables.iter_mut().filter(|table| !table.is_empty());
+        self.cleared.extend(used.map(|table| std::mem::replace(table, Table::new(table_bytes))));
     }
 
     /// Whether cleared records still take memory.
@@ -126,54 +111,64 @@ impl Records {
     }
 
     /// The cleared records. Freeing a million of them takes long: drop them on another thread than the loop.
-    pub(crate) fn cleared(&mut self) -> impl Sized + use<> {
+    pub(crate) fn take_cleared(&mut self) -> impl Sized + use<> {
         std::mem::take(&mut self.cleared)
     }
 
-    fn hash(&self, key: &[u8]) -> u64 {
-        let mut hasher = self.hasher.build_hasher();
+    /// The number of a key's table, and its hash there.
+    #[inline]
+    fn locate(&self, key: &[u8]) -> (usize, u32) {
+        let mut hasher = FoldHasher::with_seed(self.seeds.0, &self.seeds.1);
         hasher.write(key);
-        hasher.finish()
+        let hash = hasher.finish();
+        ((hash >> 32) as usize & (self.tables.len() - 1), hash as u32)
     }
 
     /// Loads the records of several keys into the processor's caches, so that the lookups that follow find them there. One after
-    /// the other, each lookup would wait for memory by itself; in this loop, the processor waits for several at once.
-    pub(crate) fn preload<K: AsRef<[u8]>>(&self, keys: impl Iterator<Item = K>) {
-        if self.known.weight() < PROCESSOR_CACHE_BYTES {
+    /// the other, each lookup would wait for memory by itself; in these short loops, the processor waits for many at once.
+    /// `keys` passes each key to its argument.
+    pub(crate) fn preload(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
+        if self.tables[0].bytes() * self.tables.len() < PROCESSOR_CACHE_BYTES {
             return;
         }
-        // Not `collect`: that would move each key several times.
-        let mut hashes = SmallVec::<[u64; 64]>::new();
-        keys.for_each(|key| hashes.push(self.hash(key.as_ref())));
-        let loaded = |hash| self.known.peek(hash).and_then(|known| known.block.first().copied());
-        black_box(hashes.iter().filter_map(loaded).fold(0, |all, byte| all ^ byte));
+        let mut places = SmallVec::<[(usize, u32); 64]>::new();
+        keys(&mut |key| places.push(self.locate(key)));
+        black_box(places.iter().fold(false, |all, (table, hash)| all ^ self.tables[*table].load_slots(*hash)));
+        let mut found = SmallVec::<[&Known; 64]>::new();
+        found.extend(places.iter().filter_map(|(table, hash)| self.tables[*table].guess(*hash)));
+        black_box(found.iter().fold(0, |all, known| all ^ known.load()));
     }
 
-    /// The cached value of a key: `Some(None)` if it is known to be absent, `None` if it is not cached.
+    /// The cached value of a key: `Some(None)` if it is known to be absent, `None` if the cache cannot tell.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.known.get(&self.hash(key)).filter(|known| known.is_of(key)).map(Known::value)
-    }
-
-    /// Caches a value, or that the key is absent. Copies it, since the caller's slice may keep a larger buffer alive.
-    pub(crate) fn insert(&mut self, key: &[u8], value: Option<&[u8]>) {
-        self.known.insert(self.hash(key), Known::new(key, value));
-    }
-
-    /// Updates a key's value if the key is cached.
-    pub(crate) fn update(&mut self, key: &[u8], value: &[u8]) {
-        let hash = self.hash(key);
-        if let Some(mut known) = self.known.get_mut(&hash)
-            && known.is_of(key)
-        {
-            *known = Known::new(key, Some(value));
+        let (table, hash) = self.locate(key);
+        match self.tables[table].get(hash, key) {
+            Some(known) => known.answer(),
+            None => (matches!(self.coverage, Coverage::Whole) && is_users(key)).then_some(None),
         }
     }
 
-    /// Removes a key from the cache.
-    pub(crate) fn remove(&mut self, key: &[u8]) {
-        let hash = self.hash(key);
-        if self.known.peek(&hash).is_some_and(|known| known.is_of(key)) {
-            self.known.remove(&hash);
+    /// Caches a record that was read.
+    pub(crate) fn insert(&mut self, known: Known) {
+        self.put(known, true);
+    }
+
+    /// Notes a record that was written or deleted. A partial cache only updates the keys that it has.
+    pub(crate) fn update(&mut self, known: Known) {
+        if known.is_absent() {
+            let (table, hash) = self.locate(known.key());
+            self.tables[table].remove(hash, known.key());
+        } else {
+            let adds = !matches!(self.coverage, Coverage::Partial) && is_users(known.key());
+            self.put(known, adds);
+        }
+    }
+
+    fn put(&mut self, known: Known, adds: bool) {
+        let known = if known.value_bytes() > VALUE_BYTES_MAX { Known::elsewhere(known.key()) } else { known };
+        let (table, hash) = self.locate(known.key());
+        if self.tables[table].put(hash, known, adds) == Evicted::Some {
+            self.coverage = Coverage::Partial;
         }
     }
 }
@@ -184,69 +179,95 @@ mod tests {
 
     #[test]
     fn values_of_every_length_come_back_as_they_were_noted() {
-        let mut records = Records::new(1 << 20);
+        let mut records = Records::new(1 << 20, 1);
         for length in 0..600 {
             let (key, value) = (format!("key {length}"), vec![length as u8; length]);
-            records.insert(key.as_bytes(), Some(&value));
+            records.insert(Known::new(key.as_bytes(), Some(&value)));
             assert_eq!(records.get(key.as_bytes()), Some(Some(Bytes::from(value))));
         }
-        records.insert(b"absent", None);
+        records.insert(Known::new(b"absent", None));
         assert_eq!(records.get(b"absent"), Some(None));
         assert_eq!(records.get(b"unknown"), None);
-        records.insert(b"empty", Some(b""));
+        records.insert(Known::new(b"empty", Some(b"")));
         assert_eq!(records.get(b"empty"), Some(Some(Bytes::new())));
     }
 
     #[test]
     fn only_what_is_known_is_updated() {
-        let mut records = Records::new(1 << 20);
-        records.update(b"key", b"1");
+        let mut records = Records::new(1 << 20, 1);
+        records.update(Known::new(b"key", Some(b"1")));
         assert_eq!(records.get(b"key"), None);
-        records.insert(b"key", None);
-        records.update(b"key", b"2");
+        records.insert(Known::new(b"key", None));
+        records.update(Known::new(b"key", Some(b"2")));
         assert_eq!(records.get(b"key"), Some(Some(Bytes::from("2"))));
-        records.remove(b"key");
+        records.update(Known::new(b"key", None));
         assert_eq!(records.get(b"key"), None);
     }
 
-    #[test]
-    fn of_two_keys_with_one_hash_neither_is_taken_for_the_other() {
-        let mut records = Records::new(1 << 20);
-        let hash = records.hash(b"one");
-        records.known.insert(hash, Known::new(b"other", Some(b"value")));
-        assert_eq!(records.get(b"one"), None);
-        records.update(b"one", b"new");
-        records.remove(b"one");
-        assert!(records.known.peek(&hash).is_some_and(|known| known.is_of(b"other")));
+    /// How many of the keys that are numbers below 10,000 it has.
+    fn len(records: &Records) -> usize {
+        (0..10_000_u32).filter(|number| records.get(&number.to_be_bytes()).is_some()).count()
     }
 
     #[test]
     fn what_it_holds_is_bounded() {
-        let mut records = Records::new(64 << 10);
-        (0..10_000).for_each(|number: u32| records.insert(&number.to_be_bytes(), Some(&[7; 100])));
-        assert!((100..400).contains(&records.known.len()), "{}", records.known.len());
+        let mut records = Records::new(64 << 10, 1);
+        (0..10_000).for_each(|number: u32| records.insert(Known::new(&number.to_be_bytes(), Some(&[7; 100]))));
+        assert!((100..400).contains(&len(&records)), "{}", len(&records));
+    }
+
+    #[test]
+    fn records_that_grow_stay_within_the_bound() {
+        let mut records = Records::new(1 << 20, 1);
+        (0..1_000_u32).for_each(|number| records.insert(Known::new(&number.to_be_bytes(), Some(b"1"))));
+        (0..1_000_u32).for_each(|number| records.update(Known::new(&number.to_be_bytes(), Some(&[7; 50_000]))));
+        assert!(records.tables[0].bytes() <= 1 << 20, "{}", records.tables[0].bytes());
+    }
+
+    #[test]
+    fn a_whole_cache_knows_absent_keys_until_it_loses_a_record() {
+        let losses: [fn(&mut Records); 4] = [
+            Records::clear,
+            |records| records.resize(10),
+            |records| (0..=255).for_each(|byte| records.update(Known::new(&[tag::USER, byte], Some(b"1")))),
+            |records| records.update(Known::new(b"\x03key", Some(&[7; 9_000]))),
+        ];
+        for lose in losses {
+            let mut records = Records::new(8 << 10, 1);
+            records.begin_warm_up();
+            records.update(Known::new(b"\x03key", Some(b"1")));
+            records.update(Known::new(b"\x03long", Some(&[7; VALUE_BYTES_MAX + 1])));
+            assert_eq!(records.get(b"\x03absent"), None);
+            records.advance_warm_up(Coverage::Whole);
+            assert_eq!(records.get(b"\x03absent"), Some(None));
+            assert_eq!(records.get(b"\x03key"), Some(Some("1".into())));
+            assert_eq!((records.get(b"\x03long"), records.get(b"\x01of a range")), (None, None));
+            lose(&mut records);
+            records.advance_warm_up(Coverage::Whole);
+            assert_eq!(records.get(b"\x03absent"), None);
+        }
     }
 
     #[test]
     fn a_smaller_size_removes_records() {
-        let mut records = Records::new(1 << 20);
-        (0..1_000_u32).for_each(|number| records.insert(&number.to_be_bytes(), Some(&[7; 100])));
-        assert_eq!(records.known.len(), 1_000);
+        let mut records = Records::new(1 << 20, 1);
+        (0..1_000_u32).for_each(|number| records.insert(Known::new(&number.to_be_bytes(), Some(&[7; 100]))));
+        assert_eq!(len(&records), 1_000);
         records.resize(64 << 10);
-        assert!((100..400).contains(&records.known.len()), "{}", records.known.len());
+        assert!((100..400).contains(&len(&records)), "{}", len(&records));
     }
 
     #[test]
     fn cleared_records_are_gone_at_once_and_their_memory_when_the_caller_drops_it() {
-        let mut records = Records::new(1 << 20);
+        let mut records = Records::new(1 << 20, 1);
         records.clear();
         assert!(!records.has_cleared(), "there was nothing to clear");
-        records.insert(b"key", Some(b"value"));
+        records.insert(Known::new(b"key", Some(b"value")));
         records.clear();
         assert_eq!((records.get(b"key"), records.has_cleared()), (None, true));
-        drop(records.cleared());
+        drop(records.take_cleared());
         assert!(!records.has_cleared());
-        records.insert(b"key", None);
+        records.insert(Known::new(b"key", None));
         assert_eq!(records.get(b"key"), Some(None));
     }
 }

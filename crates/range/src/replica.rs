@@ -6,7 +6,7 @@
 //!                    └────── overlay ──────┘
 //! ```
 //!
-//! Commands of one turn of the loop share the *open* entry. Sealing passes it to consensus. Once it is committed, its
+//! Commands of one turn of the loop, or of several, share the *open* entry. Sealing passes it to consensus. Once it is committed, its
 //! operations and position go to the engine in one batch, and the replies that wait for it are sent. Until then its
 //! effects are in the [`Overlay`], which later commands see and plain reads do not.
 //!
@@ -32,6 +32,7 @@ use crate::date::Verdict;
 use crate::entry::{self, Entry};
 use crate::error::NodeError;
 use crate::footprint::Footprint;
+use crate::open::Open;
 use crate::overlay::Overlay;
 use crate::refusals::changes_too_large;
 use crate::spans::spans_of;
@@ -93,20 +94,6 @@ pub(crate) struct Replica {
     pub(crate) written: Option<Footprint>,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
-}
-
-/// The entry that collects the effects of this turn's commands.
-#[derive(Debug, Default)]
-struct Open {
-    stamp: Stamp,
-    /// The version for the next written key.
-    next_version: u64,
-    ops: Vec<WriteOp>,
-    bytes: usize,
-    /// A reply depends on this entry's time: log it even without operations.
-    carries_time: bool,
-    /// Messages to publish once the entry is applied.
-    messages: Vec<Message>,
 }
 
 #[derive(Debug)]
@@ -414,11 +401,9 @@ impl Replica {
         if !open.matters() {
             return None;
         }
-        let last_stamp = Stamp::from_u64(open.next_version - 1).max(open.stamp);
-        let payload = Entry { stamp: open.stamp, last_stamp, ops: open.ops }.encode();
-        // Decode it again, so that the operations share the payload's memory, as on followers. Otherwise the many small
-        // allocations of the commands would stay alive until the entry has settled.
-        let ops = Entry::decode(&payload).expect("an entry can be read that was just made").ops;
+        let last_stamp = open.last_stamp();
+        let entry = Entry { stamp: open.first_stamp, last_stamp, ops: open.ops };
+        let (payload, ops) = (entry.encode(), entry.ops);
         (self.last, self.last_stamp) = (self.last.next(), last_stamp);
         let position = Position { index: self.last, term };
         self.logged.push_back(Logged { position, ops, last_stamp, bytes: open.bytes });
@@ -426,6 +411,11 @@ impl Replica {
             self.messages.push_back((position.index, open.messages));
         }
         Some((position, payload))
+    }
+
+    /// Keeps the open entry for the commands of later turns.
+    pub(crate) fn keep_open(&mut self) {
+        self.open.iter_mut().for_each(|open| open.is_kept = true);
     }
 
     /// Bytes of operations in the open entry.
@@ -600,8 +590,12 @@ impl Replica {
     }
 
     fn open(&mut self, now: Now) -> &mut Open {
-        if self.open.is_none() {
-            self.open = Some(Open::at(Stamp::next(self.last_stamp.as_u64(), self.date_ms(now))));
+        if self.open.as_ref().is_none_or(|open| open.is_kept) {
+            let date_ms = self.date_ms(now);
+            match &mut self.open {
+                Some(open) => open.resume(date_ms),
+                None => self.open = Some(Open::at(Stamp::next(self.last_stamp.as_u64(), date_ms))),
+            }
         }
         self.open.as_mut().expect("it was opened")
     }
@@ -661,16 +655,6 @@ impl Logged {
         let [WriteOp::Put { key, value }] = &self.ops[..] else { return None };
         let is_check = key.first() == Some(&tag::RANGE_LOCAL) && *key == local::check_key(range);
         is_check.then(|| Some(u64::from_le_bytes(value.as_ref().try_into().ok()?)))?
-    }
-}
-
-impl Open {
-    fn at(stamp: Stamp) -> Open {
-        Open { stamp, next_version: stamp.as_u64(), ..Open::default() }
-    }
-
-    fn matters(&self) -> bool {
-        !self.ops.is_empty() || self.carries_time || !self.messages.is_empty()
     }
 }
 

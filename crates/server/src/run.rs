@@ -253,6 +253,7 @@ fn open_node(
         facts: facts(config, dir, founded)?,
         host: Box::new(Process::new(log.clone(), config.log_segment_bytes as u64, founded.secrets.clone())),
         seed: random::nonzero_u64()?,
+        cache_seed: random::nonzero_u64()?,
         log,
     };
     Ok(Node::new(parts, clock::now())?)
@@ -287,7 +288,7 @@ fn check_port(address: SocketAddr) -> anyhow::Result<()> {
 /// The part of the memory for the cache of records, and for clients, whose memory is taken from it. A record is found there with
 /// one lookup, and takes no memory for its neighbours in a block of the engine.
 fn cache_bytes(config: &Config) -> usize {
-    config.memory_bytes_max / 8 * 3
+    config.memory_bytes_max / 4 * 3 - engine_bytes(config)
 }
 
 /// Memory of scripts on one thread. Less than 16 MiB would not be enough for usual scripts.
@@ -306,9 +307,10 @@ fn gathered_bytes(config: &Config) -> usize {
 }
 
 /// The part for the engine's blocks and memtables. The remaining quarter is for uncounted overhead: records have various
-/// sizes, and the allocator keeps the gaps between them.
+/// sizes, and the allocator keeps the gaps between them. Beyond 1 GiB, most further memory goes to the cache of records.
 fn engine_bytes(config: &Config) -> usize {
-    config.memory_bytes_max / 8 * 3
+    let eighth = config.memory_bytes_max / 8;
+    eighth + (2 * eighth).min(256 << 20)
 }
 
 fn open_engine(config: &Config, tables_max: usize, dir: &DataDir) -> anyhow::Result<RocksEngine> {
@@ -340,6 +342,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         cache_bytes_max: cache_bytes(config),
         tracked_bytes_max: tracked_bytes(config),
         gathered_bytes_max: gathered_bytes(config),
+        gathered_written_bytes_max: config.log_bytes_max / 4,
         request_timeout: config.cluster.request_timeout,
         election_timeout: config.cluster.election_timeout,
         heartbeat_interval: config.cluster.heartbeat_interval(),

@@ -384,6 +384,7 @@ impl Machine {
             },
             host: Box::new(NoHost),
             seed: self.random.number(),
+            cache_seed: 1,
         };
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
         let mut core = Node::new(parts, around.now())?;

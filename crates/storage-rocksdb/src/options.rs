@@ -38,7 +38,7 @@ impl RocksOptions {
     /// little resident after a burst; 1 MiB still works where there is little memory. Where there is much, larger ones save work:
     /// with 10^7 keys, compactions for random writes take half the time with 128 MiB.
     fn memtable_bytes(&self) -> usize {
-        let usual = (self.memory_bytes / 16).clamp(32 << 20, 128 << 20);
+        let usual = (self.memory_bytes / 8).clamp(32 << 20, 128 << 20);
         (self.memory_bytes / 3 * 2 / MEMTABLES_MAX).clamp(1 << 20, usual)
     }
 }

@@ -27,6 +27,8 @@ pub struct NodeLimits {
     pub inflight_bytes_max: usize,
     /// Size of the cache for small records.
     pub cache_bytes_max: usize,
+    /// The cache is loaded with all user data if that fits, so many records at a time. 0: it only gets what is read.
+    pub warm_up_records: usize,
     /// Memory for the keys that clients cache (CLIENT TRACKING). Beyond it, keys are reported as changed.
     pub tracked_bytes_max: usize,
     /// Bytes of each range's log kept in memory for followers that lag behind. Older entries are read from disk.
@@ -36,6 +38,10 @@ pub struct NodeLimits {
     pub gathered_records_max: usize,
     /// Their maximum bytes.
     pub gathered_bytes_max: usize,
+    /// The same, including records that were replaced since. The log has to keep all of them.
+    pub gathered_written_bytes_max: usize,
+    /// While an entry waits for its commit, the next one collects commands for at most this long.
+    pub group_commit_max: Duration,
     /// Time until a client gets an error if the data does not answer.
     pub request_timeout: Duration,
     /// A follower starts an election after this time without its leader, plus a random delay up to the same length.
@@ -67,10 +73,13 @@ impl Default for NodeLimits {
             staged_records_max: 4_000,
             inflight_bytes_max: 64 << 20,
             cache_bytes_max: 16 << 20,
+            warm_up_records: 8_192,
             tracked_bytes_max: 16 << 20,
             log_cache_bytes_max: 8 << 20,
             gathered_records_max: 16_384,
             gathered_bytes_max: 2 << 20,
+            gathered_written_bytes_max: 2 << 20,
+            group_commit_max: Duration::from_millis(2),
             request_timeout: Duration::from_secs(5),
             election_timeout: Duration::from_millis(700),
             heartbeat_interval: Duration::from_millis(70),

@@ -129,4 +129,8 @@ planted_bugs! {
     SameIdOnNewDisk,
     /// A new leader does not load the watched prefixes.
     ForgetFeeds,
+    /// The warm-up caches records of the engine although newer ones have gathered.
+    WarmUpOutdated,
+    /// The head of a large sorted set loses the changes that wait there to be counted.
+    LoseLateCounts,
 }

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::late::{self, Late, Steps};
-use super::records::{Records, Table};
+use super::records::{Records, Table, spliced};
 use crate::error::{CorruptReason, ViewError};
 
 /// Maximum children per node, and maximum bytes of their boundaries. Keeps both records within the cache for small records.
@@ -54,6 +54,20 @@ pub(crate) struct Found {
     pub(crate) before: u64,
 }
 
+/// Neighbouring records of the table.
+pub(crate) struct Row {
+    boundaries: Bytes,
+    /// Number of elements in the records before the first.
+    pub(crate) before: u64,
+}
+
+impl Row {
+    /// The places of the records, in order; at least one.
+    pub(crate) fn places(&self) -> impl Iterator<Item = &[u8]> {
+        Boundaries { rest: &self.boundaries, of_nodes: false }.map(|(place, _)| place)
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Child {
     boundary: Vec<u8>,
@@ -66,7 +80,7 @@ struct Child {
 #[derive(Clone, Debug)]
 pub(crate) struct Path {
     /// The record's place.
-    pub(crate) place: Vec<u8>,
+    pub(crate) place: Bytes,
     steps: Steps,
 }
 
@@ -220,16 +234,6 @@ fn number_at(numbers: &[u8], index: usize) -> Option<usize> {
     Some(at)
 }
 
-/// A record with `new` in place of some of its bytes.
-fn spliced(record: &[u8], (start, end): (usize, usize), new: &[u8]) -> Bytes {
-    // Exactly as long as it will be: `Bytes` needs a second allocation for a vector with room left.
-    let mut out = Vec::with_capacity(record.len() - (end - start) + new.len());
-    out.extend_from_slice(&record[..start]);
-    out.extend_from_slice(new);
-    out.extend_from_slice(&record[end..]);
-    out.into()
-}
-
 fn varint(number: u64) -> SmallVec<[u8; 10]> {
     let mut out = SmallVec::new();
     push_varint(&mut out, number);
@@ -269,7 +273,7 @@ fn add(records: &mut Records<'_>, node: u32, changes: impl IntoIterator<Item = (
         (rest, next) = (from, index + 1);
     }
     out.extend_from_slice(rest);
-    records.put(Table::Counts, &node.to_be_bytes(), Bytes::copy_from_slice(&out));
+    records.put_parts(Table::Counts, &node.to_be_bytes(), &[&out]);
     Ok(())
 }
 
@@ -310,9 +314,9 @@ fn insert(
     let at = behind(&stored, false, 0, index).ok_or_else(|| corrupt(node))?;
     let mut new = varint(boundary.len() as u64);
     new.extend_from_slice(boundary);
-    records.put(Table::Boundaries, &node.to_be_bytes(), spliced(&stored, (at, at), &new));
+    records.put_parts(Table::Boundaries, &node.to_be_bytes(), &spliced(&stored, (at, at), &new));
     let at = number_at(&counts, index).ok_or_else(|| corrupt(node))?;
-    records.put(Table::Counts, &node.to_be_bytes(), spliced(&counts, (at, at), &varint(elements)));
+    records.put_parts(Table::Counts, &node.to_be_bytes(), &spliced(&counts, (at, at), &varint(elements)));
     Ok(true)
 }
 
@@ -327,8 +331,8 @@ fn remove(records: &mut Records<'_>, node: u32, level: u8, index: usize) -> Resu
         records.remove(Table::Boundaries, &node.to_be_bytes());
         return Ok(true);
     }
-    records.put(Table::Counts, &node.to_be_bytes(), spliced(&counts, number, &[]));
-    records.put(Table::Boundaries, &node.to_be_bytes(), spliced(&stored, child, &[]));
+    records.put_parts(Table::Counts, &node.to_be_bytes(), &spliced(&counts, number, &[]));
+    records.put_parts(Table::Boundaries, &node.to_be_bytes(), &spliced(&stored, child, &[]));
     Ok(false)
 }
 
@@ -388,7 +392,7 @@ impl Counts {
             let (index, boundary, child) = child_of(&stored, level > 1, place).ok_or_else(|| corrupt(node))?;
             steps.push((node, index));
             if level == 1 {
-                return Ok(Some(Path { place: boundary.to_vec(), steps }));
+                return Ok(Some(Path { place: stored.slice_ref(boundary), steps }));
             }
             node = child;
         }
@@ -406,11 +410,17 @@ impl Counts {
                 before += take_varint(&mut rest).ok_or_else(|| corrupt(*node))?;
             }
         }
-        Ok(Some(Found { place, before: before.saturating_add_signed(self.late.before(&steps)) }))
+        Ok(Some(Found { place: place.to_vec(), before: before.saturating_add_signed(self.late.before(&steps)) }))
     }
 
     /// The record with the element at `position`. None if there are fewer elements.
     pub(crate) fn at(&self, records: &Records<'_>, position: u64) -> Result<Option<Found>, ViewError> {
+        let row = self.row_at(records, position)?;
+        Ok(row.and_then(|row| Some(Found { place: row.places().next()?.to_vec(), before: row.before })))
+    }
+
+    /// The same record, with those that follow it in its node.
+    pub(crate) fn row_at(&self, records: &Records<'_>, position: u64) -> Result<Option<Row>, ViewError> {
         let (mut before, mut node) = (0, ROOT);
         let mut indexes = late::Indexes::new();
         for level in (1..=self.levels).rev() {
@@ -428,11 +438,12 @@ impl Counts {
             }
             indexes.push(index as u8);
             let stored = read(records, Table::Boundaries, node)?;
-            let Some((boundary, child)) = (Boundaries { rest: &stored, of_nodes: level > 1 }).nth(index) else {
+            let at = behind(&stored, level > 1, 0, index).ok_or_else(|| corrupt(node))?;
+            let Some((_, child)) = (Boundaries { rest: &stored[at..], of_nodes: level > 1 }).next() else {
                 return Ok(None);
             };
             if level == 1 {
-                return Ok(Some(Found { place: boundary.to_vec(), before }));
+                return Ok(Some(Row { boundaries: stored.slice(at..), before }));
             }
             node = child;
         }

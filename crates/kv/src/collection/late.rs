@@ -47,7 +47,9 @@ impl Change<'_> {
     fn is_below(self, indexes: &[u8]) -> bool {
         match indexes {
             [] => true,
-            [first, rest @ ..] => self.0[0] & !ADDED == *first && self.0[1..].starts_with(rest),
+            [first, rest @ ..] => {
+                self.0[0] & !ADDED == *first && self.0[1..].iter().zip(rest).all(|(own, other)| own == other)
+            }
         }
     }
 
@@ -137,7 +139,10 @@ impl Late {
             return Late { levels: self.levels, ..Late::default() };
         }
         let left = self.iter().filter(|change| !change.is_below(&node)).flat_map(|change| change.0).copied().collect();
-        taken.sort_unstable_by_key(|change| (change.index(0), &change.0[1..]));
+        // Byte by byte: paths are too short for a call of `memcmp` to pay.
+        taken.sort_unstable_by(|one, other| {
+            one.index(0).cmp(&other.index(0)).then_with(|| one.0[1..].iter().cmp(&other.0[1..]))
+        });
         let taken = taken.iter().flat_map(|change| change.0).copied().collect();
         self.changes = left;
         Late { changes: taken, ..*self }

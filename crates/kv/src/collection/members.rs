@@ -14,7 +14,7 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec};
 use dstore_storage::Direction;
-use dstore_storage::layout::key::KeyBuf;
+use dstore_storage::layout::key::{self, KeyBuf};
 use dstore_storage::layout::{Head, collection};
 use siphasher::sip::SipHasher13;
 
@@ -51,16 +51,31 @@ fn place(generation: u64, member: &[u8]) -> KeyBuf {
     place
 }
 
-/// The key of the record that a command on one member of a large collection reads, so that it can be loaded in advance. None for other
-/// commands and small collections. `head` is the record at `data_key`.
-pub fn named_member(spec: &CommandSpec, args: &[Bytes], data_key: &[u8], head: &[u8]) -> Option<Bytes> {
-    let at = match spec.id {
-        CommandId::HGet | CommandId::HSet | CommandId::SAdd | CommandId::SIsMember | CommandId::ZScore => 2,
-        CommandId::ZAdd => 3,
-        _ => return None,
-    };
-    let (member, generation) = (args.get(at)?, Head::decode(head).ok()?.generation?);
-    Some(collection::record_key(data_key, generation, Table::Members as u8, &place(generation, member)))
+/// The member that a command names, so that its record can be loaded in advance.
+pub struct NamedMember<'a> {
+    db: u8,
+    key: &'a [u8],
+    member: &'a [u8],
+}
+
+impl<'a> NamedMember<'a> {
+    /// None for a command that is not about a member.
+    #[inline]
+    pub fn of(spec: &CommandSpec, db: u8, args: &'a [Bytes]) -> Option<NamedMember<'a>> {
+        let at = match spec.id {
+            CommandId::HGet | CommandId::HSet | CommandId::SAdd | CommandId::SIsMember | CommandId::ZScore => 2,
+            CommandId::ZAdd | CommandId::ZIncrBy => 3,
+            _ => return None,
+        };
+        Some(NamedMember { db, key: args.get(1)?, member: args.get(at)? })
+    }
+
+    /// The key of its record; none in a small collection. `get` reads the collection's head.
+    pub fn record_key(&self, get: impl FnOnce(&[u8]) -> Option<Bytes>) -> Option<Bytes> {
+        let data_key = key::encode_buf(self.db, self.key);
+        let generation = Head::decode(&get(&data_key)?).ok()?.generation?;
+        Some(collection::record_key(&data_key, generation, Table::Members as u8, &place(generation, self.member)))
+    }
 }
 
 /// Extracts the member from its place.
@@ -73,10 +88,10 @@ pub(crate) fn get(records: &Records<'_>, member: &[u8]) -> Result<Option<Bytes>,
     records.get(Table::Members, &place(records.generation(), member))
 }
 
-/// Adds or replaces a member.
-pub(crate) fn put(records: &mut Records<'_>, member: &[u8], record: Bytes) {
+/// Adds or replaces a member, whose record consists of these parts.
+pub(crate) fn put(records: &mut Records<'_>, member: &[u8], parts: &[&[u8]]) {
     let place = place(records.generation(), member);
-    records.put(Table::Members, &place, record);
+    records.put_parts(Table::Members, &place, parts);
 }
 
 /// Removes an existing member.

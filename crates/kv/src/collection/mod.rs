@@ -108,13 +108,12 @@ impl<'a> Evaluation<'a> {
         if let Some(generation) = record.head.generation {
             let mut copies = Records::new(self.view, slot.data_key(), version);
             Records::new(self.view, record.data_key(), generation).each(&mut |rest, record| {
-                let record = Bytes::copy_from_slice(record);
                 match rest.split_first() {
                     // Members get a new place, since their hash depends on the generation.
                     Some((table, place)) if *table == Table::Members as u8 => {
-                        members::put(&mut copies, members::of_place(place), record);
+                        members::put(&mut copies, members::of_place(place), &[record]);
                     }
-                    _ => copies.put_at(rest, record),
+                    _ => copies.put_at(rest, Bytes::copy_from_slice(record)),
                 }
                 ControlFlow::Continue(())
             })?;

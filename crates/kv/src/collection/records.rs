@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
-use dstore_storage::Direction;
 use dstore_storage::layout::collection;
 use dstore_storage::layout::key::{self, KeyBuf};
+use dstore_storage::{Direction, join};
+use smallvec::SmallVec;
 
 use crate::change::{Change, Changes};
 use crate::error::ViewError;
@@ -81,6 +82,11 @@ pub(crate) fn is_of(data_key: &[u8], table: Table) -> bool {
     sub.is_ok_and(|sub| collection::decode(sub).is_some_and(|(_, number, _)| number == table as u8))
 }
 
+/// The parts of a record with `new` in place of some of its bytes.
+pub(crate) fn spliced<'a>(record: &'a [u8], (start, end): (usize, usize), new: &'a [u8]) -> [&'a [u8]; 3] {
+    [&record[..start], new, &record[end..]]
+}
+
 impl<'a> Records<'a> {
     /// The records of one generation of the collection whose head is at `data_key`.
     pub(crate) fn new(view: &'a dyn View, data_key: &[u8], generation: u64) -> Records<'a> {
@@ -127,13 +133,25 @@ impl<'a> Records<'a> {
 
     /// Writes a record.
     pub(crate) fn put(&mut self, table: Table, rest: &[u8], record: Bytes) {
-        let key = Bytes::copy_from_slice(&self.at(table, rest));
+        let key = join(&[&self.at(table, rest)]);
+        self.changed.0.insert(key, Some(record));
+    }
+
+    /// Writes a record that consists of these parts. It shares one allocation with its key.
+    pub(crate) fn put_parts(&mut self, table: Table, rest: &[u8], parts: &[&[u8]]) {
+        let (key, record) = {
+            let key = self.at(table, rest);
+            let mut all = SmallVec::<[&[u8]; 4]>::from_slice(&[&key]);
+            all.extend_from_slice(parts);
+            let mut record = join(&all);
+            (record.split_to(key.len()), record)
+        };
         self.changed.0.insert(key, Some(record));
     }
 
     /// Removes an existing record.
     pub(crate) fn remove(&mut self, table: Table, rest: &[u8]) {
-        let key = Bytes::copy_from_slice(&self.at(table, rest));
+        let key = join(&[&self.at(table, rest)]);
         self.changed.0.insert(key, None);
     }
 

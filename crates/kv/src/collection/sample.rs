@@ -59,8 +59,13 @@ pub(crate) trait Sampled {
     }
 
     /// The members at these positions, which are sorted and may repeat; fewer if some have expired.
-    fn at(&self, evaluation: &Evaluation<'_>, records: &Records<'_>, positions: &[u64]) -> Result<Vec<Member>, Stop> {
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+    fn at(
+        &self,
+        evaluation: &Evaluation<'_>,
+        records: &Records<'_>,
+        positions: &[u64],
+        room: &mut ReplyRoom,
+    ) -> Result<Vec<Member>, Stop> {
         let (mut names, mut positions, mut at) = (Vec::new(), positions.iter().peekable(), 0);
         members::walk(records, 0, &mut |member, _| {
             let mut times = 0;
@@ -92,31 +97,26 @@ pub(crate) trait Sampled {
         if count < 0 {
             if self.len() > 0 {
                 room.has_for(wanted)?;
+                evaluation.spend(wanted as usize * DRAW_BYTES)?;
             }
+            let mut found = Vec::new();
             if walks && let Some(records) = self.records() {
                 let mut positions: Vec<u64> = (0..wanted).map(|_| below(evaluation, self.len())).collect();
                 positions.sort_unstable();
-                let mut found = self.at(evaluation, records, &positions)?;
+                found = self.at(evaluation, records, &positions, &mut room)?;
                 for last in (1..found.len()).rev() {
                     found.swap(last, below(evaluation, last as u64 + 1) as usize);
                 }
-                while (found.len() as u64) < wanted
-                    && let Some(drawn) = self.draw(evaluation)?
-                {
-                    found.push(drawn);
-                }
-                return Ok(found);
             }
             let all = if self.records().is_some() { Vec::new() } else { self.all(evaluation)? };
-            let mut found = Vec::new();
-            for _ in 0..wanted {
+            for _ in found.len() as u64..wanted {
                 let drawn = if all.is_empty() {
                     self.draw(evaluation)?
                 } else {
                     Some(all[below(evaluation, all.len() as u64) as usize].clone())
                 };
                 let Some((member, beside)) = drawn else { break };
-                evaluation.spend(DRAW_BYTES + member.len() + beside.len())?;
+                evaluation.spend(member.len() + beside.len())?;
                 room.take(member.len() + beside.len())?;
                 found.push((member, beside));
             }
@@ -128,12 +128,14 @@ pub(crate) trait Sampled {
         {
             let mut found = BTreeMap::new();
             if walks {
+                room.has_for(wanted)?;
+                evaluation.spend(wanted as usize * DRAW_BYTES)?;
                 let mut positions = BTreeSet::new();
                 while (positions.len() as u64) < wanted {
                     positions.insert(below(evaluation, self.len()));
                 }
                 let positions: Vec<u64> = positions.into_iter().collect();
-                found.extend(self.at(evaluation, records, &positions)?);
+                found.extend(self.at(evaluation, records, &positions, &mut room)?);
             }
             for _ in 0..wanted.saturating_mul(8) {
                 if found.len() as u64 == wanted {

@@ -179,7 +179,7 @@ fn positions_are_those_of_a_walk_while_changes_wait() {
 fn members(count: u32) -> Data {
     let mut data = Data::default();
     let mut records = data.records();
-    (0..count).for_each(|member| members::put(&mut records, member.to_string().as_bytes(), Bytes::from_static(b"v")));
+    (0..count).for_each(|member| members::put(&mut records, member.to_string().as_bytes(), &[b"v"]));
     let mut changes = Changes::new();
     records.store(&mut changes);
     data.apply(changes);

@@ -69,10 +69,10 @@ impl Field {
         }
     }
 
-    fn encode(value: &[u8], deadline_ms: Option<u64>) -> Bytes {
+    fn put(records: &mut Records<'_>, name: &[u8], value: &[u8], deadline_ms: Option<u64>) {
         match deadline_ms {
-            None => Bytes::from([&[0], value].concat()),
-            Some(deadline_ms) => Bytes::from([&[1], &deadline_ms.to_be_bytes()[..], value].concat()),
+            None => members::put(records, name, &[&[0], value]),
+            Some(deadline_ms) => members::put(records, name, &[&[1], &deadline_ms.to_be_bytes(), value]),
         }
     }
 }
@@ -216,7 +216,7 @@ impl<'a> Hash<'a> {
                 let before = members::get(records, name)?;
                 let before_ms = before.as_ref().and_then(deadline_of);
                 move_deadline(records, name, before_ms, deadline_ms);
-                members::put(records, name, Field::encode(value, deadline_ms));
+                Field::put(records, name, value, deadline_ms);
                 (before.is_none(), before_ms)
             }
         };
@@ -246,7 +246,7 @@ impl<'a> Hash<'a> {
         let mut records = Records::new(evaluation.view, self.slot.data_key(), generation);
         self.each_stored(&mut |name, field| {
             move_deadline(&mut records, &name, None, field.deadline_ms);
-            members::put(&mut records, &name, Field::encode(&field.value, field.deadline_ms));
+            Field::put(&mut records, &name, &field.value, field.deadline_ms);
             ControlFlow::Continue(())
         })?;
         self.fields = Fields::Large(records);

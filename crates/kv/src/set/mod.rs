@@ -157,7 +157,7 @@ impl<'a> Set<'a> {
                 integers.insert(parse_i64(member).expect("only integers keep this encoding"));
             }
             Members::Small(listpack) => listpack.edit().push(member),
-            Members::Large(records) => members::put(records, member, Bytes::new()),
+            Members::Large(records) => members::put(records, member, &[]),
         }
         self.enlarge(evaluation)?;
         Ok(true)
@@ -177,7 +177,7 @@ impl<'a> Set<'a> {
         self.version = Some(generation);
         let mut records = Records::new(evaluation.view, self.slot.data_key(), generation);
         self.each(&mut |member| {
-            members::put(&mut records, &member, Bytes::new());
+            members::put(&mut records, &member, &[]);
             Ok(ControlFlow::Continue(()))
         })?;
         self.members = Members::Large(records);

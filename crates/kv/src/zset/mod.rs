@@ -231,9 +231,9 @@ impl<'a> SortedSet<'a> {
         let left = to.saturating_sub(from).saturating_sub(skip);
         let wanted = left.min(take);
         if reverse {
-            large.each(from + left - wanted, from + left, true, visit)
+            large.each_reversed(from + left - wanted, from + left, visit)
         } else {
-            large.each(from + skip, from + skip + wanted, false, visit)
+            large.each(from + skip, from + skip + wanted, visit)
         }
     }
 

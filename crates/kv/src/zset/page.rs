@@ -16,7 +16,7 @@ use super::place::{place, score_of};
 use crate::collection::counts::{Counts, Found};
 use crate::collection::late::Late;
 use crate::collection::members;
-use crate::collection::records::{Records, Table};
+use crate::collection::records::{Records, Table, spliced};
 use crate::error::ViewError;
 use crate::stop::Stop;
 use crate::value::Record;
@@ -51,6 +51,10 @@ struct Entry<'p> {
 impl Entry<'_> {
     fn place(&self) -> Vec<u8> {
         [self.score, self.member].concat()
+    }
+
+    fn show(&self, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        visit(self.member, score_of(self.score).unwrap_or(f64::NAN))
     }
 
     /// Compares it with a place.
@@ -106,17 +110,17 @@ fn encode(place: &[u8]) -> Vec<u8> {
     entry
 }
 
-/// A page with another member.
-fn with(page: &[u8], place: &[u8]) -> Vec<u8> {
+/// The parts of a page with another member: its place, and its encoded entry.
+fn with<'p>(page: &'p [u8], place: &[u8], new: &'p [u8]) -> [&'p [u8]; 3] {
     let at = entries(page).find(|entry| entry.compare(place).is_gt()).map_or(page.len(), |entry| entry.start);
-    [&page[..at], &encode(place), &page[at..]].concat()
+    spliced(page, (at, at), new)
 }
 
-/// A page without one of its members.
-fn without(page: &[u8], place: &[u8]) -> Result<Vec<u8>, Stop> {
+/// The parts of a page without one of its members; none if that is its last.
+fn without<'p>(page: &'p [u8], place: &[u8]) -> Result<Option<[&'p [u8]; 3]>, Stop> {
     let entry = entries(page).find(|entry| entry.compare(place).is_eq());
     let entry = entry.ok_or_else(|| Record::corrupt(place))?;
-    Ok([&page[..entry.start], &page[entry.end..]].concat())
+    Ok((entry.end - entry.start < page.len()).then(|| spliced(page, (entry.start, entry.end), &[])))
 }
 
 /// The shortest place after one and not after the other.
@@ -149,8 +153,8 @@ impl<'a> Large<'a> {
         self.records.get(Table::Order, place)?.ok_or_else(|| Record::corrupt(place))
     }
 
-    fn put_page(&mut self, at: &[u8], page: Vec<u8>) {
-        self.records.put(Table::Order, at, page.into());
+    fn put_page(&mut self, at: &[u8], parts: &[&[u8]]) {
+        self.records.put_parts(Table::Order, at, parts);
     }
 
     /// Adds members to an empty one, in the order of their places. `count` is told of each.
@@ -162,24 +166,25 @@ impl<'a> Large<'a> {
         let (mut at, mut page, mut len, mut last) = (Vec::new(), Vec::new(), 0, Vec::new());
         for (member, score) in members {
             count(member.len())?;
-            members::put(&mut self.records, member, Bytes::copy_from_slice(&score.to_be_bytes()));
+            members::put(&mut self.records, member, &[&score.to_be_bytes()]);
             let place = place(*score, member);
             let entry = encode(&place);
             if len > 0 && page.len() + entry.len() > NEW_PAGE_BYTES_MAX {
-                self.put_page(&at, std::mem::take(&mut page));
+                self.put_page(&at, &[&page]);
+                page.clear();
                 self.counts.added(&mut self.records, &at, len)?;
                 (at, len) = (boundary(&last, &place), 0);
             }
             page.extend_from_slice(&entry);
             (last, len) = (place, len + 1);
         }
-        self.put_page(&at, page);
+        self.put_page(&at, &[&page]);
         Ok(self.counts.added(&mut self.records, &at, len)?)
     }
 
     /// Adds a member that does not exist yet.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
-        members::put(&mut self.records, member, Bytes::copy_from_slice(&score.to_be_bytes()));
+        members::put(&mut self.records, member, &[&score.to_be_bytes()]);
         self.add(place(score, member))
     }
 
@@ -187,7 +192,7 @@ impl<'a> Large<'a> {
     pub(super) fn rescore(&mut self, member: &[u8], before: f64, score: f64) -> Result<(), Stop> {
         let (before, after) = (place(before, member), place(score, member));
         if self.shift(&before, &after)? {
-            members::put(&mut self.records, member, Bytes::copy_from_slice(&score.to_be_bytes()));
+            members::put(&mut self.records, member, &[&score.to_be_bytes()]);
             return Ok(());
         }
         self.take(&before)?;
@@ -201,20 +206,18 @@ impl<'a> Large<'a> {
         if after < &to.place[..] {
             return Ok(false);
         }
-        let left = without(&self.page(&from.place)?, before)?;
-        if left.is_empty() {
+        let (old, entry) = (self.page(&from.place)?, encode(after));
+        let Some(left) = without(&old, before)? else { return Ok(false) };
+        if from.place == to.place {
+            self.put_page(&to.place, &with(&left.concat(), after, &entry));
+            return Ok(true);
+        }
+        let into = self.page(&to.place)?;
+        if into.len() + entry.len() > PAGE_BYTES_MAX {
             return Ok(false);
         }
-        let is_same = from.place == to.place;
-        let into = if is_same { left.clone().into() } else { self.page(&to.place)? };
-        let page = with(&into, after);
-        if page.len() > PAGE_BYTES_MAX {
-            return Ok(false);
-        }
-        if !is_same {
-            self.put_page(&from.place, left);
-        }
-        self.put_page(&to.place, page);
+        self.put_page(&from.place, &left);
+        self.put_page(&to.place, &with(&into, after, &entry));
         self.counts.changed_along(&mut self.records, &from, -1)?;
         self.counts.changed_along(&mut self.records, &to, 1)?;
         Ok(true)
@@ -223,7 +226,7 @@ impl<'a> Large<'a> {
     /// Adds a member to the pages.
     fn add(&mut self, place: Vec<u8>) -> Result<(), Stop> {
         let Some(mut path) = self.counts.path(&self.records, &place)? else {
-            self.put_page(&[], encode(&place));
+            self.put_page(&[], &[&encode(&place)]);
             return Ok(self.counts.added(&mut self.records, &[], 1)?);
         };
         let old = self.page(&path.place)?;
@@ -236,9 +239,9 @@ impl<'a> Large<'a> {
             path = self.counts.path(&self.records, &place)?.ok_or_else(|| Record::corrupt(&place))?;
         }
         let at = path.place.clone();
-        let page = with(&old, &place);
+        let page = with(&old, &place, &encode(&place)).concat();
         if page.len() <= PAGE_BYTES_MAX || old.is_empty() {
-            self.put_page(&at, page);
+            self.put_page(&at, &[&page]);
             return Ok(self.counts.changed_along(&mut self.records, &path, 1)?);
         }
         // Split in the middle; or at the new entry if it is the last, so that ordered insertion fills pages.
@@ -249,8 +252,8 @@ impl<'a> Large<'a> {
             if let Some(before) = before.filter(|_| entry.end > middle) {
                 let second = boundary(&before.place(), &entry.place());
                 let moved = entries(&page[entry.start..]).count() as u64;
-                self.put_page(&at, page[..entry.start].to_vec());
-                self.put_page(&second, page[entry.start..].to_vec());
+                self.put_page(&at, &[&page[..entry.start]]);
+                self.put_page(&second, &[&page[entry.start..]]);
                 self.counts.changed_along(&mut self.records, &path, 1 - moved as i64)?;
                 return Ok(self.counts.added(&mut self.records, &second, moved)?);
             }
@@ -269,12 +272,12 @@ impl<'a> Large<'a> {
     fn take(&mut self, place: &[u8]) -> Result<(), Stop> {
         let path = self.counts.path(&self.records, place)?.ok_or_else(|| Record::corrupt(place))?;
         let at = &path.place[..];
-        let left = without(&self.page(at)?, place)?;
-        if left.is_empty() {
+        let page = self.page(at)?;
+        let Some(left) = without(&page, place)? else {
             self.records.remove(Table::Order, at);
             return Ok(self.counts.removed(&mut self.records, at, 1)?);
-        }
-        self.put_page(at, left);
+        };
+        self.put_page(at, &left);
         Ok(self.counts.changed_along(&mut self.records, &path, -1)?)
     }
 
@@ -285,28 +288,41 @@ impl<'a> Large<'a> {
         Ok(before + entries(&page).take_while(|entry| entry.compare(place).is_lt()).count() as u64)
     }
 
-    /// Visits the members at these positions, in descending order if `reverse`.
-    pub(super) fn each(&self, from: u64, to: u64, reverse: bool, visit: &mut Visit<'_>) -> Result<(), Stop> {
-        let (mut from, mut to) = (from, to);
+    /// Visits the members at these positions, in ascending order.
+    pub(super) fn each(&self, mut from: u64, to: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
         while from < to {
-            let position = if reverse { to - 1 } else { from };
-            let found = self.counts.at(&self.records, position)?;
-            let Found { place, before } = found.ok_or_else(|| Record::corrupt(&position.to_be_bytes()))?;
+            let row = self.counts.row_at(&self.records, from)?.ok_or_else(|| Record::corrupt(&from.to_be_bytes()))?;
+            let mut skipped = (from - row.before) as usize;
+            for place in row.places() {
+                let (page, first) = (self.page(place)?, from);
+                for entry in entries(&page).skip(std::mem::take(&mut skipped)) {
+                    entry.show(visit)?;
+                    from += 1;
+                    if from == to {
+                        return Ok(());
+                    }
+                }
+                if from == first {
+                    return Err(Record::corrupt(place));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The same in descending order.
+    pub(super) fn each_reversed(&self, from: u64, mut to: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        while from < to {
+            let found = self.counts.at(&self.records, to - 1)?;
+            let Found { place, before } = found.ok_or_else(|| Record::corrupt(&to.to_be_bytes()))?;
             let page = self.page(&place)?;
-            let mut visit = |entry: Entry<'_>| visit(entry.member, score_of(entry.score).unwrap_or(f64::NAN));
-            // The wanted entries of this page.
             let skipped = from.saturating_sub(before) as usize;
             let wanted: Vec<Entry<'_>> = entries(&page).take((to - before) as usize).skip(skipped).collect();
             if wanted.is_empty() {
                 return Err(Record::corrupt(&place));
             }
-            if reverse {
-                wanted.iter().rev().try_for_each(|entry| visit(*entry))?;
-                to -= wanted.len() as u64;
-            } else {
-                wanted.iter().try_for_each(|entry| visit(*entry))?;
-                from += wanted.len() as u64;
-            }
+            wanted.iter().rev().try_for_each(|entry| entry.show(visit))?;
+            to -= wanted.len() as u64;
         }
         Ok(())
     }

@@ -133,6 +133,7 @@ pub(crate) struct GovernorParts<E> {
     pub(crate) limits: NodeLimits,
     pub(crate) host: Box<dyn Host>,
     pub(crate) seed: u64,
+    pub(crate) cache_seed: u64,
 }
 
 impl<E: Engine> Governor<E> {
@@ -140,8 +141,13 @@ impl<E: Engine> Governor<E> {
     pub(crate) fn new(parts: GovernorParts<E>, now: Now) -> Result<Self, NodeError> {
         let GovernorParts { engine, log, identity, founders, contacts, peer_address, pass, limits, host, seed, .. } =
             parts;
-        let gathered_max = GatheredMax { records: limits.gathered_records_max, bytes: limits.gathered_bytes_max };
-        let engine = Cached::new(engine, limits.cache_bytes_max, gathered_max);
+        let gathered_max = GatheredMax {
+            records: limits.gathered_records_max,
+            bytes: limits.gathered_bytes_max,
+            written_bytes: limits.gathered_written_bytes_max,
+        };
+        let engine = Cached::new(engine, limits.cache_bytes_max, gathered_max, parts.cache_seed);
+        engine.keep_warm(limits.warm_up_records);
         let founding: Vec<_> = founders.iter().map(|member| member.node).collect();
         let first_founder = founders.first().map(|first| first.node);
         let mut governor = Governor {

@@ -28,6 +28,33 @@ fn commands_of_one_turn_share_an_entry() {
 }
 
 #[test]
+fn commands_that_come_while_an_entry_is_synced_share_the_next() {
+    let mut driver = Driver::new();
+    let clients = [(); 4].map(|()| driver.connect());
+    clients.iter().for_each(|client| assert_eq!(driver.call(*client, "INCR n"), ""));
+    assert_eq!(driver.submitted.len(), 1);
+    driver.sync_one();
+    assert_eq!(clients.map(|client| driver.replies(client)), [":1", "", "", ""]);
+    driver.sync_one();
+    assert_eq!(clients.map(|client| driver.replies(client)), ["", ":2", ":3", ":4"]);
+}
+
+#[test]
+fn an_entry_stays_open_only_briefly_and_its_commands_have_their_own_times() {
+    let mut driver = Driver::new();
+    let [first, second, third] = [(); 3].map(|()| driver.connect());
+    driver.call(first, "SET a 1");
+    driver.call(second, "SET lock mine PX 1");
+    driver.pass(1);
+    driver.call(third, "SETNX lock yours");
+    assert_eq!(driver.submitted.len(), 1);
+    driver.pass(1);
+    assert_eq!(driver.submitted.len(), 2, "although the first is not durable");
+    driver.sync_all();
+    assert_eq!(driver.replies(third), ":1", "the lock had expired");
+}
+
+#[test]
 fn a_read_of_another_client_sees_only_what_is_durable() {
     let mut driver = Driver::new();
     let (writer, reader) = (driver.connect(), driver.connect());

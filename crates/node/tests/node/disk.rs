@@ -54,6 +54,7 @@ fn machine(place: u64, now: Now) -> Machine {
         facts: Facts { client_address: format!("10.0.0.{}:6379", place + 1), ..Facts::default() },
         host: Box::new(Nowhere),
         seed: place + 1,
+        cache_seed: 1,
     };
     let mut node = Node::new(parts, now).unwrap();
     log.sync();

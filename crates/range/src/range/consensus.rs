@@ -33,6 +33,9 @@ use crate::replica::Replica;
 use crate::validator::Validator;
 use crate::writes::Write;
 
+/// A larger entry gains little from more commands, so it is proposed at once.
+const KEPT_OPEN_BYTES_MAX: usize = 256 << 10;
+
 impl<E: Engine> Range<E> {
     /// Opens a range from disk; a new one starts with its founders. Log entries beyond the data are applied once they
     /// are known to be committed.
@@ -192,6 +195,30 @@ impl<E: Engine> Range<E> {
             && self.limits.lease_reads
             && applied.0 == self.raft.commit().0
             && self.raft.holds_lease(now)
+    }
+
+    /// Until when the open entry stays open for more commands, if at all (group commit). It does while the entry before it is
+    /// not committed, because the disks are busy with that one anyway. Fewer entries need fewer messages, syncs and wake-ups.
+    pub(super) fn open_until(&self) -> Option<Time> {
+        let has_room = self.replica.has_open() && self.replica.open_bytes() < KEPT_OPEN_BYTES_MAX;
+        let since =
+            self.commits.last_proposed_at().filter(|_| has_room && self.raft.commit() < self.raft.last().index)?;
+        Some(since + self.limits.group_commit_max)
+    }
+
+    pub(super) fn keeps_open(&self, now: Time) -> bool {
+        self.open_until().is_some_and(|until| now < until)
+    }
+
+    /// At the end of a turn: proposes the open entry, or keeps it open.
+    pub(super) fn seal_or_keep(&mut self, now: Time) {
+        if self.serving().is_some() && self.keeps_open(now) {
+            // They may be committed before the open entry is sealed.
+            self.note_own_entries();
+            self.replica.keep_open();
+        } else {
+            self.seal();
+        }
     }
 
     /// Ends the open entry and proposes it. Returns its position, if there was one.

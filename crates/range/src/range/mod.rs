@@ -184,6 +184,7 @@ impl<E: Engine> Range<E> {
         let mut deadline = self.raft.deadline();
         if self.serving().is_some() {
             deadline = deadline.min(self.line.next_end().unwrap_or(deadline));
+            deadline = deadline.min(self.open_until().unwrap_or(deadline));
             deadline = if self.is_system() { deadline } else { deadline.min(self.next_sweep) };
         }
         self.long_reads.next_end().map_or(deadline, |end| end.min(deadline))
@@ -202,7 +203,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Proposes what commands wrote as one entry, then applies and answers committed entries. True if there is more
+    /// Proposes what commands wrote as one entry, unless that stays open for more. Then applies and answers committed entries. True if there is more
     /// work for this turn.
     ///
     /// # Errors
@@ -211,7 +212,7 @@ impl<E: Engine> Range<E> {
     pub fn end_turn(&mut self, now: Now) -> Result<bool, NodeError> {
         self.go_on_behind_locks(now)?;
         self.serve_line(now)?;
-        self.seal();
+        self.seal_or_keep(now.mono);
         let has_news = self.pump(now)?;
         if !self.is_system()
             && let Some(shared) = self.replica.take_settings(&self.limits.commands.shared, &self.engine)?
@@ -225,7 +226,8 @@ impl<E: Engine> Range<E> {
         self.begin_long_reads(now);
         self.begin_long_write(now)?;
         let is_unlocked = self.long_writes.locked.is_empty() && !self.long_writes.behind.is_empty();
-        Ok(has_news || is_unlocked || self.serves_line() || (self.serving().is_some() && self.replica.has_open()))
+        let seals = self.serving().is_some() && self.replica.has_open() && !self.keeps_open(now.mono);
+        Ok(has_news || is_unlocked || self.serves_line() || seals)
     }
 
     /// The next output to carry out.

@@ -238,9 +238,7 @@ impl<E: Engine> Range<E> {
     /// Prepares the lookups of a batch with several commands. For a single one the node has done it.
     fn preload(&self, batch: &Batch) {
         if batch.items.len() > 1 {
-            let commands = || batch.items.iter().flat_map(|item| item.work.commands());
-            self.engine.preload_for(commands());
-            self.engine.preload_members(commands());
+            self.engine.preload_for(batch.items.iter().flat_map(|item| item.work.commands()));
         }
     }
 

@@ -117,11 +117,17 @@ impl Errand for Work {
     }
 }
 
+/// A job as a member of the sorted set. Some are so long that a few jobs make it a large one, with several pages.
+fn member(token: Token) -> String {
+    let width = [0, 200, 200, 900][token as usize % 4];
+    format!("{token:0width$}")
+}
+
 fn encode(step: &Step) -> Vec<u8> {
     let seconds = |wait_ms: u64| format!("{}.{:03}", wait_ms / 1000, wait_ms % 1000);
     let args: Vec<String> = match step {
         Step::Push(SCORED, tokens) => {
-            let pairs = tokens.iter().flat_map(|token| [token.to_string(), token.to_string()]);
+            let pairs = tokens.iter().flat_map(|token| [token.to_string(), member(*token)]);
             ["ZADD", SCORED].map(str::to_owned).into_iter().chain(pairs).collect()
         }
         Step::Push(queue, tokens) => {
@@ -166,8 +172,8 @@ fn outcome(step: &Step, reply: &Reply) -> Result<Outcome, &'static str> {
         (Step::Take { from, wait_ms, .. }, Reply::Array(parts)) if from[0] == SCORED => {
             let job = match &parts[..] {
                 [] if *wait_ms == 0 => return Ok(Outcome::Took(None)),
-                [job, score] if *wait_ms == 0 && job == score => job,
-                [Reply::Bulk(name), job, score] if job == score && name == SCORED => job,
+                [job, score] if *wait_ms == 0 && token(job) == token(score) => job,
+                [Reply::Bulk(name), job, score] if token(job) == token(score) && name == SCORED => job,
                 _ => return Err("no job with its score"),
             };
             token(job).map(|token| Outcome::Took(Some((SCORED, token)))).ok_or("no job")

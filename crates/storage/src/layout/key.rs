@@ -52,15 +52,22 @@ pub struct UserKey<'a> {
 }
 
 /// The key of the head record of `user_key`, for a lookup.
+#[inline]
 pub fn encode_buf(db: u8, user_key: &[u8]) -> KeyBuf {
     let (end, mut short) = (user_key.len() + 2, [0; KEY_BUF_BYTES]);
-    if end + TERMINATOR.len() <= KEY_BUF_BYTES && !user_key.contains(&0) {
+    if end + TERMINATOR.len() <= KEY_BUF_BYTES && !has_zero(user_key) {
         (short[0], short[1]) = (tag::USER, db);
         short[2..end].copy_from_slice(user_key);
         short[end..end + TERMINATOR.len()].copy_from_slice(&TERMINATOR);
         return KeyBuf::from_buf_and_len(short, end + TERMINATOR.len());
     }
     KeyBuf::from_slice(&encode(db, user_key))
+}
+
+/// For a short key, this is faster than a search that stops at the first zero.
+#[inline]
+fn has_zero(bytes: &[u8]) -> bool {
+    bytes.iter().fold(false, |found, byte| found | (*byte == 0))
 }
 
 /// The key of the head record of `user_key`, for a write.

@@ -8,7 +8,8 @@
 //! `bench-single memory` holds a million keys of 1 KB in memory, beside Valkey.
 //! `bench-single large` holds 5 GB under a budget of 512 MiB; `bench-single keys` compares 10^5, 10^6 and 10^7 keys; `bench-single
 //! cold` reads from a disk with every cache empty.
-//! A number behind that is the number of rounds; an argument behind it leaves only the rows whose names begin with it.
+//! `bench-single steady MINUTES` runs a mixed load for long, and watches latency and disk space.
+//! A number behind the others is the number of rounds; an argument behind it leaves only the rows whose names begin with it.
 //!
 //! The closing lines are `ratio NAME VALUE`, ours over theirs for throughput, theirs over ours for CPU time: higher is
 //! better.
@@ -19,6 +20,7 @@ mod cold;
 mod keys;
 mod large;
 mod memory;
+mod steady;
 
 use std::path::Path;
 use std::time::Duration;
@@ -89,7 +91,11 @@ fn main() -> anyhow::Result<()> {
     let mut arguments = std::env::args().skip(1);
     let what = arguments.next().unwrap_or_else(|| "all".to_owned());
     let program = if what == "base" { arguments.next() } else { None };
-    let rounds_usual = if what == "base" { base::ROUNDS } else { ROUNDS };
+    let rounds_usual = match what.as_str() {
+        "base" => base::ROUNDS,
+        "steady" => steady::MINUTES,
+        _ => ROUNDS,
+    };
     let rounds = arguments.next().map_or(Ok(rounds_usual), |rounds| rounds.parse())?;
     let only = arguments.next().unwrap_or_default();
     match what.as_str() {
@@ -97,9 +103,12 @@ fn main() -> anyhow::Result<()> {
         "large" => large::run(),
         "keys" => keys::run(rounds),
         "memory" => memory::run(rounds),
+        "steady" => steady::run(rounds),
         "cold" => cold::run(rounds),
         "base" => beside_base(Path::new(&program.context("bench-single base PROGRAM")?), rounds, &only),
-        other => bail!("bench-single [all | base PROGRAM | memory | large | keys | cold] [ROUNDS] [ROWS], not {other}"),
+        other => bail!(
+            "bench-single [all | base PROGRAM | memory | large | keys | cold | steady] [ROUNDS] [ROWS], not {other}"
+        ),
     }
 }
 

@@ -122,6 +122,7 @@ impl Cluster {
             facts: Facts { client_address: format!("client{id}:1"), ..Facts::default() },
             host: Box::new(Nowhere),
             seed: 100 * id + incarnation,
+            cache_seed: 1,
         };
         let node = Node::new(parts, self.now).unwrap();
         log.sync();

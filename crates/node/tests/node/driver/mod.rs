@@ -95,11 +95,12 @@ impl Driver {
             contacts: Vec::new(),
             peer_address: String::new(),
             pass: Bytes::from_static(b"sixteen or more random bytes"),
-            // Tests make the engine fail, which it should then do at once.
-            limits: NodeLimits { gathered_records_max: 0, ..limits },
+            // Tests make the engine fail, which it should then do at once; and they make it cold.
+            limits: NodeLimits { gathered_records_max: 0, warm_up_records: 0, ..limits },
             facts: Facts::default(),
             host: Box::new(Nowhere),
             seed: 7 + starts,
+            cache_seed: 1,
         };
         let node = Node::new(parts, now).unwrap();
         log.sync();

@@ -1,0 +1,95 @@
+//! [`Known`]: a record as the cache holds it. Key and value share one allocation.
+
+use bytes::Bytes;
+use dstore_storage::join;
+
+/// Larger values are not cached here: the engine's block cache serves them as well.
+pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// Memory of an allocation besides its bytes: the reference count, and the least that the allocator rounds up.
+const BLOCK_OVERHEAD_BYTES: usize = 32;
+
+/// The unit in which the processor loads memory.
+const LINE_BYTES: usize = 64;
+
+/// So much of a record is loaded in advance. The processor notices by itself that a longer one is read in order.
+const LOADED_BYTES_MAX: usize = 640;
+
+/// The cached state of a key.
+pub(crate) struct Known {
+    /// The key followed by its value.
+    block: Bytes,
+    key_len: u32,
+    presence: Presence,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    /// The value is in the block.
+    Here,
+    /// There is no such record.
+    Absent,
+    /// The record exists, but its value is not cached.
+    Elsewhere,
+}
+
+impl Known {
+    /// Copies a record, since the caller's slices may keep a larger buffer alive. Without a value, the key is absent.
+    pub(crate) fn new(key: &[u8], value: Option<&[u8]>) -> Known {
+        let key_len = u32::try_from(key.len()).expect("keys are bounded far below 4 GiB");
+        let presence = if value.is_some() { Presence::Here } else { Presence::Absent };
+        Known { block: join(&[key, value.unwrap_or_default()]), key_len, presence }
+    }
+
+    /// Copies a record, but no value that the cache would refuse.
+    pub(crate) fn unless_long(key: &[u8], value: &[u8]) -> Known {
+        if value.len() > VALUE_BYTES_MAX { Known::elsewhere(key) } else { Known::new(key, Some(value)) }
+    }
+
+    /// A record that exists, without its value.
+    pub(crate) fn elsewhere(key: &[u8]) -> Known {
+        Known { presence: Presence::Elsewhere, ..Known::new(key, None) }
+    }
+
+    pub(crate) fn key(&self) -> &[u8] {
+        &self.block[..self.key_len as usize]
+    }
+
+    /// Key and value, in this record's memory.
+    pub(crate) fn share(&self) -> (Bytes, Option<Bytes>) {
+        (self.block.slice(..self.key_len as usize), self.value())
+    }
+
+    fn value(&self) -> Option<Bytes> {
+        (self.presence == Presence::Here).then(|| self.block.slice(self.key_len as usize..))
+    }
+
+    /// The answer to a lookup: `Some(None)` if the key is absent, `None` if its value is elsewhere.
+    pub(super) fn answer(&self) -> Option<Option<Bytes>> {
+        (self.presence != Presence::Elsewhere).then(|| self.value())
+    }
+
+    pub(super) fn is_absent(&self) -> bool {
+        self.presence == Presence::Absent
+    }
+
+    pub(super) fn value_bytes(&self) -> usize {
+        self.block.len() - self.key_len as usize
+    }
+
+    /// Its memory. The allocator rounds sizes up by an eighth on average.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.block.len() + self.block.len() / 8 + BLOCK_OVERHEAD_BYTES
+    }
+
+    /// Reads a byte of each line, so that the processor loads them together instead of one after the other. The result means nothing.
+    #[inline]
+    pub(super) fn load(&self) -> u8 {
+        let loaded = &self.block[..self.block.len().min(LOADED_BYTES_MAX)];
+        let (mut all, mut at) = (loaded.last().copied().unwrap_or(0), 0);
+        while let Some(byte) = loaded.get(at) {
+            (all, at) = (all ^ byte, at + LINE_BYTES);
+        }
+        all
+    }
+}
