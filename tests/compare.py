@@ -42,7 +42,7 @@ def ask(client, questions):
 
 
 def read(client, keys):
-    """The type, the value and the remaining time of each key."""
+    """The type, the value and the deadline of each key."""
     kinds = ask(client, [lambda to, key=key: to.type(key) for key in keys])
     asked = [key for key, kind in zip(keys, kinds) if kind in READERS]
     questions = [lambda to, key=key, kind=kind: READERS[kind][0](to, key) for key, kind in zip(keys, kinds) if kind in READERS]
@@ -52,7 +52,7 @@ def read(client, keys):
             values[key] = stream(client, key)
         elif kind in READERS and READERS[kind][1]:
             values[key] = READERS[kind][1](values[key])
-    expiries = ask(client, [lambda to, key=key: to.pttl(key) for key in keys])
+    expiries = ask(client, [lambda to, key=key: to.pexpiretime(key) for key in keys])
     return [(kind, values.get(key), expiry) for key, kind, expiry in zip(keys, kinds, expiries)]
 
 

@@ -140,7 +140,7 @@ fn nothing_is_taken_for_one_who_hangs_up_just_before_a_push() {
 #[test]
 fn clients_that_look_in_vain_look_once_and_not_all_in_one_turn() {
     // A turn has time for about twenty looks at fifty streams.
-    let mut driver = Driver::with_limits(NodeLimits { portion_bytes_max: 40_000, ..limits() });
+    let mut driver = Driver::with_limits(NodeLimits { portion_bytes_max: 160_000, ..limits() });
     let streams: Vec<String> = (0..50).map(|number| format!("s{number}")).collect();
     let read = format!("XREAD BLOCK 0 STREAMS {}{}", streams.join(" "), " 9999999999999-0".repeat(50));
     for _ in 0..50 {
