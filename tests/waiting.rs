@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use dstore_e2e::ask;
 use dstore_testkit::client::{Reply, pack};
 use dstore_testkit::cluster::{Dialer, Plan};
 use dstore_testkit::process::PATIENCE;
@@ -111,6 +112,25 @@ fn jobs_are_handed_out_once_though_leaders_die() {
     assert!(unknown.is_empty(), "never pushed: {unknown:?}");
     assert!(missing(&book) <= book.uncertain, "{} are lost, {} waits are in doubt", missing(&book), book.uncertain);
     assert!(pushed.len() as u64 > JOBS_EACH * kills as u64, "only {} jobs were pushed", pushed.len());
+}
+
+#[test]
+fn nothing_is_popped_for_the_clients_of_a_node_that_died() {
+    let mut cluster = Plan::new("dead-waiters").start();
+    let leader = cluster.leader();
+    let follower = cluster.others(leader)[0];
+    let mut worker = cluster.dialer().connect(cluster.address(follower), PATIENCE).unwrap();
+    worker.send(b"BLPOP jobs 0\r\n").unwrap();
+    cluster.wait("the worker to wait", |cluster| {
+        cluster.info(follower, "clients", "blocked_clients").filter(|count| count == "1")
+    });
+    // This follows the BLPOP to the leader.
+    ask(&cluster, follower, &["SET", "k", "v"]);
+    cluster.kill(follower);
+    cluster.restart(follower);
+    cluster.wait_all_equal();
+    assert_eq!(ask(&cluster, leader, &["RPUSH", "jobs", "one"]), Reply::Integer(1));
+    assert_eq!(ask(&cluster, leader, &["LLEN", "jobs"]), Reply::Integer(1));
 }
 
 #[test]

@@ -145,12 +145,15 @@ impl<'a> Options<'a> {
     fn sort(&self, evaluation: &Evaluation<'_>, elements: Vec<Bytes>, by_name: bool) -> Result<Vec<Bytes>, Stop> {
         let by = self.by.filter(|_| !by_name);
         let mut weighed = Vec::with_capacity(elements.len());
+        let mut room = ReplyRoom::new(evaluation.context.limits);
         for element in elements {
             let value = match by {
                 Some(pattern) => look_up(evaluation, pattern, &element)?,
                 None => Some(element.clone()),
             };
             let weight = if self.alpha || by_name {
+                // All weights are in memory at once.
+                room.take(value.as_ref().map_or(0, Bytes::len))?;
                 Weight::Text(value)
             } else {
                 let number = value.map_or(Some(0.0), |value| parse_score(&value));

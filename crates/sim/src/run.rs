@@ -225,12 +225,17 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool) -> NodeLimits 
         read_bytes_max: *Random::new(!seed.rotate_left(1)).pick(&[128 << 20, 128 << 20, 20_000, 1_500]),
         // Sometimes so few that a collection is logged in portions.
         staged_records_max: *Random::new(!seed.rotate_left(2)).pick(&[4_000, 20, 3]),
-        // Often none, since a warm cache reads nothing from the engine. Sometimes the cache is too small for the data.
-        warm_up_records: [3, 0, 8_192, 0][seed as usize % 4],
-        cache_bytes_max: if seed.is_multiple_of(7) { 20_000 } else { 16 << 20 },
-        group_commit_max: Duration::from_millis([0, 2, 2, 2, 20][seed as usize % 5]),
+        warm_up_records: 0,
+        group_commit_max: Duration::ZERO,
         ..NodeLimits::default()
     };
+    // A third of the seeds does without these: a warm cache reads nothing from the engine, and group commit has few entries in flight.
+    if seed % 3 != 1 {
+        limits.warm_up_records = [3, 3, 8_192, 0][seed as usize % 4];
+        limits.group_commit_max = Duration::from_millis([0, 2, 2, 2, 20][seed as usize % 5]);
+        // Sometimes too small for the data.
+        limits.cache_bytes_max = if seed.is_multiple_of(7) { 20_000 } else { limits.cache_bytes_max };
+    }
     limits.commands.measures_scripts = false;
     limits
 }

@@ -21,6 +21,9 @@ use crate::error::ViewError;
 use crate::layer::{Bounds, Layer, scan_through};
 use crate::view::{View, Visitor};
 
+/// Room for a key behind its prefix that is kept for the next lookup.
+const KEPT_KEY_BYTES_MAX: usize = 1 << 10;
+
 /// The part of a collection that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -107,6 +110,15 @@ impl<'a> Records<'a> {
         key.push(table as u8);
         key.extend_from_slice(rest);
         key
+    }
+
+    /// Frees the memory of the last key if it was long: a command may have thousands of collections open.
+    #[inline]
+    pub(super) fn free_long_key(&self) {
+        let mut key = self.key.borrow_mut();
+        if key.capacity() > self.prefix_len + KEPT_KEY_BYTES_MAX {
+            *key = key[..self.prefix_len].to_vec();
+        }
     }
 
     fn prefix(&self) -> KeyBuf {

@@ -141,6 +141,7 @@ impl<E: Engine> Range<E> {
     /// The connection to another node is lost.
     pub fn peer_lost(&mut self, now: Time, peer: NodeId) {
         self.raft.peer_lost(now, peer);
+        self.leave_line_of(peer.0);
     }
 
     /// Proposes a change of members as one configuration change.

@@ -187,6 +187,14 @@ impl<E: Engine> Range<E> {
         }
     }
 
+    /// Removes the blocked batches of a node that may have died: nobody would get the elements that they take. If it lives, it
+    /// sends them again, with their times of arrival.
+    pub(super) fn leave_line_of(&mut self, node: u64) {
+        for origin in self.line.origins().filter(|origin| origin.node == node).collect::<Vec<_>>() {
+            self.leave_line(origin);
+        }
+    }
+
     /// Ends a client's wait early: CLIENT UNBLOCK.
     pub fn unblock(&mut self, now: Now, node: u64, unblock: &Unblock) {
         if self.serving().is_none() {
