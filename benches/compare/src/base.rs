@@ -95,7 +95,7 @@ mod tests {
         };
         let run = |build: &Build, _, _| {
             said.borrow_mut().push(name(*build));
-            Ok(Run { figures: Figures { requests: 1, rate: 1.0, p50_ms: 1.0, p99_ms: 1.0 }, cpu_us: 1.0 })
+            Ok(Run { figures: Figures { requests: 1, rate: 1.0, p50_ms: 1.0, p99_ms: 1.0, p999_ms: 1.0 }, cpu_us: 1.0 })
         };
         let row = Row { title: "set".to_owned(), ratios: ("set".to_owned(), "cpu-set".to_owned()) };
         compare(&[row], 9, start, run).unwrap();

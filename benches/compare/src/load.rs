@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
@@ -24,6 +24,9 @@ pub const UNTIL_FILLED: Duration = Duration::from_secs(3600);
 /// How long no reply at all may come.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Each distinct value is a part of these bytes.
+static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| noise(16 << 20, 1));
+
 /// What is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
@@ -41,6 +44,10 @@ pub enum Verb {
     Fill(usize),
     /// Three reads to one write of a value of so many bytes.
     Mixed(usize),
+    /// A fill whose values all differ, so that compression saves little.
+    FillDistinct(usize),
+    /// As many reads as writes of such values.
+    MixedDistinct(usize),
     /// A command on a collection of as many members as there are keys. One that takes members away ends when so many are gone.
     Ask(Ask),
 }
@@ -48,7 +55,7 @@ pub enum Verb {
 impl Verb {
     /// Whether a run ends when as many requests are answered as there are keys.
     fn is_counted(self) -> bool {
-        matches!(self, Verb::Fill(_) | Verb::Ask(Ask::Lpop))
+        matches!(self, Verb::Fill(_) | Verb::FillDistinct(_) | Verb::Ask(Ask::Lpop))
     }
 }
 
@@ -76,6 +83,8 @@ pub struct Figures {
     pub p50_ms: f64,
     /// 99 of 100 were.
     pub p99_ms: f64,
+    /// 999 of 1,000 were.
+    pub p999_ms: f64,
 }
 
 /// The name of a key. All are equally long.
@@ -115,6 +124,7 @@ impl Load {
             rate: latencies.total() as f64 / begun.map_or(0.0, |begun| begun.elapsed().as_secs_f64()),
             p50_ms: latencies.at(0.5),
             p99_ms: latencies.at(0.99),
+            p999_ms: latencies.at(0.999),
         })
     }
 }
@@ -157,6 +167,10 @@ impl Run {
         self.heard.elapsed() > PATIENCE
     }
 
+    fn set_distinct(&mut self, output: &mut Vec<u8>, key: &str, bytes: usize) {
+        pack(output, &[b"SET", key.as_bytes(), &NOISE[self.random.choose(NOISE.len() - bytes)..][..bytes]]);
+    }
+
     fn request(&mut self, output: &mut Vec<u8>) {
         let (keys, number) = (self.load.keys, self.made);
         self.made += 1;
@@ -179,6 +193,11 @@ impl Run {
                 pack(output, &[b"KV.RANGE", first.as_bytes(), b"key;", b"LIMIT", many.to_string().as_bytes()]);
             }
             Verb::Fill(_) => pack(output, &[b"SET", key(number).as_bytes(), &self.value]),
+            Verb::FillDistinct(bytes) => self.set_distinct(output, &key(number), bytes),
+            Verb::MixedDistinct(bytes) => match (random_key(), self.random.choose(2)) {
+                (key, 0) => self.set_distinct(output, &key, bytes),
+                (key, _) => pack(output, &[b"GET", key.as_bytes()]),
+            },
             Verb::Ask(ask) => ask.pack(output, keys, &mut self.random),
             Verb::Mixed(_) => {
                 let key = random_key();
@@ -236,7 +255,7 @@ pub fn trusting(authority: &Path) -> anyhow::Result<Arc<ClientConfig>> {
 }
 
 /// Bytes that do not compress to nothing.
-pub fn noise(bytes: usize, seed: u64) -> Vec<u8> {
+fn noise(bytes: usize, seed: u64) -> Vec<u8> {
     let mut random = Seeded::new(seed);
     (0..bytes).map(|_| b' ' + random.choose(90) as u8).collect()
 }

@@ -185,7 +185,8 @@ impl Load {
         let at = |part: f64| latencies[((latencies.len() - 1) as f64 * part) as usize].as_secs_f64() * 1e3;
         let requests = latencies.len();
         let rate = requests as f64 / wall.as_secs_f64();
-        let figures = Figures { requests: requests as u64, rate, p50_ms: at(0.5), p99_ms: at(0.99) };
+        let figures =
+            Figures { requests: requests as u64, rate, p50_ms: at(0.5), p99_ms: at(0.99), p999_ms: at(0.999) };
         Ok(Run::of(figures, cpu))
     }
 

@@ -3,6 +3,7 @@
 //! One client sends a command again and again, a hundred at once where one does not take long by itself, so that what is told is the work
 //! and not the way there; a write's share of a sync is in it. Another reads a key all the time, one GET after the other.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -72,7 +73,7 @@ pub(crate) fn run(members_max: usize) -> anyhow::Result<()> {
         columns.push(measure_all(*members)?);
     }
     println!(
-        "microseconds a command; in brackets the longest that a GET of another client took meanwhile, in milliseconds\n"
+        "\nmicroseconds a command; in brackets the longest that a GET of another client took meanwhile, in milliseconds\n"
     );
     println!("{:<48}{}", "members", sizes.iter().map(|members| format!("{members:>20}")).collect::<String>());
     for (at, row) in ROWS.iter().enumerate() {
@@ -89,19 +90,29 @@ pub(crate) fn run(members_max: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All lines for collections of so many members, on a node of their own.
+/// All lines for collections of so many members.
 fn measure_all(members: usize) -> anyhow::Result<Vec<Cost>> {
+    let mut costs = BTreeMap::new();
+    for (of, key) in [(Fill::Hash, "hash"), (Fill::Set, "set"), (Fill::SortedSet, "zset"), (Fill::List, "list")] {
+        costs.extend(measure_collection(of, key, members)?);
+    }
+    assert_eq!(costs.len(), ROWS.len(), "each line is about one of these keys");
+    Ok(costs.into_values().collect())
+}
+
+/// The lines about one collection, by their numbers. It has a node of its own, so that even the largest fits into memory.
+fn measure_collection(of: Fill, key: &str, members: usize) -> anyhow::Result<Vec<(usize, Cost)>> {
     let scratch = Scratch::new("bench-costs");
     let server = Dstore::on(&scratch.directory("dstore")).start(&scratch);
     let server = server.map_err(|refused| anyhow::anyhow!("dstore: {}", refused.stderr))?;
-    let fills = [(Fill::Hash, "hash"), (Fill::Set, "set"), (Fill::SortedSet, "zset"), (Fill::List, "list")];
-    for (of, key) in fills {
-        fill(server.address(), of, key, members)?;
-    }
+    let begun = Instant::now();
+    fill(server.address(), of, key, members)?;
+    println!("filled a {key} with {members} members in {:.1?}", begun.elapsed());
     let mut client = Client::connect(server.address(), PATIENCE)?;
     client.call(&[b"SET", b"other", b"1"])?;
     let mut random = Seeded::new(1);
-    ROWS.iter().map(|row| measure(&mut client, server.address(), row, members, &mut random)).collect()
+    let rows = ROWS.iter().enumerate().filter(|(_, row)| row.requests[0].split(' ').nth(1) == Some(key));
+    rows.map(|(at, row)| Ok((at, measure(&mut client, server.address(), row, members, &mut random)?))).collect()
 }
 
 fn measure(
