@@ -6,7 +6,7 @@
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};
 
-use dstore_storage::layout::{key, local, tag};
+use dstore_storage::layout::{key, local};
 use dstore_storage::snapshot::{Records, Stage};
 use dstore_storage::{EngineError, RangeId, WriteOp};
 use siphasher::sip::SipHasher13;
@@ -77,7 +77,7 @@ impl Cutter {
     }
 
     fn count(&self, key: &[u8], value: &[u8]) {
-        if key.first() == Some(&tag::USER) {
+        if key::is_users(key) {
             lock(&self.cut).keys += u64::from(key::is_head(key).unwrap_or(false));
         } else if local::count_span(self.range).contains(&key.to_vec()) {
             lock(&self.cut).keys_total += local::decode_count(value).unwrap_or(0);

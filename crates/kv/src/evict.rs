@@ -1,28 +1,50 @@
 //! Eviction: chooses keys to delete when the data has reached `maxmemory`. They are deleted through the log, like keys deleted by clients.
 //!
-//! Neither the exact size of all keys nor the least recently used key is known. So keys are sampled: their average size
-//! gives the estimate for all, and of a few sampled keys the least recently used is evicted, as in Redis.
+//! The least recently used key is not known. So a *pool* of a few hundred keys is drawn, and those of them are evicted that
+//! were used least recently. Finding a random place costs much more than reading on from there, so keys are drawn in *windows* of neighbours.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::RangeId;
-use dstore_storage::layout::{Stamp, key};
+use dstore_storage::layout::{Kind, key, local};
+use dstore_storage::{Direction, RangeId};
 
+use crate::change::Change;
 use crate::context::{Context, Mode, Outcome};
 use crate::error::ViewError;
 use crate::evaluation::Evaluation;
 use crate::events::Happening;
 use crate::happenings::evicted;
+use crate::object::{MEMORY_SAMPLES, key_bytes};
 use crate::policy::Policy;
-use crate::random::{below, random_name};
+use crate::random::{below, random_names};
 use crate::stop::Stop;
 use crate::sweep::walk_index;
 use crate::view::View;
 
-/// Number of sampled keys, of which one is evicted.
-const DRAWN: usize = 5;
+/// Windows in a pool.
+const WINDOWS: u32 = 16;
+
+/// Keys in a window of the expiry index.
+const WINDOW_KEYS: usize = 32;
+
+/// A policy that looks at the use of keys evicts at most one of so many keys in a pool.
+const ONE_OF: usize = 5;
+
+/// Keys evicted per call. Bounds how long it blocks the loop.
+const KEYS_MAX: usize = 100;
+
+/// A key that may be evicted.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Drawn {
+    /// The deadline under which the expiry index names it, if it was drawn from there.
+    deadline_ms: Option<u64>,
+    db: u8,
+    name: Bytes,
+}
 
 /// The result of an eviction.
 #[derive(Debug)]
@@ -31,12 +53,12 @@ pub struct Evicted {
     pub outcome: Outcome,
     /// Number of evicted keys.
     pub keys: u64,
-    /// Average size of the sampled keys in bytes; 0 if there are none.
-    pub mean_bytes: u64,
+    /// The estimated size of the collections whose members are left for the sweep.
+    pub orphan_bytes: u64,
 }
 
-/// Evicts up to `wanted` keys; if `wanted` is 0, only samples a few. `last_use` returns the age of a key's last use in
-/// any unit: the highest value is evicted first.
+/// Evicts keys until about `wanted_bytes` are free, but only so many in one call. `last_use` returns the age of a key's last use
+/// in any unit: the highest value is evicted first.
 ///
 /// # Errors
 /// If the view fails.
@@ -44,115 +66,132 @@ pub fn evict<'a>(
     view: &'a dyn View,
     range: RangeId,
     context: Context<'a>,
-    (policy, wanted): (Policy, usize),
+    (policy, wanted_bytes): (Policy, u64),
     last_use: &dyn Fn(&[u8]) -> u64,
 ) -> Result<Evicted, ViewError> {
-    let Mode::Write { stamp, .. } = context.mode else { panic!("an eviction is part of an entry") };
+    assert!(matches!(context.mode, Mode::Write { .. }), "an eviction is part of an entry");
     let mut evaluation = Evaluation::new(view, context);
-    match choose(&mut evaluation, (range, stamp), (policy, wanted), last_use) {
-        Ok((happened, bytes)) => {
-            let keys = happened.len() as u64;
-            let messages = evaluation.context.limits.shared.events.messages(&happened);
-            let changes = evaluation.changes;
-            let outcome = Outcome { changes, messages, ..Outcome::unchanged(Reply::OK) };
-            let mean_bytes = if bytes.is_empty() { 0 } else { bytes.iter().sum::<u64>() / bytes.len() as u64 };
-            Ok(Evicted { outcome, keys, mean_bytes })
-        }
-        Err(Stop::View(error)) => Err(error),
-        Err(Stop::Reply(_) | Stop::NeedsTime) => {
-            Ok(Evicted { outcome: Outcome::unchanged(Reply::OK), keys: 0, mean_bytes: 0 })
-        }
+    let mut choice = Choice { range, policy, last_use, happened: Vec::new(), orphan_bytes: 0 };
+    // A walk that was too long ends it too. The keys that were removed until then stay removed.
+    if let Err(Stop::View(error)) = choice.remove(&mut evaluation, wanted_bytes) {
+        return Err(error);
     }
+    let Choice { happened, orphan_bytes, .. } = choice;
+    let messages = evaluation.context.limits.shared.events.messages(&happened);
+    let outcome = Outcome { changes: evaluation.changes, messages, ..Outcome::unchanged(Reply::OK) };
+    Ok(Evicted { outcome, keys: happened.len() as u64, orphan_bytes })
 }
 
-fn choose(
-    evaluation: &mut Evaluation<'_>,
-    (range, stamp): (RangeId, Stamp),
-    (policy, wanted): (Policy, usize),
-    last_use: &dyn Fn(&[u8]) -> u64,
-) -> Result<(Vec<Happening>, Vec<u64>), Stop> {
-    let (mut happened, mut bytes, mut gone) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..wanted.max(1) {
-        let mut best: Option<(u64, u8, Bytes)> = None;
-        for _ in 0..if policy.looks_at_use() || wanted == 0 { DRAWN } else { 1 } {
-            let drawn = if policy.is_volatile() && wanted > 0 {
-                draw_volatile(evaluation, range, stamp, policy)?
-            } else {
-                draw(evaluation)?
-            };
-            let Some((db, name)) = drawn else { break };
-            let slot = evaluation.open_in(db, &name)?;
-            bytes.extend(slot.live().map(|record| (name.len() + record.len()) as u64 + RECORD_OVERHEAD_BYTES));
-            let age = if policy.looks_at_use() { last_use(slot.data_key()) } else { 0 };
-            if !gone.contains(&(db, name.clone())) && best.as_ref().is_none_or(|(oldest, ..)| age > *oldest) {
-                best = Some((age, db, name));
+/// An eviction in progress.
+struct Choice<'a> {
+    range: RangeId,
+    policy: Policy,
+    last_use: &'a dyn Fn(&[u8]) -> u64,
+    /// One for each evicted key.
+    happened: Vec<Happening>,
+    orphan_bytes: u64,
+}
+
+impl Choice<'_> {
+    fn remove(&mut self, evaluation: &mut Evaluation<'_>, mut wanted_bytes: u64) -> Result<(), Stop> {
+        let pool = self.pool(evaluation)?;
+        let share = if self.policy.looks_at_use() { pool.len().div_ceil(ONE_OF) } else { pool.len() };
+        for drawn in &pool {
+            if wanted_bytes == 0 || evaluation.changes.len() >= share.min(KEYS_MAX) {
+                break;
             }
+            wanted_bytes = wanted_bytes.saturating_sub(self.remove_one(evaluation, drawn)?);
         }
-        let Some((_, db, name)) = best.filter(|_| wanted > 0) else { break };
-        let slot = evaluation.open_in(db, &name)?;
-        happened.push(evicted(slot.data_key()));
-        evaluation.remove(&slot);
-        gone.push((db, name));
+        Ok(())
     }
-    Ok((happened, bytes))
+
+    /// Removes a key if the policy allows it. Returns about how many bytes that frees.
+    fn remove_one(&mut self, evaluation: &mut Evaluation<'_>, drawn: &Drawn) -> Result<u64, Stop> {
+        evaluation.context.db = drawn.db;
+        let slot = evaluation.open(&drawn.name)?;
+        match (slot.live(), drawn.deadline_ms) {
+            (Some(record), deadline_ms) if deadline_ms.is_none() || deadline_ms == record.head.expires_at_ms => {
+                let encoding_bytes = record.head.encoded_len() + slot.data_key().len() - drawn.name.len();
+                let mut bytes = key_bytes(evaluation, record, &drawn.name, MEMORY_SAMPLES)?;
+                evaluation.remove(&slot);
+                self.happened.push(evicted(slot.data_key()));
+                if record.head.kind != Kind::String && record.head.generation.is_some() {
+                    // It is an estimate. If too few keys are evicted, the next call makes up for it.
+                    bytes += bytes / 4;
+                    self.orphan_bytes += bytes;
+                }
+                return Ok(bytes + encoding_bytes as u64);
+            }
+            // Only a field expires.
+            (Some(record), deadline_ms) if deadline_ms == record.head.members_expire_from_ms => {}
+            // FLUSHDB has left this record in the index.
+            (_, Some(deadline_ms)) => {
+                let key = local::expiry_key(self.range, deadline_ms, slot.data_key());
+                evaluation.changes.push(Change::Sub { key, record: None });
+            }
+            (_, None) => {}
+        }
+        Ok(0)
+    }
+
+    /// Distinct keys, in the order in which they should go.
+    fn pool(&self, evaluation: &mut Evaluation<'_>) -> Result<Vec<Drawn>, Stop> {
+        let drawn = if self.policy.is_volatile() { draw_volatile(evaluation, self.range)? } else { draw(evaluation)? };
+        let mut pool = Vec::from_iter(drawn);
+        if self.policy != Policy::VolatileTtl {
+            let age = |drawn: &Drawn| (self.last_use)(&key::encode_buf(drawn.db, &drawn.name));
+            pool.sort_by_cached_key(|drawn| (Reverse(age(drawn)), evaluation.context.cursors.draw()));
+        }
+        Ok(pool)
+    }
 }
 
-/// Estimated overhead of a record besides key and value.
-const RECORD_OVERHEAD_BYTES: u64 = 64;
-
-/// A random key, from a database drawn in proportion to its number of keys.
-fn draw(evaluation: &mut Evaluation<'_>) -> Result<Option<(u8, Bytes)>, Stop> {
+/// Random keys. Each window is from a database that is drawn in proportion to its number of keys.
+fn draw(evaluation: &mut Evaluation<'_>) -> Result<BTreeSet<Drawn>, Stop> {
     let databases = 0..evaluation.context.limits.databases;
     let counts = databases.map(|db| evaluation.view.key_count(db)).collect::<Result<Vec<u64>, _>>()?;
-    let all: u64 = counts.iter().sum();
-    if all == 0 {
-        return Ok(None);
+    let (all, mut pool) = (counts.iter().sum(), BTreeSet::new());
+    for _ in 0..WINDOWS {
+        if pool.len() as u64 == all {
+            break;
+        }
+        let mut at = below(evaluation, all);
+        let db = counts.iter().position(|count| {
+            let is_here = at < *count;
+            at = at.saturating_sub(*count);
+            is_here
+        });
+        let db = db.unwrap_or(0) as u8;
+        evaluation.context.db = db;
+        pool.extend(random_names(evaluation)?.into_iter().map(|name| Drawn { deadline_ms: None, db, name }));
     }
-    let mut at = below(evaluation, all);
-    let db = counts.iter().position(|count| {
-        let is_here = at < *count;
-        at = at.saturating_sub(*count);
-        is_here
-    });
-    evaluation.context.db = db.unwrap_or(0) as u8;
-    Ok(random_name(evaluation)?.map(|name| (evaluation.context.db, name)))
+    Ok(pool)
 }
 
-/// Number of keys with an expiry from which one is drawn.
-const NEAR: usize = 16;
-
-/// A key with an expiry: the one that expires next, or one after a random time.
-fn draw_volatile(
-    evaluation: &mut Evaluation<'_>,
-    range: RangeId,
-    stamp: Stamp,
-    policy: Policy,
-) -> Result<Option<(u8, Bytes)>, Stop> {
-    let from_ms = stamp.ms() + 1;
-    let mut found = expiring(evaluation.view, range, from_ms)?;
-    if policy != Policy::VolatileTtl
-        && let Some((last_ms, ..)) = found.get(NEAR - 1)
-    {
-        // Most deadlines are at most a small multiple further ahead than this one.
-        let ahead = (last_ms - from_ms).max(1).saturating_mul(64);
-        let far = expiring(evaluation.view, range, from_ms + below(evaluation, ahead))?;
-        found = if far.is_empty() { found } else { far };
+/// Keys in the expiry index: those that expire next, and others after random times.
+fn draw_volatile(evaluation: &mut Evaluation<'_>, range: RangeId) -> Result<BTreeSet<Drawn>, ViewError> {
+    let view = evaluation.view;
+    let mut pool = BTreeSet::from_iter(expiring(view, range, evaluation.time_ms() + 1, KEYS_MAX)?);
+    let Some(from_ms) = pool.last().and_then(|drawn| drawn.deadline_ms) else { return Ok(pool) };
+    let (index, mut span_ms) = (local::expiry_span(range), 0);
+    view.scan(&index.start..&index.end, Direction::Backward, &mut |key, _| {
+        span_ms = local::decode_expiry(key).map_or(0, |(last_ms, _)| last_ms.saturating_sub(from_ms));
+        ControlFlow::Break(())
+    })?;
+    // Ever shorter spans, since the last deadline may be far behind most others.
+    for halved in 0..WINDOWS {
+        pool.extend(expiring(view, range, from_ms + below(evaluation, span_ms >> halved), WINDOW_KEYS)?);
     }
-    if found.is_empty() {
-        return Ok(None);
-    }
-    let at = if policy == Policy::VolatileTtl { 0 } else { below(evaluation, found.len() as u64) as usize };
-    let (_, db, name) = found.swap_remove(at);
-    Ok(Some((db, name)))
+    Ok(pool)
 }
 
-/// The next keys that expire after a given time, with their deadlines.
-fn expiring(view: &dyn View, range: RangeId, from_ms: u64) -> Result<Vec<(u64, u8, Bytes)>, ViewError> {
+/// The next keys in the expiry index from a given time on.
+fn expiring(view: &dyn View, range: RangeId, from_ms: u64, keys_max: usize) -> Result<Vec<Drawn>, ViewError> {
     let mut found = Vec::new();
     walk_index(view, range, from_ms, u64::MAX, &mut |deadline_ms, data_key| {
         let name = key::decode(data_key).ok().filter(|name| name.sub.is_empty());
-        found.extend(name.map(|name| (deadline_ms, name.db, name.key.into())));
-        if found.len() < NEAR { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        found.extend(name.map(|name| Drawn { deadline_ms: Some(deadline_ms), db: name.db, name: name.key.into() }));
+        if found.len() < keys_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     Ok(found)
 }

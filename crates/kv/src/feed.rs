@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::layout::feed::{self, Feed, What};
-use dstore_storage::layout::{Head, Kind, Stamp, key, tag};
+use dstore_storage::layout::{Head, Kind, Stamp, key};
 use dstore_storage::{Direction, WriteOp};
 
 use crate::change::Change;
@@ -265,7 +265,7 @@ fn change_of(op: &WriteOp) -> Option<(Bytes, Bytes)> {
             Some((data_key.clone(), feed::encode_change(What::Removed, &named(data_key)?.key, b"")))
         }
         WriteOp::DeleteRange { start, .. } => {
-            let is_database = start.len() <= 2 && start.first() == Some(&tag::USER);
+            let is_database = start.len() <= 2 && key::is_users(start);
             is_database.then(|| (start.clone(), feed::encode_change(What::Emptied, b"", b"")))
         }
     }

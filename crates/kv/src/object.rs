@@ -14,6 +14,7 @@ use crate::hash::Hash;
 use crate::list::List;
 use crate::number::parse_i64;
 use crate::set::Set;
+use crate::size::RECORD_OVERHEAD_BYTES;
 use crate::stop::Stop;
 use crate::stream::Stream;
 use crate::value::Record;
@@ -29,7 +30,7 @@ const SHARED_INTEGERS: i64 = 10_000;
 const SHARED_REFERENCES: i64 = i32::MAX as i64;
 
 /// Default number of members that MEMORY USAGE samples.
-const MEMORY_SAMPLES: usize = 5;
+pub(crate) const MEMORY_SAMPLES: usize = 5;
 
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that \
     when switching between policies at runtime LRU and LFU data will take some time to adjust.";
@@ -96,9 +97,6 @@ pub(crate) fn freq(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     }
 }
 
-/// A generous estimate of a record's overhead besides key and value: version, lengths, blocks of the engine.
-const RECORD_OVERHEAD_BYTES: usize = 64;
-
 /// `MEMORY USAGE key [SAMPLES count]`: approximate size of the key's records. Strings need no sampling.
 pub(crate) fn memory_usage(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut samples = MEMORY_SAMPLES;
@@ -118,9 +116,12 @@ pub(crate) fn memory_usage(evaluation: &mut Evaluation<'_>, command: Command<'_>
     let Some(record) = evaluation.read(key)? else {
         return Ok(Reply::Null);
     };
-    let bytes = key.len() + record.len() + RECORD_OVERHEAD_BYTES;
-    let more = member_bytes(evaluation, &record, key, samples)?;
-    Ok(Reply::Integer(i64::try_from(bytes as u64 + more).unwrap_or(i64::MAX)))
+    Ok(Reply::Integer(i64::try_from(key_bytes(evaluation, &record, key, samples)?).unwrap_or(i64::MAX)))
+}
+
+/// The estimated size of a key in the selected database, with all its records.
+pub(crate) fn key_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], samples: usize) -> Result<u64, Stop> {
+    Ok((key.len() + record.len() + RECORD_OVERHEAD_BYTES) as u64 + member_bytes(evaluation, record, key, samples)?)
 }
 
 /// The estimated size of a large collection's records, from `samples` of them.

@@ -32,51 +32,52 @@ const TRIES: usize = 16;
 
 /// `RANDOMKEY`
 pub(crate) fn randomkey(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<Reply, Stop> {
-    Ok(random_name(evaluation)?.map_or(Reply::Null, Reply::Bulk))
+    let mut names = random_names(evaluation)?;
+    if names.is_empty() {
+        return Ok(Reply::Null);
+    }
+    let chosen = below(evaluation, names.len() as u64) as usize;
+    Ok(Reply::Bulk(names.swap_remove(chosen)))
 }
 
-/// A random existing key of the selected database.
-pub(crate) fn random_name(evaluation: &mut Evaluation<'_>) -> Result<Option<Bytes>, Stop> {
+/// Neighbouring keys at a random place of the selected database; all of them if it is small.
+pub(crate) fn random_names(evaluation: &mut Evaluation<'_>) -> Result<Vec<Bytes>, Stop> {
     let span = key::db_span(evaluation.context.db);
     let count = evaluation.view.key_count(evaluation.context.db)?;
     if count <= COUNTED_KEYS_MAX {
-        return pick(evaluation, span, COUNTED_KEYS_MAX as usize);
+        return live_names(evaluation, span, COUNTED_KEYS_MAX as usize);
     }
     for _ in 0..TRIES {
         let start = draw_position(evaluation, span.clone())?;
-        let found = pick(evaluation, start..span.end.clone(), WINDOW_KEYS)?;
-        if found.is_some() {
+        let found = live_names(evaluation, start..span.end.clone(), WINDOW_KEYS)?;
+        if !found.is_empty() {
             return Ok(found);
         }
     }
     // Nearly everything has expired: take the first key that has not.
-    let mut found = None;
+    let mut found = Vec::new();
     walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
         if !evaluation.is_live(&entry.head)? {
             return Ok(ControlFlow::Continue(()));
         }
-        found = Some(Bytes::from(entry.user_key));
+        found.push(Bytes::from(entry.user_key));
         Ok(ControlFlow::Break(()))
     })?;
     Ok(found)
 }
 
-/// One of the first `window` keys in a span, chosen uniformly; none if all are expired.
-fn pick(evaluation: &mut Evaluation<'_>, span: Range<Vec<u8>>, window: usize) -> Result<Option<Bytes>, Stop> {
+/// Those of the first `window` keys in a span that are not expired.
+fn live_names(evaluation: &Evaluation<'_>, span: Range<Vec<u8>>, window: usize) -> Result<Vec<Bytes>, Stop> {
     let mut left = window;
     let mut keys = Vec::new();
     walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
         if evaluation.is_live(&entry.head)? {
-            keys.push(entry.user_key);
+            keys.push(Bytes::from(entry.user_key));
         }
         left -= 1;
         Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
-    if keys.is_empty() {
-        return Ok(None);
-    }
-    let chosen = below(evaluation, keys.len() as u64) as usize;
-    Ok(Some(Bytes::from(keys.swap_remove(chosen))))
+    Ok(keys)
 }
 
 /// A random position among the keys of a database.

@@ -30,6 +30,9 @@ pub trait View {
         self.get(key)
     }
 
+    /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
+    fn preload(&self, _keys: &[&[u8]]) {}
+
     /// Calls `visit` with every key in `span` (end exclusive) and its value, in order, until it breaks.
     ///
     /// # Errors
@@ -81,6 +84,10 @@ impl<V: View + ?Sized> View for Metered<'_, V> {
             if counted.is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
         })?;
         counted
+    }
+
+    fn preload(&self, keys: &[&[u8]]) {
+        self.view.preload(keys);
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {

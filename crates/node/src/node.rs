@@ -1,5 +1,6 @@
 //! [`Node`]: the core of a node. The driver passes in events and the time.
 
+mod load;
 mod overview;
 
 use std::sync::Arc;
@@ -636,18 +637,6 @@ impl<E: Engine> Node<E> {
     /// The next output for the driver to carry out.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.governor.outputs.pop_front()
-    }
-
-    /// Whether so many bytes are in flight that no further requests should be read for now.
-    pub fn is_congested(&self) -> bool {
-        let load = self.governor.ranges.load();
-        let most = load.inflight_bytes.max(load.led_unwritten_bytes).max(self.gateway.waiting_bytes());
-        most > self.inflight_bytes_max
-    }
-
-    /// Whether committed entries wait because the engine is busy.
-    pub fn is_behind(&self) -> bool {
-        self.governor.ranges.is_behind()
     }
 
     /// Sets the address that clients connect to, once it is known.

@@ -22,6 +22,8 @@ pub(crate) struct Ranges<E> {
     load: Load,
     /// Ranges with committed entries that wait because the engine is busy.
     behind: BTreeSet<RangeId>,
+    /// The least [`Range::batches_wanted`] of the ranges that were visited last.
+    pub(crate) batches_wanted: Option<usize>,
 }
 
 /// A range with its last known load and deadline.
@@ -66,6 +68,7 @@ impl<E: Engine> Ranges<E> {
             put_off: BTreeSet::new(),
             load: Load::default(),
             behind: BTreeSet::new(),
+            batches_wanted: None,
         }
     }
 
@@ -144,6 +147,9 @@ impl<E: Engine> Ranges<E> {
             if place.range.waits_for_turn() {
                 self.put_off.insert(*id);
             }
+        }
+        if !visited.is_empty() {
+            self.batches_wanted = visited.iter().filter_map(|id| self.get(*id)?.batches_wanted(now.mono)).min();
         }
         Ok(visited)
     }

@@ -25,6 +25,8 @@
 //! cache has the newest of them. The engine gets operations in the order in which they were applied: no write overtakes
 //! a settling batch. A refused write changes nothing.
 
+#[cfg(test)]
+mod tests;
 mod warm_up;
 
 use std::ops::Range;
@@ -250,9 +252,11 @@ impl<E: Engine> Cached<E> {
         records.preload(|load| members.iter().filter_map(|member| member.record_key(head)).for_each(|key| load(&key)));
     }
 
-    /// Loads the records of these keys. See [`Records::preload`].
-    pub(crate) fn preload<K: AsRef<[u8]>>(&self, keys: impl Iterator<Item = K>) {
-        self.state().records.preload(|load| keys.for_each(|key| load(key.as_ref())));
+    /// Loads what writes of these keys replace. See [`Records::preload`].
+    pub(crate) fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
+        let state = self.state();
+        state.gathered.preload(keys.clone());
+        state.records.preload(|load| keys.for_each(|key| load(key)));
     }
 
     /// Changes the size of the cache.
@@ -427,6 +431,10 @@ impl<E: Engine> Reader for Cached<E> {
         self.scan_with(range.clone(), direction, |engine| engine.scan(range, direction))
     }
 
+    fn preload(&self, keys: &[&[u8]]) {
+        self.state().records.preload(|load| keys.iter().for_each(|key| load(key)));
+    }
+
     fn try_get(&self, key: &[u8]) -> Found {
         self.get_with(key, |engine| engine.try_get(key))
     }
@@ -495,256 +503,5 @@ impl<E: Engine> Engine for Cached<E> {
 
     fn stats(&self) -> EngineStats {
         self.shared.engine.stats()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use dstore_storage::MemoryEngine;
-
-    use super::*;
-
-    const BYTES_MAX: usize = 2 << 20;
-
-    /// A small cache in which so many records may gather.
-    fn small(records: usize) -> Cached<MemoryEngine> {
-        Cached::new(
-            MemoryEngine::new(),
-            8 << 10,
-            GatheredMax { records, bytes: BYTES_MAX, written_bytes: 4 * BYTES_MAX },
-            1,
-        )
-    }
-
-    fn random(state: &mut u64) -> u64 {
-        *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        *state >> 33
-    }
-
-    fn key(state: &mut u64) -> Bytes {
-        Bytes::from(format!("k{:02}", random(state) % 60))
-    }
-
-    fn random_op(state: &mut u64) -> WriteOp {
-        match random(state) % 8 {
-            0 => WriteOp::Delete { key: key(state) },
-            1 if random(state).is_multiple_of(8) => {
-                let (start, end) = (key(state), key(state));
-                WriteOp::DeleteRange { start: start.clone().min(end.clone()), end: end.max(start) }
-            }
-            _ => {
-                let length = [0, 3, 100, VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1][(random(state) % 5) as usize];
-                let value = vec![b'a' + (random(state) % 26) as u8; length];
-                WriteOp::Put { key: key(state), value: Bytes::from(value) }
-            }
-        }
-    }
-
-    /// Runs a settlement as the settling thread does.
-    fn run_settlement(cached: &Cached<MemoryEngine>) -> Option<Result<(), EngineError>> {
-        let settlement = cached.settlement()?;
-        assert!(cached.settlement().is_none(), "one at a time");
-        let result = settlement.run();
-        cached.settled();
-        Some(result)
-    }
-
-    /// Applies an operation as a replica does.
-    fn apply(cached: &Cached<MemoryEngine>, op: WriteOp) -> Result<(), EngineError> {
-        if !matches!(op, WriteOp::DeleteRange { .. }) && cached.make_room(1, 100)? {
-            cached.gather(std::iter::once(op));
-            return Ok(());
-        }
-        cached.write(&[op])
-    }
-
-    fn seen(reader: &(impl Reader + ?Sized), direction: Direction) -> Vec<(Bytes, Bytes)> {
-        let mut cursor = reader.scan(b"k05"..b"k50", direction).unwrap();
-        let mut seen = Vec::new();
-        while let Some((key, value)) = cursor.entry() {
-            seen.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-            cursor.advance().unwrap();
-        }
-        seen
-    }
-
-    #[test]
-    fn the_cache_never_differs_from_the_engine() {
-        for seed in 0..20 {
-            let mut state = seed;
-            let cached = small(0);
-            for _ in 0..2000 {
-                let op = random_op(&mut state);
-                if random(&mut state).is_multiple_of(10) {
-                    cached.inner().refuse_writes(1);
-                }
-                let _ = cached.write(std::slice::from_ref(&op));
-                let key = key(&mut state);
-                assert_eq!(cached.get(&key).unwrap(), cached.inner().get(&key).unwrap(), "seed {seed}");
-            }
-        }
-    }
-
-    #[test]
-    fn what_gathers_is_seen_as_if_the_engine_had_it() {
-        for seed in 0..60 {
-            let mut state = seed;
-            let cached = small([0, 1, 10, 50][(seed % 4) as usize]);
-            let plain = MemoryEngine::new();
-            let mut frozen = None;
-            for _ in 0..1000 {
-                let op = random_op(&mut state);
-                if random(&mut state).is_multiple_of(10) {
-                    cached.inner().refuse_writes(1 + random(&mut state) % 3);
-                }
-                let settlement = if random(&mut state).is_multiple_of(5) { cached.settlement() } else { None };
-                if apply(&cached, op.clone()).is_ok() {
-                    plain.write(&[op]).unwrap();
-                }
-                if let Some(settlement) = settlement {
-                    let _busy = settlement.run();
-                    cached.settled();
-                }
-                if random(&mut state).is_multiple_of(50) {
-                    cached.settle_soon();
-                }
-                let key = key(&mut state);
-                assert_eq!(cached.get(&key).unwrap(), plain.get(&key).unwrap(), "seed {seed}");
-                let direction =
-                    if random(&mut state).is_multiple_of(2) { Direction::Forward } else { Direction::Backward };
-                match random(&mut state) % 10 {
-                    0 => assert_eq!(seen(&cached, direction), seen(&plain, direction), "seed {seed}"),
-                    1 => assert_eq!(seen(&*cached.snapshot(), direction), seen(&plain, direction), "seed {seed}"),
-                    2 => {
-                        frozen = Some((
-                            cached.freeze(Caching::Pass),
-                            seen(&plain, Direction::Forward),
-                            plain.get(&key).unwrap(),
-                            key,
-                        ))
-                    }
-                    _ => {}
-                }
-                if let Some((view, all, value, key)) = &frozen {
-                    assert_eq!(view.get(key).unwrap(), *value, "seed {seed}");
-                    assert_eq!(seen(&**view, Direction::Forward), *all, "seed {seed}");
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn each_key_that_gathers_reaches_the_engine_once_and_with_all_others() {
-        let cached = small(3);
-        let put = |key: &'static str, value: &'static str| {
-            apply(&cached, WriteOp::Put { key: key.into(), value: value.into() }).unwrap();
-        };
-        put("k10", "1");
-        put("k11", "1");
-        put("k10", "2");
-        put("k12", "1");
-        assert!(cached.settlement().is_none(), "it is not full");
-        put("k13", "1");
-        assert_eq!(cached.inner().get(b"k10").unwrap(), None);
-        run_settlement(&cached).unwrap().unwrap();
-        assert_eq!(cached.inner().get(b"k10").unwrap(), Some("2".into()));
-        assert_eq!(cached.inner().get(b"k12").unwrap(), Some("1".into()));
-        assert_eq!(cached.inner().get(b"k13").unwrap(), None);
-    }
-
-    #[test]
-    fn a_key_that_is_written_often_settles_only_so_that_the_log_can_be_cut() {
-        let cached = small(10);
-        let put = || apply(&cached, WriteOp::Put { key: "k".into(), value: vec![7; BYTES_MAX / 4 - 1].into() });
-        (0..16).for_each(|_| put().unwrap());
-        assert!(cached.settlement().is_none());
-        put().unwrap();
-        assert!(cached.settlement().is_some());
-    }
-
-    #[test]
-    fn nothing_is_written_past_what_settles() {
-        let cached = small(1);
-        let put = |key: &'static str| WriteOp::Put { key: key.into(), value: "1".into() };
-        let range = WriteOp::DeleteRange { start: "k10".into(), end: "k11".into() };
-        apply(&cached, put("k10")).unwrap();
-        apply(&cached, put("k20")).unwrap();
-        // The first is settling, the second is gathered.
-        assert!(matches!(cached.write(std::slice::from_ref(&range)), Err(EngineError::Busy(_))));
-        assert!(matches!(apply(&cached, put("k30")), Err(EngineError::Busy(_))));
-        cached.inner().refuse_writes(1);
-        assert!(matches!(run_settlement(&cached), Some(Err(EngineError::Busy(_)))));
-        assert_eq!(cached.get(b"k10").unwrap(), Some("1".into()), "it still settles");
-        run_settlement(&cached).unwrap().unwrap();
-        assert!(run_settlement(&cached).is_none());
-        cached.write(&[range]).unwrap();
-        assert_eq!(cached.get(b"k10").unwrap(), None);
-        assert_eq!(cached.inner().get(b"k20").unwrap(), Some("1".into()));
-    }
-
-    #[test]
-    fn a_snapshot_replaces_what_has_gathered_in_its_spans_and_nothing_else() {
-        let cached = small(100);
-        let put = |key: &'static str| WriteOp::Put { key: key.into(), value: "old".into() };
-        for settles in [["k10", "k11", "k41"], ["k10", "k20", "k40"]] {
-            cached.settle_soon();
-            settles.into_iter().for_each(|key| apply(&cached, put(key)).unwrap());
-        }
-        let settlement = cached.settlement().unwrap();
-        let spans = Spans::new(vec![Bytes::from("k10")..Bytes::from("k30")]).unwrap();
-        let mut stage = cached.stage(&spans).unwrap();
-        stage.put(b"k20", b"new").unwrap();
-        stage.commit(&[WriteOp::Put { key: "k10".into(), value: "new".into() }]).unwrap();
-        settlement.run().unwrap();
-        cached.settled();
-        cached.settle().unwrap();
-        let read = |key: &str| cached.get(key.as_bytes()).unwrap().map(|value| value.to_vec());
-        let written = [b"new", b"new", b"old", b"old"].map(|value| Some(value.to_vec()));
-        assert_eq!(["k10", "k20", "k40", "k41"].map(read), written);
-        assert_eq!(read("k11"), None);
-    }
-
-    #[test]
-    fn what_gathers_is_not_persisted_by_a_flush_of_the_engine_alone() {
-        let cached = small(100);
-        let put = |value: &'static str| WriteOp::Put { key: "applied".into(), value: value.into() };
-        apply(&cached, put("1")).unwrap();
-        cached.settle().unwrap();
-        apply(&cached, put("2")).unwrap();
-        // Flushes as the flusher does, which ignores gathered operations.
-        cached.inner().flush().unwrap();
-        assert_eq!(cached.get(b"applied").unwrap(), Some("2".into()));
-        assert_eq!(cached.get_persisted(b"applied").unwrap(), Some("1".into()));
-        cached.flush().unwrap();
-        assert_eq!(cached.get_persisted(b"applied").unwrap(), Some("2".into()));
-    }
-
-    #[test]
-    fn what_gathers_is_bounded_in_records_and_in_bytes_however_busy_the_engine_is() {
-        let cached = small(10);
-        let put = |key: usize, bytes: usize| WriteOp::Put { key: key.to_string().into(), value: vec![7; bytes].into() };
-        cached.inner().refuse_writes(1000);
-        let taken = (0..30).filter(|key| apply(&cached, put(*key, 10)).is_ok()).count();
-        assert_eq!(taken, 20, "as many settle as gather");
-        let many = small(usize::MAX);
-        many.inner().refuse_writes(1000);
-        let (half, key_bytes) = (BYTES_MAX / 2, 1);
-        for key in 0..5 {
-            let fits = match many.make_room(1, half) {
-                Ok(fits) => fits,
-                Err(EngineError::Busy(_)) => false,
-                Err(error) => panic!("{error}"),
-            };
-            assert_eq!(fits, key < 4);
-            if fits {
-                many.gather(std::iter::once(put(key, half - key_bytes)));
-            }
-        }
-        assert!(matches!(many.make_room(1, BYTES_MAX + 1), Err(EngineError::Busy(_))), "not beside others");
-        let alone = small(10);
-        alone.inner().refuse_writes(1000);
-        assert!(alone.make_room(100, BYTES_MAX + 1).unwrap(), "alone, anything has room");
-        alone.gather((0..100).map(|key| put(key, 1)));
-        assert!(alone.settlement().is_some(), "it settles at once");
     }
 }

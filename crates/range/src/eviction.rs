@@ -1,5 +1,6 @@
-//! [`Eviction`]: the leader's estimate of the data size, and when keys were last used. See [`dstore_kv::evict`].
+//! [`Eviction`]: when keys were last used, and what else the leader keeps between evictions. See [`dstore_kv::evict`].
 
+use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dstore_kv::{Cursors, Policy};
@@ -11,11 +12,20 @@ const PLACES: usize = 1 << 16;
 /// A key's use count halves after this many seconds without use.
 const FORGETS_AFTER_S: u32 = 60;
 
+/// So many evictions are remembered while the sweep is behind. So an endless sweep does not lift the limit.
+const ORPHANS_MAX: usize = 100;
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
-    /// Average size of a key in bytes, from recently sampled keys.
-    pub(crate) mean_bytes: f64,
+    /// The size of the members of evicted collections, and the time from which the sweep removes them; oldest first.
+    orphans: VecDeque<(u64, Time)>,
+    /// The data is far above the limit: batches that may grow it wait.
+    pub(crate) is_outrun: bool,
+    /// The tokens of these parked batches, in order, and since when each waits.
+    pub(crate) behind: VecDeque<(u64, Time)>,
+    /// The last eviction found no key.
+    pub(crate) is_in_vain: bool,
     /// The random numbers for the next choice of keys, if that is rehearsed: it must draw the same keys again.
     pub(crate) draws: Option<Cursors>,
     /// Per slot: when a key was last used, in seconds, and how often. Empty if the policy does not need it.
@@ -38,6 +48,20 @@ impl Eviction {
         if policy.looks_at_use() != self.is_noting() {
             self.places = if self.is_noting() { Vec::new() } else { vec![(0, 0); PLACES] };
         }
+    }
+
+    /// An eviction has left members for the sweep.
+    pub(crate) fn note_orphans(&mut self, bytes: u64, due: Time) {
+        if bytes > 0 {
+            self.orphans.push_back((bytes, due));
+            self.orphans.drain(..self.orphans.len().saturating_sub(ORPHANS_MAX));
+        }
+    }
+
+    /// The size of evicted members that may still count as data. No further keys are evicted for them.
+    pub(crate) fn orphan_bytes(&mut self, now: Time, is_sweeping: bool) -> u64 {
+        self.orphans.retain(|(_, due)| is_sweeping || now < *due);
+        self.orphans.iter().map(|(bytes, _)| bytes).sum()
     }
 
     /// Whether key use is recorded.
@@ -63,12 +87,6 @@ impl Eviction {
         } else {
             idle.into()
         }
-    }
-
-    /// Updates the average key size with a new sample.
-    pub(crate) fn note_mean(&mut self, bytes: u64) {
-        let bytes = bytes as f64;
-        self.mean_bytes = if self.mean_bytes == 0.0 { bytes } else { self.mean_bytes * 0.9 + bytes * 0.1 };
     }
 }
 

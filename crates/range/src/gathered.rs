@@ -48,6 +48,11 @@ impl Gathered {
         self.records.get(key)
     }
 
+    /// See [`Keyed::preload`].
+    pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
+        self.records.preload(keys);
+    }
+
     /// Adds a record; without a value, it is deleted.
     pub(crate) fn add(&mut self, (key, value): (Bytes, Option<Bytes>)) {
         let key_bytes = key.len();

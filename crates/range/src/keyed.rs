@@ -5,16 +5,20 @@
 //! when the table is empty. All other keys are few and always ordered; some are scanned many times a second.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
+use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
 use dstore_kv::Bounds;
 use dstore_storage::Direction;
+use dstore_storage::layout::key::is_users;
 use dstore_storage::layout::tag;
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::{EntryRef, RawEntryMut};
+use smallvec::SmallVec;
 
 /// A map by encoded key. See the [module](self).
 #[derive(Clone, Debug)]
@@ -30,11 +34,6 @@ impl<V> Default for Keyed<V> {
     fn default() -> Self {
         Keyed { users: HashMap::default(), order: OnceLock::new(), others: BTreeMap::new() }
     }
-}
-
-/// Whether a key belongs to user data.
-pub(crate) fn is_users(key: &[u8]) -> bool {
-    key.first() == Some(&tag::USER)
 }
 
 impl<V> Keyed<V> {
@@ -53,6 +52,13 @@ impl<V> Keyed<V> {
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
         if is_users(key) { self.users.get(key) } else { self.others.get(key) }
+    }
+
+    /// Makes the processor load the entries of these keys, many at once.
+    pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
+        let hashes: SmallVec<[u64; 64]> = keys.map(|key| self.users.hasher().hash_one(key)).collect();
+        let found = hashes.iter().filter_map(|hash| self.users.raw_entry().from_hash(*hash, |_| true));
+        black_box(found.fold(0, |all, (key, _)| all ^ key.len()));
     }
 
     /// The value of `key`; inserts `new` if it is absent.
@@ -117,6 +123,11 @@ impl<V> Keyed<V> {
         self.users.retain(|key, _| keeps(key));
         self.others.retain(|key, _| keeps(key));
         self.order = OnceLock::new();
+    }
+
+    /// The entries of user data, in no order.
+    pub(crate) fn users(&self) -> impl Iterator<Item = (&Bytes, &V)> {
+        self.users.iter()
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {

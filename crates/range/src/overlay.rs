@@ -63,6 +63,11 @@ impl Overlay {
         self.keys.is_empty() && self.ranges.is_empty()
     }
 
+    /// The records of user data, in no order; without a value if deleted. None if a range of keys is deleted.
+    pub(crate) fn user_records(&self) -> Option<impl Iterator<Item = (&Bytes, Option<&Bytes>)>> {
+        self.ranges.is_empty().then(|| self.keys.users().map(|(key, slot)| (key, slot.value.as_ref())))
+    }
+
     /// Looks `key` up.
     pub(crate) fn get(&self, key: &[u8]) -> Covered<'_> {
         match self.keys.get(key) {

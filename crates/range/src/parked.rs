@@ -28,6 +28,8 @@ pub(crate) enum Read {
     Answer(Answer),
     /// The result of a long write.
     Written(Box<Written>),
+    /// The size of the data in bytes.
+    Size(u64),
     /// Log entries, or the error.
     Entries(Result<Vec<Entry>, LogError>),
 }

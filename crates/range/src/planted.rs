@@ -1,7 +1,7 @@
 //! Planted bugs in the effects of commands: see [`Planted`].
 
 use bytes::Bytes;
-use dstore_storage::layout::{Head, Kind, Stamp, chunk, collection, key, local, tag};
+use dstore_storage::layout::{Head, Kind, Stamp, chunk, collection, key, local};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::Planted;
 
@@ -35,7 +35,7 @@ fn lose_late_counts(op: &mut WriteOp) {
 
 /// The head in a record, if it is that of a key.
 fn head_of(key: &[u8], value: &[u8]) -> Option<Head> {
-    let is_head = key.first() == Some(&tag::USER) && key::decode(key).is_ok_and(|decoded| decoded.sub.is_empty());
+    let is_head = key::is_users(key) && key::decode(key).is_ok_and(|decoded| decoded.sub.is_empty());
     is_head.then(|| Head::decode(value).ok())?
 }
 
@@ -58,7 +58,7 @@ fn living(range: RangeId, stamp: Stamp, op: &WriteOp, of_strings: bool) -> Optio
 
 fn removes_chunk(op: &WriteOp) -> bool {
     let WriteOp::Delete { key } = op else { return false };
-    key.first() == Some(&tag::USER) && key::decode(key).is_ok_and(|decoded| chunk::decode(decoded.sub).is_some())
+    key::is_users(key) && key::decode(key).is_ok_and(|decoded| chunk::decode(decoded.sub).is_some())
 }
 
 fn names_orphans(op: &WriteOp) -> bool {

@@ -13,6 +13,7 @@ use std::hash::Hasher;
 use std::hint::black_box;
 
 use bytes::Bytes;
+use dstore_storage::layout::key::is_users;
 use dstore_storage::layout::tag;
 use foldhash::SharedSeed;
 use foldhash::quality::FoldHasher;
@@ -20,7 +21,6 @@ use smallvec::SmallVec;
 
 pub(crate) use self::known::{Known, VALUE_BYTES_MAX};
 use self::table::{Evicted, Table};
-use crate::keyed::is_users;
 
 /// The cache has a table for each part of this size. Each grows by itself: growing one of a million records would stop the
 /// loop for tens of milliseconds, and one that is large from the start does not fit into the processor's caches.

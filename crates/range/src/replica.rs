@@ -16,18 +16,19 @@
 //! on the leader up to `last`. On the leader the overlay holds exactly the effects of `logged` and of the open entry.
 //! Stamps increase along the log.
 
+mod apply;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use dstore_kv::{Changes, Feeds, Message, Mode, Outcome, Owner, Shared, Sweep, View, ViewError};
 use dstore_resp::Reply;
-use dstore_storage::layout::{Stamp, library, local, tag};
+use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Checksum;
-use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, Term, WriteOp};
+use dstore_storage::{Engine, LogIndex, Position, RangeId, Term, WriteOp};
 use dstore_wire::{Now, planted};
 
 use crate::applied::Applied;
-use crate::cached::Cached;
 use crate::date::Verdict;
 use crate::entry::{self, Entry};
 use crate::error::NodeError;
@@ -35,7 +36,7 @@ use crate::footprint::Footprint;
 use crate::open::Open;
 use crate::overlay::Overlay;
 use crate::refusals::changes_too_large;
-use crate::spans::spans_of;
+use crate::size::Size;
 use crate::touches::Touches;
 use crate::view::{OverlayView, Patience};
 
@@ -50,9 +51,6 @@ pub(crate) enum Order {
     /// The applied and logged state at the stamp of the open entry: for writes, and for reads that must follow them.
     Logged,
 }
-
-/// Maximum operations applied together. Bounds the time per turn of the loop.
-const APPLY_OPS_MAX: usize = 2_000;
 
 /// The replica of a range on this node. See the [module](self).
 #[derive(Debug)]
@@ -92,6 +90,8 @@ pub(crate) struct Replica {
     pub(crate) has_new_settings: bool,
     /// Keys changed since the current long write began.
     pub(crate) written: Option<Footprint>,
+    /// The size of the data, on a leader with a `maxmemory`.
+    pub(crate) size: Option<Size>,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -102,20 +102,6 @@ struct Logged {
     ops: Vec<WriteOp>,
     last_stamp: Stamp,
     bytes: usize,
-}
-
-/// Committed entries to be applied together.
-#[derive(Debug)]
-struct Run {
-    entries: usize,
-    ops: usize,
-    bytes: usize,
-    removes_ranges: bool,
-    changes_settings: bool,
-    /// The applied state after them.
-    applied: Applied,
-    /// Set if the last of them is the entry of this check.
-    check: Option<u64>,
 }
 
 /// The result of an evaluation.
@@ -155,6 +141,7 @@ impl Replica {
             touches: Touches::default(),
             has_new_settings: true,
             written: None,
+            size: None,
             #[cfg(feature = "planted")]
             planted: None,
         }
@@ -479,7 +466,7 @@ impl Replica {
 
     /// Leadership is lost: drops everything uncommitted. If another leader commits it, it comes back through the log.
     pub(crate) fn step_down(&mut self) {
-        self.open = None;
+        (self.open, self.size) = (None, None);
         self.touches.forget_writers();
         let committed = self.committed;
         if self.last > committed {
@@ -498,90 +485,6 @@ impl Replica {
     pub(crate) fn put(&mut self, now: Now, op: WriteOp) {
         self.open(now);
         self.add([op].into_iter(), 0, false);
-    }
-
-    /// Applies committed entries. Returns early without an error if the engine is busy; see [`Replica::is_behind`].
-    pub(crate) fn apply<E: Engine>(&mut self, engine: &Cached<E>) -> Result<(), NodeError> {
-        while self.is_behind() {
-            let run = self.next_run();
-            let entries = self.logged.iter().take(if self.touches.is_on() { run.entries } else { 0 });
-            let touched: Vec<_> = entries.map(|logged| self.touches.of(logged.position.index, &logged.ops)).collect();
-            match self.apply_run(&run, engine) {
-                Ok(()) => {}
-                Err(EngineError::Busy(_)) => {
-                    mark!(EngineBusy);
-                    return Ok(());
-                }
-                Err(error) => return Err(error.into()),
-            }
-            self.applied = run.applied;
-            self.has_new_settings |= run.changes_settings;
-            touched.into_iter().for_each(|touched| self.touches.add(touched));
-            self.touches.applied(run.applied.position.index);
-            if let Some(check) = run.check {
-                mark!(CheckOfReplicas);
-                let checksum = Checksum::begin(engine, spans_of(self.range()));
-                self.checks.push((check, run.applied.position, checksum));
-            }
-        }
-        assert!(
-            !self.logged.is_empty() || self.open.is_some() || self.overlay.is_empty(),
-            "effects left in the overlay"
-        );
-        Ok(())
-    }
-
-    /// The next committed entries to apply together.
-    fn next_run(&self) -> Run {
-        let (entries, ops, bytes, removes_ranges, changes_settings) = (0, 0, 0, false, false);
-        let mut run = Run { entries, ops, bytes, removes_ranges, changes_settings, applied: self.applied, check: None };
-        for logged in self.logged.iter().take_while(|logged| logged.position.index <= self.committed) {
-            if run.entries > 0 && run.ops + logged.ops.len() > APPLY_OPS_MAX {
-                break;
-            }
-            run.entries += 1;
-            run.ops += logged.ops.len();
-            run.bytes += logged.bytes;
-            for op in &logged.ops {
-                match op {
-                    WriteOp::DeleteRange { .. } => run.removes_ranges = true,
-                    WriteOp::Put { key, .. } => run.changes_settings |= library::is_setting(key),
-                    WriteOp::Delete { .. } => {}
-                }
-            }
-            run.applied = Applied { position: logged.position, stamp: logged.last_stamp };
-            run.check = logged.check(self.range()).filter(|_| logged.position.index > self.replays_until);
-            if run.check.is_some() {
-                break;
-            }
-        }
-        run
-    }
-
-    /// Applies a run completely, or returns an error and applies nothing.
-    fn apply_run<E: Engine>(&mut self, run: &Run, engine: &Cached<E>) -> Result<(), EngineError> {
-        let applied = WriteOp::Put { key: Applied::key(self.range()), value: run.applied.encode() };
-        if !run.removes_ranges && engine.make_room(run.ops + 1, run.bytes)? {
-            if run.ops > 1 {
-                let ops = self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
-                engine.preload(ops.filter_map(WriteOp::key));
-            }
-            let (overlay, inflight_bytes) = (&mut self.overlay, &mut self.inflight_bytes);
-            let ops = self.logged.drain(..run.entries).flat_map(|logged| {
-                overlay.applied(logged.position.index, &logged.ops);
-                *inflight_bytes -= logged.bytes;
-                logged.ops
-            });
-            engine.gather(ops.chain(std::iter::once(applied)));
-            return Ok(());
-        }
-        let ops = self.logged.iter().take(run.entries).flat_map(|logged| logged.ops.iter().cloned());
-        engine.write(&ops.chain(std::iter::once(applied)).collect::<Vec<_>>())?;
-        for logged in self.logged.drain(..run.entries) {
-            self.overlay.applied(logged.position.index, &logged.ops);
-            self.inflight_bytes -= logged.bytes;
-        }
-        Ok(())
     }
 
     /// The current date: this node's clock, or the other voters' if it strays from them.
@@ -646,15 +549,6 @@ impl Replica {
             open.bytes += bytes;
             self.inflight_bytes += bytes;
         }
-    }
-}
-
-impl Logged {
-    /// The check that this entry belongs to, if any.
-    fn check(&self, range: RangeId) -> Option<u64> {
-        let [WriteOp::Put { key, value }] = &self.ops[..] else { return None };
-        let is_check = key.first() == Some(&tag::RANGE_LOCAL) && *key == local::check_key(range);
-        is_check.then(|| Some(u64::from_le_bytes(value.as_ref().try_into().ok()?)))?
     }
 }
 

@@ -62,7 +62,7 @@ impl<'a> Tools<'a> {
         &mut self,
         (view, range): (&dyn View, RangeId),
         mode: Mode,
-        wanted: (Policy, usize),
+        wanted: (Policy, u64),
         age: &dyn Fn(&[u8]) -> u64,
     ) -> Result<Evicted, ViewError> {
         dstore_kv::evict(view, range, self.context(0, mode, None), wanted, age)

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_storage::layout::{key, tag};
+use dstore_storage::layout::key;
 use dstore_storage::{LogIndex, WriteOp};
 use dstore_wire::{Origin, Touched};
 
@@ -62,7 +62,7 @@ impl Touches {
                     touched.keys.push((key.clone(), writer));
                 }
                 WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
-                WriteOp::DeleteRange { start, .. } => touched.all |= start.first() == Some(&tag::USER),
+                WriteOp::DeleteRange { start, .. } => touched.all |= key::is_users(start),
             }
         }
         touched

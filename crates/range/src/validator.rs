@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dstore_raft::{Body, Configuration, EntryId, EntryKind, Message, SnapshotMeta};
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Head, Stamp, key, local, tag};
+use dstore_storage::layout::{Head, Stamp, key, local};
 use dstore_storage::snapshot::{Install, Spans};
 
 use crate::applied::Applied;
@@ -112,7 +112,7 @@ impl Validator {
             return Err(Refusal::Key);
         }
         let readable = match look {
-            Look::Put { key, value } if key.first() == Some(&tag::USER) => {
+            Look::Put { key, value } if key::is_users(key) => {
                 key::is_head(key).is_ok_and(|is_head| !is_head || Head::decode(value).is_ok())
             }
             _ => true,
@@ -138,6 +138,7 @@ pub(crate) fn is_as_said(install: &Install, range: RangeId, said: &SnapshotMeta)
 mod tests {
     use dstore_raft::{Entry, LogIndex, Term};
     use dstore_storage::layout::system;
+    use dstore_storage::layout::tag;
     use dstore_storage::{Position, WriteOp};
 
     use super::*;

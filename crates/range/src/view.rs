@@ -39,6 +39,10 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
         }
     }
 
+    fn preload(&self, keys: &[&[u8]]) {
+        self.engine.preload(keys);
+    }
+
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         dstore_kv::key_count(self, self.range, db)
     }

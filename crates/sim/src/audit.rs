@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_node::USER_RANGE;
-use dstore_storage::layout::{Generation, Head, chunk, key, local, tag};
+use dstore_storage::layout::{Generation, Head, chunk, key, local};
 
 use crate::machine::Replica;
 
@@ -66,7 +66,7 @@ impl<'a> Books<'a> {
         } else if (&counts.start[..]..&counts.end[..]).contains(&&record[..]) {
             let count = local::decode_count(value).ok_or_else(|| damaged("count"))?;
             self.counts.insert(*record.last().expect("it names a database"), count);
-        } else if record.first() == Some(&tag::USER) {
+        } else if key::is_users(record) {
             let decoded = key::decode(record).map_err(|error| format!("{}: {error}", printed(record)))?;
             let (head, sub) = record.split_at(record.len() - decoded.sub.len());
             if sub.is_empty() {

@@ -16,6 +16,7 @@ pub fn join(parts: &[&[u8]]) -> Bytes {
         249..=312 => joined::<312>(parts),
         313..=376 => joined::<376>(parts),
         377..=504 => joined::<504>(parts),
+        505..=632 => joined::<632>(parts),
         // A separate reference count is negligible here.
         _ => Bytes::from(parts.concat()),
     }
@@ -39,7 +40,7 @@ mod tests {
 
     #[test]
     fn parts_of_every_length_come_back_joined() {
-        for length in 0..600 {
+        for length in 0..700 {
             let (first, second) = (vec![b'a'; length / 3], vec![b'b'; length - length / 3]);
             assert_eq!(join(&[&first, b"", &second]), [first, second].concat());
         }

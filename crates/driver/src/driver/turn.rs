@@ -242,7 +242,7 @@ impl<P: Platform> Application for Driver<P> {
     }
 
     fn turn_is_full(&self) -> bool {
-        self.requests >= REQUESTS_A_TURN
+        self.requests >= REQUESTS_A_TURN || self.node.has_enough_batches()
     }
 
     fn end_of_turn(&mut self, net: &mut Net<Self>) {

@@ -88,6 +88,11 @@ impl Gateway {
         works.flat_map(|work| work.commands())
     }
 
+    /// The number of clients with work for a new batch.
+    pub fn ready_len(&self) -> usize {
+        self.ready.len()
+    }
+
     /// The next session with a new batch.
     fn next_batch(&mut self) -> Option<SessionId> {
         while let Some(id) = self.ready.pop_front() {

@@ -85,9 +85,7 @@ pub(crate) fn of_place(place: &[u8]) -> &[u8] {
 
 /// The record of a member, if it exists.
 pub(crate) fn get(records: &Records<'_>, member: &[u8]) -> Result<Option<Bytes>, ViewError> {
-    let found = records.get(Table::Members, &place(records.generation(), member));
-    records.free_long_key();
-    found
+    records.get(Table::Members, &place(records.generation(), member))
 }
 
 /// Adds or replaces a member, whose record consists of these parts.

@@ -21,7 +21,7 @@ use crate::error::ViewError;
 use crate::layer::{Bounds, Layer, scan_through};
 use crate::view::{View, Visitor};
 
-/// Room for a key behind its prefix that is kept for the next lookup.
+/// Room for a key behind its prefix that is kept for the next lookup. A command may have thousands of collections open.
 const KEPT_KEY_BYTES_MAX: usize = 1 << 10;
 
 /// The part of a collection that a record belongs to.
@@ -112,15 +112,6 @@ impl<'a> Records<'a> {
         key
     }
 
-    /// Frees the memory of the last key if it was long: a command may have thousands of collections open.
-    #[inline]
-    pub(super) fn free_long_key(&self) {
-        let mut key = self.key.borrow_mut();
-        if key.capacity() > self.prefix_len + KEPT_KEY_BYTES_MAX {
-            *key = key[..self.prefix_len].to_vec();
-        }
-    }
-
     fn prefix(&self) -> KeyBuf {
         KeyBuf::from_slice(&self.key.borrow()[..self.prefix_len])
     }
@@ -131,16 +122,28 @@ impl<'a> Records<'a> {
 
     /// Reads the record at `rest` in a table.
     pub(crate) fn get(&self, table: Table, rest: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        let key = self.at(table, rest);
-        match self.changed.0.get(&key[..]) {
+        if rest.len() > KEPT_KEY_BYTES_MAX {
+            return self.get_at(&[&self.at(table, &[]), rest].concat());
+        }
+        self.get_at(&self.at(table, rest))
+    }
+
+    fn get_at(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        match self.changed.0.get(key) {
             Some(record) => {
                 // The view does not see it, but the command spends as much time on it.
                 let bytes = record.as_ref().map_or(0, Bytes::len);
                 self.view.meter().map_or(Ok(()), |meter| meter.count_own_record(bytes))?;
                 Ok(record.clone())
             }
-            None => self.view.get(&key),
+            None => self.view.get(key),
         }
+    }
+
+    /// Says that two records are about to be read.
+    pub(crate) fn preload(&self, table: Table, [one, other]: [&[u8]; 2]) {
+        let one = self.key(table, one);
+        self.view.preload(&[&one, &self.at(table, other)]);
     }
 
     /// Writes a record.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_rdb::ScoreText;
 use dstore_resp::Reply;
+use smallvec::SmallVec;
 
 use super::bounds::parse_score;
 use super::place::{END, place};
@@ -42,6 +43,9 @@ impl AddOptions {
     fn parse(args: &[Bytes]) -> (AddOptions, &[Bytes]) {
         let mut options = AddOptions::default();
         for (at, option) in args.iter().enumerate() {
+            if !option.first().is_some_and(u8::is_ascii_alphabetic) {
+                return (options, &args[at..]);
+            }
             let flag = match option.to_ascii_uppercase().as_slice() {
                 b"NX" => &mut options.if_absent,
                 b"XX" => &mut options.if_present,
@@ -90,7 +94,7 @@ pub(crate) fn zadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         return Err(Stop::error(errors::SYNTAX));
     }
     options.check(pairs.len() / 2)?;
-    let given: Option<Vec<f64>> = pairs.iter().step_by(2).map(|score| parse_score(score)).collect();
+    let given: Option<SmallVec<[f64; 4]>> = pairs.iter().step_by(2).map(|score| parse_score(score)).collect();
     let given = given.ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?;
     let mut set = SortedSet::open(evaluation, &command.args[1])?;
     let (mut added, mut changed, mut last) = (0, 0, None);

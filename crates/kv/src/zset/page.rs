@@ -11,6 +11,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::place::{place, score_of};
 use crate::collection::counts::{Counts, Found};
@@ -96,9 +97,9 @@ fn entries(page: &[u8]) -> Entries<'_> {
 }
 
 /// Encodes an entry of a page.
-fn encode(place: &[u8]) -> Vec<u8> {
+fn encode(place: &[u8]) -> SmallVec<[u8; 64]> {
     let (score, member) = place.split_at(SCORE_BYTES);
-    let mut entry = Vec::with_capacity(place.len() + 3);
+    let mut entry = SmallVec::with_capacity(place.len() + 3);
     entry.extend_from_slice(score);
     let mut len = member.len();
     while len >= 0x80 {
@@ -206,6 +207,7 @@ impl<'a> Large<'a> {
         if after < &to.place[..] {
             return Ok(false);
         }
+        self.records.preload(Table::Order, [&from.place, &to.place]);
         let (old, entry) = (self.page(&from.place)?, encode(after));
         let Some(left) = without(&old, before)? else { return Ok(false) };
         if from.place == to.place {
@@ -343,7 +345,7 @@ mod tests {
 
     #[test]
     fn a_boundary_is_short_and_between_its_neighbours() {
-        let page = [encode(&place(1.0, b"abcdef")), encode(&place(1.0, b"abd")), encode(&place(2.0, b"a"))].concat();
+        let page = [place(1.0, b"abcdef"), place(1.0, b"abd"), place(2.0, b"a")].map(|place| encode(&place)).concat();
         let all: Vec<Entry<'_>> = entries(&page).collect();
         for (pair, len) in all.windows(2).zip([11, 1]) {
             let between = boundary(&pair[0].place(), &pair[1].place());

@@ -27,7 +27,7 @@ use dstore_kv::Growth;
 use dstore_raft::{Body, EntryKind, Message, Status, Time};
 use dstore_range::{Entry, Event, SYSTEM_RANGE};
 use dstore_rpc::NodeId;
-use dstore_storage::layout::tag;
+use dstore_storage::layout::key;
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::messages::{REPORT, Report};
@@ -337,5 +337,5 @@ impl<E: Engine> Governor<E> {
 /// Whether an operation stores user data. Records that ranges keep for themselves, such as key counts, are small and
 /// accompany deletes.
 fn is_growth(op: &WriteOp) -> bool {
-    matches!(op, WriteOp::Put { key, .. } if key.first() == Some(&tag::USER))
+    matches!(op, WriteOp::Put { key, .. } if key::is_users(key))
 }

@@ -2,11 +2,27 @@
 
 use crate::driver::Driver;
 
-/// A node with so many keys of a hundred bytes, and half a minute to make room.
-fn filled(policy: &str, options: &str) -> (Driver, dstore_node::SessionId) {
+/// A node that knows the size of its data.
+fn limited(limit: &str, policy: &str) -> (Driver, dstore_node::SessionId) {
     let mut driver = Driver::new();
     let client = driver.connect();
-    assert_eq!(driver.settle(client, &format!("CONFIG SET maxmemory 20kb maxmemory-policy {policy}")), "+OK");
+    assert_eq!(driver.settle(client, &format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}")), "+OK");
+    driver.read_all();
+    (driver, client)
+}
+
+/// The size of the data when the sweep has had time.
+fn size(driver: &mut Driver, client: dstore_node::SessionId) -> u64 {
+    (0..30).for_each(|_| driver.pass(100));
+    driver.read_all();
+    driver.settle(client, "DEL nothing");
+    let info = driver.settle(client, "INFO memory");
+    info.split("used_memory_dataset:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap()
+}
+
+/// A node with so many keys of a hundred bytes, and half a minute to make room.
+fn filled(policy: &str, options: &str) -> (Driver, dstore_node::SessionId) {
+    let (mut driver, client) = limited("20kb", policy);
     let value = "v".repeat(100);
     for number in 0..300 {
         let reply = driver.settle(client, &format!("SET key:{number} {value}{options}"));
@@ -64,4 +80,100 @@ fn what_grows_is_refused_where_nothing_may_go() {
     }
     driver.pass(300);
     assert_eq!(driver.settle(client, "SET more v"), "+OK");
+}
+
+#[test]
+fn the_size_that_follows_the_writes_is_the_one_that_is_measured() {
+    let (mut driver, client) = limited("1gb", "noeviction");
+    let (member, long) = ("m".repeat(2_000), "v".repeat(100_000));
+    let requests = [
+        "MSET a 1 a 22 b 3".to_owned(),
+        format!("SET a {long}"),
+        format!("APPEND a {long}"),
+        format!("RPUSH list {member} {long} {member}"),
+        format!("ZADD zset 1 {member} 2 other"),
+        format!("HSET hash {member} 1 other {member}"),
+        "SET brief 1 PX 200".to_owned(),
+        "COPY hash copy DB 1".to_owned(),
+        "DEL zset a".to_owned(),
+        "FLUSHDB".to_owned(),
+    ];
+    for request in requests {
+        assert!(!driver.settle(client, &request).starts_with('-'));
+        let followed = size(&mut driver, client);
+        driver.settle(client, "CONFIG SET maxmemory 0");
+        driver.settle(client, "CONFIG SET maxmemory 1gb");
+        assert!(followed > 0 && followed == size(&mut driver, client), "{followed} after {request:.20}");
+    }
+}
+
+#[test]
+fn members_of_collections_count() {
+    let (mut driver, client) = limited("20kb", "noeviction");
+    let push = format!("RPUSH list {}", "v".repeat(3_000));
+    assert_eq!((0..40).filter(|_| driver.settle(client, &push).starts_with(':')).count(), 7);
+}
+
+#[test]
+fn no_more_collections_are_evicted_than_necessary() {
+    let (mut driver, client) = limited("100kb", "allkeys-random");
+    for number in 0..20 {
+        driver.settle(client, &format!("RPUSH list:{number} {}", "v".repeat(9_500)));
+    }
+    assert!(size(&mut driver, client) <= 100 << 10);
+    assert_eq!(keys(&mut driver, client), 10);
+}
+
+#[test]
+fn small_keys_are_not_judged_by_a_large_one() {
+    let (mut driver, client) = limited("100kb", "allkeys-lru");
+    driver.settle(client, &format!("SET large {}", "v".repeat(50_000)));
+    size(&mut driver, client);
+    (0..100).for_each(|number| drop(driver.settle(client, &format!("SET {number} 1"))));
+    size(&mut driver, client);
+    assert_eq!(keys(&mut driver, client), 101);
+}
+
+#[test]
+fn a_hash_with_a_field_that_expires_is_no_volatile_key() {
+    let (mut driver, client) = limited("1kb", "volatile-ttl");
+    driver.settle(client, "HSET hash field 1");
+    driver.settle(client, "HEXPIRE hash 1000 FIELDS 1 field");
+    driver.settle(client, &format!("SET volatile {} EX 2000", "v".repeat(2_000)));
+    size(&mut driver, client);
+    assert_eq!(driver.settle(client, "KEYS *"), "*1 $4 hash");
+}
+
+#[test]
+fn deadlines_of_flushed_keys_do_not_hide_other_keys() {
+    let (mut driver, client) = limited("100kb", "volatile-ttl");
+    (0..300).for_each(|number| drop(driver.settle(client, &format!("SET {number} 1 EX 1000"))));
+    driver.settle(client, "FLUSHDB");
+    driver.read_all();
+    driver.settle(client, "SET 7 stays");
+    driver.settle(client, &format!("SET volatile {} EX 2000", "v".repeat(200_000)));
+    size(&mut driver, client);
+    assert_eq!(driver.settle(client, "KEYS *"), "*1 $1 7");
+}
+
+#[test]
+fn volatile_keys_that_are_used_stay_although_they_expire_first() {
+    let (mut driver, client) = limited("20kb", "volatile-lru");
+    for number in 0..400 {
+        assert_eq!(driver.settle(client, &format!("SET {number} {} EX 600", "v".repeat(100))), "+OK");
+        assert_eq!(driver.settle(client, "EXISTS 0 1 2 3 4 5 6 7 8 9"), format!(":{}", 10.min(number + 1)));
+        driver.pass(100);
+    }
+}
+
+#[test]
+fn writes_wait_while_eviction_is_far_behind() {
+    let (mut driver, client) = limited("100kb", "allkeys-random");
+    let other = driver.connect();
+    assert_eq!(driver.settle(client, "SETRANGE large 2000000 v"), ":2000001");
+    assert_eq!(driver.settle(client, "SET small v"), "");
+    assert_eq!(driver.settle(other, "DEL nothing"), ":0");
+    size(&mut driver, other);
+    assert_eq!(driver.replies(client), "+OK");
+    assert_eq!(driver.settle(other, "KEYS *"), "*1 $5 small");
 }

@@ -131,6 +131,10 @@ impl<E: Engine> Range<E> {
             }
             (Some(parked), _) => self.go_on_with(now, parked),
             (None, Read::Written(written)) => self.long_write_done(now, token, *written),
+            (None, Read::Size(bytes)) => {
+                self.replica.size.iter_mut().for_each(|size| size.measured(token, bytes));
+                Ok(())
+            }
             (None, read) => {
                 self.long_read_done(now, token, read);
                 Ok(())

@@ -23,6 +23,7 @@ use super::sweep::SWEEP_INTERVAL;
 use super::{Range, RangeCounts, RangeParts};
 use crate::SYSTEM_RANGE;
 use crate::applied::Applied;
+use crate::crowd::Crowd;
 use crate::error::{HandOverError, NodeError};
 use crate::eviction::Eviction;
 use crate::installation::Installation;
@@ -70,6 +71,7 @@ impl<E: Engine> Range<E> {
         Ok(Range {
             me,
             engine,
+            crowd: Crowd::new(limits.group_commit_writers_min),
             limits,
             replica,
             raft,
@@ -198,13 +200,29 @@ impl<E: Engine> Range<E> {
             && self.raft.holds_lease(now)
     }
 
-    /// Until when the open entry stays open for more commands, if at all (group commit). It does while the entry before it is
-    /// not committed, because the disks are busy with that one anyway. Fewer entries need fewer messages, syncs and wake-ups.
+    /// Until when the open entry stays open for more commands, if at all (group commit). It does while the disks are busy with the
+    /// entry before it, or more writers are [expected](crate::crowd). Fewer entries need fewer messages, syncs and wake-ups.
     pub(super) fn open_until(&self) -> Option<Time> {
-        let has_room = self.replica.has_open() && self.replica.open_bytes() < KEPT_OPEN_BYTES_MAX;
-        let since =
-            self.commits.last_proposed_at().filter(|_| has_room && self.raft.commit() < self.raft.last().index)?;
-        Some(since + self.limits.group_commit_max)
+        if !self.replica.has_open() || self.replica.open_bytes() >= KEPT_OPEN_BYTES_MAX {
+            return None;
+        }
+        let since = if self.is_committing() {
+            self.commits.last_proposed_at()
+        } else {
+            self.crowd.wanted().filter(|(wanted, _)| self.outcomes.unsealed.len() < *wanted).map(|(_, since)| since)
+        };
+        Some(since? + self.limits.group_commit_max)
+    }
+
+    /// With so many more batches, half of the recent writers have come. None unless they go in halves.
+    pub fn batches_wanted(&self, now: Time) -> Option<usize> {
+        let (wanted, since) = self.crowd.wanted().filter(|_| self.crowd.goes_in_halves())?;
+        // An entry that has its half may stay open for the disk. Then another half is wanted.
+        (now < since + self.limits.group_commit_max).then(|| wanted - self.outcomes.unsealed.len() % wanted)
+    }
+
+    fn is_committing(&self) -> bool {
+        self.raft.commit() < self.raft.last().index
     }
 
     pub(super) fn keeps_open(&self, now: Time) -> bool {
@@ -213,13 +231,21 @@ impl<E: Engine> Range<E> {
 
     /// At the end of a turn: proposes the open entry, or keeps it open.
     pub(super) fn seal_or_keep(&mut self, now: Time) {
+        let awaits_crowd = !self.is_committing() && self.open_until().is_some();
         if self.serving().is_some() && self.keeps_open(now) {
             // They may be committed before the open entry is sealed.
             self.note_own_entries();
             self.replica.keep_open();
-        } else {
-            self.seal();
+            if awaits_crowd {
+                self.crowd.note_wait(now);
+            }
+            return;
         }
+        // Results that wait belong to a commit of which the crowd has not heard yet.
+        if awaits_crowd && self.outcomes.waiters.is_empty() {
+            self.crowd.give_up(now, self.limits.group_commit_max);
+        }
+        self.seal();
     }
 
     /// Ends the open entry and proposes it. Returns its position, if there was one.
@@ -227,6 +253,7 @@ impl<E: Engine> Range<E> {
         let term = self.serving()?;
         self.note_own_entries();
         let (position, payload) = self.replica.seal(term)?;
+        self.crowd.note_entry(payload.len(), self.outcomes.unsealed.len());
         self.counts.entries += 1;
         self.counts.entry_bytes += payload.len() as u64;
         match self.raft.propose([payload]) {

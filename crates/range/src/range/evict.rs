@@ -1,97 +1,138 @@
 //! Evicts keys when the data has reached `maxmemory`: see [`dstore_kv::evict`].
 
+use std::time::Duration;
+
 use dstore_kv::{Cursors, Mode, Policy, Shared, ViewError};
-use dstore_storage::Engine;
+use dstore_resp::CommandFlags;
 use dstore_storage::layout::Stamp;
-use dstore_wire::{DATABASES, Now};
+use dstore_storage::{Caching, Engine};
+use dstore_wire::{Now, Work};
 
 use super::Range;
+use super::sweep::SWEEP_INTERVAL;
 use crate::error::NodeError;
 use crate::load::unmetered;
-use crate::parked::{Chore, Parked};
+use crate::output::Output;
+use crate::parked::{Chore, Parked, Read, Reading};
 use crate::replica::{Evaluated, Order};
-use crate::task::Way;
+use crate::size::Size;
+use crate::task::{Task, Way};
 use crate::tools::Tools;
 
-/// Keys evicted per call. Bounds how long it blocks the loop.
-const KEYS_MAX: usize = 100;
-
 /// What counts as the size of no data at all. So a `maxmemory` of 1 refuses every write, as in Redis: tests of applications rely on it.
-const EMPTY_BYTES: f64 = 100.0;
+const EMPTY_BYTES: u64 = 100;
+
+/// Writes wait if the data exceeds the limit by this share of it (an eighth), and by so many bytes.
+const OVER_SHARE: u64 = 8;
+const OVER_BYTES_MIN: u64 = 1 << 20;
+
+/// They wait no longer than this, so that they do not fail when the limit is lowered by much.
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl<E: Engine> Range<E> {
-    /// Uses changed settings from the next command on.
-    pub(super) fn take_shared(&mut self, shared: Shared) -> Result<(), NodeError> {
-        let Shared { data_bytes_max, policy, .. } = shared;
-        self.limits.commands.shared = shared;
-        let is_full = data_bytes_max > 0 && policy == Policy::NoEviction && self.bytes_over()? > 0.0;
-        self.limits.commands.is_full = is_full;
+    /// The size of the data as `maxmemory` counts it. Only a leader with a `maxmemory` knows it.
+    pub fn data_bytes(&self) -> Option<u64> {
+        self.replica.size.as_ref().and_then(Size::bytes)
+    }
+
+    /// By how many bytes data of this size is too large. Data of unknown size counts as empty.
+    fn bytes_over(&self, bytes: Option<u64>) -> u64 {
+        match self.limits.commands.shared.data_bytes_max {
+            0 => 0,
+            bytes_max => (bytes.unwrap_or(0) + EMPTY_BYTES).saturating_sub(bytes_max),
+        }
+    }
+
+    /// Begins to measure the data if its size is needed, and decides whether the next commands may grow it.
+    pub(super) fn watch_size(&mut self) {
+        let Shared { data_bytes_max, policy, .. } = self.limits.commands.shared;
+        if data_bytes_max == 0 {
+            self.replica.size = None;
+        } else if self.replica.size.is_none() && self.serving().is_some() {
+            let token = self.parking.next_token();
+            let (size, measure) = Size::measure(token, self.engine.freeze(Caching::Pass));
+            let reading = Reading::new(self.id(), token, || Ok(measure()?.map_or(Read::Nothing, Read::Size)));
+            self.replica.size = Some(size);
+            self.outputs.push_back(Output::Read(reading));
+        }
+        let over = self.bytes_over(self.data_bytes());
+        self.eviction.is_in_vain &= over > 0;
+        let evicts = policy != Policy::NoEviction && !self.eviction.is_in_vain;
+        self.limits.commands.is_full = over > 0 && !evicts;
+        self.eviction.is_outrun = evicts && over > (data_bytes_max / OVER_SHARE).max(OVER_BYTES_MIN);
+    }
+
+    /// Whether a batch has to wait, because eviction does not keep up with the writes.
+    pub(super) fn outruns_eviction(&self, task: &Task) -> bool {
+        let may_grow = |work: &Work| {
+            work.runs_script() || work.commands().iter().any(|command| command.spec.flags.has(CommandFlags::DENYOOM))
+        };
+        self.eviction.is_outrun && task.batch().items.iter().any(|item| may_grow(&item.work))
+    }
+
+    pub(super) fn wait_for_eviction(&mut self, now: Now, task: Task) {
+        let token = self.parking.next_token();
+        self.park(token, task, Order::Logged);
+        self.eviction.behind.push_back((token, now.mono));
+    }
+
+    /// Resumes those batches when eviction has caught up, or they have waited long enough.
+    pub(super) fn go_on_behind_eviction(&mut self, now: Now) -> Result<(), NodeError> {
+        let is_outrun = std::mem::take(&mut self.eviction.is_outrun);
+        while let Some((token, _)) =
+            self.eviction.behind.pop_front_if(|(_, since)| !is_outrun || now.mono.since(*since) >= WAIT_MAX)
+        {
+            self.unpark(now, token)?;
+        }
+        self.eviction.is_outrun = is_outrun;
         Ok(())
     }
 
-    /// By how much the data is larger than it may be, estimated from a few keys; negative if it is smaller.
-    fn bytes_over(&self) -> Result<f64, NodeError> {
-        let keys = (0..DATABASES).map(|db| self.key_count(db)).sum::<Result<u64, _>>()?;
-        Ok(keys as f64 * self.eviction.mean_bytes + EMPTY_BYTES - self.limits.commands.shared.data_bytes_max as f64)
-    }
-
-    /// Estimates the data size and evicts keys if it is too large. True if there may be more to evict.
-    pub(super) fn evict(&mut self, now: Now) -> Result<bool, NodeError> {
-        let Shared { data_bytes_max, policy, .. } = self.limits.commands.shared;
+    /// Evicts keys if the data is too large. `is_sweeping` if the sweep has more to remove. True if there may be more to evict.
+    pub(super) fn evict(&mut self, now: Now, is_sweeping: bool) -> Result<bool, NodeError> {
+        let policy = self.limits.commands.shared.policy;
         self.eviction.follow(policy);
-        if data_bytes_max == 0 {
-            self.limits.commands.is_full = false;
+        if policy == Policy::NoEviction || self.parking.is_rehearsed(Chore::Eviction) {
             return Ok(false);
         }
-        if self.parking.is_rehearsed(Chore::Eviction) {
+        let over = self.bytes_over(self.replica.logged_size(&self.engine)?);
+        let wanted = over.saturating_sub(self.eviction.orphan_bytes(now.mono, is_sweeping));
+        if wanted == 0 {
             return Ok(false);
         }
-        let over = self.bytes_over()?;
-        let evicts = over > 0.0 && policy != Policy::NoEviction;
-        let wanted = if evicts { ((over / self.eviction.mean_bytes) as usize).clamp(1, KEYS_MAX) } else { 0 };
         let draws = self.eviction.draws.take().unwrap_or_else(|| self.cursors.branch(&[]));
-        let (gone, mean_bytes) = match self.evict_drawn(now, draws.twin(&[]), (policy, wanted)) {
+        match self.evict_drawn(now, draws.twin(&[]), (policy, wanted)) {
             Err(NodeError::View(ViewError::NotInMemory)) => {
                 self.rehearse_eviction(now, draws, (policy, wanted));
-                return Ok(evicts);
+                Ok(true)
             }
-            Ok(None) => return Ok(true),
-            Ok(Some(evicted)) => evicted,
-            Err(error) => return Err(error),
-        };
-        self.parking.has_done(Chore::Eviction);
-        if mean_bytes > 0 {
-            self.eviction.note_mean(mean_bytes);
+            evicted => evicted.map(|()| !self.eviction.is_in_vain),
         }
-        self.counts.evicted_keys += gone;
-        self.limits.commands.is_full = over > 0.0 && gone == 0;
-        Ok(gone > 0)
     }
 
-    /// Evicts keys that `draws` chooses. Returns their number, and the average size of the keys that it has seen; none if
-    /// the open entry has no room for the changes.
-    fn evict_drawn(
-        &mut self,
-        now: Now,
-        draws: Cursors,
-        (policy, wanted): (Policy, usize),
-    ) -> Result<Option<(u64, u64)>, NodeError> {
+    /// Evicts keys that `draws` chooses, if the open entry has room for the changes.
+    fn evict_drawn(&mut self, now: Now, draws: Cursors, (policy, wanted): (Policy, u64)) -> Result<(), NodeError> {
         let (eviction, cursors) = (std::mem::take(&mut self.eviction), std::mem::replace(&mut self.cursors, draws));
         let (id, meter) = (self.id(), unmetered());
         let way = Way { order: Order::Logged, patience: self.parking.patience_of(Chore::Eviction), meter: &meter };
-        let (mut gone, mut mean_bytes) = (0, 0);
+        let (mut gone, mut orphan_bytes) = (0, 0);
         let evaluated = self.evaluate(now, way, |tools, view, mode| {
             let age = |data_key: &[u8]| eviction.age(now.mono, policy, data_key);
             let evicted = tools.evict((view, id), mode, (policy, wanted), &age)?;
-            (gone, mean_bytes) = (evicted.keys, evicted.mean_bytes);
+            (gone, orphan_bytes) = (evicted.keys, evicted.orphan_bytes);
             Ok(evicted.outcome)
         });
         (self.eviction, self.cursors) = (eviction, cursors);
-        Ok(matches!(evaluated?, Evaluated::Done(..)).then_some((gone, mean_bytes)))
+        let Evaluated::Done(_, has_changed) = evaluated? else { return Ok(()) };
+        self.parking.has_done(Chore::Eviction);
+        self.counts.evicted_keys += gone;
+        self.eviction.is_in_vain = !has_changed;
+        self.eviction.note_orphans(orphan_bytes, now.mono + SWEEP_INTERVAL);
+        Ok(())
     }
 
     /// Reads what an eviction needs into memory, on another thread.
-    fn rehearse_eviction(&mut self, now: Now, draws: Cursors, wanted: (Policy, usize)) {
+    fn rehearse_eviction(&mut self, now: Now, draws: Cursors, wanted: (Policy, u64)) {
         let (range, owner, limits) = (self.id(), self.replica.owner().clone(), self.limits.clone());
         let now_ms = self.replica.date_ms(now);
         let stamp = Stamp::next(self.replica.applied().stamp.as_u64(), now_ms);

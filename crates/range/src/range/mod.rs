@@ -40,6 +40,7 @@ use crate::cached::Cached;
 use crate::census::Census;
 use crate::check::CheckStatus;
 use crate::commits::Commits;
+use crate::crowd::Crowd;
 use crate::date::Verdict;
 use crate::error::NodeError;
 use crate::eviction::Eviction;
@@ -154,6 +155,7 @@ pub struct Range<E> {
     summing: Option<(u64, Position)>,
     counts: RangeCounts,
     commits: Commits,
+    crowd: Crowd,
     outputs: VecDeque<Output>,
     /// Something happened in this turn that other work may wait for.
     has_news: bool,
@@ -211,15 +213,17 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn end_turn(&mut self, now: Now) -> Result<bool, NodeError> {
         self.go_on_behind_locks(now)?;
+        self.go_on_behind_eviction(now)?;
         self.serve_line(now)?;
         self.seal_or_keep(now.mono);
         let has_news = self.pump(now)?;
         if !self.is_system()
             && let Some(shared) = self.replica.take_settings(&self.limits.commands.shared, &self.engine)?
         {
-            self.take_shared(shared)?;
+            self.limits.commands.shared = shared;
         }
-        self.release();
+        self.watch_size();
+        self.release(now.mono);
         self.resolve();
         self.drop_unwanted_snapshot();
         self.begin_sums();

@@ -18,7 +18,7 @@
 //! 3. After a loss of leadership no result is sent for unapplied entries. The log decides: see `resolve`.
 
 use dstore_kv::ViewError;
-use dstore_raft::ReadId;
+use dstore_raft::{ReadId, Time};
 use dstore_resp::Reply;
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, Position, WriteOp};
@@ -252,6 +252,10 @@ impl<E: Engine> Range<E> {
             self.put_off(task, Order::Logged);
             return Ok(());
         }
+        if self.outruns_eviction(&task) {
+            self.wait_for_eviction(now, task);
+            return Ok(());
+        }
         let record = match self.recall(&task) {
             Err(NodeError::View(ViewError::NotInMemory)) => {
                 self.park_cold(now, task, Order::Logged);
@@ -481,8 +485,11 @@ impl<E: Engine> Range<E> {
     }
 
     /// Sends the results whose entries are now applied.
-    pub(super) fn release(&mut self) {
+    pub(super) fn release(&mut self, now: Time) {
         let applied = self.replica.applied().position.index;
+        if self.outcomes.waiters.front().is_some_and(|waiter| waiter.position.index <= applied) {
+            self.crowd.note_commit(now, self.outcomes.waiters.len() + self.outcomes.unsealed.len());
+        }
         let early = planted!(self, AnswerBeforeDurable);
         while let Some(Waiter { task, done, .. }) =
             self.outcomes.waiters.pop_front_if(|waiter| waiter.position.index <= applied || early)

@@ -60,7 +60,7 @@ impl<E: Engine> Range<E> {
         self.counts.expired_keys += sweep.keys_removed;
         self.call_watchers();
         self.replica.publish(now, self.limits.commands.shared.events.messages(&sweep.happened));
-        let has_more = self.sweep_feeds(now)? | self.evict(now)? | sweep.more;
+        let has_more = self.sweep_feeds(now)? | self.evict(now, sweep.more)? | sweep.more;
         Ok(if has_more { SWEEP_BACKLOG_INTERVAL } else { SWEEP_INTERVAL })
     }
 

@@ -36,6 +36,9 @@ pub trait Reader {
     /// The errors of [`Reader::get`].
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError>;
 
+    /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
+    fn preload(&self, _keys: &[&[u8]]) {}
+
     /// Like [`Reader::get`], for callers that must not block on a disk. The default implementation does block; readers
     /// used on a loop override it.
     ///

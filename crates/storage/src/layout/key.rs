@@ -184,6 +184,12 @@ pub fn prefix_successor(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
+/// Whether a key belongs to user data.
+#[inline]
+pub fn is_users(key: &[u8]) -> bool {
+    key.first() == Some(&tag::USER)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

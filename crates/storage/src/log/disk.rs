@@ -8,6 +8,10 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, fallocate};
 
+/// A new file is written in pieces of this size. Linux caches it in pieces as large, and each later write and sync passes over
+/// all blocks of its piece.
+const ZEROS_BYTES: usize = 64 << 10;
+
 /// A directory of files. Names contain no path.
 pub trait Disk: Send + Sync {
     /// The names of all files, in any order.
@@ -122,14 +126,16 @@ impl Disk for Directory {
             Err(rustix::io::Errno::OPNOTSUPP) | Ok(()) => {}
             Err(error) => return Err(error.into()),
         }
-        let zeros = vec![0; 1 << 20];
+        let zeros = vec![0; ZEROS_BYTES];
         let mut offset = 0;
         while offset < bytes {
             let count = (bytes - offset).min(zeros.len() as u32);
             file.write_all_at(&zeros[..count as usize], u64::from(offset))?;
-            // Sync in pieces: one large sync would delay the syncs of the current segment.
-            file.sync_data()?;
             offset += count;
+            // Sync in pieces: one large sync would delay the syncs of the current segment.
+            if offset.is_multiple_of(16 * ZEROS_BYTES as u32) {
+                file.sync_data()?;
+            }
         }
         file.sync_all()?;
         Ok(Box::new(file))

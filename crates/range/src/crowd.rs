@@ -1,0 +1,114 @@
+//! [`Crowd`]: decides whether the open entry should wait for more writers, although the disks are free.
+//!
+//! A fast disk syncs again and again for a few commands each, and every sync costs as much processor time as several commands.
+//! Clients that were just answered mostly write again at once. So an entry waits for two thirds of the recent writers.
+//! PostgreSQL's `commit_siblings` has the same purpose.
+//!
+//! Larger writes take long enough to be worth two entries. They go in *halves*: one is served while the other is synced.
+//!
+//! The writers may not come, for example if one program awaits the replies on all its connections. Only a small share of all time
+//! may be lost that way.
+
+use std::time::Duration;
+
+use dstore_raft::Time;
+
+/// With so many writers in an entry, the cost of its sync hardly matters.
+const WANTED_MAX: usize = 128;
+
+/// Writers go in halves if each half writes this much.
+const HALF_BYTES_MIN: usize = 16 << 10;
+
+/// With each commit, the number of recent writers falls by one in so many.
+const FORGETS_ONE_IN: usize = 16;
+
+/// A wait in vain is paid off after so many times its length.
+const PAID_AFTER: u32 = 30;
+
+/// There are no waits while more than this is to be paid off.
+const DEBT_MAX: Duration = Duration::from_millis(100);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Crowd {
+    /// Fewer writers never wait for each other. At least 2.
+    writers_min: usize,
+    /// The most batches that recently waited for a commit at the same time.
+    writers: usize,
+    /// What a batch wrote on average in the last entry.
+    batch_bytes: usize,
+    committed_at: Time,
+    /// Since when the open entry waits for writers.
+    waits_since: Option<Time>,
+    /// When the waits in vain are paid off.
+    paid_at: Time,
+}
+
+impl Crowd {
+    pub(crate) fn new(writers_min: usize) -> Crowd {
+        Crowd { writers_min: writers_min.max(2), ..Crowd::default() }
+    }
+
+    /// An entry is committed. So many batches waited, for it and for later entries.
+    pub(crate) fn note_commit(&mut self, now: Time, writers: usize) {
+        self.writers = writers.max(self.writers - self.writers.div_ceil(FORGETS_ONE_IN));
+        (self.committed_at, self.waits_since) = (now, None);
+    }
+
+    /// An entry of this size was proposed for so many batches.
+    pub(crate) fn note_entry(&mut self, bytes: usize, batches: usize) {
+        self.batch_bytes = bytes.checked_div(batches).unwrap_or(self.batch_bytes);
+    }
+
+    pub(crate) fn goes_in_halves(&self) -> bool {
+        self.writers <= 2 * WANTED_MAX && self.writers / 2 * self.batch_bytes >= HALF_BYTES_MIN
+    }
+
+    /// How many batches an entry should have, and the time of the last commit. None if entries should not wait.
+    pub(crate) fn wanted(&self) -> Option<(usize, Time)> {
+        let may_wait = self.writers >= self.writers_min && self.paid_at <= self.committed_at + DEBT_MAX;
+        let wanted = if self.goes_in_halves() { self.writers / 2 } else { self.writers * 2 / 3 };
+        may_wait.then(|| (wanted.min(WANTED_MAX), self.committed_at))
+    }
+
+    /// The open entry stays open.
+    pub(crate) fn note_wait(&mut self, now: Time) {
+        self.waits_since.get_or_insert(now);
+    }
+
+    /// The open entry has waited as long as it may.
+    pub(crate) fn give_up(&mut self, now: Time, waited_max: Duration) {
+        let waited = self.waits_since.take().map_or(Duration::ZERO, |since| now.since(since).min(waited_max));
+        (self.writers, self.paid_at) = (0, self.paid_at.max(now) + waited * PAID_AFTER);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_waits_for_a_share_of_many_writers_and_never_for_few() {
+        let (mut crowd, now) = (Crowd::new(16), Time::from_millis(1));
+        crowd.note_commit(now, 50);
+        assert_eq!(crowd.wanted(), Some((33, now)));
+        crowd.note_entry(33_000, 33);
+        assert_eq!(crowd.wanted(), Some((25, now)));
+        (0..20).for_each(|_| crowd.note_commit(now, 15));
+        assert_eq!(crowd.wanted(), None);
+    }
+
+    #[test]
+    fn writers_that_never_come_cost_a_small_share_of_the_time() {
+        let (mut crowd, mut lost_ms, at) = (Crowd::new(16), 0, Time::from_millis);
+        for ms in 0..10_000 {
+            crowd.note_commit(at(ms), 50);
+            if crowd.wanted().is_some() {
+                crowd.note_wait(at(ms));
+                crowd.give_up(at(ms + 1), Duration::from_millis(2));
+                lost_ms += 1;
+            }
+        }
+        assert!((300..350).contains(&lost_ms), "{lost_ms} ms");
+    }
+}
