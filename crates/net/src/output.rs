@@ -13,8 +13,8 @@ use bytes::{Buf, BufMut, Bytes};
 /// Minimum length of a `Bytes` queued without a copy. A shorter one is copied, which is cheaper than its own slice in
 /// every `writev`.
 const ZERO_COPY_BYTES_MIN: usize = 4096;
-/// Maximum slices in one `writev`. Linux accepts 1024, but beyond a hundred there is no gain.
-pub(crate) const SLICES_MAX: usize = 128;
+/// Maximum slices in one `writev`. Linux accepts 1024, but beyond a few dozen there is no gain.
+pub(crate) const SLICES_MAX: usize = 64;
 
 /// The output queue of one connection. Applications put bytes in; the framework sends them.
 #[derive(Default)]

@@ -14,7 +14,7 @@ use crate::sys::SocketKey;
 /// Minimum free space for a read behind input that waits for more.
 const READ_ROOM_BYTES: usize = 16 * 1024;
 /// Maximum bytes sent to one peer per flush; there are two flushes per turn.
-const SEND_BYTES_MAX: usize = 2 << 20;
+pub(crate) const SEND_BYTES_MAX: usize = 512 * 1024;
 /// How long a connection with all output sent still reads and discards input before it is closed.
 const LINGER: Duration = Duration::from_secs(2);
 

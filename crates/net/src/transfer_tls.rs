@@ -11,10 +11,7 @@ use crate::ids::ConnectionId;
 use crate::net::{Application, Net, TimerEvent};
 use crate::sys::SocketKey;
 use crate::tls::{Buffers, Phase, RECORD_BYTES_MAX, TlsError, TlsServer};
-use crate::transfer::Read;
-
-/// Maximum bytes sent to one peer per flush. Fewer than without TLS, since each takes longer.
-const TLS_SEND_BYTES_MAX: usize = 512 * 1024;
+use crate::transfer::{Read, SEND_BYTES_MAX};
 
 /// Maximum plaintext encrypted at a time: whole records that fit into a lent buffer.
 const SEAL_BYTES_MAX: usize = 3 * RECORD_BYTES_MAX;
@@ -154,7 +151,7 @@ impl<A: Application> Driver<A> {
             // Written before the handshake, which is given up.
             connection.output.clear();
         }
-        let mut budget = TLS_SEND_BYTES_MAX;
+        let mut budget = SEND_BYTES_MAX;
         while connection.writable {
             if session.unsent().is_empty() {
                 if session.phase() != Phase::Open || connection.output.is_empty() {
