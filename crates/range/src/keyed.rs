@@ -118,6 +118,13 @@ impl<V> Keyed<V> {
         Some(removed)
     }
 
+    /// Gives up room if there is far more than `users` user keys need.
+    pub(crate) fn shrink_for(&mut self, users: usize) {
+        if self.users.capacity() > 5 * users {
+            self.users.shrink_to(2 * users);
+        }
+    }
+
     /// Keeps only the keys for which `keeps` is true.
     pub(crate) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
         self.users.retain(|key, _| keeps(key));

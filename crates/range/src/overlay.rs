@@ -9,6 +9,9 @@ use dstore_storage::{Direction, LogIndex, WriteOp};
 
 use crate::keyed::Keyed;
 
+/// With each entry, the peak falls by one in so many keys. So it never falls below about this number.
+const FORGETS_ONE_IN: usize = 32;
+
 /// Effects on top of an engine; the newest per key.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
@@ -16,6 +19,8 @@ pub(crate) struct Overlay {
     keys: Keyed<Slot>,
     /// Deleted key ranges: they hide the engine's records.
     ranges: Vec<Tombstone>,
+    /// The most keys that it has had lately.
+    keys_peak: usize,
 }
 
 #[derive(Debug)]
@@ -97,6 +102,13 @@ impl Overlay {
         }
         // A range delete removes the keys it covers from `keys`, so none lies between the two operations.
         (slot.position != position).then_some(slot.position)
+    }
+
+    /// An entry is sealed. A table that has grown in a burst shrinks again, so that it fits into the processor's caches.
+    #[inline(never)]
+    pub(crate) fn end_entry(&mut self) {
+        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / FORGETS_ONE_IN);
+        self.keys.shrink_for(self.keys_peak);
     }
 
     /// Moves the effects of entry `from` to entry `to`: another entry took its place in the log.

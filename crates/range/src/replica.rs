@@ -388,6 +388,7 @@ impl Replica {
         if !open.matters() {
             return None;
         }
+        self.overlay.end_entry();
         let last_stamp = open.last_stamp();
         let entry = Entry { stamp: open.first_stamp, last_stamp, ops: open.ops };
         let (payload, ops) = (entry.encode(), entry.ops);

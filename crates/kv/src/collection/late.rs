@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 pub(crate) type Steps = SmallVec<[(u32, usize); 4]>;
 
 /// Maximum size of all changes together. Every write of the collection writes them again.
-const BYTES_MAX: usize = 512;
+const BYTES_MAX: usize = 1024;
 
 const ADDED: u8 = 0x80;
 
