@@ -196,6 +196,8 @@ const fn of_sketches_and_places(id: CommandId) -> Option<Handler> {
         CommandId::PfAdd => hyperloglog::pfadd,
         CommandId::PfCount => hyperloglog::pfcount,
         CommandId::PfMerge => hyperloglog::pfmerge,
+        CommandId::PfDebug => hyperloglog::pfdebug,
+        CommandId::PfSelfTest => hyperloglog::pfselftest,
         CommandId::GeoAdd => geo::geoadd,
         CommandId::GeoDist => geo::geodist,
         CommandId::GeoHash => geo::geohash,

@@ -208,7 +208,12 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         CommandId::XGroupDestroy => "xgroup-destroy",
         CommandId::XGroupCreateConsumer => "xgroup-createconsumer",
         CommandId::XGroupDelConsumer => "xgroup-delconsumer",
-        CommandId::PfCount | CommandId::XReadGroup | CommandId::XAck | CommandId::XClaim | CommandId::XAutoClaim => {
+        CommandId::PfCount
+        | CommandId::PfDebug
+        | CommandId::XReadGroup
+        | CommandId::XAck
+        | CommandId::XClaim
+        | CommandId::XAutoClaim => {
             return None;
         }
         _ => spec.full_name,

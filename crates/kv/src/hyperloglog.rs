@@ -97,6 +97,49 @@ pub(crate) fn pfmerge(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     Ok(Reply::OK)
 }
 
+/// `PFDEBUG GETREG | DECODE | ENCODING | TODENSE key`
+pub(crate) fn pfdebug(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let slot = evaluation.open_as(Kind::String, &command.args[2])?;
+    let mut sketch =
+        Sketch::of(evaluation, &slot)?.ok_or_else(|| Stop::error("ERR The specified key does not exist"))?;
+    let is_sparse = sketch.0[4] == SPARSE;
+    let reply = match &command.args[1].to_ascii_uppercase()[..] {
+        b"ENCODING" => return Ok(Reply::Simple(if is_sparse { "sparse" } else { "dense" })),
+        b"DECODE" if is_sparse => return Ok(Reply::Bulk(sketch.describe_runs()?.into())),
+        b"DECODE" => return Err(Stop::error("ERR HLL encoding is not sparse")),
+        b"GETREG" => {
+            evaluation.spend(REGISTERS * size_of::<Reply>())?;
+            Reply::Array(sketch.registers()?.iter().map(|value| Reply::Integer((*value).into())).collect())
+        }
+        b"TODENSE" => Reply::Integer(is_sparse.into()),
+        _ => return Err(Stop::error("ERR Unknown PFDEBUG subcommand")),
+    };
+    if is_sparse {
+        sketch.make_dense()?;
+        evaluation.put_unbounded(&slot, &sketch.0, slot.expires_at_ms())?;
+    }
+    Ok(reply)
+}
+
+/// `PFSELFTEST`: counts elements in both encodings. They must have the same registers, and estimate within 5 %.
+pub(crate) fn pfselftest(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<Reply, Stop> {
+    let (mut sparse, mut dense) = (Sketch::new(), Sketch::new());
+    dense.make_dense()?;
+    for count in 1..=4_096_u64 {
+        evaluation.spend(sparse.0.len())?;
+        let (index, run) = place(&count.to_le_bytes());
+        sparse.raise(index, run, usize::MAX)?;
+        dense.raise(index, run, usize::MAX)?;
+        if count.is_power_of_two() {
+            let registers = dense.registers()?;
+            if sparse.registers()? != registers || estimate(&registers).abs_diff(count.cast_signed()) > count / 20 {
+                return Err(Stop::error("ERR TESTFAILED the encodings differ, or an estimate is too far off"));
+            }
+        }
+    }
+    Ok(Reply::OK)
+}
+
 /// The register of an element, and the minimum value that it must have.
 fn place(element: &[u8]) -> (usize, u8) {
     let hash = murmur64a(element, 0xADC8_3B19);
@@ -239,6 +282,28 @@ impl Sketch {
         evaluation.put_unbounded(&slot, &self.0, expires_at_ms).map(drop)
     }
 
+    fn registers(&self) -> Result<[u8; REGISTERS], Stop> {
+        let mut registers = [0; REGISTERS];
+        self.each(&mut |index, value| registers[index] = value)?;
+        Ok(registers)
+    }
+
+    /// The runs of a sparse one, as PFDEBUG shows them.
+    fn describe_runs(&self) -> Result<String, Stop> {
+        // A damaged one could have any number of runs.
+        self.registers()?;
+        let (mut at, mut runs) = (HEADER_BYTES, Vec::new());
+        while let Some(Run { value, len, bytes }) = Run::first(&self.0[at..]) {
+            runs.push(match (value, bytes) {
+                (0, 1) => format!("z:{len}"),
+                (0, _) => format!("Z:{len}"),
+                _ => format!("v:{value},{len}"),
+            });
+            at += bytes;
+        }
+        Ok(runs.join(" "))
+    }
+
     /// Visits the registers that are not 0.
     fn each(&self, visit: &mut dyn FnMut(usize, u8)) -> Result<(), Stop> {
         if self.0[4] == DENSE {
@@ -363,9 +428,7 @@ mod tests {
     use super::*;
 
     fn registers(sketch: &Sketch) -> Vec<u8> {
-        let mut registers = vec![0; REGISTERS];
-        sketch.each(&mut |index, value| registers[index] = value).ok().unwrap();
-        registers
+        sketch.registers().ok().unwrap().to_vec()
     }
 
     #[test]

@@ -91,11 +91,13 @@ fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Opera
         Ok(ControlFlow::Continue(()))
     })?;
     let mut set = Set::new(evaluation.open(&command.args[1])?);
-    for member in &found {
-        set.add(evaluation, member)?;
+    let len = found.len() as i64;
+    // Each member is freed as it enters the set, so the result is not in memory twice.
+    for member in found {
+        set.add(evaluation, &member)?;
     }
     set.store(evaluation)?;
-    Ok(Reply::Integer(found.len() as i64))
+    Ok(Reply::Integer(len))
 }
 
 /// Visits each member of the result once, until `visit` breaks or fails.

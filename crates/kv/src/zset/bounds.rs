@@ -99,23 +99,43 @@ impl SortedSet<'_> {
             }
             Range::Scores(from, to) => (from.clone(), to.clone()),
             Range::Names(from, to) => {
-                let end = |reverse| {
-                    let mut score = 0.0;
-                    self.each((&[], END), reverse, (0, 1), &mut |_, found| {
-                        score = found;
-                        Ok(())
-                    })?;
-                    Ok::<_, Stop>(score)
-                };
-                let edge = |edge: &Edge, reverse| match edge {
+                let edge = |edge: &Edge| match edge {
                     Edge::First => Ok(Vec::new()),
                     Edge::Last => Ok(END.to_vec()),
-                    Edge::Before(name) => Ok(place(end(reverse)?, name)),
-                    Edge::Behind(name) => Ok::<_, Stop>([&place(end(reverse)?, name)[..], &[0]].concat()),
+                    Edge::Before(name) => self.place_of_name(name),
+                    Edge::Behind(name) => self.place_of_name(&[name, &[0][..]].concat()),
                 };
-                (edge(from, false)?, edge(to, true)?)
+                (edge(from)?, edge(to)?)
             }
         };
         Ok(Span { from, to, skip: 0, take: u64::MAX })
+    }
+
+    /// The place from which members have this name or a later one. As in Redis, it means nothing unless the names are in order.
+    fn place_of_name(&self, name: &[u8]) -> Result<Vec<u8>, Stop> {
+        let (mut low, mut high) = (0, self.len());
+        let (first, last) = (self.member_at(0)?, self.member_at(high.saturating_sub(1))?);
+        if first.1 == last.1 {
+            return Ok(place(first.1, name));
+        }
+        let mut found = END.to_vec();
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.member_at(middle)? {
+                (member, _) if &member[..] < name => low = middle + 1,
+                (member, score) => (high, found) = (middle, place(score, &member)),
+            }
+        }
+        Ok(found)
+    }
+
+    /// The member at a position, and its score; an empty name if there is none.
+    fn member_at(&self, position: u64) -> Result<(Vec<u8>, f64), Stop> {
+        let mut found = (Vec::new(), 0.0);
+        self.each((&[], END), false, (position, 1), &mut |member, score| {
+            found = (member.to_vec(), score);
+            Ok(())
+        })?;
+        Ok(found)
     }
 }

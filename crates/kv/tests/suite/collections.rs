@@ -275,3 +275,25 @@ fn a_sorted_set_that_was_made_at_once_is_like_one_that_grew() {
     store.data.check(true);
     assert_eq!(contents(&mut store, "made", "zset"), contents(&mut store, "grown", "zset"));
 }
+
+#[test]
+fn names_in_order_are_found_whatever_their_scores() {
+    let mut store = Store::new(1_000);
+    store.run(&words("zadd key 1 a 2 b 2 c 3 d 4 e"));
+    for (range, count) in [("[f [g", 0), ("[b [d", 3), ("(b (d", 1), ("[d +", 2), ("- (a", 0), ("[d [b", 0)] {
+        assert_eq!(store.run(&words(&format!("zlexcount key {range}"))), Reply::Integer(count), "{range}");
+    }
+}
+
+#[test]
+fn pfdebug_shows_and_changes_the_encoding() {
+    let mut store = Store::new(1_000);
+    let mut run = |line| store.run(&words(line));
+    run("pfadd key");
+    assert_eq!(run("pfdebug decode key"), Reply::bulk_static("Z:16384"));
+    run("pfadd key a b c");
+    assert_eq!([run("pfdebug todense key"), run("pfdebug todense key")], [1, 0].map(Reply::Integer));
+    assert_eq!(run("pfdebug encoding key"), Reply::Simple("dense"));
+    assert_eq!(run("pfcount key"), Reply::Integer(3));
+    assert_eq!(run("pfselftest"), Reply::OK);
+}

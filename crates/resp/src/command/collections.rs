@@ -376,6 +376,11 @@ macro_rules! with_collections {
             PfMerge "pfmerge" -2 [WRITE DENYOOM] @[HYPERLOGLOG] keys(1, 1, 1: RW ACCESS INSERT) then(2, -1, 1: RO ACCESS)
                 in HyperLogLog("2.8.9", "O(N) in the number of keys", "Has a key count what several others have counted")
                 args("destkey:key sourcekey:key2*");
+            PfDebug "pfdebug" 3 [WRITE DENYOOM ADMIN] @[HYPERLOGLOG] keys(2, 2, 1: RW ACCESS)
+                in HyperLogLog("2.8.9", "N/A", "Shows the registers or the encoding of a HyperLogLog")
+                args("subcommand:string key");
+            PfSelfTest "pfselftest" 1 [ADMIN] @[HYPERLOGLOG]
+                in HyperLogLog("2.8.9", "N/A", "Checks both encodings of HyperLogLogs, and their estimates");
             // Geo.
             GeoAdd "geoadd" -5 [WRITE DENYOOM] @[GEO] keys(1, 1, 1: RW UPDATE)
                 in Geo("3.2.0", "O(log(N)) for each member", "Adds members with their places")

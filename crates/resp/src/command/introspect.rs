@@ -197,7 +197,7 @@ fn document(spec: &'static CommandSpec) -> Reply {
         fields.push((text("deprecated_since"), text(since)));
         fields.push((text("replaced_by"), text(instead)));
     }
-    if spec.id == CommandId::Debug {
+    if matches!(spec.id, CommandId::Debug | CommandId::PfDebug | CommandId::PfSelfTest) {
         fields.push((text("doc_flags"), Reply::Set(vec![Reply::Simple("syscmd")])));
     }
     if !spec.arguments.is_empty() {
