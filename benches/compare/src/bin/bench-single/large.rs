@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dstore_bench::load::{Load, Verb};
+use dstore_bench::load::{Load, UNTIL_FILLED, Verb};
 use dstore_bench::{shown, usage};
 use dstore_testkit::scratch::Scratch;
 
@@ -35,7 +35,12 @@ pub(crate) fn run() -> anyhow::Result<()> {
         (LONG, load(Verb::Mixed(VALUE_BYTES), 50, 1)),
     ];
     for (at, (name, load)) in loads.into_iter().enumerate() {
-        let run = measure(&load, if name == LONG { DURING_LONG } else { DURING }, &server, at as u64)?;
+        let during = match load.verb {
+            Verb::Fill(_) => UNTIL_FILLED,
+            _ if name == LONG => DURING_LONG,
+            _ => DURING,
+        };
+        let run = measure(&load, during, &server, at as u64)?;
         println!("{name:<26}{}{:>14.0}", shown(&[run]), usage::memory_mib(server.pid()));
     }
     Ok(())
