@@ -43,6 +43,14 @@ impl RocksOptions {
     }
 }
 
+/// While level 0 is compacted into the first level, both are on disk twice. This limits the space for that.
+const FIRST_LEVEL_BYTES_MAX: usize = 192 << 20;
+
+/// The fastest level that still codes single bytes by their frequency. Compactions must keep up with writes on one thread.
+const ZSTD_LEVEL: i32 = 1;
+/// RocksDB's default.
+const ZSTD_WINDOW_BITS: i32 = -14;
+
 /// Values from this size on are in blob files: a compaction moves a reference instead of copying the value. With values of
 /// 1 KB, this saved nothing.
 const BLOB_BYTES_MIN: u64 = 4 << 10;
@@ -75,8 +83,9 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     db.set_memtable_whole_key_filtering(true);
     db.set_memtable_prefix_bloom_ratio(0.02);
 
-    // The first level is as large as all memtables together, so that it is rarely rewritten.
-    db.set_max_bytes_for_level_base((memtable_bytes * MEMTABLES_MAX) as u64);
+    // The first level is as large as all memtables together, up to a limit, so that it is rarely rewritten. Level 0 is
+    // compacted at that size too. It is compressed, so more writes fit into it.
+    db.set_max_bytes_for_level_base((memtable_bytes * MEMTABLES_MAX).min(FIRST_LEVEL_BYTES_MAX) as u64);
     let file_bytes = memtable_bytes.clamp(8 << 20, 32 << 20) as u64;
     db.set_target_file_size_base(file_bytes);
     db.set_level_compaction_dynamic_level_bytes(true);
@@ -84,10 +93,10 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     // cost reads little, and writes must not be refused until they are compacted.
     db.set_level_zero_slowdown_writes_trigger(40);
     db.set_level_zero_stop_writes_trigger(56);
-    // Level 0 is soon rewritten, so compressing it costs more time than it saves. The bottom level holds nine tenths of the data
-    // and is read much more than written, so better compression pays off.
-    db.set_compression_per_level(&[&[DBCompressionType::None][..], &[DBCompressionType::Lz4; 6]].concat());
+    // The bottom level holds nine tenths of the data and is read much more than written, so better compression pays off.
+    db.set_compression_type(DBCompressionType::Lz4);
     db.set_bottommost_compression_type(DBCompressionType::Zstd);
+    db.set_bottommost_compression_options(ZSTD_WINDOW_BITS, ZSTD_LEVEL, 0, 0, true);
 
     db.set_enable_blob_files(true);
     db.set_min_blob_size(BLOB_BYTES_MIN);

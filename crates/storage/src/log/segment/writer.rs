@@ -23,6 +23,9 @@ use crate::mix::Mix;
 /// Maximum size of a frame, so that a sync is short and its buffer small. A single larger record gets its own frame.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
 
+/// The unit in which the kernel caches files.
+const PAGE_BYTES: usize = 4096;
+
 /// When this many segments are held back, a warning is logged with every new segment.
 const SEGMENTS_WARN: u64 = 16;
 
@@ -203,10 +206,12 @@ impl Writer {
     fn write_frame(&mut self, frame: &mut Frame) -> Result<u64, LogError> {
         seal_frame(&mut frame.bytes, self.segment.life, self.end, frame.records);
         let segment = &self.segment;
-        segment
-            .file
-            .write_at(&frame.bytes, self.end.into())
-            .map_err(|error| LogError::io("write", &segment.path, error))?;
+        let (start, length) = (self.end as usize, frame.bytes.len());
+        frame.bytes.resize(padded_end(start, start + length).min(segment.bytes as usize) - start, 0);
+        assert!(frame.bytes.len() >= length, "a frame fits its segment");
+        let written = segment.file.write_at(&frame.bytes, self.end.into());
+        frame.bytes.truncate(length);
+        written.map_err(|error| LogError::io("write", &segment.path, error))?;
         let begun = Instant::now();
         segment.file.sync_data().map_err(|error| LogError::io("fdatasync", &segment.path, error))?;
         self.end += frame.bytes.len() as u32;
@@ -274,6 +279,12 @@ impl Writer {
     }
 }
 
+/// Where the write of a frame ends. A page that it is the first to touch is filled up with zeros. To change only a part of a page
+/// that is no longer cached, the kernel would first read it from the disk.
+fn padded_end(start: usize, end: usize) -> usize {
+    if end > start.next_multiple_of(PAGE_BYTES) { end.next_multiple_of(PAGE_BYTES) } else { end }
+}
+
 /// A duration in whole microseconds.
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
@@ -289,5 +300,18 @@ impl Drop for TellPanic {
             let unwritten = self.0.fail(&LogError::io("write", std::path::Path::new("the log"), source));
             drop(unwritten);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_is_written_whole_by_the_first_frame_in_it() {
+        assert_eq!(padded_end(4096, 4100), 8192);
+        assert_eq!(padded_end(4100, 4200), 4200);
+        assert_eq!(padded_end(4200, 8192), 8192);
+        assert_eq!(padded_end(4200, 8193), 12288);
     }
 }
