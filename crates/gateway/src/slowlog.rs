@@ -1,6 +1,7 @@
 //! SLOWLOG: slow commands of this node's clients, measured from a request's arrival to its reply.
 
 use std::collections::VecDeque;
+use std::io::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,12 +19,14 @@ const ENTRIES_MAX: usize = 16_384;
 /// Entries of each node on the web console.
 const SHOWN_MAX: usize = 10;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Entry {
     id: i64,
     time_s: u64,
     took: Duration,
-    arguments: Vec<Bytes>,
+    /// The shortened arguments one after the other, and their lengths.
+    text: Vec<u8>,
+    lengths: Vec<usize>,
     address: String,
     name: Bytes,
 }
@@ -38,17 +41,16 @@ pub(crate) struct SlowLog {
 impl SlowLog {
     /// Records a slow command.
     pub(crate) fn note(&mut self, time_s: u64, took: Duration, args: &[Bytes], session: &Session, entries_max: i64) {
-        let entry = Entry {
-            id: self.next_id,
-            time_s,
-            took,
-            arguments: shorten(args),
-            address: session.address.remote.clone(),
-            name: session.name.clone(),
-        };
+        let entries_max = usize::try_from(entries_max).unwrap_or(0).min(ENTRIES_MAX);
+        // On an overloaded node every command is slow. So the memory of the oldest entry is used again.
+        let is_full = self.entries.len() >= entries_max;
+        let mut entry = self.entries.pop_back_if(|_| is_full).unwrap_or_default();
+        (entry.id, entry.time_s, entry.took, entry.name) = (self.next_id, time_s, took, session.name.clone());
+        entry.address.clone_from(&session.address.remote);
+        entry.set_arguments(args);
         self.next_id += 1;
         self.entries.push_front(entry);
-        self.entries.truncate(usize::try_from(entries_max).unwrap_or(0).min(ENTRIES_MAX));
+        self.entries.truncate(entries_max);
     }
 
     /// The newest entries for the web console, without the values in them.
@@ -83,12 +85,13 @@ impl SlowLog {
 }
 
 fn show(entry: &Entry) -> SlowCommand {
-    let spec = resolve(&entry.arguments).ok();
+    let arguments = entry.arguments();
+    let spec = resolve(&arguments).ok();
     SlowCommand {
         at_s: entry.time_s,
         took_us: u64::try_from(entry.took.as_micros()).unwrap_or(u64::MAX),
         command: spec.map_or("?", |spec| spec.full_name).replace('|', " ").to_uppercase(),
-        key: spec.and_then(|spec| spec.keys(&entry.arguments).next().cloned()),
+        key: spec.and_then(|spec| spec.keys(&arguments).next().cloned()),
         client: entry.address.clone(),
     }
 }
@@ -98,27 +101,39 @@ fn describe(entry: &Entry) -> Reply {
         Reply::Integer(entry.id),
         Reply::Integer(entry.time_s.cast_signed()),
         Reply::Integer(i64::try_from(entry.took.as_micros()).unwrap_or(i64::MAX)),
-        Reply::Array(entry.arguments.iter().cloned().map(Reply::Bulk).collect()),
+        Reply::Array(entry.arguments().into_iter().map(Reply::Bulk).collect()),
         Reply::Bulk(Bytes::from(entry.address.clone())),
         Reply::Bulk(entry.name.clone()),
     ])
 }
 
-/// The arguments shortened as in Redis, and copied, so that they do not keep request buffers in memory.
-fn shorten(args: &[Bytes]) -> Vec<Bytes> {
-    let all = args.len() <= ARGUMENTS_MAX;
-    let kept = if all { args.len() } else { ARGUMENTS_MAX - 1 };
-    let mut short: Vec<Bytes> = args[..kept].iter().map(|arg| shorten_one(arg)).collect();
-    if !all {
-        short.push(Bytes::from(format!("... ({} more arguments)", args.len() - kept)));
+impl Entry {
+    /// Copies the arguments, shortened as in Redis.
+    fn set_arguments(&mut self, args: &[Bytes]) {
+        self.text.clear();
+        self.lengths.clear();
+        let kept = if args.len() <= ARGUMENTS_MAX { args.len() } else { ARGUMENTS_MAX - 1 };
+        for arg in &args[..kept] {
+            let (shown, cut) = arg.split_at(arg.len().min(ARGUMENT_BYTES_MAX));
+            self.push(shown, cut.len(), "bytes");
+        }
+        if kept < args.len() {
+            self.push(b"", args.len() - kept, "arguments");
+        }
     }
-    short
-}
 
-fn shorten_one(arg: &[u8]) -> Bytes {
-    if arg.len() <= ARGUMENT_BYTES_MAX {
-        return Bytes::copy_from_slice(arg);
+    /// Adds an argument, with a remark if `more` of some `units` are left out.
+    fn push(&mut self, shown: &[u8], more: usize, units: &str) {
+        let start = self.text.len();
+        self.text.extend_from_slice(shown);
+        if more > 0 {
+            write!(self.text, "... ({more} more {units})").expect("a vector takes everything");
+        }
+        self.lengths.push(self.text.len() - start);
     }
-    let more = format!("... ({} more bytes)", arg.len() - ARGUMENT_BYTES_MAX);
-    Bytes::from([&arg[..ARGUMENT_BYTES_MAX], more.as_bytes()].concat())
+
+    fn arguments(&self) -> Vec<Bytes> {
+        let mut text = Bytes::copy_from_slice(&self.text);
+        self.lengths.iter().map(|length| text.split_to(*length)).collect()
+    }
 }

@@ -104,6 +104,7 @@ pub use meter::{Meter, RECORD_BYTES};
 pub use policy::Policy;
 pub use shared::{Shared, parse_bytes};
 pub use size::{has_size, size_of_record};
+pub use strings::get_plain;
 pub use sweep::{Sweep, next_deadline, sweep};
 pub use value::version_of;
 pub use view::{View, Visitor};

@@ -5,12 +5,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::{Head, Kind, key};
 
 use crate::draft::Draft;
 use crate::error::ViewError;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom, Slot};
+use crate::meter::Meter;
 use crate::number::parse_i64;
 use crate::options::{SetOptions, TimeForm, TtlOption, deadline_ms, parse_getex};
 use crate::stop::Stop;
@@ -31,6 +32,31 @@ pub(crate) fn get(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
     match record.chunks().filter(|_| record.len() <= PARTS_BYTES_MAX) {
         Some(chunks) => Ok(Reply::Parts(chunks.parts(evaluation.view, record.len())?)),
         None => Ok(Reply::Bulk(record.into_value(evaluation.view)?)),
+    }
+}
+
+/// A shortcut for the most frequent command: GET of a key that is absent, or a whole string that is alive at `now_ms`. In any other
+/// case it returns none, and [`evaluate`](crate::evaluate) must answer.
+///
+/// # Errors
+/// If the view fails, or the meter has run out.
+#[inline]
+pub fn get_plain(
+    view: &impl View,
+    meter: &Meter<'_>,
+    (db, name): (u8, &[u8]),
+    now_ms: u64,
+) -> Result<Option<Reply>, ViewError> {
+    let Some(stored) = view.get(&key::encode_buf(db, name))? else {
+        meter.count_record(0)?;
+        return Ok(Some(Reply::Null));
+    };
+    match Head::decode(&stored) {
+        Ok(head) if head.kind == Kind::String && head.chunked.is_none() && !head.expired_at(now_ms) => {
+            meter.count_record(stored.len())?;
+            Ok(Some(Reply::Bulk(head.into_value(stored))))
+        }
+        _ => Ok(None),
     }
 }
 

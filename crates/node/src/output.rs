@@ -101,7 +101,7 @@ pub enum Output {
         /// The range to replace.
         range: RangeId,
         /// The received data.
-        install: Install,
+        install: Box<Install>,
         /// Writes that belong to the same atomic step.
         ops: Vec<WriteOp>,
     },
@@ -138,6 +138,9 @@ pub enum Output {
     /// This node was removed from its cluster. Record that durably and stop: the node must not start again on this data.
     Removed,
 }
+
+// Each reply is moved as an output several times. Box what is large and rare.
+const _: () = assert!(size_of::<Output>() <= 96);
 
 /// Tokens of calls: even for the gateway's, odd for the governor's.
 pub(crate) fn token_of(token: u64, is_greeting: bool) -> u64 {

@@ -1,7 +1,7 @@
 //! [`Keyed`]: a map of encoded keys with the point lookups of a hash table, and ordered scans.
 //!
-//! User keys are many and long with common prefixes, so a search in an ordered tree compares most of their bytes a
-//! dozen times. They are in a hash table. Their order is built at the first scan, maintained from then on, and dropped
+//! The keys of user data and of request records are many and long with common prefixes, so a search in an ordered tree compares most
+//! of their bytes a dozen times. They are in a hash table. Their order is built at the first scan, maintained from then on, and dropped
 //! when the table is empty. All other keys are few and always ordered; some are scanned many times a second.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dstore_kv::Bounds;
 use dstore_storage::Direction;
 use dstore_storage::layout::key::is_users;
-use dstore_storage::layout::tag;
+use dstore_storage::layout::{local, tag};
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::{EntryRef, RawEntryMut};
@@ -23,47 +23,47 @@ use smallvec::SmallVec;
 /// A map by encoded key. See the [module](self).
 #[derive(Clone, Debug)]
 pub(crate) struct Keyed<V> {
-    /// Entries whose key has the tag of user data.
-    users: HashMap<Bytes, V, RandomState>,
-    /// The sorted keys of `users`; unset until the first scan.
+    /// User data and request records.
+    hashed: HashMap<Bytes, V, RandomState>,
+    /// The sorted keys of `hashed`; unset until the first scan.
     order: OnceLock<BTreeSet<Bytes>>,
     others: BTreeMap<Bytes, V>,
 }
 
 impl<V> Default for Keyed<V> {
     fn default() -> Self {
-        Keyed { users: HashMap::default(), order: OnceLock::new(), others: BTreeMap::new() }
+        Keyed { hashed: HashMap::default(), order: OnceLock::new(), others: BTreeMap::new() }
     }
 }
 
 impl<V> Keyed<V> {
-    /// Creates an empty map with capacity for `users` user keys.
-    pub(crate) fn with_capacity(users: usize) -> Keyed<V> {
-        Keyed { users: HashMap::with_capacity_and_hasher(users, RandomState::default()), ..Keyed::default() }
+    /// Creates an empty map with capacity for so many hashed keys.
+    pub(crate) fn with_capacity(keys: usize) -> Keyed<V> {
+        Keyed { hashed: HashMap::with_capacity_and_hasher(keys, RandomState::default()), ..Keyed::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.users.is_empty() && self.others.is_empty()
+        self.hashed.is_empty() && self.others.is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.users.len() + self.others.len()
+        self.hashed.len() + self.others.len()
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
-        if is_users(key) { self.users.get(key) } else { self.others.get(key) }
+        if is_hashed(key) { self.hashed.get(key) } else { self.others.get(key) }
     }
 
     /// Makes the processor load the entries of these keys, many at once.
     pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        let hashes: SmallVec<[u64; 64]> = keys.map(|key| self.users.hasher().hash_one(key)).collect();
-        let found = hashes.iter().filter_map(|hash| self.users.raw_entry().from_hash(*hash, |_| true));
+        let hashes: SmallVec<[u64; 64]> = keys.map(|key| self.hashed.hasher().hash_one(key)).collect();
+        let found = hashes.iter().filter_map(|hash| self.hashed.raw_entry().from_hash(*hash, |_| true));
         black_box(found.fold(0, |all, (key, _)| all ^ key.len()));
     }
 
     /// The value of `key`; inserts `new` if it is absent.
     pub(crate) fn get_or_insert(&mut self, key: &Bytes, new: V) -> &mut V {
-        if !is_users(key) {
+        if !is_hashed(key) {
             return self.others.entry(key.clone()).or_insert(new);
         }
         if let Some(order) = self.order.get_mut()
@@ -71,12 +71,12 @@ impl<V> Keyed<V> {
         {
             order.insert(key.clone());
         }
-        self.users.entry(key.clone()).or_insert(new)
+        self.hashed.entry(key.clone()).or_insert(new)
     }
 
     /// Sets the value of `key` and returns the old one. A key may share its memory with its value: that is not kept beyond the value.
     pub(crate) fn replace(&mut self, key: Bytes, value: V) -> Option<V> {
-        if !is_users(&key) {
+        if !is_hashed(&key) {
             return match self.others.get_mut(&key) {
                 Some(old) => Some(std::mem::replace(old, value)),
                 None => self.others.insert(Bytes::copy_from_slice(&key), value),
@@ -85,7 +85,7 @@ impl<V> Keyed<V> {
         if let Some(order) = self.order.get_mut() {
             order.replace(key.clone());
         }
-        match self.users.raw_entry_mut().from_key(&key) {
+        match self.hashed.raw_entry_mut().from_key(&key) {
             RawEntryMut::Occupied(mut entry) => {
                 entry.insert_key(key);
                 Some(entry.insert(value))
@@ -103,91 +103,94 @@ impl<V> Keyed<V> {
 
     /// Removes `key` if `goes` is true for its value.
     pub(crate) fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
-        if !is_users(key) {
+        if !is_hashed(key) {
             return self.others.get(key).is_some_and(goes).then(|| self.others.remove(key)).flatten();
         }
-        let removed = match self.users.entry_ref(key) {
+        let removed = match self.hashed.entry_ref(key) {
             EntryRef::Occupied(entry) if goes(entry.get()) => entry.remove(),
             _ => return None,
         };
         match self.order.get_mut() {
-            Some(_) if self.users.is_empty() => self.order = OnceLock::new(),
+            Some(_) if self.hashed.is_empty() => self.order = OnceLock::new(),
             Some(order) => _ = order.remove(key),
             None => {}
         }
         Some(removed)
     }
 
-    /// Gives up room if there is far more than `users` user keys need.
-    pub(crate) fn shrink_for(&mut self, users: usize) {
-        if self.users.capacity() > 5 * users {
-            self.users.shrink_to(2 * users);
+    /// Gives up room if there is far more than so many hashed keys need.
+    pub(crate) fn shrink_for(&mut self, keys: usize) {
+        if self.hashed.capacity() > 5 * keys {
+            self.hashed.shrink_to(2 * keys);
         }
     }
 
     /// Keeps only the keys for which `keeps` is true.
     pub(crate) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
-        self.users.retain(|key, _| keeps(key));
+        self.hashed.retain(|key, _| keeps(key));
         self.others.retain(|key, _| keeps(key));
         self.order = OnceLock::new();
     }
 
     /// The entries of user data, in no order.
     pub(crate) fn users(&self) -> impl Iterator<Item = (&Bytes, &V)> {
-        self.users.iter()
+        self.hashed.iter().filter(|(key, _)| is_users(key))
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.users.values_mut().chain(self.others.values_mut())
+        self.hashed.values_mut().chain(self.others.values_mut())
     }
 
     /// The first entry within the bounds, or the last for a backward scan.
     pub(crate) fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &V)> {
         let other = pick(self.others.range::<[u8], _>(bounds), direction);
-        let user = if self.may_have_users(bounds) {
-            let order = self.order.get_or_init(|| self.sorted_users().map(|(key, _)| key.clone()).collect());
+        let hashed = if !self.hashed.is_empty() && may_have_hashed(bounds) {
+            let order = self.order.get_or_init(|| in_order(self.hashed.iter()).map(|(key, _)| key.clone()).collect());
             pick(order.range::<[u8], _>(bounds), direction)
         } else {
             None
         };
-        let user = user.and_then(|key| self.users.get_key_value(key));
-        match (user, other) {
-            (Some(user), Some(other)) => {
-                let is_user = (user.0 < other.0) == (direction == Direction::Forward);
-                Some(if is_user { user } else { other })
-            }
-            (user, other) => user.or(other),
+        let both = hashed.and_then(|key| self.hashed.get_key_value(key)).into_iter().chain(other);
+        match direction {
+            Direction::Forward => both.min_by_key(|(key, _)| *key),
+            Direction::Backward => both.max_by_key(|(key, _)| *key),
         }
-    }
-
-    fn may_have_users(&self, (start, end): Bounds<'_>) -> bool {
-        let begins_within = match start {
-            Bound::Included(key) | Bound::Excluded(key) => key < &[tag::USER + 1][..],
-            Bound::Unbounded => true,
-        };
-        let ends_within = match end {
-            Bound::Included(key) => key >= &[tag::USER][..],
-            Bound::Excluded(key) => key > &[tag::USER][..],
-            Bound::Unbounded => true,
-        };
-        begins_within && ends_within && !self.users.is_empty()
     }
 
     /// All entries, sorted by key.
     pub(crate) fn sorted(&self) -> Vec<(&Bytes, &V)> {
-        let (above, below) = (Bound::Included(&[tag::USER][..]), Bound::Excluded(&[tag::USER][..]));
-        let mut all = Vec::with_capacity(self.len());
-        all.extend(self.others.range::<[u8], _>((Bound::Unbounded, below)));
-        all.extend(self.sorted_users());
-        all.extend(self.others.range::<[u8], _>((above, Bound::Unbounded)));
+        // User keys are sorted by themselves: they have a longer common prefix.
+        let (users, rest): (Vec<_>, Vec<_>) = self.hashed.iter().partition(|(key, _)| is_users(key));
+        let mut all: Vec<_> = in_order(rest.into_iter().chain(&self.others)).collect();
+        let at = all.partition_point(|(key, _)| key[..] < [tag::USER][..]);
+        all.splice(at..at, in_order(users.into_iter()));
         all
     }
+}
 
-    fn sorted_users(&self) -> impl Iterator<Item = (&Bytes, &V)> {
-        let mut users: Vec<_> = self.users.iter().map(|(key, value)| (0, key, value)).collect();
-        sort(&mut users, WORDS_MAX);
-        users.into_iter().map(|(_, key, value)| (key, value))
-    }
+#[inline]
+fn is_hashed(key: &[u8]) -> bool {
+    is_users(key) || local::is_request(key)
+}
+
+/// False if no hashed key can be within the bounds.
+fn may_have_hashed((start, end): Bounds<'_>) -> bool {
+    let first = match start {
+        Bound::Included(key) | Bound::Excluded(key) => key,
+        Bound::Unbounded => &[],
+    };
+    let reaches_hashed = match end {
+        Bound::Included(key) => key >= &[tag::USER][..] || local::may_have_requests(first, key),
+        Bound::Excluded(key) => key > &[tag::USER][..] || local::may_have_requests(first, key),
+        Bound::Unbounded => true,
+    };
+    first < &[tag::USER + 1][..] && reaches_hashed
+}
+
+fn in_order<'a, V: 'a>(entries: impl Iterator<Item = (&'a Bytes, &'a V)>) -> impl Iterator<Item = (&'a Bytes, &'a V)> {
+    let mut entries: Vec<_> = entries.map(|(key, value)| (0, key, value)).collect();
+    sort(&mut entries, WORDS_MAX);
+    entries.into_iter().map(|(_, key, value)| (key, value))
 }
 
 /// How many times [`sort`] looks at the next eight bytes of keys before it compares them whole.
@@ -230,6 +233,8 @@ fn common_prefix(one: &[u8], other: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use dstore_storage::RangeId;
+
     use super::*;
 
     fn random(state: &mut u64) -> u64 {
@@ -238,6 +243,13 @@ mod tests {
     }
 
     fn random_key(state: &mut u64) -> Bytes {
+        let range = RangeId(random(state) % 2);
+        match random(state) % 12 {
+            0 => return local::members_key(range),
+            1 => return local::removed_key(range, random(state) % 3),
+            2..5 => return local::request_key(range, 1, 1, random(state) % 9),
+            _ => {}
+        }
         let tag = [tag::RANGE_LOCAL, tag::USER, tag::USER, tag::USER, tag::TRANSACTION][(random(state) % 5) as usize];
         let mut key = vec![tag, 0];
         key.extend_from_slice(&b"the same for all"[..(random(state) % 2 * 16) as usize]);

@@ -32,7 +32,7 @@ pub enum Output {
     /// Replace the data with a received snapshot, off the loop; then call [`Range::handle_installed`](crate::Range::handle_installed).
     Install {
         /// The received data.
-        install: Install,
+        install: Box<Install>,
         /// Writes that belong to the same atomic step.
         ops: Vec<WriteOp>,
     },

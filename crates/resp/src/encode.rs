@@ -219,6 +219,17 @@ fn put_length(buffer: &mut Vec<u8>, kind: u8, length: usize) {
 
 /// Writes a type byte, a number, and CR LF.
 fn put_header(buffer: &mut Vec<u8>, kind: u8, value: i64) {
+    // Most numbers are short. A line of a fixed length is copied without a call.
+    let digit = |unit: i64| b'0' + (value / unit % 10) as u8;
+    match value {
+        0..10 => buffer.extend_from_slice(&[kind, digit(1), b'\r', b'\n']),
+        10..100 => buffer.extend_from_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+        100..1000 => buffer.extend_from_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']),
+        _ => put_long_header(buffer, kind, value),
+    }
+}
+
+fn put_long_header(buffer: &mut Vec<u8>, kind: u8, value: i64) {
     // Type byte, sign, 19 digits, CR LF; filled from the end.
     let mut line = [0u8; 23];
     line[21..].copy_from_slice(b"\r\n");

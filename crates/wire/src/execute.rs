@@ -195,12 +195,15 @@ fn from_wire(wire: WireItem, arrived: Time) -> Option<Item> {
 
 /// Encodes a reply in a protocol version.
 fn encoded(reply: &Reply, version: ProtocolVersion) -> Bytes {
-    if let Reply::Encoded(bytes) = reply {
-        return bytes.clone();
+    match reply {
+        Reply::Encoded(bytes) => bytes.clone(),
+        Reply::Simple("OK") => Bytes::from_static(b"+OK\r\n"),
+        _ => {
+            let mut out = Vec::new();
+            encode(reply, version, &mut out);
+            Bytes::from(out)
+        }
     }
-    let mut out = Vec::new();
-    encode(reply, version, &mut out);
-    Bytes::from(out)
 }
 
 fn done_to_wire(version: ProtocolVersion, done: &Done) -> WireDone {

@@ -102,7 +102,7 @@ impl<P: Platform> Driver<P> {
                     self.send_snapshot(net, to, transfer, body, export);
                 }
                 Output::BackUp(read) => self.start(net, Job::BackUp(read)),
-                Output::Install { range, install, ops } => self.install_snapshot(net, range, install, ops),
+                Output::Install { range, install, ops } => self.install_snapshot(net, range, *install, ops),
                 Output::Checksum { range, checksum } => self.start(net, Job::Sum { range, checksum }),
                 Output::Settle(settlement) => self.start(net, Job::Settle(settlement)),
                 Output::Read(reading) => self.start(net, Job::Read(reading)),

@@ -118,3 +118,20 @@ fn what_a_command_reads_of_its_own_changes_takes_time_and_is_no_data_that_it_rea
     assert_eq!(outcome.reply, Reply::Integer(2_000));
     assert!(told.get() > 0 && meter.spent() > 3 * told.get(), "{} and {}", told.get(), meter.spent());
 }
+
+#[test]
+fn a_plain_get_answers_and_costs_as_its_evaluation_does() {
+    let mut store = Store::new(1_000);
+    for line in ["SET plain v", "SET alive v PXAT 2001", "SET due v PXAT 2000", "SETRANGE long 99999 v", "SADD set v"] {
+        store.run(&words(line));
+    }
+    store.now_ms = 2_000;
+    for name in ["absent", "plain", "alive", "due", "long", "set"] {
+        let (args, [short, full]) = (words(&format!("GET {name}")), [u64::MAX; 2].map(Meter::new));
+        let plain = dstore_kv::get_plain(&store.data, &short, (0, &args[1]), store.now_ms).unwrap();
+        let mode = Mode::Read { applied: store.applied };
+        let reply = store.evaluate_metered(resolve(&args).unwrap(), &args, mode, &full).unwrap().reply;
+        let expected = if ["due", "long", "set"].contains(&name) { (None, 0) } else { (Some(reply), full.spent()) };
+        assert_eq!((plain, short.spent()), expected, "{name}");
+    }
+}

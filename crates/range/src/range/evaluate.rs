@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_kv::{Change, Changes, Mode, Outcome, View, ViewError};
-use dstore_resp::Reply;
+use dstore_resp::{CommandId, Reply};
 use dstore_storage::Engine;
 use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Now, Watched, Work, planted};
@@ -56,6 +56,18 @@ impl<E: Engine> Range<E> {
         })?;
         self.call_watchers();
         Ok(if is_locked { Evaluated::Locked } else { evaluated })
+    }
+
+    /// Answers a GET from the applied state without an evaluation, if it is [plain](dstore_kv::get_plain).
+    #[inline]
+    pub(super) fn get_plain(&self, now: Now, way: Way<'_>, command: &Command) -> Result<Option<Reply>, ViewError> {
+        let (CommandId::Get, Order::Applied, [_, name]) = (command.spec.id, way.order, &command.args[..]) else {
+            return Ok(None);
+        };
+        // A key is only certainly alive if it is so by the clock and by the log.
+        let now_ms = self.replica.date_ms(now).max(self.replica.applied().stamp.ms());
+        let view = self.replica.view(Order::Applied, way.patience, &self.engine);
+        dstore_kv::get_plain(&view, way.meter, (command.db, name), now_ms)
     }
 
     /// Queues the clients that watch a prefix with new changes.

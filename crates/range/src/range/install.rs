@@ -70,7 +70,7 @@ impl<E: Engine> Range<E> {
         if !planted!(self, LogBeforeData) {
             self.writes.hold();
         }
-        self.outputs.push_back(Output::Install { install, ops: Vec::new() });
+        self.outputs.push_back(Output::Install { install: Box::new(install), ops: Vec::new() });
         self.writes.submit(now, waiting, ops, &mut self.outputs);
     }
 

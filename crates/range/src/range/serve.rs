@@ -415,6 +415,9 @@ impl<E: Engine> Range<E> {
                 if self.census.is_next() {
                     self.count_key(now, command);
                 }
+                if let Some(reply) = self.get_plain(now, way, command)? {
+                    return Ok(Tried::Done(Done::Reply(reply), false));
+                }
                 let evaluated = self.evaluate(now, way, |tools, view, mode| tools.one(command, view, mode))?;
                 Ok(Tried::of(evaluated, Done::Reply))
             }

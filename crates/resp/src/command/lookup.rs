@@ -97,7 +97,12 @@ impl CommandSpec {
 
     /// Finds a command by its name, ignoring case. Never finds a subcommand.
     pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
-        find(None, name)
+        match name {
+            // The two most frequent need no hash.
+            b"GET" | b"get" => Some(CommandSpec::of(CommandId::Get)),
+            b"SET" | b"set" => Some(CommandSpec::of(CommandId::Set)),
+            _ => find(None, name),
+        }
     }
 
     /// Finds a command or subcommand by its full name, such as `client|setname`, ignoring case.

@@ -16,7 +16,7 @@ use super::tag;
 /// An encoded key that is on the stack if it is short, for lookups without an allocation.
 pub type KeyBuf = SmallVec<[u8; KEY_BUF_BYTES]>;
 
-const KEY_BUF_BYTES: usize = 128;
+const KEY_BUF_BYTES: usize = 96;
 
 /// Ends the escaped user key.
 const TERMINATOR: [u8; 2] = [0x00, 0x01];

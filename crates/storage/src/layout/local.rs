@@ -24,6 +24,7 @@ use bytes::Bytes;
 use dstore_ids::RangeId;
 
 use super::tag;
+use crate::join::join;
 
 const FIELD_APPLIED: u8 = 0x01;
 const FIELD_EXPIRY: u8 = 0x02;
@@ -86,9 +87,25 @@ pub fn decode_removed(key: &[u8]) -> Option<u64> {
 
 /// The key of the last executed requests of a gateway's connection.
 pub fn request_key(range: RangeId, node: u64, incarnation: u64, connection: u64) -> Bytes {
-    let mut out = request_bound(range, node, incarnation);
-    out.extend_from_slice(&connection.to_be_bytes());
-    Bytes::from(out)
+    let [range, node, incarnation, connection] = [range.0, node, incarnation, connection].map(u64::to_be_bytes);
+    join(&[&[tag::RANGE_LOCAL], &range, &[FIELD_REQUEST], &node, &incarnation, &connection])
+}
+
+/// Whether this is the key of a request record.
+#[inline]
+pub fn is_request(key: &[u8]) -> bool {
+    key.len() >= PREFIX_BYTES && key[0] == tag::RANGE_LOCAL && key[PREFIX_BYTES - 1] == FIELD_REQUEST
+}
+
+/// False if no request record lies between these keys, both included.
+pub fn may_have_requests(first: &[u8], last: &[u8]) -> bool {
+    let at = PREFIX_BYTES - 1;
+    match (first.get(at), last.get(at)) {
+        (Some(&from), Some(&to)) if first[..at] == last[..at] => {
+            first[0] == tag::RANGE_LOCAL && (from..=to).contains(&FIELD_REQUEST)
+        }
+        _ => first.first() <= Some(&tag::RANGE_LOCAL),
+    }
 }
 
 /// The first possible request record of a gateway's start: a bound for scans and deletes.
@@ -172,6 +189,16 @@ pub fn decode_count(value: &[u8]) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::layout::key;
+
+    #[test]
+    fn request_records_are_told_from_their_neighbours() {
+        let (range, request) = (RangeId(4), request_key(RangeId(4), 1, 2, 3));
+        assert!(request.starts_with(&request_bound(range, 1, 2)));
+        assert!(is_request(&request) && !is_request(&check_key(range)));
+        let may_have = |span: Range<Vec<u8>>| may_have_requests(&span.start, &span.end);
+        assert!(may_have(request_span(range)) && may_have(span(range)));
+        assert!(!may_have(expiry_span(range)) && !may_have(vec![tag::SYSTEM]..vec![tag::USER]));
+    }
 
     #[test]
     fn the_bytes_are_as_documented() {

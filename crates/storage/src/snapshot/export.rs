@@ -20,8 +20,9 @@ struct Walk {
 }
 
 impl Walk {
-    fn new(reader: Box<dyn Reader + Send + Sync>, spans: Spans) -> Walk {
-        Walk { reader, spans, span: 0, resume: None, sum: SpanSum::default() }
+    /// It is boxed to keep the messages small that carry it.
+    fn new(reader: Box<dyn Reader + Send + Sync>, spans: Spans) -> Box<Walk> {
+        Box::new(Walk { reader, spans, span: 0, resume: None, sum: SpanSum::default() })
     }
 
     /// Passes records to `take` until it declines one, which is passed again in the next step. True if there are no more.
@@ -48,7 +49,7 @@ impl Walk {
 ///
 /// Holds one chunk in memory, and its frozen view until it is dropped. Cannot continue after an error.
 pub struct Export {
-    walk: Walk,
+    walk: Box<Walk>,
     id: u64,
     /// The number of the next chunk.
     number: u64,
@@ -128,7 +129,7 @@ impl Export {
 /// Computes the sum of the records in some spans at one moment, in steps, so that the caller can do other work in
 /// between.
 pub struct Checksum {
-    walk: Walk,
+    walk: Box<Walk>,
 }
 
 impl std::fmt::Debug for Checksum {
