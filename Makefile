@@ -46,7 +46,7 @@ help:
 	@echo "make bench-large          one node with ten times more data than memory"
 	@echo "make bench-cold           one node on a disk with every cache empty; as root"
 	@echo "make bench-cluster        three nodes beside three of etcd"
-	@echo "make bench-single BASE=PROGRAM, make bench-cluster BASE=PROGRAM   beside another build of dstore"
+	@echo "make bench-single, bench-cluster or bench-large with BASE=PROGRAM   beside another build of dstore"
 	@echo "make bench-net            the network framework beside tokio, a bare epoll loop and DelayQueue"
 	@echo "make bench-raft           consensus in memory beside the raft crate"
 	@echo "make bench-rpc            calls and streams beside tonic and plain TCP"
@@ -151,7 +151,7 @@ test-failover: test-packages build
 		--nocapture --test-threads 1 writes_go_on_when_the_leader_is_killed stood_still packets_are_dropped
 
 # Benchmarks print their own tables and close with lines `ratio NAME VALUE`, higher is better. Run them on a quiet machine.
-# BASE, the path of another dstore program, has bench-single and bench-cluster compare this build with that one, within 15 minutes each.
+# BASE, the path of another dstore program, has bench-single, bench-cluster and bench-large compare this build with that one, in about 15 minutes at most.
 # ROUNDS is another number of rounds.
 bench-single: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- $(if $(BASE),base $(BASE),all) $(ROUNDS)
@@ -178,7 +178,7 @@ bench-steady: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- steady $(MINUTES)
 
 bench-large: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- large
+	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- $(if $(BASE),large-base $(BASE) $(ROUNDS),large)
 
 bench-cold: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- cold

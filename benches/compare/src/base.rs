@@ -16,7 +16,7 @@ pub const ROUNDS: usize = 21;
 /// Rounds after which both sides begin anew.
 const LIFE: usize = 7;
 
-/// What a round may take on the average: with [`ROUNDS`] of them all is over within a quarter of an hour.
+/// What a round may take on the average: with [`ROUNDS`] of them the loads are over within a quarter of an hour.
 const ROUND_MAX: Duration = Duration::from_secs(40);
 
 /// One load, as it is known here.
@@ -42,17 +42,20 @@ pub fn compare<S>(
     run: impl Fn(&S, usize, u64) -> anyhow::Result<Run>,
 ) -> anyhow::Result<()> {
     let mut report = Report::new(rows.iter().map(|row| row.title.as_str()));
-    let (begun, time_max, mut done) = (Instant::now(), ROUND_MAX * u32::try_from(rounds)?, 0);
-    let goes_on = |done: usize, until: usize| done < until && (done == 0 || begun.elapsed() < time_max);
-    while goes_on(done, rounds) {
+    let (begun, mut time_max, mut done) = (Instant::now(), ROUND_MAX * u32::try_from(rounds)?, 0);
+    let goes_on = |done: usize, until: usize, time_max| done < until && (done == 0 || begun.elapsed() < time_max);
+    while goes_on(done, rounds, time_max) {
+        let starting = Instant::now();
         let (ours, base) = (start(Build::This)?, start(Build::Base)?);
+        // A start may include a long fill.
+        time_max += starting.elapsed();
         let pair = |row, round| in_turn(round, || run(&ours, row, round as u64), || run(&base, row, round as u64));
-        // The first runs fill caches and do not count.
+        // The first runs fill caches and do not count. Their seed is that of no other round.
         for row in 0..rows.len() {
-            pair(row, done)?;
+            pair(row, done + 2 * rounds)?;
         }
         let end_of_life = rounds.min(done + LIFE);
-        while goes_on(done, end_of_life) {
+        while goes_on(done, end_of_life, time_max) {
             for row in 0..rows.len() {
                 report.add(row, pair(row, done)?);
             }

@@ -114,18 +114,34 @@ impl Load {
         during: Duration,
         seed: u64,
     ) -> anyhow::Result<Figures> {
+        Ok(self.record(server, tls, during, seed)?.0)
+    }
+
+    /// As [`Load::run_with`]. Also returns all latencies.
+    ///
+    /// # Errors
+    ///
+    /// As [`Load::run`].
+    pub fn record(
+        &self,
+        server: SocketAddr,
+        tls: Option<&Arc<ClientConfig>>,
+        during: Duration,
+        seed: u64,
+    ) -> anyhow::Result<(Figures, Histogram)> {
         let target = Target { addresses: vec![server.to_string()], tls: tls.cloned(), greeting: Vec::new() };
         let mut run = Run::new(*self, during, seed);
         drive(&target, self.connections, self.pipeline, &mut run)?;
         ensure!(!run.is_silent(), "no reply for {PATIENCE:?}");
         let Run { latencies, begun, .. } = run;
-        Ok(Figures {
+        let figures = Figures {
             requests: latencies.total(),
             rate: latencies.total() as f64 / begun.map_or(0.0, |begun| begun.elapsed().as_secs_f64()),
             p50_ms: latencies.at(0.5),
             p99_ms: latencies.at(0.99),
             p999_ms: latencies.at(0.999),
-        })
+        };
+        Ok((figures, latencies))
     }
 }
 

@@ -4,7 +4,7 @@
 //! take turns, run by run; who begins changes with every round. Each round gives one ratio, and what is told is the median
 //! of them, beside the faster of the two. The load comes from one thread of this program and shares the machine with the servers.
 //!
-//! `bench-single base PROGRAM` measures SET and GET beside another build of dstore instead.
+//! `bench-single base PROGRAM` measures SET and GET beside another build of dstore instead; `large-base PROGRAM` does that for `large`.
 //! `bench-single memory` holds a million keys of 1 KB in memory, beside Valkey.
 //! `bench-single large` holds 5 GB under a budget of 512 MiB; `bench-single keys` compares 10^5, 10^6 and 10^7 keys; `bench-single
 //! cold` reads from a disk with every cache empty.
@@ -90,7 +90,7 @@ fn rows() -> Vec<Row> {
 fn main() -> anyhow::Result<()> {
     let mut arguments = std::env::args().skip(1);
     let what = arguments.next().unwrap_or_else(|| "all".to_owned());
-    let program = if what == "base" { arguments.next() } else { None };
+    let program = if what.ends_with("base") { arguments.next() } else { None };
     let rounds_usual = match what.as_str() {
         "base" => base::ROUNDS,
         "steady" => steady::MINUTES,
@@ -101,13 +101,14 @@ fn main() -> anyhow::Result<()> {
     match what.as_str() {
         "all" => side_by_side(rounds, &only),
         "large" => large::run(),
+        "large-base" => large::beside_base(Path::new(&program.context("bench-single large-base PROGRAM")?), rounds),
         "keys" => keys::run(rounds),
         "memory" => memory::run(rounds),
         "steady" => steady::run(rounds),
         "cold" => cold::run(rounds),
         "base" => beside_base(Path::new(&program.context("bench-single base PROGRAM")?), rounds, &only),
         other => bail!(
-            "bench-single [all | base PROGRAM | memory | large | keys | cold | steady] [ROUNDS] [ROWS], not {other}"
+            "bench-single [all | base PROGRAM | memory | large | large-base PROGRAM | keys | cold | steady] [ROUNDS] [ROWS], not {other}"
         ),
     }
 }
@@ -142,6 +143,16 @@ fn measure(load: &Load, during: Duration, server: &Server, seed: u64) -> anyhow:
     Ok(Run::of(figures, usage::cpu(&[server.pid()]) - before))
 }
 
+/// Starts this build or the one at `base`, and fills it. The server comes first, so that it ends before its directory goes.
+fn filled_build(build: Build, base: &Path, flags: &[&str], fill: &Load) -> anyhow::Result<(Server, Scratch)> {
+    let scratch = Scratch::new("bench-base");
+    let dstore = Dstore::on(&scratch.directory("dstore")).flags(flags);
+    let dstore = if build == Build::Base { dstore.program(base) } else { dstore };
+    let server = dstore.start(&scratch).map_err(|refused| anyhow::anyhow!("{build:?}: {}", refused.stderr))?;
+    fill.run(server.address(), UNTIL_FILLED, 0)?;
+    Ok((server, scratch))
+}
+
 /// The rows with short values whose ratios have names, on two builds of dstore.
 fn beside_base(program: &Path, rounds: usize, only: &str) -> anyhow::Result<()> {
     let rows: Vec<(Row, base::Row)> = rows()
@@ -153,14 +164,7 @@ fn beside_base(program: &Path, rounds: usize, only: &str) -> anyhow::Result<()> 
             Some((row, named))
         })
         .collect();
-    let start = |build| {
-        let scratch = Scratch::new("bench-base");
-        let dstore = Dstore::on(&scratch.directory("dstore"));
-        let dstore = if build == Build::Base { dstore.program(program) } else { dstore };
-        let server = dstore.start(&scratch).map_err(|refused| anyhow::anyhow!("{build:?}: {}", refused.stderr))?;
-        FILL.run(server.address(), UNTIL_FILLED, 0)?;
-        Ok((server, scratch)) // in this order, so that the directory goes when nobody writes there any more
-    };
+    let start = |build| filled_build(build, program, &[], &FILL);
     println!("one dstore node; {VALUE_BYTES}-byte values, {KEYS} keys");
     let named: Vec<base::Row> = rows.iter().map(|(_, named)| named.clone()).collect();
     base::compare(&named, rounds, start, |(server, _), at, seed| {

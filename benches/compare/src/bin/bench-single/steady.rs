@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dstore_bench::load::{Figures, Load, UNTIL_FILLED, Verb, key};
 use dstore_bench::usage;
+use dstore_load::Histogram;
 use dstore_testkit::scratch::Scratch;
 
 use crate::dstore_on;
@@ -17,6 +18,10 @@ pub(crate) const MINUTES: usize = 60;
 const KEYS: usize = 2_000_000;
 const VALUE_BYTES: usize = 1024;
 const CONNECTIONS: usize = 50;
+
+/// The closing ratios are these targets over what was measured.
+const P999_MS_TARGET: f64 = 50.0;
+const SPACE_TARGET: f64 = 1.6;
 
 /// How often the disk space is measured.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
@@ -32,12 +37,22 @@ pub(crate) fn run(minutes: usize) -> anyhow::Result<()> {
     );
     println!("minute     req/s    p50 ms  p99.9 ms  data files  with the log  resident MiB");
     let (mix, address) = (load(Verb::MixedDistinct(VALUE_BYTES), 1), server.address());
+    let (mut latencies, mut space_max) = (Histogram::default(), 0.0);
     for minute in 1..=minutes {
-        let (figures, data, all) = with_space(&directory, || mix.run(address, Duration::from_secs(60), minute as u64));
-        let Figures { rate, p50_ms, p999_ms, .. } = figures?;
+        let (figures, data, all) =
+            with_space(&directory, || mix.record(address, None, Duration::from_secs(60), minute as u64));
+        let (Figures { rate, p50_ms, p999_ms, .. }, of_minute) = figures?;
+        latencies.merge(&of_minute);
+        space_max = all.max(space_max);
         let memory = usage::memory_mib(server.pid());
         println!("{minute:>6}{rate:>10.0}{p50_ms:>10.1}{p999_ms:>10.1}{data:>12.2}{all:>14.2}{memory:>14.0}");
     }
+    let (requests, [p99, p999, longest]) = (latencies.total(), [0.99, 0.999, 1.0].map(|part| latencies.at(part)));
+    println!(
+        "\n{requests} requests: p99 {p99:.1} ms, p99.9 {p999:.1} ms, longest {longest:.0} ms; files {space_max:.2} at most"
+    );
+    println!("\nratio steady-latency {:.2}", P999_MS_TARGET / p999);
+    println!("ratio steady-space {:.2}", SPACE_TARGET / space_max);
     Ok(())
 }
 
