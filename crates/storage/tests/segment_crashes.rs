@@ -16,6 +16,9 @@ use dstore_storage::{
 const R: RangeId = RangeId(1);
 /// Where the frames of a segment begin.
 const HEADER_BYTES: usize = 4096;
+const FRAME_HEADER_BYTES: usize = 32;
+/// Where a frame's header has the length of its body.
+const BODY_BYTES_AT: usize = 20;
 
 fn options(salt: u64) -> SegmentOptions {
     SegmentOptions { segment_bytes: SEGMENT_BYTES_MIN, cache_bytes_max: 1000, ..SegmentOptions::new(salt) }
@@ -180,7 +183,10 @@ fn add_frame(disk: &SimDisk) -> (std::ops::Range<usize>, Vec<u8>) {
             let after = disk.content(&name);
             let changed = |at: &usize| before[*at] != after[*at];
             let first = (0..after.len()).find(changed).unwrap() / 8 * 8;
-            let end = ((0..after.len()).rfind(changed).unwrap() + 8) / 8 * 8;
+            // The header tells where the frame ends. Zeros behind it may have changed the rest of its page, too.
+            let body_bytes = u32::from_le_bytes(after[first + BODY_BYTES_AT..][..4].try_into().unwrap());
+            let end = first + FRAME_HEADER_BYTES + body_bytes as usize;
+            assert!((end..after.len()).filter(changed).all(|at| after[at] == 0));
             return (first..end, before);
         }
     }
@@ -201,7 +207,8 @@ fn a_last_frame_torn_at_any_byte_is_dropped_whole() {
             Model::of(&open(&disk).unwrap()).unwrap()
         };
         assert_ne!(whole, dropped);
-        for cut in frame.clone() {
+        let padding = frame.end..frame.end.next_multiple_of(4096);
+        for cut in frame.clone().chain(padding.step_by(41)) {
             // What was written reached the disk up to the cut, or from the cut on.
             for (head, tail) in [(&after, &before), (&before, &after)] {
                 let mut torn = head[..cut].to_vec();
