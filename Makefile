@@ -169,7 +169,7 @@ bench-costs: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-types -- costs $(MEMBERS)
 
 bench-keys: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- keys
+	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- keys $(ROUNDS)
 
 bench-memory: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- memory $(ROUNDS)
@@ -181,7 +181,7 @@ bench-large: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- $(if $(BASE),large-base $(BASE) $(ROUNDS),large)
 
 bench-cold: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- cold
+	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- cold $(ROUNDS)
 
 bench-cluster: test-packages build
 	@$(if $(BASE),,scripts/need etcd-server)

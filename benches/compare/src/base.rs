@@ -50,7 +50,7 @@ pub fn compare<S>(
         // A start may include a long fill.
         time_max += starting.elapsed();
         let pair = |row, round| in_turn(round, || run(&ours, row, round as u64), || run(&base, row, round as u64));
-        // The first runs fill caches and do not count. Their seed is that of no other round.
+        // The first runs fill caches and do not count. Their seed is that of no other round, and the same side begins.
         for row in 0..rows.len() {
             pair(row, done + 2 * rounds)?;
         }

@@ -99,25 +99,10 @@ impl Load {
     ///
     /// A connection breaks, or a reply is an error, or missing where there should be a value.
     pub fn run(&self, server: SocketAddr, during: Duration, seed: u64) -> anyhow::Result<Figures> {
-        self.run_with(server, None, during, seed)
+        Ok(self.record(server, None, during, seed)?.0)
     }
 
-    /// As [`Load::run`], over connections with TLS if `tls` is given.
-    ///
-    /// # Errors
-    ///
-    /// As [`Load::run`].
-    pub fn run_with(
-        &self,
-        server: SocketAddr,
-        tls: Option<&Arc<ClientConfig>>,
-        during: Duration,
-        seed: u64,
-    ) -> anyhow::Result<Figures> {
-        Ok(self.record(server, tls, during, seed)?.0)
-    }
-
-    /// As [`Load::run_with`]. Also returns all latencies.
+    /// As [`Load::run`], over connections with TLS if `tls` is given. Also returns all latencies.
     ///
     /// # Errors
     ///

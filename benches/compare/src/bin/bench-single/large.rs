@@ -1,4 +1,4 @@
-//! Ten times more data than memory: 5 GB under the budget of 512 MiB.
+//! Ten times more data than memory: 5 GB under the budget of 512 MiB. The values are all alike, so the files are much smaller.
 
 use std::path::Path;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The same loads on this build and on another one, in turns.
+/// The same loads on this build and on another one, in turns. A fill takes long, so the default is seven rounds on one fill.
 pub(crate) fn beside_base(program: &Path, rounds: usize) -> anyhow::Result<()> {
     print_title();
     let ratios = |name| (format!("large-{name}"), format!("cpu-large-{name}"));

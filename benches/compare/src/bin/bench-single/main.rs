@@ -4,15 +4,18 @@
 //! take turns, run by run; who begins changes with every round. Each round gives one ratio, and what is told is the median
 //! of them, beside the faster of the two. The load comes from one thread of this program and shares the machine with the servers.
 //!
-//! `bench-single base PROGRAM` measures SET and GET beside another build of dstore instead; `large-base PROGRAM` does that for `large`.
-//! `bench-single memory` holds a million keys of 1 KB in memory, beside Valkey.
-//! `bench-single large` holds 5 GB under a budget of 512 MiB; `bench-single keys` compares 10^5, 10^6 and 10^7 keys; `bench-single
-//! cold` reads from a disk with every cache empty.
-//! `bench-single steady MINUTES` runs a mixed load for long, and watches latency and disk space.
-//! A number behind the others is the number of rounds; an argument behind it leaves only the rows whose names begin with it.
+//! The closing lines are `ratio NAME VALUE`, ours over theirs for throughput, theirs over ours for CPU time: higher is better.
 //!
-//! The closing lines are `ratio NAME VALUE`, ours over theirs for throughput, theirs over ours for CPU time: higher is
-//! better.
+//! | arguments | measures |
+//! |---|---|
+//! | `all [ROUNDS] [ROWS]` | the above; only the rows whose names begin with `ROWS` |
+//! | `base PROGRAM [ROUNDS] [ROWS]` | SET and GET beside another build of dstore |
+//! | `memory [ROUNDS]` | a million keys of 1 KB in memory, beside Valkey |
+//! | `large` | 5 GB under a budget of 512 MiB |
+//! | `large-base PROGRAM [ROUNDS]` | the same beside another build |
+//! | `keys [ROUNDS]` | 10^5, 10^6 and 10^7 keys |
+//! | `cold [ROUNDS]` | reads from a disk with every cache empty |
+//! | `steady [MINUTES]` | latency and disk space under a long, mixed load |
 
 #![allow(clippy::print_stdout)] // it is a program that prints
 
@@ -143,7 +146,7 @@ fn measure(load: &Load, during: Duration, server: &Server, seed: u64) -> anyhow:
     Ok(Run::of(figures, usage::cpu(&[server.pid()]) - before))
 }
 
-/// Starts this build or the one at `base`, and fills it. The server comes first, so that it ends before its directory goes.
+/// Starts this build or the one at `base`, and fills it. The server is first in the pair, so that it ends before its directory goes.
 fn filled_build(build: Build, base: &Path, flags: &[&str], fill: &Load) -> anyhow::Result<(Server, Scratch)> {
     let scratch = Scratch::new("bench-base");
     let dstore = Dstore::on(&scratch.directory("dstore")).flags(flags);
@@ -186,7 +189,6 @@ fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
     let restore = Load { keys: 1000, ..FILL };
     for round in 0..=rounds {
         for (at, row) in rows.iter().enumerate() {
-            // Long values replace some of the short ones; those come back before the next round.
             let [ours, theirs @ ..] =
                 all_in_turn(round, &servers, |server| measure(&row.load, row.during, server, round as u64))?;
             // The first round fills caches and does not count.
@@ -195,6 +197,7 @@ fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
             }
             probe.run(PROBES, &mut syncs)?;
         }
+        // Long values have replaced some of the short ones.
         all_in_turn(round, &servers, |server| measure(&restore, UNTIL_FILLED, server, 0))?;
     }
     println!("{VALUE_BYTES}-byte values, {KEYS} keys, median of {rounds} rounds in alternation");

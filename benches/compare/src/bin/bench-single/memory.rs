@@ -15,7 +15,7 @@ const KEYS: usize = 1_000_000;
 const BUDGET: &str = "4GiB";
 const DURING: Duration = Duration::from_secs(4);
 
-/// The first row is measured once, before any other request.
+/// The first two rows are measured once, before any other request.
 const ROWS: [(&str, Verb); 4] = [
     ("fill", Verb::Fill(VALUE_BYTES)),
     ("get, right after the fill", Verb::Get),
@@ -33,9 +33,10 @@ pub(crate) fn run(rounds: usize) -> anyhow::Result<()> {
         let load = Load { verb: ROWS[at].1, connections: 50, pipeline: 16, keys: KEYS };
         measure(&load, if at == 0 { UNTIL_FILLED } else { DURING }, server, round as u64)
     };
-    let (filled, read) = ((one(&ours, 0, 0)?, one(&ours, 1, 0)?), (one(&theirs, 0, 0)?, one(&theirs, 1, 0)?));
-    report.add(0, (filled.0, read.0));
-    report.add(1, (filled.1, read.1));
+    let (our_fill, our_get) = (one(&ours, 0, 0)?, one(&ours, 1, 0)?);
+    let (their_fill, their_get) = (one(&theirs, 0, 0)?, one(&theirs, 1, 0)?);
+    report.add(0, (our_fill, their_fill));
+    report.add(1, (our_get, their_get));
     for round in 0..rounds {
         for at in [2, 3] {
             report.add(at, in_turn(round, || one(&ours, at, round), || one(&theirs, at, round))?);

@@ -39,7 +39,7 @@ struct Side<'a> {
 impl Side<'_> {
     fn measure(&self, load: &Load, seed: usize) -> anyhow::Result<Run> {
         let before = usage::cpu(&[self.server.pid()]);
-        let figures = load.run_with(self.address, self.tls, DURING, seed as u64)?;
+        let (figures, _) = load.record(self.address, self.tls, DURING, seed as u64)?;
         Ok(Run::of(figures, usage::cpu(&[self.server.pid()]) - before))
     }
 }
