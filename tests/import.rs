@@ -128,6 +128,29 @@ fn a_valkey_is_followed_and_left() {
 }
 
 #[test]
+fn a_continued_import_is_not_ready_if_the_cluster_was_changed_meanwhile() {
+    let scratch = Scratch::new("import-changed");
+    let redis = start_redis(&scratch, scratch.path(), &["--save", "", "--repl-diskless-sync-delay", "0"]);
+    let cluster = Plan::new("import-changed-nodes").nodes(1).start();
+    let set = |address, value: &[u8]| Client::connect(address, PATIENCE).unwrap().call(&[b"SET", b"key", value]);
+    set(redis.address(), b"of the source").unwrap();
+    let source = format!("redis://{}", redis.address());
+    let mut first = Import::start(&source, &cluster, &scratch);
+    first.wait_for("following");
+    first.process.kill().unwrap();
+    first.process.wait().unwrap();
+    set(cluster.address(0), b"of somebody else").unwrap();
+
+    let mut import = Import::start(&source, &cluster, &scratch);
+    import.wait_for("continuing");
+    import.go_on();
+    import.wait_for("not ready: 1 keys differ");
+    import.go_on();
+    import.wait_for("keep the source");
+    assert!(!import.process.wait().unwrap().success());
+}
+
+#[test]
 fn a_file_is_loaded() {
     let scratch = Scratch::new("import-file");
     let redis = start_redis(&scratch, scratch.path(), &["--save", ""]);

@@ -140,6 +140,7 @@ fn follow(
     let changes = match begin {
         Begin::Commands { .. } => {
             let (_, offset, database) = earlier.context("the source continues a replication that was not begun")?;
+            operator.show(&Progress::Continuing);
             Changes::new(offset, database)
         }
         Begin::Snapshot { bytes, position } => {
@@ -174,7 +175,11 @@ fn follow(
         summary.different = Some(look_again(server, &options.target, &different)?);
     }
     while !operator.wants_next_step() {
-        operator.show(&Progress::Ready { held: hold.age() });
+        let different = summary.different.as_ref().map_or(0, Vec::len);
+        operator.show(&match (different, summary.refused.len() + follower.refused.len()) {
+            (0, 0) => Progress::Ready { held: hold.age() },
+            (different, refused) => Progress::Incomplete { different, refused },
+        });
         // The cluster has everything, so the source may be gone by now.
         if follower.step().is_err() || hold.keep().is_err() {
             break;

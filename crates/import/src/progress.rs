@@ -18,6 +18,8 @@ pub trait Operator {
 pub enum Progress {
     /// The source prepares its data.
     Waiting,
+    /// An interrupted import goes on where it ended. No keys are deleted or loaded.
+    Continuing,
     /// Keys are loaded.
     Loading(Snapshot),
     /// Both sides are compared, key by key.
@@ -33,6 +35,13 @@ pub enum Progress {
     Ready {
         /// Time for which writes have been held back.
         held: Duration,
+    },
+    /// The source holds back all writes, but the cluster does not have the same data.
+    Incomplete {
+        /// Keys that differ.
+        different: usize,
+        /// Commands that the cluster refused.
+        refused: usize,
     },
 }
 

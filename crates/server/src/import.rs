@@ -64,7 +64,7 @@ pub struct Import {
 enum Keys {
     /// Do not begin if there are any
     Refuse,
-    /// Delete all of them first
+    /// Delete all of them first, unless an interrupted import can be continued
     Delete,
     /// Keep them, unless the source has the same keys
     Keep,
@@ -147,11 +147,12 @@ impl Operator for Terminal {
         if is_new {
             (self.began, self.told) = (Instant::now(), None);
         }
-        if self.bar.is_hidden() {
+        // That an import continues is shown only once, so the next line must not replace it.
+        if self.bar.is_hidden() || *progress == Progress::Continuing {
             if self.told.is_none_or(|told| told.elapsed() >= LINE_INTERVAL) {
                 self.told = Some(Instant::now());
                 let signal = format!("send SIGUSR1 to process {}", std::process::id());
-                say(&format!("{}\n", text(progress, self.began.elapsed(), &signal)));
+                self.bar.suspend(|| say(&format!("{}\n", text(progress, self.began.elapsed(), &signal))));
             }
         } else if is_new || self.told.is_none_or(|told| told.elapsed() >= Duration::from_millis(200)) {
             self.told = Some(Instant::now());
@@ -168,6 +169,10 @@ impl Operator for Terminal {
 fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
     match progress {
         Progress::Waiting => "the source prepares its data".to_owned(),
+        Progress::Continuing => {
+            "continuing an interrupted import: no keys are deleted or loaded. To begin anew, run FLUSHALL on the cluster first"
+                .to_owned()
+        }
         Progress::Loading(snapshot) => {
             let speed = (snapshot.bytes as f64 / since.as_secs_f64().max(0.001)).max(1.0);
             let left = snapshot.bytes_total.saturating_sub(snapshot.bytes);
@@ -193,6 +198,10 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
             "ready: the source has held back writes for {:.1} s, and the cluster has everything. Point your applications to the cluster, \
              then {go_on}",
             held.as_secs_f64()
+        ),
+        Progress::Incomplete { different, refused } => format!(
+            "not ready: {different} keys differ, and the cluster refused {refused} commands. Do not move your applications, unless \
+             they can do without these. For the list, {go_on}"
         ),
     }
 }
@@ -223,8 +232,14 @@ fn report(summary: &Summary) -> ExitCode {
         }
         None => say("the two sides were not compared\n"),
     }
-    if summary.source_goes_on {
-        say("stop the source now: it accepts writes again in 20 seconds, and they would not reach the cluster\n");
+    match (summary.source_goes_on, is_complete) {
+        (true, true) => {
+            say("stop the source now: it accepts writes again in 20 seconds, and they would not reach the cluster\n");
+        }
+        (true, false) => {
+            say("keep the source: the cluster lacks some of its data. It accepts writes again in 20 seconds\n")
+        }
+        (false, _) => {}
     }
     if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
