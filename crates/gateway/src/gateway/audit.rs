@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dstore_wire::SessionId;
 
+use super::monitor::is_password_setting;
 use super::state::Gateway;
 
 /// Longer arguments and texts are cut.
@@ -31,7 +32,7 @@ pub(super) fn text_of(args: &[Bytes]) -> String {
             return text + " ...";
         }
         let is_name = text.is_empty();
-        let is_hidden = !is_name && std::mem::replace(&mut hides_next, arg.eq_ignore_ascii_case(b"requirepass"));
+        let is_hidden = !is_name && std::mem::replace(&mut hides_next, is_password_setting(arg));
         let separator = if text.is_empty() { "" } else { " " };
         let shown = match arg.first() {
             _ if is_hidden => "(redacted)".into(),

@@ -89,26 +89,28 @@ fn line(at: At<'_>, (db, from): (u8, &str), args: &[Bytes]) -> Bytes {
     line.into()
 }
 
-/// The arguments with passwords replaced; none if there are no passwords.
+/// Whether the value of this setting is a password. Most are Redis's own: dstore refuses them, but clients may try.
+pub(super) fn is_password_setting(name: &[u8]) -> bool {
+    let settings = ["requirepass", "masterauth", "primaryauth", "tls-key-file-pass", "tls-client-key-file-pass"];
+    settings.iter().any(|setting| name.eq_ignore_ascii_case(setting.as_bytes()))
+}
+
+/// The arguments with passwords replaced; none for a command that has no passwords.
 pub(super) fn redacted(id: CommandId, args: &[Bytes]) -> Option<Vec<Bytes>> {
-    let hidden = Bytes::from_static(b"(redacted)");
-    let mut args = args.to_vec();
+    let hide = |is_hidden: &dyn Fn(usize) -> bool| {
+        let shown = |at| if is_hidden(at) { Bytes::from_static(b"(redacted)") } else { args[at].clone() };
+        Some((0..args.len()).map(shown).collect())
+    };
     match id {
-        CommandId::Auth => args[1..].fill(hidden),
-        CommandId::AclSetUser | CommandId::KvUser => args[2..].fill(hidden),
-        CommandId::KvLoadUsers => args[1..].fill(hidden),
+        CommandId::Auth | CommandId::KvLoadUsers => hide(&|at| at >= 1),
+        CommandId::AclSetUser | CommandId::KvUser => hide(&|at| at >= 2),
         CommandId::Hello => {
-            let at = args.iter().skip(2).position(|arg| arg.eq_ignore_ascii_case(b"AUTH"))? + 2;
-            let end = args.len().min(at + 3);
-            args[at + 1..end].fill(hidden);
+            let auth = args.iter().skip(2).position(|arg| arg.eq_ignore_ascii_case(b"AUTH"))? + 2;
+            hide(&|at| at == auth + 1 || at == auth + 2)
         }
-        CommandId::ConfigSet => {
-            let at = args.iter().skip(2).step_by(2).position(|arg| arg.eq_ignore_ascii_case(b"requirepass"))? * 2 + 2;
-            *args.get_mut(at + 1)? = hidden;
-        }
-        _ => return None,
+        CommandId::ConfigSet => hide(&|at| at > 2 && is_password_setting(&args[at - 1])),
+        _ => None,
     }
-    Some(args)
 }
 
 /// Quotes a text and escapes unprintable bytes.

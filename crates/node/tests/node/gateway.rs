@@ -300,6 +300,9 @@ fn slow_commands_are_logged_with_the_time_from_arrival_to_reply() {
     assert!(driver.settle(client, "SLOWLOG GET 1").contains("$23 ... (10 more arguments)"));
     driver.settle(client, "AUTH default hidden");
     assert!(driver.settle(client, "SLOWLOG GET 1").contains("*3 $4 AUTH $10 (redacted) $10 (redacted)"));
+    driver.settle(client, "CONFIG SET masterauth hidden timeout 5 requirepass hidden");
+    let entry = "masterauth $10 (redacted) $7 timeout $1 5 $11 requirepass $10 (redacted)";
+    assert!(driver.settle(client, "SLOWLOG GET 1").contains(entry));
     assert_eq!(driver.settle(client, "SLOWLOG LEN"), ":2");
     assert_eq!(driver.settle(client, "SLOWLOG RESET"), "+OK");
 }
