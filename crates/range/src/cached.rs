@@ -180,11 +180,17 @@ impl State {
         }
     }
 
-    /// Moves the gathered operations to `settling`, if the previous batch has settled.
-    fn begin_to_settle(&mut self) -> Result<(), EngineError> {
+    /// No write may overtake a settling batch.
+    fn check_settled(&self) -> Result<(), EngineError> {
         if !self.settling.is_empty() {
             return Err(EngineError::Busy("what gathered before is on its way into the engine".to_owned()));
         }
+        Ok(())
+    }
+
+    /// Moves the gathered operations to `settling`, if the previous batch has settled.
+    fn begin_to_settle(&mut self) -> Result<(), EngineError> {
+        self.check_settled()?;
         // The next batch will be about as large; reserving avoids rehashing.
         let next = Arc::new(Gathered::with_capacity(self.gathered.len()));
         self.settling = std::mem::replace(&mut self.gathered, next);
@@ -257,6 +263,15 @@ impl<E: Engine> Cached<E> {
         let state = self.state();
         state.gathered.preload(keys.clone());
         state.records.preload(|load| keys.for_each(|key| load(key)));
+    }
+
+    /// How much of the user data the cache has, as INFO says it: `loading`, `all` or `part`.
+    pub fn coverage(&self) -> &'static str {
+        match self.state().records.coverage() {
+            Coverage::Before(_) => "loading",
+            Coverage::Whole => "all",
+            Coverage::Partial => "part",
+        }
     }
 
     /// Changes the size of the cache.
@@ -451,9 +466,7 @@ impl<E: Engine> Engine for Cached<E> {
         if state.installing {
             return Err(EngineError::Busy("a snapshot is being let in".to_owned()));
         }
-        if !state.settling.is_empty() {
-            return Err(EngineError::Busy("what gathered before is on its way into the engine".to_owned()));
-        }
+        state.check_settled()?;
         let mut batch = state.gathered.ops();
         batch.extend_from_slice(ops);
         self.shared.engine.write(&batch)?;

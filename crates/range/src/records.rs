@@ -48,7 +48,7 @@ pub(crate) enum Coverage {
     Before(Bytes),
     /// All.
     Whole,
-    /// None: the data does not fit.
+    /// None is certain: no warm-up has begun, or a record was evicted.
     Partial,
 }
 

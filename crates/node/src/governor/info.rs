@@ -170,6 +170,7 @@ impl<E: Engine> Governor<E> {
                 ("data_disk_bytes", engine.disk_bytes.to_string()),
                 ("data_unflushed_bytes", engine.unflushed_bytes.to_string()),
                 ("data_memory_bytes", engine.memory_bytes.to_string()),
+                ("data_in_cache", self.engine.coverage().to_owned()),
                 ("data_compaction_pending_bytes", engine.compaction_pending_bytes.to_string()),
                 ("data_writes_refused_busy", engine.busy_total.to_string()),
             ],
