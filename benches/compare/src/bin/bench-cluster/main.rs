@@ -142,6 +142,8 @@ fn run<S: System>() -> anyhow::Result<Round> {
     let system = S::start()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(load::fill(&system))?;
+    // New nodes still prepare files for their logs. This run does not count.
+    runtime.block_on(LOADS[0].run(&system, load::LONG))?;
     let mut runs = Vec::new();
     for load in LOADS {
         runs.push(runtime.block_on(load.run(&system, load::LONG))?);
