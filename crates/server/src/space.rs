@@ -38,6 +38,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_NEAR: Duration = Duration::from_millis(100);
 /// "So low" means less than this many times the threshold for low.
 const NEAR: u64 = 8;
+
+/// For so long after a burst of writes, the log keeps the files that it needed, unless space is short.
+const SURPLUS_KEPT_FOR: Duration = Duration::from_secs(60);
 /// Delay before another attempt to create the ballast.
 const BALLAST_AGAIN: Duration = Duration::from_secs(60);
 
@@ -225,7 +228,7 @@ impl Watch {
         self.places.iter().any(|place| free_bytes / NEAR < place.marks.low)
     }
 
-    /// Measures the free space and manages the ballast. Returns the level, and the free bytes of the fullest filesystem.
+    /// Measures the free space and manages ballast and spare log files. Returns the level, and the free bytes of the fullest filesystem.
     pub fn look(&mut self, now: Instant) -> (Space, u64) {
         let mut least = u64::MAX;
         for place in &mut self.places {
@@ -248,6 +251,7 @@ impl Watch {
             Space::Ample => self.ballast.make(now),
             Space::Low => {}
         }
+        self.log.drop_surplus(if level == Space::Ample { SURPLUS_KEPT_FOR } else { Duration::ZERO });
         if self.log.stats().prepare_error.is_some() {
             if level == Space::Ample {
                 self.log.prepare_again();

@@ -84,15 +84,16 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     db.set_memtable_prefix_bloom_ratio(0.02);
 
     // The first level is as large as all memtables together, up to a limit, so that it is rarely rewritten. Level 0 is
-    // compacted at that size too. It is compressed, so more writes fit into it.
+    // compacted at that size too.
     db.set_max_bytes_for_level_base((memtable_bytes * MEMTABLES_MAX).min(FIRST_LEVEL_BYTES_MAX) as u64);
     let file_bytes = memtable_bytes.clamp(8 << 20, 32 << 20) as u64;
     db.set_target_file_size_base(file_bytes);
     db.set_level_compaction_dynamic_level_bytes(true);
-    // Twice the default. A snapshot can add about 30 files to level 0 at once (see `stage`). They do not overlap and so
+    // 20 above the defaults. A snapshot can add about 30 files to level 0 at once (see `stage`). They do not overlap and so
     // cost reads little, and writes must not be refused until they are compacted.
     db.set_level_zero_slowdown_writes_trigger(40);
     db.set_level_zero_stop_writes_trigger(56);
+    // Level 0 is compressed too, so that more writes fit into it before it is compacted.
     // The bottom level holds nine tenths of the data and is read much more than written, so better compression pays off.
     db.set_compression_type(DBCompressionType::Lz4);
     db.set_bottommost_compression_type(DBCompressionType::Zstd);

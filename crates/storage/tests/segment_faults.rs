@@ -5,6 +5,7 @@
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use dstore_storage::log::SEGMENT_BYTES_MIN;
 use dstore_storage::suite::log::{append, entry};
@@ -92,6 +93,28 @@ fn fill(log: &SegmentLog, from: u64, count: u64) -> Result<(), LogError> {
         result.recv().unwrap()?;
     }
     Ok(())
+}
+
+#[test]
+fn the_segments_of_a_burst_serve_the_next_one_until_they_are_dropped() {
+    let disk = SimDisk::new();
+    let log = stepped(&disk);
+    let cut = |index| {
+        submit(&log, vec![LogOp::TruncatePrefix { range: R, index: LogIndex(index) }]);
+        while log.step() {}
+    };
+    let spares = || disk.names().iter().filter(|name| name.starts_with("spare-")).count();
+    fill(&log, 1, 70).unwrap();
+    cut(70);
+    log.drop_surplus(Duration::from_secs(3600));
+    assert_eq!(spares(), 4);
+    disk.fail(Operation::Create, ErrorKind::StorageFull, u64::MAX);
+    // A segment takes nine of these.
+    fill(&log, 71, 27).unwrap();
+    assert_eq!(log.stats().prepare_error, None, "no new file was needed");
+    cut(97);
+    log.drop_surplus(Duration::ZERO);
+    assert_eq!((spares(), log.stats().segments_spare), (2, 2));
 }
 
 #[test]

@@ -2,6 +2,8 @@
 //!
 //! The [module above](super) states the contract.
 
+use std::time::Duration;
+
 use dstore_ids::{LogIndex, RangeId, Term};
 
 use super::entry::{Entry, HardState};
@@ -88,6 +90,9 @@ pub trait Log: Send + Sync {
 
     /// Disk space is available again: immediately retries the operation reported in [`LogStats::prepare_error`].
     fn prepare_again(&self) {}
+
+    /// Deletes the files that are kept for a burst of writes, if they have been unused for so long. Blocks on the disk.
+    fn drop_surplus(&self, _unused_for: Duration) {}
 }
 
 /// The operation that restarts the log of `range` at `applied` if the data is ahead of the log after a crash; `None` if

@@ -9,13 +9,17 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use super::file::SegmentFile;
 use crate::log::disk::{Disk, DiskFile};
 use crate::log::error::LogError;
 
-/// Maximum number of prepared segments: the next one, and one that was recycled early.
-const SPARES_MAX: usize = 2;
+/// Maximum number of prepared segments. Under heavy writes several are retired at once, and needed again within seconds.
+const SPARES_MAX: usize = 4;
+
+/// So many stay however long they are unused: the next one, and one that was recycled early.
+const SPARES_KEPT: usize = 2;
 
 /// A completely written file of the right length that is not part of the log yet.
 pub(crate) struct Spare {
@@ -34,7 +38,8 @@ pub(crate) struct Keeper {
 
 #[derive(Default)]
 struct State {
-    ready: VecDeque<Spare>,
+    /// With the time since when each is unused, oldest first. The newest is taken, so those that are not needed grow old.
+    ready: VecDeque<(Spare, Instant)>,
     retired: VecDeque<Arc<SegmentFile>>,
     /// The number in the next file's name.
     next_name: u64,
@@ -66,7 +71,7 @@ impl Keeper {
                 let file = disk.open(&name).map_err(|error| LogError::io("open", &path, error))?;
                 let bytes_len = file.bytes_len().map_err(|error| LogError::io("look at", &path, error))?;
                 if bytes_len == u64::from(segment_bytes) {
-                    state.ready.push_back(Spare { name, file });
+                    state.add(Spare { name, file });
                     continue;
                 }
             }
@@ -87,7 +92,7 @@ impl Keeper {
         state.error = None;
         self.wake.notify_all();
         loop {
-            if let Some(spare) = state.ready.pop_front() {
+            if let Some((spare, _)) = state.ready.pop_back() {
                 self.wake.notify_all();
                 return Ok(spare);
             }
@@ -108,6 +113,15 @@ impl Keeper {
     pub(crate) fn prepare_again(&self) {
         self.lock().error = None;
         self.wake.notify_all();
+    }
+
+    /// Deletes the spares beyond [`SPARES_KEPT`] that have been unused for so long. Blocks on the disk, without the lock.
+    pub(crate) fn drop_surplus(&self, unused_for: Duration) {
+        for Spare { name, .. } in std::iter::from_fn(|| self.lock().take_surplus(unused_for)) {
+            if let Err(error) = self.disk.remove(&name) {
+                tracing::warn!(%error, name, "a spare log segment cannot be removed; it stays until the next start");
+            }
+        }
     }
 
     /// Recycles a segment that no range needs. Call in order, oldest first.
@@ -156,7 +170,8 @@ impl Keeper {
                 let result = self.take_back(segment, name, keep);
                 let mut state = self.lock();
                 match result {
-                    Ok(spare) => state.ready.extend(spare),
+                    Ok(Some(spare)) => state.add(spare),
+                    Ok(None) => {}
                     Err(error) => {
                         tracing::error!(%error, "log segments can no longer be removed");
                         state.retire_error = Some(error);
@@ -168,7 +183,7 @@ impl Keeper {
                 let result = self.prepare(name);
                 let mut state = self.lock();
                 match result {
-                    Ok(spare) => state.ready.push_back(spare),
+                    Ok(spare) => state.add(spare),
                     Err(error) => {
                         tracing::error!(%error, "the next log segment could not be prepared");
                         state.error = Some(error);
@@ -225,6 +240,15 @@ impl Keeper {
 }
 
 impl State {
+    fn add(&mut self, spare: Spare) {
+        self.ready.push_back((spare, Instant::now()));
+    }
+
+    fn take_surplus(&mut self, unused_for: Duration) -> Option<Spare> {
+        let has_surplus = self.ready.len() > SPARES_KEPT;
+        self.ready.pop_front_if(|(_, since)| has_surplus && since.elapsed() >= unused_for).map(|(spare, _)| spare)
+    }
+
     fn wants_spare(&self) -> bool {
         self.ready.is_empty() && self.error.is_none()
     }

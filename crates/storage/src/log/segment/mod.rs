@@ -28,6 +28,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use dstore_ids::{LogIndex, RangeId, Term};
 
@@ -305,6 +306,10 @@ impl Log for SegmentLog {
 
     fn prepare_again(&self) {
         self.keeper.prepare_again();
+    }
+
+    fn drop_surplus(&self, unused_for: Duration) {
+        self.keeper.drop_surplus(unused_for);
     }
 
     fn stats(&self) -> LogStats {

@@ -20,8 +20,9 @@ use crate::log::disk::Disk;
 use crate::log::error::LogError;
 use crate::mix::Mix;
 
-/// Maximum size of a frame, so that a sync is short and its buffer small. A single larger record gets its own frame.
-pub(crate) const FRAME_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of a frame, so that a sync is short and its buffer small. Several values of a megabyte can share it.
+/// A single larger record gets its own frame.
+pub(crate) const FRAME_BYTES_MAX: usize = 4 << 20;
 
 /// The unit in which the kernel caches files.
 const PAGE_BYTES: usize = 4096;
