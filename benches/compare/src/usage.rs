@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+/// A machine is quiet if it has used no more than so many clock ticks in one look. Nobody waits for more than so many looks.
+const QUIET_TICKS_MAX: u64 = 4;
+const LOOK: Duration = Duration::from_millis(250);
+const LOOKS_MAX: usize = 120;
+
 /// CPU time of all these processes together, user and system, all threads.
 ///
 /// # Panics
@@ -25,6 +30,29 @@ pub fn memory_mib(pid: u32) -> f64 {
     kib / 1024.0
 }
 
+/// Waits until the machine is quiet, for half a minute at most. A server goes on working after a load: RocksDB compacts, and Valkey
+/// rewrites its log in a child process. That would slow down whoever is measured next.
+///
+/// # Panics
+///
+/// When `/proc` cannot be read.
+pub fn wait_for_quiet() {
+    let busy = || busy_ticks(&std::fs::read_to_string("/proc/stat").expect("Linux has it"));
+    for _ in 0..LOOKS_MAX {
+        let before = busy();
+        std::thread::sleep(LOOK);
+        if busy().saturating_sub(before) <= QUIET_TICKS_MAX {
+            return;
+        }
+    }
+}
+
+/// The ticks in which processors worked or waited for a disk: the first seven numbers of `/proc/stat`, without the idle ones.
+fn busy_ticks(stat: &str) -> u64 {
+    let numbers = stat.split_whitespace().skip(1).take(7).map(|field| field.parse::<u64>().expect("times are numbers"));
+    numbers.enumerate().filter(|(at, _)| *at != 3).map(|(_, ticks)| ticks).sum()
+}
+
 fn read(pid: u32, file: &str) -> String {
     let path = format!("/proc/{pid}/{file}");
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
@@ -45,6 +73,11 @@ mod tests {
     fn times_are_found_behind_any_name() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 100 0 0 0 250 13 0 0 20 0 1 0 100 1000 10";
         assert_eq!(ticks(stat), 263);
+    }
+
+    #[test]
+    fn idle_time_is_not_busy() {
+        assert_eq!(busy_ticks("cpu  1 2 4 1000 8 16 32 500 0 0\ncpu0 1"), 63);
     }
 
     #[test]

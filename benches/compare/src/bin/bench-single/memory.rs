@@ -33,13 +33,17 @@ pub(crate) fn run(rounds: usize) -> anyhow::Result<()> {
         let load = Load { verb: ROWS[at].1, connections: 50, pipeline: 16, keys: KEYS };
         measure(&load, if at == 0 { UNTIL_FILLED } else { DURING }, server, round as u64)
     };
-    let (our_fill, our_get) = (one(&ours, 0, 0)?, one(&ours, 1, 0)?);
-    let (their_fill, their_get) = (one(&theirs, 0, 0)?, one(&theirs, 1, 0)?);
+    let alone = |server, at, round| {
+        usage::wait_for_quiet();
+        one(server, at, round)
+    };
+    let (our_fill, our_get) = (alone(&ours, 0, 0)?, one(&ours, 1, 0)?);
+    let (their_fill, their_get) = (alone(&theirs, 0, 0)?, one(&theirs, 1, 0)?);
     report.add(0, (our_fill, their_fill));
     report.add(1, (our_get, their_get));
     for round in 0..rounds {
         for at in [2, 3] {
-            report.add(at, in_turn(round, || one(&ours, at, round), || one(&theirs, at, round))?);
+            report.add(at, in_turn(round, || alone(&ours, at, round), || alone(&theirs, at, round))?);
         }
     }
     println!(
