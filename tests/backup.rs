@@ -53,10 +53,13 @@ fn fill(address: SocketAddr) {
     let (mut client, mut random) = (Client::connect(address, PATIENCE).unwrap(), Random(seed()));
     (0..1_000).for_each(|_| write(&mut client, &mut random));
     client.call(&[b"SELECT", b"0"]).unwrap();
-    for key in 0..12 {
-        // Values that cannot be compressed, in chunks of their own.
-        let value: Vec<u8> = (0..100_000).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect();
-        client.call(&[b"SET", format!("large:{key}").as_bytes(), &value]).unwrap();
+    // Values that cannot be compressed. The records of a large one have the time in their keys, so a backup cuts them into other
+    // chunks in each run. Shorter values lie between them and the keys that change: these chunks are the same in each run.
+    for (name, keys, bytes) in [("filler", 200, 16_000), ("large", 4, 800_000), ("medium", 200, 16_000)] {
+        for key in 0..keys {
+            let value: Vec<u8> = (0..bytes / 8).flat_map(|_| random.below(u64::MAX).to_le_bytes()).collect();
+            client.call(&[b"SET", format!("{name}:{key}").as_bytes(), &value]).unwrap();
+        }
     }
 }
 
