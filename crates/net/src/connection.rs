@@ -13,6 +13,7 @@
 //! A connection that must close is first *doomed*: `doom` holds the reason. The driver *buries* it once no callback
 //! runs; that is the only place where a connection is closed and its protocol is told.
 
+use std::io;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -159,6 +160,8 @@ pub(crate) struct Connection<H> {
     pub(crate) write_half: WriteHalf,
     /// The socket may have data: there was a readable event, and reading has not reached the end since.
     pub(crate) readable: bool,
+    /// The last read was short, so the next may be [made ahead](crate::together).
+    pub(crate) reads_little: bool,
     /// The socket may accept data: it has not refused any since the last writable event.
     pub(crate) writable: bool,
     /// An event reported the end of the peer's stream, so a short read does not mean that there is no more data.
@@ -213,6 +216,7 @@ impl<H> Connection<H> {
             reset: false,
             write_half: WriteHalf::Open,
             readable: false,
+            reads_little: true,
             writable: true,
             end_announced: false,
             input_ended: false,
@@ -272,6 +276,27 @@ impl<H> Connection<H> {
     /// Bytes held to be sent: the output, and with TLS also its encrypted part.
     pub(crate) fn unsent(&self) -> usize {
         self.output.len() + self.tls.as_ref().map_or(0, |session| session.unsent().len())
+    }
+
+    /// Takes the result of a plain write of `offered` bytes of the output. Returns how many were sent.
+    pub(crate) fn account_write(
+        &mut self,
+        result: io::Result<usize>,
+        offered: usize,
+        now: Instant,
+    ) -> io::Result<usize> {
+        let count = match result {
+            Ok(count) => {
+                self.output.advance(count);
+                self.last_sent = now;
+                count
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
+            Err(error) => return Err(error),
+        };
+        // By the poller's contract, a short write means that the buffer is full, and free space causes an event.
+        self.writable = count == offered;
+        Ok(count)
     }
 
     /// Whether the application may still write.

@@ -6,6 +6,7 @@
 //! Its other parts, from below:
 //!
 //! - [`crate::transfer`] reads and writes, [`crate::transfer_tls`] also decrypts and encrypts;
+//! - [`crate::together`] reads and writes for many connections at once;
 //! - [`crate::accept`], [`crate::connect`] and [`crate::reconnect`] make connections;
 //! - [`crate::serve`] does all the work of one connection;
 //! - [`crate::closing`] ends connections.

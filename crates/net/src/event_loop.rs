@@ -15,7 +15,7 @@ use crate::ids::{ConnectionId, ListenerId};
 use crate::mailbox::Mailbox;
 use crate::net::{Application, Net, Stopping, TimerEvent};
 use crate::sys::os::OsPoller;
-use crate::sys::{Poller, Readiness};
+use crate::sys::{Poller, Readiness, SOCKETS_AT_ONCE_MAX};
 
 /// One event loop with its application.
 pub struct EventLoop<A: Application> {
@@ -177,6 +177,10 @@ impl<A: Application> EventLoop<A> {
     /// Serves ready connections until the turn is full.
     fn serve_events(&mut self) -> Result<(), LoopError> {
         while let Some(&event) = self.events.get(self.next_event) {
+            if self.next_event.is_multiple_of(SOCKETS_AT_ONCE_MAX) {
+                let next = &self.events[self.next_event..];
+                self.driver.net.read_ahead(&next[..next.len().min(SOCKETS_AT_ONCE_MAX)]);
+            }
             self.next_event += 1;
             let id = ConnectionId::from_token(event.token);
             if id.generation == 0 {

@@ -69,6 +69,7 @@ mod target;
 mod threads;
 mod timers;
 mod tls;
+mod together;
 mod transfer;
 mod transfer_tls;
 

@@ -28,6 +28,7 @@ use crate::pool::{Pool, PoolFull};
 use crate::sys::{Address, Poller};
 use crate::timers::{TimerId, Timers};
 use crate::tls::Buffers;
+use crate::together::Together;
 
 /// The state of one loop, and the callbacks that belong to no connection.
 pub trait Application: Sized + 'static {
@@ -172,6 +173,7 @@ pub struct Net<A: Application> {
     pub(crate) turn_bytes: usize,
     /// Read buffer shared by all connections; taken out while in use.
     pub(crate) scratch: Vec<u8>,
+    pub(crate) together: Together,
     pub(crate) tls_buffers: Buffers,
     /// Size of the incomplete messages of all unfinished TLS handshakes.
     pub(crate) unopened_bytes: usize,
@@ -205,6 +207,7 @@ impl<A: Application> Net<A> {
             gathered_bytes: 0,
             turn_bytes: 0,
             scratch,
+            together: Together::default(),
             tls_buffers: Buffers::default(),
             unopened_bytes: 0,
             stopping: None,

@@ -9,6 +9,17 @@ use crate::transfer::Read;
 impl<A: Application> Driver<A> {
     /// Handles a poller event for a connection. Does nothing if the connection is gone.
     pub(crate) fn on_readiness(&mut self, id: ConnectionId, event: Readiness) {
+        self.note_readiness(id, event);
+        let mut budget = self.read_budget();
+        self.take_ahead(id, &mut budget);
+        self.serve_within(id, budget);
+    }
+
+    fn read_budget(&self) -> usize {
+        self.net.config.read_bytes_per_turn_max.max(1)
+    }
+
+    fn note_readiness(&mut self, id: ConnectionId, event: Readiness) {
         let Some(connection) = self.net.connection_mut(id) else { return };
         if connection.connecting.is_some() {
             // An error or hang-up counts as writable: SO_ERROR tells which it is.
@@ -32,7 +43,6 @@ impl<A: Application> Driver<A> {
                 self.on_writable(id);
             }
         }
-        self.serve(id);
     }
 
     /// Handles a writable socket. If the socket had refused bytes before, this shows that the peer is reading.
@@ -54,6 +64,10 @@ impl<A: Application> Driver<A> {
 
     /// Does all work that a connection has: finishes a connect, processes buffered input, reads more, reports the end of input, and flushes.
     pub(crate) fn serve(&mut self, id: ConnectionId) {
+        self.serve_within(id, self.read_budget());
+    }
+
+    fn serve_within(&mut self, id: ConnectionId, mut budget: usize) {
         let Some(connection) = self.net.connection(id) else { return };
         if connection.connecting.as_ref().is_some_and(|connecting| connecting.immediate) {
             self.finish_connect(id);
@@ -64,7 +78,6 @@ impl<A: Application> Driver<A> {
             self.established(id);
         }
         self.process_buffered(id);
-        let mut budget = self.net.config.read_bytes_per_turn_max.max(1);
         while let Some(connection) = self.net.connection(id) {
             if !connection.readable || !connection.may_process() {
                 break;

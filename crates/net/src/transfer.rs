@@ -10,6 +10,7 @@ use crate::ids::ConnectionId;
 use crate::net::{Application, Driven, Notice};
 use crate::output::SLICES_MAX;
 use crate::sys::SocketKey;
+use crate::together::AHEAD_BYTES_MAX;
 
 /// Minimum free space for a read behind input that waits for more.
 const READ_ROOM_BYTES: usize = 16 * 1024;
@@ -120,6 +121,7 @@ impl<A: Application> Driver<A> {
                 connection.last_heard = now;
                 // By the poller's contract, after a short read only a new event can bring more, unless the end of the stream was announced.
                 connection.readable = count == room || connection.end_announced;
+                connection.reads_little = count < AHEAD_BYTES_MAX && connection.input.len() == 0;
                 self.net.turn_bytes += count;
                 self.net.gathered_bytes += count as u64;
                 Some(count)
@@ -179,11 +181,7 @@ impl<A: Application> Driver<A> {
         // waits for the next turn like every other connection, however fast its peer reads.
         for _ in 0..2 {
             let mut dirty = std::mem::take(&mut self.net.dirty);
-            for id in dirty.drain(..) {
-                if self.net.connection(id).is_some_and(|connection| connection.dirty) {
-                    self.flush(id);
-                }
-            }
+            self.flush_together(&mut dirty);
             if self.net.dirty.is_empty() {
                 self.net.dirty = dirty;
                 return;
@@ -247,17 +245,7 @@ impl<A: Application> Driver<A> {
                     (self.net.poller.write_vectored(socket, &slices[..filled]), offered)
                 }
             };
-            match result {
-                Ok(count) => {
-                    connection.output.advance(count);
-                    budget -= count;
-                    connection.last_sent = now;
-                    // By the poller's contract, a short write means that the buffer is full, and free space causes an event.
-                    connection.writable = count == offered;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => connection.writable = false,
-                Err(error) => return Err(error),
-            }
+            budget -= connection.account_write(result, offered, now)?;
         }
         if let Some(buffer) = connection.output.reclaim() {
             self.net.spare.give(buffer);

@@ -11,6 +11,7 @@ use dstore_driver::{
     Carriage, Door, Driver, Fatal, KEEPALIVE, Mail, PLACES_BESIDE_CLIENTS, Parts, PeerAdmission, Replay, Survey,
     listen_for_clients, listen_for_peers, loop_config,
 };
+use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
 use dstore_node::{Facts, Node, NodeLimits, NodeParts};
 use dstore_rpc::driver::Rpc;
@@ -84,7 +85,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         now: Instant::now(),
     });
     let mut event_loop =
-        EventLoop::new(loop_config(config.clients_max), driver).context("cannot make the event loop")?;
+        EventLoop::with_poller(loop_config(config.clients_max), driver, Box::new(open_poller(config)?));
     if let Some(address) = founded.peer_listen {
         listen_for_peers(&mut event_loop, &Address::Tcp(address))
             .with_context(|| format!("cannot listen for peers on {address}"))?;
@@ -120,6 +121,16 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     audit::flush();
     tracing::info!("stopped");
     Ok(())
+}
+
+fn open_poller(config: &Config) -> anyhow::Result<OsPoller> {
+    let mut poller = OsPoller::new().context("cannot make the event loop")?;
+    if config.io_uring
+        && let Err(error) = poller.use_io_uring()
+    {
+        tracing::info!("io_uring is not available, so many clients at once take more processor time: {error}");
+    }
+    Ok(poller)
 }
 
 /// Names of listeners for clients, as in `INFO server`.

@@ -14,7 +14,8 @@
 mod address;
 pub mod os;
 mod poller;
+mod ring;
 pub mod sim;
 
 pub use self::address::Address;
-pub use self::poller::{ListenOptions, LookUp, Poller, Readiness, SocketKey, Wake};
+pub use self::poller::{ListenOptions, LookUp, Poller, Readiness, SOCKETS_AT_ONCE_MAX, SocketKey, Wake};

@@ -1,11 +1,11 @@
-//! The real [`Poller`]: epoll through `mio`, sockets through `socket2`. Only this module of the crate uses the
+//! The real [`Poller`]: epoll through `mio`, sockets through `socket2`. Only this module and its ring (io_uring) use the
 //! operating system's network calls and its clock.
 //!
 //! Every stream socket is registered once, edge-triggered, for reading and writing. There is no further `epoll_ctl` until it is closed.
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::SocketAddr as UnixAddress;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use slab::Slab;
 use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
 
 use super::address::Address;
-use super::poller::{ListenOptions, LookUp, Poller, Readiness, SocketKey, Wake};
+use super::poller::{ListenOptions, LookUp, Poller, Readiness, SocketKey, Wake, read_one_by_one, write_one_by_one};
+use super::ring::{Broken, Ring};
 
 /// Token of the waker. The framework uses no token this large.
 const WAKER: Token = Token(usize::MAX);
@@ -36,6 +37,8 @@ pub struct OsPoller {
     events: Events,
     waker: Arc<OsWaker>,
     sockets: Slab<Os>,
+    /// `None`: each read and write is a system call.
+    ring: Option<Ring>,
 }
 
 struct OsWaker(mio::Waker);
@@ -51,7 +54,39 @@ impl OsPoller {
     pub fn new() -> io::Result<Self> {
         let poll = Poll::new()?;
         let waker = Arc::new(OsWaker(mio::Waker::new(poll.registry(), WAKER)?));
-        Ok(OsPoller { poll, events: Events::with_capacity(EVENTS_PER_POLL_MAX), waker, sockets: Slab::new() })
+        Ok(OsPoller {
+            poll,
+            events: Events::with_capacity(EVENTS_PER_POLL_MAX),
+            waker,
+            sockets: Slab::new(),
+            ring: None,
+        })
+    }
+
+    /// From now on, uses io_uring to read and write many sockets in one system call.
+    ///
+    /// # Errors
+    ///
+    /// The kernel is older than 5.18, or forbids io_uring. The poller works without it.
+    pub fn use_io_uring(&mut self) -> io::Result<()> {
+        self.ring = Some(Ring::new()?);
+        Ok(())
+    }
+
+    /// Lets the ring do some of `count` operations, if there is one and they are several. Returns how many it did.
+    fn by_ring(
+        &mut self,
+        count: usize,
+        results: &mut Vec<io::Result<usize>>,
+        run: impl FnOnce(&Self, Ring, &mut Vec<io::Result<usize>>) -> Result<Ring, Broken>,
+    ) -> usize {
+        let before = results.len();
+        match self.ring.take_if(|_| count > 1).map(|ring| run(self, ring, results)) {
+            Some(Ok(ring)) => self.ring = Some(ring),
+            Some(Err(Broken(error))) => tracing::warn!("io_uring has failed, and is not used any more: {error}"),
+            None => {}
+        }
+        results.len() - before
     }
 
     fn stream(&self, key: SocketKey) -> &Socket {
@@ -241,6 +276,20 @@ impl Poller for OsPoller {
     fn write_vectored(&mut self, socket: SocketKey, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut socket = self.stream(socket);
         retry(|| socket.write_vectored(slices))
+    }
+
+    fn read_each(&mut self, reads: &mut [(SocketKey, &mut [u8])], results: &mut Vec<io::Result<usize>>) {
+        let done = self.by_ring(reads.len(), results, |poller, ring, results| {
+            ring.read(reads.iter_mut().map(|(socket, buffer)| (poller.stream(*socket).as_fd(), &mut **buffer)), results)
+        });
+        read_one_by_one(self, &mut reads[done..], results);
+    }
+
+    fn write_each(&mut self, writes: &[(SocketKey, &[u8])], results: &mut Vec<io::Result<usize>>) {
+        let done = self.by_ring(writes.len(), results, |poller, ring, results| {
+            ring.write(writes.iter().map(|(socket, bytes)| (poller.stream(*socket).as_fd(), *bytes)), results)
+        });
+        write_one_by_one(self, &writes[done..], results);
     }
 
     fn shutdown_write(&mut self, socket: SocketKey) -> io::Result<()> {

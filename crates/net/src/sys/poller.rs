@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 
 use super::address::Address;
 
+/// Maximum sockets in one call of [`Poller::read_each`] or [`Poller::write_each`].
+pub const SOCKETS_AT_ONCE_MAX: usize = 64;
+
 /// Key of a socket in its [`Poller`]. Keys are reused after `close`; the caller must not confuse them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SocketKey(pub usize);
@@ -108,9 +111,35 @@ pub trait Poller {
     /// Writes some of the bytes in several slices, in order.
     fn write_vectored(&mut self, socket: SocketKey, slices: &[IoSlice<'_>]) -> io::Result<usize>;
 
+    /// As [`Poller::read`] for each of several sockets, in fewer system calls if possible. Appends the results in order.
+    fn read_each(&mut self, reads: &mut [(SocketKey, &mut [u8])], results: &mut Vec<io::Result<usize>>) {
+        read_one_by_one(self, reads, results);
+    }
+
+    /// The same for [`Poller::write`].
+    fn write_each(&mut self, writes: &[(SocketKey, &[u8])], results: &mut Vec<io::Result<usize>>) {
+        write_one_by_one(self, writes, results);
+    }
+
     /// Closes the outgoing half of the stream.
     fn shutdown_write(&mut self, socket: SocketKey) -> io::Result<()>;
 
     /// Closes a stream socket or a listener. With `reset`, unsent bytes are discarded and the peer gets a reset (RST).
     fn close(&mut self, socket: SocketKey, reset: bool);
+}
+
+pub(super) fn read_one_by_one(
+    poller: &mut (impl Poller + ?Sized),
+    reads: &mut [(SocketKey, &mut [u8])],
+    results: &mut Vec<io::Result<usize>>,
+) {
+    results.extend(reads.iter_mut().map(|(socket, buffer)| poller.read(*socket, buffer)));
+}
+
+pub(super) fn write_one_by_one(
+    poller: &mut (impl Poller + ?Sized),
+    writes: &[(SocketKey, &[u8])],
+    results: &mut Vec<io::Result<usize>>,
+) {
+    results.extend(writes.iter().map(|(socket, bytes)| poller.write(*socket, bytes)));
 }

@@ -10,4 +10,5 @@ mod model;
 mod server;
 mod sockets;
 mod tls;
+mod together;
 mod transfer;

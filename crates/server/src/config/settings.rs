@@ -82,6 +82,10 @@ pub struct Settings {
     #[arg(long, value_name = "MS")]
     pub disk_stall_ms: Option<u64>,
 
+    /// Read and write the sockets of many clients in one system call, where the kernel allows io_uring. [default: true]
+    #[arg(long, value_name = "BOOL")]
+    pub io_uring: Option<bool>,
+
     /// Peer addresses of all founding nodes, including this one, in the same order on each of them. Without it the node
     /// forms a cluster of its own.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = CLUSTER)]
@@ -234,6 +238,7 @@ impl Settings {
             free_bytes_floor: self.free_bytes_floor.or(fallback.free_bytes_floor),
             ballast_bytes: self.ballast_bytes.or(fallback.ballast_bytes),
             disk_stall_ms: self.disk_stall_ms.or(fallback.disk_stall_ms),
+            io_uring: self.io_uring.or(fallback.io_uring),
             peers: self.peers.or(fallback.peers),
             join: self.join.or(fallback.join),
             join_token: self.join_token.or(fallback.join_token),
