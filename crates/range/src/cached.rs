@@ -42,6 +42,9 @@ use dstore_wire::{Command, planted};
 use crate::gathered::{Gathered, Layers, Merged};
 use crate::records::{Coverage, Known, Records, VALUE_BYTES_MAX};
 
+/// Gathered operations settle after so long, however often they are replaced.
+const STAYS_SECONDS_MAX: usize = 10;
+
 /// An engine with a cache and a write buffer.
 pub struct Cached<E> {
     shared: Arc<Shared<E>>,
@@ -73,6 +76,8 @@ struct State {
     /// Cached records, including the knowledge that a key is absent.
     records: Records,
     gathered: Arc<Gathered>,
+    /// Calls of [`Cached::keep_house`] since the last batch began to settle.
+    stayed_seconds: usize,
     /// Being written to the engine, or written but not yet confirmed to the loop.
     settling: Arc<Gathered>,
     /// A settlement is in progress and its result has not been reported.
@@ -194,6 +199,7 @@ impl State {
         // The next batch will be about as large; reserving avoids rehashing.
         let next = Arc::new(Gathered::with_capacity(self.gathered.len()));
         self.settling = std::mem::replace(&mut self.gathered, next);
+        self.stayed_seconds = 0;
         Ok(())
     }
 }
@@ -204,6 +210,7 @@ impl<E: Engine> Cached<E> {
         let state = State {
             records: Records::new(bytes_max, seed),
             gathered: Arc::default(),
+            stayed_seconds: 0,
             settling: Arc::default(),
             asked: false,
             installing: false,
@@ -328,8 +335,23 @@ impl<E: Engine> Cached<E> {
         }
     }
 
+    /// Called once a second. Starts to settle the gathered operations, unless they are being replaced all the time: the engine
+    /// would then get the same keys again and again.
+    pub fn keep_house(&self) {
+        let stays = {
+            let State { gathered, stayed_seconds, .. } = &mut *self.state();
+            *stayed_seconds += 1;
+            // On average, each second has written as much as there is.
+            let is_hot = !gathered.is_empty() && gathered.written_bytes() > gathered.bytes() * *stayed_seconds;
+            is_hot && *stayed_seconds < STAYS_SECONDS_MAX
+        };
+        if !stays {
+            self.settle_soon();
+        }
+    }
+
     /// Starts to settle the gathered operations, unless the previous batch is still settling.
-    pub fn settle_soon(&self) {
+    fn settle_soon(&self) {
         // If it is busy, a later call does it.
         let _busy = self.state().begin_to_settle();
     }

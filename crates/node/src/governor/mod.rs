@@ -336,7 +336,7 @@ impl<E: Engine> Governor<E> {
                     here.forget_earlier_starts(now)?;
                 }
             }
-            self.engine.settle_soon();
+            self.engine.keep_house();
         }
         Ok(keeps_house)
     }

@@ -40,6 +40,25 @@ fn random_op(state: &mut u64) -> WriteOp {
     }
 }
 
+#[test]
+fn records_settle_within_a_second_unless_they_are_replaced_all_the_time() {
+    // After how many seconds records settle, if so many keys are written in turn, 100 times a second, for so many seconds.
+    let settle_after = |keys: usize, seconds: usize| {
+        let cached = small(10_000);
+        (1..100).find(|second| {
+            for write in (0..100).filter(|_| *second <= seconds) {
+                let key = Bytes::from(format!("k{:04}", (second * 100 + write) % keys));
+                apply(&cached, WriteOp::Put { key, value: Bytes::from("value") }).unwrap();
+            }
+            cached.keep_house();
+            run_settlement(&cached).is_some()
+        })
+    };
+    assert_eq!(settle_after(10_000, 99), Some(1));
+    assert_eq!(settle_after(40, 99), Some(STAYS_SECONDS_MAX));
+    assert_eq!(settle_after(40, 1), Some(3));
+}
+
 /// Runs a settlement as the settling thread does.
 fn run_settlement(cached: &Cached<MemoryEngine>) -> Option<Result<(), EngineError>> {
     let settlement = cached.settlement()?;
