@@ -3,12 +3,12 @@
 //! The kernel caches the files' pages in unused memory. A read that finds its page there takes about 10 us, including
 //! RocksDB's work, and handing it to another thread would cost as much again, so the thread does it itself. A read from
 //! the disk can take a thousand times longer. RocksDB cannot tell the two apart in advance, so it is detected
-//! afterwards: after a read that had to wait for the device, no file is read for a second. Meanwhile only RocksDB's own
-//! memory is read, and other reads are refused ([`WouldBlock`](dstore_storage::EngineError::WouldBlock)) so that another
-//! thread does them. Then one read is a probe. If it waits too, the next probe comes after twice as long.
+//! afterwards: after a read that had to wait for the device, the thread *rests*. Meanwhile only RocksDB's own memory is read, and other
+//! reads are refused ([`WouldBlock`](dstore_storage::EngineError::WouldBlock)) so that another thread does them.
 //!
-//! So a thread that must not block waits for at most one read per second at first, and soon for one per
-//! [`REST_MS_MAX`].
+//! - After a short wait, as for an SSD, the rest is short too. A few pages that the kernel has dropped then cost little, and the thread
+//!   spends a twentieth of its time at most on such waits.
+//! - After a long wait, the rest takes a second, and twice as long each time. The thread then soon waits for one read per [`REST_MS_MAX`].
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -16,11 +16,15 @@ use std::time::{Duration, Instant};
 /// A read that takes no longer than this did not wait for a device. Most reads are far faster.
 const QUICK: Duration = Duration::from_micros(200);
 
+/// A wait up to this is short. The rest after it takes so many times as long.
+const SHORT: Duration = Duration::from_millis(2);
+const REST_PER_SHORT_WAIT: u32 = 20;
+
 /// After a lookup slower than this, file reads are suspended, whatever the reason. On a busy machine, a thread may have to wait for a
 /// processor for several milliseconds.
 const SLOW: Duration = Duration::from_millis(50);
 
-/// Minimum and maximum time without file reads after a read that waited, in milliseconds.
+/// Minimum and maximum time without file reads after a long wait, in milliseconds.
 const REST_MS_MIN: u64 = 1_000;
 const REST_MS_MAX: u64 = 16_000;
 
@@ -29,7 +33,8 @@ pub(crate) struct Pace {
     origin: Instant,
     /// No file is read before this time, in milliseconds since `origin`.
     rests_until_ms: AtomicU64,
-    /// Length of the next suspension.
+    /// The end of the last rest after a long wait, and the length of the next.
+    long_rest_until_ms: AtomicU64,
     rest_ms: AtomicU64,
     /// Bytes this thread had read from devices at the last check.
     device_bytes: AtomicU64,
@@ -40,6 +45,7 @@ impl Pace {
         Pace {
             origin: Instant::now(),
             rests_until_ms: AtomicU64::new(0),
+            long_rest_until_ms: AtomicU64::new(0),
             rest_ms: AtomicU64::new(REST_MS_MIN),
             device_bytes: AtomicU64::new(device_bytes().unwrap_or(0)),
         }
@@ -64,17 +70,25 @@ impl Pace {
         let took = begun.elapsed();
         // A thread that was merely not scheduled for a while did not wait for a device.
         if took > QUICK && (self.went_to_device() || took > slow) {
-            self.rest(self.ms(Instant::now()));
+            self.note_wait(self.ms(Instant::now()), took);
         }
     }
 
-    /// Suspends reads from files.
+    fn note_wait(&self, now_ms: u64, waited: Duration) {
+        if waited > SHORT {
+            return self.rest(now_ms);
+        }
+        let rest_ms = (waited * REST_PER_SHORT_WAIT).as_millis() as u64 + 1;
+        self.rests_until_ms.fetch_max(now_ms + rest_ms, Ordering::Relaxed);
+    }
+
+    /// Suspends reads from files after a long wait.
     pub(crate) fn rest(&self, now_ms: u64) {
-        let rested_until_ms = self.rests_until_ms.load(Ordering::Relaxed);
-        // There was no slow read for a long time, so the suspension starts at the minimum again.
-        let is_first = now_ms >= rested_until_ms + REST_MS_MAX;
+        // There was no long wait for a long time, so the suspension starts at the minimum again.
+        let is_first = now_ms >= self.long_rest_until_ms.load(Ordering::Relaxed) + REST_MS_MAX;
         let rest_ms = if is_first { REST_MS_MIN } else { self.rest_ms.load(Ordering::Relaxed) };
         self.rests_until_ms.store(now_ms + rest_ms, Ordering::Relaxed);
+        self.long_rest_until_ms.store(now_ms + rest_ms, Ordering::Relaxed);
         self.rest_ms.store((2 * rest_ms).min(REST_MS_MAX), Ordering::Relaxed);
         if is_first {
             tracing::debug!("reads of the data wait for the disk; other threads do them");
@@ -116,6 +130,20 @@ mod tests {
         now_ms += REST_MS_MAX;
         pace.rest(now_ms);
         assert_eq!(pace.rests_until_ms.load(Ordering::Relaxed), now_ms + REST_MS_MIN, "it was quick for long");
+    }
+
+    #[test]
+    fn short_waits_cost_short_rests_however_many_there_are() {
+        let pace = Pace::new();
+        let mut now_ms = 20_000;
+        let mut rest_after = |waited| {
+            pace.note_wait(now_ms, waited);
+            let until_ms = pace.rests_until_ms.load(Ordering::Relaxed);
+            until_ms - std::mem::replace(&mut now_ms, until_ms)
+        };
+        assert_eq!(rest_after(SLOW), REST_MS_MIN);
+        (0..3_000).for_each(|_| assert_eq!(rest_after(Duration::from_micros(300)), 7));
+        assert_eq!(rest_after(SLOW), REST_MS_MIN, "the last long wait was long ago");
     }
 
     #[test]
