@@ -23,6 +23,9 @@ const CHUNK_BITS_MIN: u8 = 14;
 /// A chunk covers at least this many times the length of its key, so that keys do not take more space than values.
 const CHUNK_KEY_RATIO: usize = 128;
 
+/// So many chunks are looked up together.
+const CHUNKS_PRELOADED: usize = 32;
+
 /// The chunk size for a value at `data_key`, as a power of two.
 pub(crate) fn chunk_bits(data_key: &[u8]) -> u8 {
     let wanted = (data_key.len() * CHUNK_KEY_RATIO).next_power_of_two().trailing_zeros();
@@ -153,21 +156,24 @@ impl Chunks<'_> {
 
     /// The stored chunks of a whole string of `len` bytes, with zeros where they have no data.
     pub(crate) fn parts(self, view: &dyn View, len: usize) -> Result<Vec<Bytes>, ViewError> {
-        let mut parts = Vec::with_capacity(len.div_ceil(1 << self.bits));
-        let mut at = 0;
-        while at < len {
-            let chunk_key = chunk::chunk_key(self.data_key, self.generation, chunk_index(at >> self.bits));
-            let mut stored = view.get_unread(&chunk_key)?.unwrap_or_default();
-            self.check(&chunk_key, stored.len())?;
-            let end = len.min(at + (1 << self.bits));
-            stored.truncate(end - at);
-            let missing = (end - at).saturating_sub(stored.len());
-            parts.push(stored);
-            if missing > 0 {
-                view.meter().map_or(Ok(()), |meter| meter.spend(missing as u64))?;
-                parts.push(vec![0; missing].into());
+        let count = len.div_ceil(1 << self.bits);
+        let mut parts = Vec::with_capacity(count);
+        for first in (0..count).step_by(CHUNKS_PRELOADED) {
+            let key_of = |index| chunk::chunk_key(self.data_key, self.generation, chunk_index(index));
+            let keys: Vec<Bytes> = (first..count.min(first + CHUNKS_PRELOADED)).map(key_of).collect();
+            view.preload(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+            for (index, chunk_key) in (first..).zip(&keys) {
+                let mut stored = view.get_unread(chunk_key)?.unwrap_or_default();
+                self.check(chunk_key, stored.len())?;
+                let covered = (len - (index << self.bits)).min(1 << self.bits);
+                stored.truncate(covered);
+                let missing = covered - stored.len();
+                parts.push(stored);
+                if missing > 0 {
+                    view.meter().map_or(Ok(()), |meter| meter.spend(missing as u64))?;
+                    parts.push(vec![0; missing].into());
+                }
             }
-            at = end;
         }
         Ok(parts)
     }
