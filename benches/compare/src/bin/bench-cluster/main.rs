@@ -1,5 +1,5 @@
-//! Three dstore nodes beside three nodes of Debian's etcd, on one machine, over loopback; or, as `bench-cluster base PROGRAM`, beside
-//! three of another build of dstore.
+//! Three dstore nodes beside three nodes of Debian's etcd, on one machine, over loopback; or, as `bench-cluster base PROGRAM
+//! [ROUNDS] [ROWS]`, beside three of another build of dstore.
 //!
 //! The same program drives both: dstore through the Redis protocol, etcd through its gRPC API. Both keep a write on the
 //! disks of two nodes before they acknowledge it, and both serve linearizable reads (etcd's default). They take turns,
@@ -51,9 +51,9 @@ struct Round {
 fn main() -> anyhow::Result<()> {
     let mut arguments = std::env::args().skip(1).peekable();
     if arguments.next_if(|argument| argument == "base").is_some() {
-        let program = arguments.next().context("bench-cluster base PROGRAM [ROUNDS]")?;
+        let program = arguments.next().context("bench-cluster base PROGRAM [ROUNDS] [ROWS]")?;
         let rounds = arguments.next().map_or(Ok(base::ROUNDS), |rounds| rounds.parse())?;
-        return beside_base(Path::new(&program), rounds);
+        return beside_base(Path::new(&program), rounds, &arguments.next().unwrap_or_default());
     }
     beside_etcd(arguments.next().map_or(Ok(ROUNDS), |rounds| rounds.parse())?)
 }
@@ -63,9 +63,10 @@ fn ratio_names(name: &str) -> (String, String) {
     (format!("cluster-{name}"), format!("cluster-{name}-cpu"))
 }
 
-/// The same loads on two builds of dstore.
-fn beside_base(program: &Path, rounds: usize) -> anyhow::Result<()> {
-    let rows = LOADS.iter().map(|load| base::Row { title: load.title.to_owned(), ratios: ratio_names(load.name) });
+/// The loads whose names begin with `only`, on two builds of dstore.
+fn beside_base(program: &Path, rounds: usize, only: &str) -> anyhow::Result<()> {
+    let loads: Vec<_> = LOADS.iter().filter(|load| load.name.starts_with(only)).collect();
+    let rows = loads.iter().map(|load| base::Row { title: load.title.to_owned(), ratios: ratio_names(load.name) });
     let rows: Vec<base::Row> = rows.collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let start = |build| {
@@ -77,7 +78,7 @@ fn beside_base(program: &Path, rounds: usize) -> anyhow::Result<()> {
         Ok(nodes)
     };
     println!("three dstore nodes on one machine; 100-byte values, {} keys", load::KEYS);
-    base::compare(&rows, rounds, start, |nodes, at, _| runtime.block_on(LOADS[at].run(nodes, load::SHORT)))
+    base::compare(&rows, rounds, start, |nodes, at, _| runtime.block_on(loads[at].run(nodes, load::SHORT)))
 }
 
 fn beside_etcd(rounds: usize) -> anyhow::Result<()> {
@@ -142,7 +143,8 @@ fn run<S: System>() -> anyhow::Result<Round> {
     let system = S::start()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(load::fill(&system))?;
-    // New nodes still prepare files for their logs. This run does not count.
+    // New nodes still prepare files for their logs. The first run does not count.
+    usage::wait_for_quiet();
     runtime.block_on(LOADS[0].run(&system, load::LONG))?;
     let mut runs = Vec::new();
     for load in LOADS {

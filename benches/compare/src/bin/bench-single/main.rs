@@ -8,7 +8,7 @@
 //!
 //! | arguments | measures |
 //! |---|---|
-//! | `all [ROUNDS] [ROWS]` | the above; only the rows whose names begin with `ROWS` |
+//! | `all [ROUNDS] [ROWS]` | the above; only the rows whose names begin with one of `ROWS`, such as `set-1m,get-1m` |
 //! | `base PROGRAM [ROUNDS] [ROWS]` | SET and GET beside another build of dstore |
 //! | `memory [ROUNDS]` | a million keys of 1 KB in memory, beside Valkey |
 //! | `large` | 5 GB under a budget of 512 MiB |
@@ -58,6 +58,12 @@ struct Row {
     during: Duration,
     /// Names of the ratios of throughput and CPU time.
     ratios: Option<(&'static str, &'static str)>,
+}
+
+impl Row {
+    fn is_among(&self, beginnings: &str) -> bool {
+        beginnings.split(',').any(|beginning| self.name.starts_with(beginning))
+    }
 }
 
 fn row(name: &'static str, verb: Verb, connections: usize, pipeline: usize) -> Row {
@@ -124,10 +130,37 @@ fn durable_redis(scratch: &Scratch) -> Server {
 }
 
 /// Valkey with two I/O threads, which its users have on a machine with more than one core.
-fn durable_valkey(scratch: &Scratch) -> Server {
+fn durable_valkey(scratch: &Scratch) -> Contender {
     let flags = [&DURABLE[..], &["--io-threads", "2"]].concat();
     let requirements = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/requirements.txt");
-    start_redis_like(&valkey_server(&requirements), scratch, &scratch.directory("valkey"), &flags)
+    let server = start_redis_like(&valkey_server(&requirements), scratch, &scratch.directory("valkey"), &flags);
+    Contender { server, spins: true }
+}
+
+/// One of the servers that take turns.
+struct Contender {
+    server: Server,
+    /// It keeps a core busy long after its last request, as Valkey's I/O thread does. So it is paused while others are measured.
+    spins: bool,
+}
+
+impl From<Server> for Contender {
+    fn from(server: Server) -> Contender {
+        Contender { server, spins: false }
+    }
+}
+
+impl Contender {
+    /// Gives it the machine, once that is quiet.
+    fn alone<T>(&self, run: impl FnOnce(&Server) -> T) -> T {
+        usage::wait_for_quiet();
+        self.server.resume();
+        let result = run(&self.server);
+        if self.spins {
+            self.server.pause();
+        }
+        result
+    }
 }
 
 fn dstore(scratch: &Scratch, flags: &[&str]) -> anyhow::Result<Server> {
@@ -160,7 +193,7 @@ fn filled_build(build: Build, base: &Path, flags: &[&str], fill: &Load) -> anyho
 fn beside_base(program: &Path, rounds: usize, only: &str) -> anyhow::Result<()> {
     let rows: Vec<(Row, base::Row)> = rows()
         .into_iter()
-        .filter(|row| row.name.starts_with(only) && row.load.keys == KEYS)
+        .filter(|row| row.is_among(only) && row.load.keys == KEYS)
         .filter_map(|row| {
             let (rate, cpu) = row.ratios?;
             let named = base::Row { title: row.name.to_owned(), ratios: (rate.to_owned(), cpu.to_owned()) };
@@ -178,13 +211,11 @@ fn beside_base(program: &Path, rounds: usize, only: &str) -> anyhow::Result<()> 
 
 fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
     let scratch = Scratch::new("bench-single");
-    let servers = [dstore(&scratch, &[])?, durable_redis(&scratch), durable_valkey(&scratch)];
+    let servers = [dstore(&scratch, &[])?.into(), durable_redis(&scratch).into(), durable_valkey(&scratch)];
     let peers = ["redis, appendfsync always", "valkey, the same, 2 I/O threads"];
-    for server in &servers {
-        FILL.run(server.address(), UNTIL_FILLED, 0)?;
-    }
+    all_in_turn(0, &servers, |server| measure(&FILL, UNTIL_FILLED, server, 0))?;
     let (mut probe, mut syncs) = (Probe::new(scratch.path())?, Histogram::default());
-    let rows: Vec<Row> = rows().into_iter().filter(|row| row.name.starts_with(only)).collect();
+    let rows: Vec<Row> = rows().into_iter().filter(|row| row.is_among(only)).collect();
     let mut reports = peers.map(|_| Report::new(rows.iter().map(|row| row.name)));
     let restore = Load { keys: 1000, ..FILL };
     for round in 0..=rounds {
@@ -211,7 +242,7 @@ fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
         println!();
         report.print("dstore", peer);
     }
-    let memory = servers.each_ref().map(|server| usage::memory_mib(server.pid()));
+    let memory = servers.each_ref().map(|it| usage::memory_mib(it.server.pid()));
     println!("\nresident: dstore {:.0} MiB, redis {:.0} MiB, valkey {:.0} MiB\n", memory[0], memory[1], memory[2]);
     for (at, row) in rows.iter().enumerate() {
         if let Some((rate, cpu)) = row.ratios {
@@ -228,13 +259,13 @@ fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
 /// One run on each server, in their order. Who begins changes with every round.
 fn all_in_turn(
     round: usize,
-    servers: &[Server; 3],
+    servers: &[Contender; 3],
     mut run: impl FnMut(&Server) -> anyhow::Result<Run>,
 ) -> anyhow::Result<[Run; 3]> {
     let mut runs = [None; 3];
     for at in 0..servers.len() {
         let at = (round + at) % servers.len();
-        runs[at] = Some(run(&servers[at])?);
+        runs[at] = Some(servers[at].alone(&mut run)?);
     }
     Ok(runs.map(|run| run.expect("each had its turn")))
 }
