@@ -41,7 +41,7 @@ pub use self::client::{Client, Dial, Login, Stream, dial};
 pub use self::difference::Difference;
 pub use self::progress::{Following, Operator, Progress, Snapshot, Summary};
 pub use self::source::Server;
-pub use self::target::{Refused, Target};
+pub use self::target::{MARK, Refused, Target};
 
 use self::changes::Changes;
 use self::compare::{compare, databases, look_again};
@@ -180,7 +180,7 @@ fn follow(
             (0, 0) => Progress::Ready { held: hold.age() },
             (different, refused) => Progress::Incomplete { different, refused },
         });
-        // The cluster has everything, so the source may be gone by now.
+        // No more changes are due, so the source may be gone by now.
         if follower.step().is_err() || hold.keep().is_err() {
             break;
         }

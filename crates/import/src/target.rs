@@ -14,7 +14,7 @@ use dstore_resp::Reply;
 use crate::client::{Client, Dial, Login};
 
 /// The key in database 0 that says how far the copy has come. It is deleted at the end.
-pub(crate) const MARK: &str = "dstore:import";
+pub const MARK: &str = "dstore:import";
 
 /// Maximum time for connecting and for a reply: longer than any node takes to give up on a command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);

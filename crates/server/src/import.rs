@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::{Args, ValueEnum};
-use dstore_import::{Existing, Operator, Options, Progress, Server, Source, Summary, import};
+use dstore_import::{Existing, MARK, Operator, Options, Progress, Server, Source, Summary, import};
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use signal_hook::consts::SIGUSR1;
 
@@ -170,8 +170,9 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
     match progress {
         Progress::Waiting => "the source prepares its data".to_owned(),
         Progress::Continuing => {
-            "continuing an interrupted import: no keys are deleted or loaded. To begin anew, run FLUSHALL on the cluster first"
-                .to_owned()
+            format!(
+                "continuing an interrupted import: no keys are deleted or loaded. To begin anew, first delete the key {MARK}"
+            )
         }
         Progress::Loading(snapshot) => {
             let speed = (snapshot.bytes as f64 / since.as_secs_f64().max(0.001)).max(1.0);
@@ -199,10 +200,14 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
              then {go_on}",
             held.as_secs_f64()
         ),
-        Progress::Incomplete { different, refused } => format!(
-            "not ready: {different} keys differ, and the cluster refused {refused} commands. Do not move your applications, unless \
-             they can do without these. For the list, {go_on}"
-        ),
+        Progress::Incomplete { different, refused } => {
+            let counts = [(different, "keys differ"), (refused, "commands were refused")];
+            let faults = counts.iter().filter(|(count, _)| **count > 0).map(|(count, what)| format!("{count} {what}"));
+            format!(
+                "not ready: {}. Do not move your applications, unless they can do without these. For the list, {go_on}",
+                faults.collect::<Vec<_>>().join(", and ")
+            )
+        }
     }
 }
 

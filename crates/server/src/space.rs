@@ -41,6 +41,7 @@ const NEAR: u64 = 8;
 
 /// For so long after a burst of writes, the log keeps the files that it needed, unless space is short.
 const SURPLUS_KEPT_FOR: Duration = Duration::from_secs(60);
+
 /// Delay before another attempt to create the ballast.
 const BALLAST_AGAIN: Duration = Duration::from_secs(60);
 

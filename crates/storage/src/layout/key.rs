@@ -16,7 +16,7 @@ use super::tag;
 /// An encoded key that is on the stack if it is short, for lookups without an allocation.
 pub type KeyBuf = SmallVec<[u8; KEY_BUF_BYTES]>;
 
-/// Enough for most keys, and few enough to be moved without a call of `memcpy`.
+/// Enough for most keys.
 const KEY_BUF_BYTES: usize = 96;
 
 /// Ends the escaped user key.

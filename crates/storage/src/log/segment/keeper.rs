@@ -119,7 +119,7 @@ impl Keeper {
     pub(crate) fn drop_surplus(&self, unused_for: Duration) {
         for Spare { name, .. } in std::iter::from_fn(|| self.lock().take_surplus(unused_for)) {
             if let Err(error) = self.disk.remove(&name) {
-                tracing::warn!(%error, name, "a spare log segment cannot be removed; it stays until the next start");
+                tracing::warn!(%error, name, "a spare log segment cannot be removed, and keeps its disk space");
             }
         }
     }
