@@ -4,9 +4,12 @@
 //! not read, and by the overhead of requests. When this growth has reached half of the remaining budget, the loop adds
 //! up the actual memory of every client. If the total exceeds the budget, the clients with the most memory are closed,
 //! as with Redis's `maxmemory-clients`: slow readers, incomplete large requests, and transactions that only ever queue.
+//! Clients that have stopped reading go first, if that is enough. Otherwise they could fill the budget with small shares, and every
+//! client that asks for a large value would be closed.
 //!
 //! Memory of clients is taken from the cache of records, so the whole process stays within `memory_bytes_max`.
 
+use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use dstore_net::ConnectionId;
@@ -16,6 +19,9 @@ const STEP: usize = 32;
 
 /// Upper estimate of the memory that a request needs besides its bytes.
 const REQUEST_OVERHEAD_BYTES: u64 = 512;
+
+/// A client has stopped reading if it has taken none of its replies for so long.
+pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// Minimum time between log lines about closed clients.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,7 +66,7 @@ impl Budget {
         gathered - self.gathered_then + self.requests * REQUEST_OVERHEAD_BYTES >= self.patience
     }
 
-    /// The clients to close so that the rest fit into the budget: largest first.
+    /// The clients to close so that the rest fit into the budget.
     pub(crate) fn surplus(&self, shares: Vec<Share>, used: usize) -> Vec<Share> {
         surplus(shares, used, self.bytes_max)
     }
@@ -107,22 +113,51 @@ fn patience(bytes_max: usize, used: usize) -> u64 {
 
 /// The memory of one client.
 #[derive(Debug)]
-pub(crate) struct Share {
-    pub(crate) id: ConnectionId,
+pub(crate) struct Share<Id = ConnectionId> {
+    pub(crate) id: Id,
     /// The client asked to be evicted last (CLIENT NO-EVICT).
     pub(crate) goes_last: bool,
+    /// The client has stopped reading: see [`STUCK_AFTER`].
+    pub(crate) is_stuck: bool,
     pub(crate) bytes: usize,
     /// The part of it that is unread replies.
     pub(crate) unread_bytes: usize,
 }
 
-/// The clients to close so that the rest fit into `bytes_max`: largest first.
-fn surplus(mut shares: Vec<Share>, mut used: usize, bytes_max: usize) -> Vec<Share> {
-    shares.sort_unstable_by_key(|share| (share.goes_last, std::cmp::Reverse(share.bytes)));
-    let goes = |share: &Share| {
+/// The clients to close so that the rest fit into `bytes_max`: see the [module](self).
+fn surplus<Id>(mut shares: Vec<Share<Id>>, mut used: usize, bytes_max: usize) -> Vec<Share<Id>> {
+    let stuck = shares.iter().filter(|share| share.is_stuck && !share.goes_last);
+    let stuck_go_first = used - stuck.map(|share| share.bytes).sum::<usize>() <= bytes_max;
+    shares.sort_unstable_by_key(|share| (share.goes_last, Reverse((stuck_go_first && share.is_stuck, share.bytes))));
+    let goes = |share: &Share<Id>| {
         let is_over = used > bytes_max;
         used -= if is_over { share.bytes } else { 0 };
         is_over
     };
     shares.into_iter().take_while(goes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Those that are closed within a budget of 100. Clients with capital letters are stuck.
+    fn closed(clients: &[(char, usize)]) -> String {
+        let share = |&(id, bytes): &(char, usize)| Share {
+            id,
+            goes_last: false,
+            is_stuck: id.is_uppercase(),
+            bytes,
+            unread_bytes: bytes,
+        };
+        let used = clients.iter().map(|(_, bytes)| bytes).sum();
+        surplus(clients.iter().map(share).collect(), used, 100).iter().map(|share| share.id).collect()
+    }
+
+    #[test]
+    fn clients_that_stopped_reading_go_first_if_that_is_enough() {
+        assert_eq!(closed(&[('A', 30), ('b', 70)]), "");
+        assert_eq!(closed(&[('A', 29), ('B', 30), ('C', 31), ('d', 60)]), "CB");
+        assert_eq!(closed(&[('A', 5), ('b', 60), ('c', 61)]), "c");
+    }
 }

@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
@@ -73,6 +73,12 @@ impl<A: Application> Net<A> {
     /// Bytes written to a connection that the socket has not accepted yet.
     pub fn output_len(&self, id: ConnectionId) -> usize {
         self.connection(id).map_or(0, |connection| connection.output.len())
+    }
+
+    /// For how long a connection's socket has been too full to accept any of its output.
+    pub fn output_refused_for(&self, id: ConnectionId) -> Duration {
+        let refused = self.connection(id).filter(|connection| !connection.writable && connection.unsent() > 0);
+        refused.map_or(Duration::ZERO, |connection| self.now.saturating_duration_since(connection.last_sent))
     }
 
     /// Memory used by a connection's buffers: unprocessed input and unsent output; and by its TLS session.

@@ -4,7 +4,7 @@ use dstore_net::{ConnectionId, Net};
 
 use super::Driver;
 use super::clients::RedisConnection;
-use crate::budget::Share;
+use crate::budget::{STUCK_AFTER, Share};
 use crate::platform::Platform;
 
 impl<P: Platform> Driver<P> {
@@ -33,6 +33,7 @@ impl<P: Platform> Driver<P> {
         let (held, session) = net.protocol_mut::<RedisConnection>(id)?.holds();
         let session = session?;
         let bytes = buffered + held + self.node.client_bytes(session);
-        Some(Share { id, goes_last: self.node.goes_last(session), bytes, unread_bytes })
+        let is_stuck = net.output_refused_for(id) >= STUCK_AFTER;
+        Some(Share { id, goes_last: self.node.goes_last(session), is_stuck, bytes, unread_bytes })
     }
 }

@@ -39,6 +39,24 @@ fn a_peer_that_takes_one_byte_at_a_time_gets_all_in_order() {
 }
 
 #[test]
+fn output_counts_as_refused_since_the_peer_took_its_last_byte() {
+    let mut bench = Bench::new();
+    bench.world.set_room(1);
+    let (peer, id) = bench.dial();
+    let refused_ms = |bench: &mut Bench, room, millis| {
+        bench.world.give_room(peer, room);
+        bench.settle();
+        bench.advance(millis);
+        bench.net().output_refused_for(id).as_millis()
+    };
+    assert_eq!(refused_ms(&mut bench, 0, 500), 0, "there is no output");
+    bench.world.send(peer, b"w");
+    assert_eq!(refused_ms(&mut bench, 0, 30), 30);
+    assert_eq!(refused_ms(&mut bench, 1, 20), 20);
+    assert_eq!(refused_ms(&mut bench, 98, 20), 0);
+}
+
+#[test]
 fn a_slow_reader_is_not_read_from_above_the_high_mark() {
     let marks = ConnectionConfig { output_high_bytes: 250, output_low_bytes: 100, ..ConnectionConfig::default() };
     let mut bench = Bench::with_connections(marks);
