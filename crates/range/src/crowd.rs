@@ -4,7 +4,8 @@
 //! Clients that were just answered mostly write again at once. So an entry waits for two thirds of the recent writers.
 //! PostgreSQL's `commit_siblings` has the same purpose.
 //!
-//! Larger writes take long enough to be worth two entries. They go in *halves*: one is served while the other is synced.
+//! Sometimes writers go in *parts* instead, so that one part is served while another is synced. Large writes take long enough for that to
+//! pay. So do small ones in a range without other voters, where an entry costs no messages. The numbers of parts are from measurements.
 //!
 //! The writers may not come, for example if one program awaits the replies on all its connections. Only a small share of all time
 //! may be lost that way.
@@ -16,8 +17,12 @@ use dstore_raft::Time;
 /// With so many writers in an entry, the cost of its sync hardly matters.
 const WANTED_MAX: usize = 128;
 
-/// Writers go in halves if each half writes this much.
-const HALF_BYTES_MIN: usize = 16 << 10;
+/// Writes are large if each of their parts has this many bytes.
+const PART_BYTES_MIN: usize = 16 << 10;
+
+/// The parts of large writes, and of small ones without other voters.
+const PARTS_OF_LARGE: usize = 2;
+const PARTS_ALONE: usize = 3;
 
 /// With each commit, the number of recent writers falls by one in so many.
 const FORGETS_ONE_IN: usize = 16;
@@ -37,6 +42,8 @@ pub(crate) struct Crowd {
     writers: usize,
     /// What a batch wrote on average in the last entry.
     batch_bytes: usize,
+    /// Whether the last entry needed no other node.
+    is_alone: bool,
     committed_at: Time,
     /// Since when the open entry waits for writers.
     waits_since: Option<Time>,
@@ -56,18 +63,22 @@ impl Crowd {
     }
 
     /// An entry of this size was proposed for so many batches.
-    pub(crate) fn note_entry(&mut self, bytes: usize, batches: usize) {
+    pub(crate) fn note_entry(&mut self, bytes: usize, batches: usize, is_alone: bool) {
+        self.is_alone = is_alone;
         self.batch_bytes = bytes.checked_div(batches).unwrap_or(self.batch_bytes);
     }
 
-    pub(crate) fn goes_in_halves(&self) -> bool {
-        self.writers <= 2 * WANTED_MAX && self.writers / 2 * self.batch_bytes >= HALF_BYTES_MIN
+    /// In how many parts the writers go, if they do.
+    pub(crate) fn parts(&self) -> Option<usize> {
+        let are_large = self.writers / PARTS_OF_LARGE * self.batch_bytes >= PART_BYTES_MIN;
+        let parts = if are_large { Some(PARTS_OF_LARGE) } else { self.is_alone.then_some(PARTS_ALONE) };
+        parts.filter(|_| self.writers <= 2 * WANTED_MAX)
     }
 
     /// How many batches an entry should have, and the time of the last commit. None if entries should not wait.
     pub(crate) fn wanted(&self) -> Option<(usize, Time)> {
         let may_wait = self.writers >= self.writers_min && self.paid_at <= self.committed_at + DEBT_MAX;
-        let wanted = if self.goes_in_halves() { self.writers / 2 } else { self.writers * 2 / 3 };
+        let wanted = self.parts().map_or(self.writers * 2 / 3, |parts| (self.writers / parts).max(1));
         may_wait.then(|| (wanted.min(WANTED_MAX), self.committed_at))
     }
 
@@ -92,8 +103,10 @@ mod tests {
         let (mut crowd, now) = (Crowd::new(16), Time::from_millis(1));
         crowd.note_commit(now, 50);
         assert_eq!(crowd.wanted(), Some((33, now)));
-        crowd.note_entry(33_000, 33);
+        crowd.note_entry(33_000, 33, false);
         assert_eq!(crowd.wanted(), Some((25, now)));
+        crowd.note_entry(3_300, 33, true);
+        assert_eq!(crowd.wanted(), Some((16, now)));
         (0..20).for_each(|_| crowd.note_commit(now, 15));
         assert_eq!(crowd.wanted(), None);
     }

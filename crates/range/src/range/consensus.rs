@@ -214,10 +214,10 @@ impl<E: Engine> Range<E> {
         Some(since? + self.limits.group_commit_max)
     }
 
-    /// With so many more batches, half of the recent writers have come. None unless they go in halves.
+    /// With so many more batches, a part of the recent writers has come. None unless they go in parts.
     pub fn batches_wanted(&self, now: Time) -> Option<usize> {
-        let (wanted, since) = self.crowd.wanted().filter(|_| self.crowd.goes_in_halves())?;
-        // An entry that has its half may stay open for the disk. Then another half is wanted.
+        let (wanted, since) = self.crowd.wanted().filter(|_| self.crowd.parts().is_some())?;
+        // An entry that has its part may stay open for the disk. Then another part is wanted.
         (now < since + self.limits.group_commit_max).then(|| wanted - self.outcomes.unsealed.len() % wanted)
     }
 
@@ -253,7 +253,8 @@ impl<E: Engine> Range<E> {
         let term = self.serving()?;
         self.note_own_entries();
         let (position, payload) = self.replica.seal(term)?;
-        self.crowd.note_entry(payload.len(), self.outcomes.unsealed.len());
+        let is_alone = self.raft.configuration().voters() == [self.me];
+        self.crowd.note_entry(payload.len(), self.outcomes.unsealed.len(), is_alone);
         self.counts.entries += 1;
         self.counts.entry_bytes += payload.len() as u64;
         match self.raft.propose([payload]) {
