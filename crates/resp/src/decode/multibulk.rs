@@ -20,6 +20,9 @@ const LINE_END_BYTES: usize = 2;
 /// First allocation for a large argument of which little has arrived: its announced length cannot be trusted.
 const LARGE_FIRST_BYTES: usize = 64 * 1024;
 
+/// The next allocation, once the first is full. Each step of growth copies everything so far.
+const LARGE_SECOND_BYTES: usize = 16 * LARGE_FIRST_BYTES;
+
 /// Minimum size of an argument: `$0\r\n\r\n`.
 const ARG_BYTES_MIN: usize = 6;
 
@@ -285,8 +288,10 @@ impl Large {
     fn fill(&mut self, input: &[u8]) -> usize {
         let taken = input.len().min(self.length - self.bytes.len());
         if self.bytes.capacity() - self.bytes.len() < taken {
-            // Grow by doubling, but never beyond the argument's length: the last step is exact.
-            let room = taken.max(self.bytes.len()).max(LARGE_FIRST_BYTES);
+            // Later steps double it, but never beyond the argument's length: the last step is exact.
+            let is_first = self.bytes.len() + taken <= LARGE_FIRST_BYTES;
+            let least = if is_first { LARGE_FIRST_BYTES } else { LARGE_SECOND_BYTES };
+            let room = taken.max(self.bytes.len()).max(least.saturating_sub(self.bytes.len()));
             self.bytes.reserve_exact(room.min(self.length - self.bytes.len()));
         }
         self.bytes.extend_from_slice(&input[..taken]);
