@@ -7,7 +7,8 @@ const QUIET_TICKS_MAX: u64 = 4;
 const LOOK: Duration = Duration::from_millis(250);
 const LOOKS_MAX: usize = 120;
 
-/// CPU time of all these processes together, user and system, all threads.
+/// CPU time of all these processes together, user and system, all threads. Children count once they are reaped: Redis rewrites its log
+/// in one, as dstore compacts in a thread.
 ///
 /// # Panics
 ///
@@ -58,11 +59,11 @@ fn read(pid: u32, file: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// Fields 14 and 15 of `stat`. The second field is the program's name in brackets, which may hold anything.
+/// Fields 14 to 17 of `stat`. The second field is the program's name in brackets, which may hold anything.
 fn ticks(stat: &str) -> u64 {
     let after_name = stat.rsplit_once(')').expect("the name is in brackets").1;
     let number = |field: &str| field.parse::<u64>().expect("times are numbers");
-    after_name.split_whitespace().skip(11).take(2).map(number).sum()
+    after_name.split_whitespace().skip(11).take(4).map(number).sum()
 }
 
 #[cfg(test)]
@@ -71,8 +72,8 @@ mod tests {
 
     #[test]
     fn times_are_found_behind_any_name() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 100 0 0 0 250 13 0 0 20 0 1 0 100 1000 10";
-        assert_eq!(ticks(stat), 263);
+        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 100 0 0 0 250 13 7 30 20 0 1 0 100 1000 10";
+        assert_eq!(ticks(stat), 300);
     }
 
     #[test]

@@ -35,7 +35,8 @@ use dstore_bench::load::{Load, UNTIL_FILLED, Verb};
 use dstore_bench::report::Report;
 use dstore_bench::{Run, middle, usage};
 use dstore_load::Histogram;
-use dstore_testkit::process::{Dstore, Server, start_redis, start_redis_like};
+use dstore_testkit::client::Client;
+use dstore_testkit::process::{Dstore, PATIENCE, Server, start_redis, start_redis_like};
 use dstore_testkit::python::valkey_server;
 use dstore_testkit::scratch::Scratch;
 
@@ -155,6 +156,9 @@ impl Contender {
     fn alone<T>(&self, run: impl FnOnce(&Server) -> T) -> T {
         usage::wait_for_quiet();
         self.server.resume();
+        // Once it answers, it has reaped the children that ended during its pause. Their time must not count for this run.
+        let answer = Client::connect(self.server.address(), PATIENCE).and_then(|mut client| client.call(&[b"PING"]));
+        answer.expect("the server answers");
         let result = run(&self.server);
         if self.spins {
             self.server.pause();
