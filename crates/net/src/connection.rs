@@ -176,7 +176,7 @@ pub(crate) struct Connection<H> {
     pub(crate) output_high: bool,
     /// The output passed the high-water mark, perhaps only until the socket accepted it, and has not been at the low-water mark since.
     pub(crate) output_passed: bool,
-    /// Whether it is in the list of connections to flush.
+    /// Whether it is to be flushed. It is then in the list of such connections, at least once.
     pub(crate) dirty: bool,
     /// Whether it is in the list of connections to serve without a new event.
     pub(crate) scheduled: bool,

@@ -326,6 +326,11 @@ impl<A: Application> Net<A> {
         put_off || left || matches!(self.stopping, Some(Stopping::Asked(_)))
     }
 
+    /// The bytes that one connection may read in a turn.
+    pub(crate) fn read_budget(&self) -> usize {
+        self.config.read_bytes_per_turn_max.max(1)
+    }
+
     /// Samples the clock.
     pub(crate) fn tick(&mut self) {
         self.now = self.now.max(self.poller.now());

@@ -10,13 +10,9 @@ impl<A: Application> Driver<A> {
     /// Handles a poller event for a connection. Does nothing if the connection is gone.
     pub(crate) fn on_readiness(&mut self, id: ConnectionId, event: Readiness) {
         self.note_readiness(id, event);
-        let mut budget = self.read_budget();
+        let mut budget = self.net.read_budget();
         self.take_ahead(id, &mut budget);
         self.serve_within(id, budget);
-    }
-
-    fn read_budget(&self) -> usize {
-        self.net.config.read_bytes_per_turn_max.max(1)
     }
 
     fn note_readiness(&mut self, id: ConnectionId, event: Readiness) {
@@ -64,7 +60,7 @@ impl<A: Application> Driver<A> {
 
     /// Does all work that a connection has: finishes a connect, processes buffered input, reads more, reports the end of input, and flushes.
     pub(crate) fn serve(&mut self, id: ConnectionId) {
-        self.serve_within(id, self.read_budget());
+        self.serve_within(id, self.net.read_budget());
     }
 
     fn serve_within(&mut self, id: ConnectionId, mut budget: usize) {

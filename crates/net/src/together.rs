@@ -49,7 +49,7 @@ impl<H> Connection<H> {
 
 impl<A: Application> Net<A> {
     fn ahead_bytes(&self) -> usize {
-        AHEAD_BYTES_MAX.min(self.config.read_buffer_bytes).min(self.config.read_bytes_per_turn_max).max(1)
+        AHEAD_BYTES_MAX.min(self.config.read_buffer_bytes).min(self.read_budget()).max(1)
     }
 
     /// Reads for these events, which are served next.
@@ -96,9 +96,13 @@ impl<A: Application> Net<A> {
 }
 
 impl<A: Application> Driver<A> {
-    /// Processes what was read ahead for the connection, if anything.
+    /// Processes what was read ahead for the connection, if anything. Must be called for each event, even of a closed connection.
     pub(crate) fn take_ahead(&mut self, id: ConnectionId, budget: &mut usize) {
         let Some((_, at, result)) = self.net.together.ahead.pop_front_if(|(next, ..)| *next == id) else { return };
+        if self.net.connection(id).is_some_and(|connection| connection.lingering) {
+            // It discards its input, and will see the end of the stream with its next read.
+            return;
+        }
         let room = self.net.ahead_bytes();
         if let Some(count) = self.account_read(id, result, room, budget) {
             let buffers = std::mem::take(&mut self.net.together.buffers);

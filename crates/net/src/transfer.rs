@@ -312,7 +312,7 @@ impl<A: Application> Driver<A> {
     /// Reads and discards input.
     pub(crate) fn linger(&mut self, id: ConnectionId) {
         let mut scratch = std::mem::take(&mut self.net.scratch);
-        let mut budget = self.net.config.read_bytes_per_turn_max.max(1);
+        let mut budget = self.net.read_budget();
         while let Some(socket) =
             self.net.connection(id).filter(|c| c.readable && c.doom.is_none()).and_then(|c| c.socket)
         {

@@ -341,8 +341,8 @@ impl<E: Engine> Cached<E> {
         let stays = {
             let State { gathered, stayed_seconds, .. } = &mut *self.state();
             *stayed_seconds += 1;
-            // On average, each second has written as much as there is.
-            let is_hot = !gathered.is_empty() && gathered.written_bytes() > gathered.bytes() * *stayed_seconds;
+            // Each second has replaced as much as there is, on average.
+            let is_hot = !gathered.is_empty() && gathered.written_bytes() > gathered.bytes() * (*stayed_seconds + 1);
             is_hot && *stayed_seconds < STAYS_SECONDS_MAX
         };
         if !stays {

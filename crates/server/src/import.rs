@@ -171,7 +171,8 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
         Progress::Waiting => "the source prepares its data".to_owned(),
         Progress::Continuing => {
             format!(
-                "continuing an interrupted import: no keys are deleted or loaded. To begin anew, first delete the key {MARK}"
+                "continuing an interrupted import: no keys are deleted or loaded. To begin anew: stop it, delete the \
+                 key {MARK} in the cluster, and start it with --existing delete"
             )
         }
         Progress::Loading(snapshot) => {

@@ -125,10 +125,10 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
 
 fn open_poller(config: &Config) -> anyhow::Result<OsPoller> {
     let mut poller = OsPoller::new().context("cannot make the event loop")?;
-    if config.io_uring
-        && let Err(error) = poller.use_io_uring()
-    {
-        tracing::info!("io_uring is not available, so many clients at once take more processor time: {error}");
+    match config.io_uring.then(|| poller.use_io_uring()) {
+        Some(Ok(())) => tracing::info!("sockets use epoll and io_uring"),
+        Some(Err(error)) => tracing::info!("sockets use epoll only: io_uring is not available: {error}"),
+        None => tracing::info!("sockets use epoll only: io_uring is turned off"),
     }
     Ok(poller)
 }
@@ -346,7 +346,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
             script_memory_bytes_max: script_bytes(config),
             // The client of a larger reply would be disconnected before it could read it.
             reply_bytes_max: limits.commands.reply_bytes_max.min(config.clients_bytes_max()),
-            ..dstore_kv::Limits::default()
+            ..limits.commands.clone()
         },
         multi_bytes_max: config.request_bytes_max,
         entry_bytes_max: log.payload_bytes_max(),

@@ -1,4 +1,4 @@
-//! Counts the memory of clients, and disconnects those with the most when all together have too much: see [`Budget`](crate::budget::Budget).
+//! Counts the memory of clients, and disconnects some when all together have too much: see [`Budget`](crate::budget::Budget).
 
 use dstore_net::{ConnectionId, Net};
 

@@ -54,9 +54,9 @@ fn records_settle_within_a_second_unless_they_are_replaced_all_the_time() {
             run_settlement(&cached).is_some()
         })
     };
-    assert_eq!(settle_after(10_000, 99), Some(1));
+    assert_eq!(settle_after(90, 99), Some(1));
     assert_eq!(settle_after(40, 99), Some(STAYS_SECONDS_MAX));
-    assert_eq!(settle_after(40, 1), Some(3));
+    assert_eq!(settle_after(40, 1), Some(2));
 }
 
 /// Runs a settlement as the settling thread does.
