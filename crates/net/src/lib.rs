@@ -45,6 +45,7 @@
 //! poller blocks, and only the poller reads the clock.
 
 mod accept;
+mod ahead;
 mod backoff;
 mod closing;
 mod config;

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use slab::Slab;
 
+use crate::ahead::Together;
 use crate::config::LoopConfig;
 use crate::connection::Connection;
 use crate::error::{CloseReason, LoopError, PanicReport, panic_message};
@@ -28,7 +29,6 @@ use crate::pool::{Pool, PoolFull};
 use crate::sys::{Address, Poller};
 use crate::timers::{TimerId, Timers};
 use crate::tls::Buffers;
-use crate::together::Together;
 
 /// The state of one loop, and the callbacks that belong to no connection.
 pub trait Application: Sized + 'static {

@@ -6,30 +6,15 @@
 //!
 //! Invariant: what was read ahead for an event is taken when that event is served. Until then, nothing else reads the socket.
 
-use std::collections::VecDeque;
-use std::io;
-
+use crate::ahead::{AHEAD_BYTES_MAX, Together};
 use crate::connection::Connection;
 use crate::driver::Driver;
 use crate::ids::ConnectionId;
 use crate::net::{Application, Net};
 use crate::sys::{Readiness, SOCKETS_AT_ONCE_MAX, SocketKey};
 
-/// Maximum bytes read ahead for a connection. Not a power of two, so that the buffers do not compete for the processor's cache lines.
-pub(crate) const AHEAD_BYTES_MAX: usize = 65 * 64;
-
 /// Longer output is sent by itself.
 const TOGETHER_BYTES_MAX: usize = 64 * 1024;
-
-/// What was read ahead, and lists that are kept for their memory.
-#[derive(Default)]
-pub(crate) struct Together {
-    /// The connections that were read ahead, in the order of their events: the number of the buffer, and the result.
-    ahead: VecDeque<(ConnectionId, usize, io::Result<usize>)>,
-    buffers: Vec<u8>,
-    ids: Vec<ConnectionId>,
-    results: Vec<io::Result<usize>>,
-}
 
 impl<H> Connection<H> {
     /// Its socket, if the event's input may be read ahead.

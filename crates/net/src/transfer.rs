@@ -3,6 +3,7 @@
 use std::io::{self, IoSlice};
 use std::time::Duration;
 
+use crate::ahead::AHEAD_BYTES_MAX;
 use crate::connection::WriteHalf;
 use crate::driver::Driver;
 use crate::error::CloseReason;
@@ -10,7 +11,6 @@ use crate::ids::ConnectionId;
 use crate::net::{Application, Driven, Notice};
 use crate::output::SLICES_MAX;
 use crate::sys::SocketKey;
-use crate::together::AHEAD_BYTES_MAX;
 
 /// Minimum free space for a read behind input that waits for more.
 const READ_ROOM_BYTES: usize = 16 * 1024;
