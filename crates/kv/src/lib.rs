@@ -36,6 +36,7 @@ mod calls;
 mod change;
 mod collection;
 mod context;
+mod copies;
 mod counters;
 mod cursors;
 mod draft;

@@ -8,6 +8,7 @@ use dstore_storage::Direction;
 use dstore_storage::layout::{Kind, key};
 
 use crate::context::Limits;
+use crate::copies::Copies;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
 use crate::stop::Stop;
@@ -270,6 +271,7 @@ pub(crate) fn range(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     if left == 0 {
         return Ok(Reply::Array(found));
     }
+    let mut copies = Copies::default();
     let direction = if options.reverse { Direction::Backward } else { Direction::Forward };
     walk(evaluation, &start..&end, direction, &mut |entry| {
         if !evaluation.is_live(&entry.head)? {
@@ -279,11 +281,11 @@ pub(crate) fn range(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         let mut value = None;
         if !options.keys_only && entry.head.kind == Kind::String {
             room.take(entry.value_len())?;
-            value = Some(Reply::Bulk(entry.value(evaluation.view)?));
+            value = Some(Reply::Bulk(entry.value(evaluation.view, &mut copies)?));
         } else if !options.keys_only {
             value = Some(Reply::Null);
         }
-        found.push(Reply::Bulk(Bytes::from(entry.user_key)));
+        found.push(Reply::Bulk(copies.of(&entry.user_key)));
         found.extend(value);
         left -= 1;
         Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })

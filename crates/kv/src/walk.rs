@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dstore_storage::Direction;
 use dstore_storage::layout::{Head, key};
 
+use crate::copies::Copies;
 use crate::error::ViewError;
 use crate::errors;
 use crate::evaluation::Evaluation;
@@ -29,9 +30,9 @@ impl Entry<'_> {
     }
 
     /// The value.
-    pub(crate) fn value(&self, view: &dyn View) -> Result<Bytes, ViewError> {
+    pub(crate) fn value(&self, view: &dyn View, copies: &mut Copies) -> Result<Bytes, ViewError> {
         if self.head.chunked.is_none() {
-            return Ok(Bytes::copy_from_slice(&self.stored[self.head.encoded_len()..]));
+            return Ok(copies.of(&self.stored[self.head.encoded_len()..]));
         }
         Record::new(self.head, Bytes::copy_from_slice(self.stored), self.data_key).into_value(view)
     }
