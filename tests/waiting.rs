@@ -134,6 +134,27 @@ fn nothing_is_popped_for_the_clients_of_a_node_that_died() {
 }
 
 #[test]
+fn nothing_is_popped_for_a_client_that_left_behind_a_long_pipeline() {
+    let cluster = Plan::new("gone-waiters").start();
+    let leader = cluster.leader();
+    for node in [leader, cluster.others(leader)[0]] {
+        let mut worker = cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
+        // The node stops reading before the end of these.
+        worker.send(["BLPOP jobs 0\r\n", &"PING\r\n".repeat(7000)].concat().as_bytes()).unwrap();
+        let wait_for_blocked = |count: &str| {
+            cluster.wait(&format!("{count} blocked clients"), |cluster| {
+                cluster.info(node, "clients", "blocked_clients").filter(|blocked| blocked == count)
+            })
+        };
+        wait_for_blocked("1");
+        drop(worker);
+        wait_for_blocked("0");
+        assert_eq!(ask(&cluster, node, &["RPUSH", "jobs", "one"]), Reply::Integer(1));
+        assert_eq!(ask(&cluster, node, &["LPOP", "jobs"]), Reply::Bulk("one".into()));
+    }
+}
+
+#[test]
 fn a_reader_gets_what_came_while_its_node_was_away() {
     let mut cluster = Plan::new("readers").nodes(5).start();
     let dialer = cluster.dialer();

@@ -88,7 +88,7 @@ pub struct ConnectionConfig {
     /// share the remaining time, so that one unresponsive address does not use up all of it. Also the maximum time for
     /// the TLS handshake of an accepted connection.
     pub connect_timeout: Duration,
-    /// Maximum time to send the remaining output after a close was requested.
+    /// Maximum time for which the peer may take none of the remaining output, after a close was requested.
     pub close_timeout: Duration,
 }
 

@@ -168,7 +168,9 @@ pub(crate) struct Connection<H> {
     pub(crate) end_announced: bool,
     /// The end of the peer's stream was read.
     pub(crate) input_ended: bool,
-    /// The protocol was told of the end of the stream.
+    /// The protocol was told of the end of the stream while the connection was paused.
+    pub(crate) input_closing_told: bool,
+    /// The protocol was told of the end of the stream, after its last message.
     pub(crate) input_ended_told: bool,
     /// The application has paused the connection.
     pub(crate) paused: bool,
@@ -220,6 +222,7 @@ impl<H> Connection<H> {
             writable: true,
             end_announced: false,
             input_ended: false,
+            input_closing_told: false,
             input_ended_told: false,
             paused: false,
             output_high: false,
@@ -267,6 +270,15 @@ impl<H> Connection<H> {
     /// Whether the connection should be read from.
     pub(crate) fn may_read(&self) -> bool {
         !self.paused && !self.output_high && self.closing.is_none() && self.doom.is_none() && self.connecting.is_none()
+    }
+
+    /// Whether the pause hides the end of the peer's stream from the protocol.
+    pub(crate) fn pause_hides_end(&self) -> bool {
+        let is_told = self.input_closing_told || self.input_ended_told;
+        self.paused
+            && (self.end_announced || self.input_ended)
+            && !is_told
+            && self.state() == ConnectionState::Established
     }
 
     pub(crate) fn is_in_handshake(&self) -> bool {

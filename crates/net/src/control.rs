@@ -108,11 +108,15 @@ impl<A: Application> Net<A> {
         let Some(connection) = self.connections.get_mut(id.index as usize) else { return };
         if connection.generation == id.generation && connection.closing.is_none() && connection.doom.is_none() {
             connection.closing = Some(reason);
-            let timer = self.timers.insert(now + connection.config.close_timeout, TimerEvent::Close(id));
-            connection.close_timer = Some(timer);
+            let due = now + connection.config.close_timeout;
+            self.arm_close(id, due);
             // The driver's flush sees that the connection is closing, and dooms it once its output is empty.
             self.make_dirty(id);
         }
+    }
+
+    pub(crate) fn arm_close(&mut self, id: ConnectionId, due: Instant) {
+        self.connections[id.index as usize].close_timer = Some(self.timers.insert(due, TimerEvent::Close(id)));
     }
 
     /// Closes a connection at once. Unsent output is discarded; over TCP the peer sees a reset.
@@ -131,8 +135,10 @@ impl<A: Application> Net<A> {
 
     /// Stops processing a connection's input and reading more. Buffered input is kept.
     pub fn pause(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connection_mut(id) {
-            connection.paused = true;
+        let Some(connection) = self.connection_mut(id) else { return };
+        connection.paused = true;
+        if connection.pause_hides_end() {
+            self.schedule(id);
         }
     }
 

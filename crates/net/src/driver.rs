@@ -121,11 +121,16 @@ impl<A: Application> Driver<A> {
         self.notify(id, Notice::Deadline);
     }
 
-    /// Handles the timeout of a close. A lingering connection has sent all its output and counts as closed normally.
+    /// Handles the timeout of a close. A peer that still reads gets more time. A lingering connection has sent all its
+    /// output and counts as closed normally.
     pub(crate) fn close_due(&mut self, id: ConnectionId) {
+        let now = self.net.now;
         let Some(connection) = self.net.connection_mut(id) else { return };
         connection.close_timer = None;
-        let lingering = connection.lingering;
+        let (lingering, due) = (connection.lingering, connection.last_sent + connection.config.close_timeout);
+        if !lingering && due > now {
+            return self.net.arm_close(id, due);
+        }
         let reason = connection.closing.take().filter(|_| lingering).unwrap_or(CloseReason::CloseTimeout);
         self.net.doom(id, reason);
     }

@@ -106,8 +106,7 @@ pub enum CloseReason {
     /// The peer was inactive for [`ConnectionConfig::idle_timeout`](crate::ConnectionConfig).
     #[error("idle")]
     Idle,
-    /// The close did not finish within [`ConnectionConfig::close_timeout`](crate::ConnectionConfig): the peer does not
-    /// read.
+    /// The peer of a closing connection read nothing for [`ConnectionConfig::close_timeout`](crate::ConnectionConfig).
     #[error("the peer did not take the last output in time")]
     CloseTimeout,
     /// A callback of its protocol panicked.

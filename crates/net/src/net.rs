@@ -88,6 +88,7 @@ pub(crate) trait Handler<A: Application>: Any {
 #[derive(Debug)]
 pub(crate) enum Notice<'a> {
     Open,
+    InputClosing,
     InputClosed,
     OutputHigh,
     OutputLow,

@@ -105,9 +105,13 @@ impl<A: Application> Driver<A> {
         self.net.connection(id).is_some_and(|c| c.input_ended && !c.input_ended_told)
     }
 
-    /// Tells the protocol, once, that the peer's stream has ended and all complete messages were processed.
+    /// Tells the protocol that the peer's stream has ended: once if it is paused, and once after all complete messages.
     fn tell_input_ended(&mut self, id: ConnectionId) {
         let Some(connection) = self.net.connection_mut(id) else { return };
+        if connection.pause_hides_end() {
+            connection.input_closing_told = true;
+            return self.notify(id, Notice::InputClosing);
+        }
         let due = connection.input_ended && !connection.input_ended_told && connection.may_process();
         if due && !connection.has_work() {
             connection.input_ended_told = true;

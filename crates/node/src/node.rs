@@ -122,7 +122,13 @@ impl<E: Engine> Node<E> {
         self.carry_out(self.now);
     }
 
-    /// The client has closed its sending side.
+    /// The client has closed its sending side, behind requests that are not read yet.
+    pub fn expect_end_of_input(&mut self, id: SessionId) {
+        self.gateway.expect_end_of_input(id);
+        self.carry_out(self.now);
+    }
+
+    /// The client has closed its sending side, and all its requests were read.
     pub fn end_of_input(&mut self, id: SessionId) {
         self.gateway.end_of_input(id);
         self.carry_out(self.now);

@@ -169,6 +169,14 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         });
     }
 
+    fn on_input_closing(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
+        let Some(session) = self.session else { return };
+        driver.drive(cx.net, |node| {
+            node.expect_end_of_input(session);
+            Ok(())
+        });
+    }
+
     /// A client may close its sending side and still wait for replies.
     fn on_input_closed(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
         let Some(session) = self.session else { return cx.close() };

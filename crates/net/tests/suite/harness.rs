@@ -29,6 +29,8 @@ pub(crate) struct Book {
     pub(crate) fired: Vec<u32>,
     /// Do not answer the end of a peer's stream with a close.
     pub(crate) stays_open: bool,
+    /// The connections whose peers ended their streams during a pause.
+    pub(crate) closing: Vec<ConnectionId>,
     /// Whom `o`, `k` and `r` of a connection write to, abort and resume.
     pub(crate) others: BTreeMap<ConnectionId, ConnectionId>,
     /// Bytes that `on_output_low` still has to produce.
@@ -122,6 +124,10 @@ impl Protocol<Book> for Script {
     fn on_decode_error(&mut self, app: &mut Book, cx: &mut Context<'_, Book>, _: &'static str) {
         self.hear(app, cx, Heard::DecodeError);
         cx.write(b"E");
+    }
+
+    fn on_input_closing(&mut self, app: &mut Book, cx: &mut Context<'_, Book>) {
+        app.closing.push(cx.id());
     }
 
     fn on_input_closed(&mut self, app: &mut Book, cx: &mut Context<'_, Book>) {

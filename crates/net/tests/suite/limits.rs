@@ -263,6 +263,24 @@ fn a_close_that_the_peer_does_not_take_times_out() {
 }
 
 #[test]
+fn a_close_waits_for_a_peer_as_long_as_it_reads() {
+    let mut bench = Bench::new();
+    bench.world.set_room(1);
+    let (peer, id) = bench.dial();
+    bench.world.send(peer, b"wc");
+    bench.settle();
+    for _ in 0..5 {
+        bench.advance(20_000);
+        bench.world.give_room(peer, 1);
+        bench.settle();
+    }
+    bench.advance(29_999);
+    assert_eq!(bench.net().state(id), ConnectionState::Draining);
+    bench.advance(1);
+    assert_eq!(bench.heard(id).last(), Some(&close("the peer did not take the last output in time")));
+}
+
+#[test]
 fn the_deadline_of_a_connection_can_be_moved_and_taken_away() {
     let mut bench = Bench::new();
     let (_, id) = bench.dial();

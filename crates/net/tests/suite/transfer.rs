@@ -140,6 +140,26 @@ fn paused_input_waits_and_resumes_without_an_event() {
 }
 
 #[test]
+fn a_paused_connection_is_warned_once_that_its_peer_has_ended() {
+    let mut bench = Bench::new();
+    let [(early, paused_early), (late, paused_late), (never, _)] = [(); 3].map(|()| bench.dial());
+    bench.world.send(early, b"pxp");
+    bench.settle();
+    assert_eq!(bench.event_loop.app().closing, []);
+    bench.world.end(early);
+    for (peer, input) in [(late, b"px"), (never, b"xx")] {
+        bench.world.send(peer, input);
+        bench.world.end(peer);
+    }
+    bench.settle();
+    assert_eq!(bench.event_loop.app().closing, [paused_early, paused_late]);
+    bench.net().resume(paused_early);
+    bench.settle();
+    assert_eq!(bench.heard(paused_early), messages(b"pxp"));
+    assert_eq!(bench.event_loop.app().closing, [paused_early, paused_late]);
+}
+
+#[test]
 fn after_the_peers_end_the_application_may_still_answer() {
     let mut bench = Bench::new();
     bench.event_loop.app().stays_open = true;
