@@ -1,19 +1,24 @@
 //! The same loads over more and more keys: what an operation costs must not grow with them.
 //!
 //! Each node is measured right after its fill, and again after a rest. A ratio is the processor time with the fewest keys over that with the most.
+//!
+//! A load pays for the compactions that it causes, and for no others: its processor time counts until the machine is quiet again.
 
 use std::time::Duration;
 
-use dstore_bench::load::{Load, UNTIL_FILLED, Verb};
-use dstore_bench::{Run, middle, shown, usage};
+use dstore_bench::load::{Figures, Load, UNTIL_FILLED, Verb};
+use dstore_bench::{Run, shown, usage};
 use dstore_testkit::process::Server;
 use dstore_testkit::scratch::Scratch;
 
-use crate::{FILL, VALUE_BYTES, dstore, measure};
+use crate::{FILL, VALUE_BYTES, dstore};
 
 const SIZES: [usize; 3] = [100_000, 1_000_000, 10_000_000];
 
 const REST: Duration = Duration::from_secs(600);
+
+/// Writes go on until they have replaced one in so many keys. Fewer of them may not start a compaction.
+const KEYS_PER_WRITE: u64 = 5;
 
 const LOADS: [(&str, Verb, usize); 4] = [
     ("set-c50", Verb::Set(VALUE_BYTES), 1),
@@ -23,7 +28,9 @@ const LOADS: [(&str, Verb, usize); 4] = [
 ];
 
 pub(crate) fn run(rounds: usize) -> anyhow::Result<()> {
-    println!("one dstore node, {VALUE_BYTES}-byte values; medians of {rounds} runs\n");
+    println!(
+        "one dstore node, {VALUE_BYTES}-byte values; medians of {rounds} runs or more, processor time as their mean\n"
+    );
     println!(
         "{:>12} {:<14}{:>12}{:>10}{:>10}{:>10}{:>14}",
         "keys", "", "req/s", "p50 ms", "p99 ms", "CPU us", "resident MiB"
@@ -57,24 +64,40 @@ impl Filled {
     fn start(keys: usize) -> anyhow::Result<Filled> {
         let scratch = Scratch::new("bench-keys");
         let node = Filled { keys, server: dstore(&scratch, &[])?, _scratch: scratch };
-        node.show("fill", &[measure(&Load { keys, ..FILL }, UNTIL_FILLED, &node.server, 0)?]);
+        node.cost("fill", || Ok(vec![Load { keys, ..FILL }.run(node.server.address(), UNTIL_FILLED, 0)?]))?;
         Ok(node)
     }
 
     /// Runs each load, and returns its processor time for a request.
     fn costs(&self, rounds: usize) -> anyhow::Result<Vec<f64>> {
-        let cost = |(name, verb, pipeline)| {
+        let cost = |((name, verb, pipeline), number): (_, u64)| {
             let load = Load { verb, pipeline, keys: self.keys, ..FILL };
-            let one = |round| measure(&load, Duration::from_secs(1), &self.server, round as u64);
-            // The first fills caches and does not count.
-            let runs = (0..=rounds).map(one).skip(1).collect::<anyhow::Result<Vec<Run>>>()?;
-            self.show(name, &runs);
-            Ok(middle(&runs.iter().map(|run| run.cpu_us).collect::<Vec<_>>()))
+            let requests_min = if matches!(verb, Verb::Get) { 0 } else { self.keys as u64 / KEYS_PER_WRITE };
+            self.cost(name, || {
+                let mut runs = Vec::new();
+                while runs.len() < rounds || requests(&runs) < requests_min {
+                    let seed = (number << 32) + runs.len() as u64;
+                    runs.push(load.run(self.server.address(), Duration::from_secs(1), seed)?);
+                }
+                Ok(runs)
+            })
         };
-        LOADS.into_iter().map(cost).collect()
+        LOADS.into_iter().zip(0..).map(cost).collect()
     }
 
-    fn show(&self, name: &str, runs: &[Run]) {
-        println!("{:>12} {name:<14}{}{:>14.0}", self.keys, shown(runs), usage::memory_mib(self.server.pid()));
+    /// Prints the runs of one load, and returns its processor time for a request.
+    fn cost(&self, name: &str, load: impl FnOnce() -> anyhow::Result<Vec<Figures>>) -> anyhow::Result<f64> {
+        let pid = self.server.pid();
+        let before = usage::cpu(&[pid]);
+        let runs = load()?;
+        usage::wait_for_quiet();
+        let cpu_us = (usage::cpu(&[pid]) - before).as_secs_f64() * 1e6 / requests(&runs) as f64;
+        let runs: Vec<Run> = runs.into_iter().map(|figures| Run { figures, cpu_us }).collect();
+        println!("{:>12} {name:<14}{}{:>14.0}", self.keys, shown(&runs), usage::memory_mib(pid));
+        Ok(cpu_us)
     }
+}
+
+fn requests(runs: &[Figures]) -> u64 {
+    runs.iter().map(|run| run.requests).sum()
 }
