@@ -428,6 +428,14 @@ impl Machine {
         self.terms().iter().zip(&self.terms_then).any(|((term, leader), then)| *leader == own && term > then)
     }
 
+    /// A range that it serves as leader, and the term, if its log has only an older one. It could vote twice after a restart.
+    pub fn unwritten_term(&self) -> Option<(RangeId, u64)> {
+        let written = |range| self.log.status(range).map_or(0, |status| status.hard_state.term.0);
+        let ranges = self.process.as_ref()?.core().status().ok()?.ranges;
+        let found = ranges.iter().find(|range| range.is_serving && written(range.range) < range.term);
+        found.map(|range| (range.range, range.term))
+    }
+
     /// The term and leader of each range.
     fn terms(&self) -> Vec<(u64, Option<u64>)> {
         let status = self.process.as_ref().and_then(|process| process.core().status().ok());

@@ -284,6 +284,9 @@ impl World {
     pub(super) fn crash(&mut self, number: MachineId, power: bool) {
         let name = self.machines[number].name();
         self.trace.note(self.now, format_args!("{name} {}", if power { "loses power" } else { "is killed" }));
+        if let Some((range, term)) = self.machines[number].unwritten_term() {
+            self.fail(format!("range {range}: {name} has led in term {term} without writing that term to its log"));
+        }
         self.machines[number].crash();
         self.machines[number].has_power = !power;
         self.network.crash(self.now, number, power);
