@@ -127,11 +127,20 @@ impl<A: Application> Driver<A> {
         let now = self.net.now;
         let Some(connection) = self.net.connection_mut(id) else { return };
         connection.close_timer = None;
-        let (lingering, due) = (connection.lingering, connection.last_sent + connection.config.close_timeout);
-        if !lingering && due > now {
-            return self.net.arm_close(id, due);
+        if connection.lingering {
+            let reason = connection.closing.take().unwrap_or(CloseReason::CloseTimeout);
+            return self.net.doom(id, reason);
         }
-        let reason = connection.closing.take().filter(|_| lingering).unwrap_or(CloseReason::CloseTimeout);
-        self.net.doom(id, reason);
+        // Linux reports free space only when a third of the socket's buffer is free. A write shows whether the peer has read less than that.
+        connection.writable = true;
+        self.flush(id);
+        let Some(connection) = self.net.connection_mut(id) else { return };
+        if connection.lingering || connection.doom.is_some() {
+            return;
+        }
+        match connection.last_sent + connection.config.close_timeout {
+            due if due > now => self.net.arm_close(id, due),
+            _ => self.net.doom(id, CloseReason::CloseTimeout),
+        }
     }
 }

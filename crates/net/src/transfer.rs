@@ -300,6 +300,8 @@ impl<A: Application> Driver<A> {
             if self.net.poller.shutdown_write(socket).is_ok() {
                 if let Some(timer) = connection.close_timer {
                     self.net.timers.update(timer, now + LINGER);
+                } else {
+                    self.net.arm_close(id, now + LINGER);
                 }
                 return self.net.schedule(id);
             }

@@ -303,6 +303,11 @@ impl SimWorld {
         socket.edges.pending |= was_full && bytes > 0;
     }
 
+    /// Frees space in the send buffer without an event, as Linux does while the buffer is more than two thirds full.
+    pub fn give_room_silently(&self, peer: Peer, bytes: usize) {
+        self.socket(peer).stream().room += bytes;
+    }
+
     /// Takes the bytes that the framework has sent since the last call, and frees their space in the send buffer.
     pub fn take_sent(&self, peer: Peer) -> Vec<u8> {
         let sent = std::mem::take(&mut self.socket(peer).stream().outbound);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dstore_net::sys::sim::Call;
+use dstore_net::sys::sim::{Call, Peer};
 use dstore_net::*;
 
 use crate::harness::*;
@@ -247,14 +247,17 @@ fn a_peer_that_reads_slowly_is_alive_and_one_that_does_not_read_is_not() {
     assert_eq!(bench.net().state(id), ConnectionState::Closed);
 }
 
-#[test]
-fn a_close_that_the_peer_does_not_take_times_out() {
-    let mut bench = Bench::new();
+/// A connection that is closing, and whose socket has taken one byte of its output.
+fn draining(bench: &mut Bench) -> (Peer, ConnectionId) {
     bench.world.set_room(1);
     let (peer, id) = bench.dial();
     bench.world.send(peer, b"wc");
     bench.settle();
     assert_eq!(bench.net().state(id), ConnectionState::Draining);
+    (peer, id)
+}
+
+fn assert_close_times_out_in_30_seconds(bench: &mut Bench, (peer, id): (Peer, ConnectionId)) {
     bench.advance(29_999);
     assert_eq!(bench.net().state(id), ConnectionState::Draining);
     bench.advance(1);
@@ -263,21 +266,46 @@ fn a_close_that_the_peer_does_not_take_times_out() {
 }
 
 #[test]
+fn a_close_that_the_peer_does_not_take_times_out() {
+    let mut bench = Bench::new();
+    let connection = draining(&mut bench);
+    assert_close_times_out_in_30_seconds(&mut bench, connection);
+}
+
+#[test]
 fn a_close_waits_for_a_peer_as_long_as_it_reads() {
     let mut bench = Bench::new();
-    bench.world.set_room(1);
-    let (peer, id) = bench.dial();
-    bench.world.send(peer, b"wc");
-    bench.settle();
+    let (peer, id) = draining(&mut bench);
     for _ in 0..5 {
         bench.advance(20_000);
         bench.world.give_room(peer, 1);
         bench.settle();
     }
-    bench.advance(29_999);
-    assert_eq!(bench.net().state(id), ConnectionState::Draining);
-    bench.advance(1);
-    assert_eq!(bench.heard(id).last(), Some(&close("the peer did not take the last output in time")));
+    assert_close_times_out_in_30_seconds(&mut bench, (peer, id));
+}
+
+#[test]
+fn a_close_waits_for_a_peer_that_reads_too_little_for_an_event() {
+    let mut bench = Bench::new();
+    let (peer, id) = draining(&mut bench);
+    for _ in 0..5 {
+        bench.world.give_room_silently(peer, 1);
+        bench.advance(30_000);
+    }
+    assert_close_times_out_in_30_seconds(&mut bench, (peer, id));
+}
+
+#[test]
+fn a_close_ends_if_its_timeout_finds_room_for_the_last_output() {
+    let mut bench = Bench::new();
+    let (peer, _) = draining(&mut bench);
+    bench.world.send(peer, b"input that makes it linger");
+    bench.settle();
+    bench.world.give_room_silently(peer, 1 << 20);
+    bench.advance(30_000);
+    assert_eq!(bench.world.closed(peer), None);
+    bench.advance(30_000);
+    assert_eq!(bench.world.closed(peer), Some(false));
 }
 
 #[test]
