@@ -32,20 +32,18 @@ pub fn memory_mib(pid: u32) -> f64 {
 }
 
 /// Waits until the machine is quiet, for half a minute at most. A server goes on working after a load: RocksDB compacts, and Valkey
-/// rewrites its log in a child process. That would slow down whoever is measured next.
+/// rewrites its log in a child process. That would slow down whoever is measured next. False if it stayed busy.
 ///
 /// # Panics
 ///
 /// When `/proc` cannot be read.
-pub fn wait_for_quiet() {
+pub fn wait_for_quiet() -> bool {
     let busy = || busy_ticks(&std::fs::read_to_string("/proc/stat").expect("Linux has it"));
-    for _ in 0..LOOKS_MAX {
+    (0..LOOKS_MAX).any(|_| {
         let before = busy();
         std::thread::sleep(LOOK);
-        if busy().saturating_sub(before) <= QUIET_TICKS_MAX {
-            return;
-        }
-    }
+        busy().saturating_sub(before) <= QUIET_TICKS_MAX
+    })
 }
 
 /// The ticks in which processors worked or waited for a disk: the first seven numbers of `/proc/stat`, without the idle ones.

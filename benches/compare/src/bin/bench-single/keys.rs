@@ -17,8 +17,14 @@ const SIZES: [usize; 3] = [100_000, 1_000_000, 10_000_000];
 
 const REST: Duration = Duration::from_secs(600);
 
-/// Writes go on until they have replaced one in so many keys. Fewer of them may not start a compaction.
-const KEYS_PER_WRITE: u64 = 5;
+/// A load of SETs writes at least this share of the keys, in percent. Fewer writes may not start a compaction.
+const WRITTEN_PERCENT_MIN: u64 = 20;
+
+/// By then the node has begun to hand the last writes of a load to RocksDB.
+const SETTLES_WITHIN: Duration = Duration::from_secs(2);
+
+/// How often a load waits for a quiet machine, for half a minute each.
+const WAITS_MAX: usize = 10;
 
 const LOADS: [(&str, Verb, usize); 4] = [
     ("set-c50", Verb::Set(VALUE_BYTES), 1),
@@ -72,7 +78,7 @@ impl Filled {
     fn costs(&self, rounds: usize) -> anyhow::Result<Vec<f64>> {
         let cost = |((name, verb, pipeline), number): (_, u64)| {
             let load = Load { verb, pipeline, keys: self.keys, ..FILL };
-            let requests_min = if matches!(verb, Verb::Get) { 0 } else { self.keys as u64 / KEYS_PER_WRITE };
+            let requests_min = if matches!(verb, Verb::Get) { 0 } else { self.keys as u64 * WRITTEN_PERCENT_MIN / 100 };
             self.cost(name, || {
                 let mut runs = Vec::new();
                 while runs.len() < rounds || requests(&runs) < requests_min {
@@ -90,7 +96,8 @@ impl Filled {
         let pid = self.server.pid();
         let before = usage::cpu(&[pid]);
         let runs = load()?;
-        usage::wait_for_quiet();
+        std::thread::sleep(SETTLES_WITHIN);
+        anyhow::ensure!((0..WAITS_MAX).any(|_| usage::wait_for_quiet()), "the machine stays busy after {name}");
         let cpu_us = (usage::cpu(&[pid]) - before).as_secs_f64() * 1e6 / requests(&runs) as f64;
         let runs: Vec<Run> = runs.into_iter().map(|figures| Run { figures, cpu_us }).collect();
         println!("{:>12} {name:<14}{}{:>14.0}", self.keys, shown(&runs), usage::memory_mib(pid));
