@@ -20,7 +20,8 @@ const STEP: usize = 32;
 /// Upper estimate of the memory that a request needs besides its bytes.
 const REQUEST_OVERHEAD_BYTES: u64 = 512;
 
-/// A client counts as having stopped reading if its socket has been full for so long. That includes very slow readers.
+/// A client counts as having stopped reading if its socket has been full for so long. That includes slow readers:
+/// the socket takes more only when a third of its buffer is free, which can be a megabyte.
 pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// Minimum time between log lines about closed clients.

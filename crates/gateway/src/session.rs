@@ -117,7 +117,7 @@ pub(crate) struct Session {
     /// Whether it accepts no more requests and closes after the last reply, as after QUIT.
     pub(crate) closing: bool,
     /// Whether the client has closed its sending side. It is probably gone, so it must not wait for data any more.
-    pub(crate) input_ended: bool,
+    pub(crate) end_announced: bool,
     /// Whether a leader on another node may have a request record or a blocked command of this session.
     pub(crate) recorded: bool,
 }
@@ -245,7 +245,7 @@ impl Session {
             no_evict: false,
             closes_behind_reply: false,
             closing: false,
-            input_ended: false,
+            end_announced: false,
             recorded: false,
         }
     }

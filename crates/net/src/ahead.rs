@@ -1,4 +1,4 @@
-//! The state of reads and writes for many connections at once. The code that acts on it is in [`crate::together`].
+//! Input that was read ahead for many connections at once. The code that acts on it is in [`crate::together`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -8,12 +8,19 @@ use crate::ids::ConnectionId;
 /// Maximum bytes read ahead for a connection. Not a power of two, so that the buffers do not compete for the processor's cache lines.
 pub(crate) const AHEAD_BYTES_MAX: usize = 65 * 64;
 
-/// What was read ahead, and lists that are kept for their memory.
+/// The input of the events that are served next.
 #[derive(Default)]
-pub(crate) struct Together {
-    /// The connections that were read ahead, in the order of their events: the number of the buffer, and the result.
-    pub(crate) ahead: VecDeque<(ConnectionId, usize, io::Result<usize>)>,
+pub(crate) struct Ahead {
+    /// In the order of the events.
+    pub(crate) reads: VecDeque<ReadAhead>,
+    /// A buffer for each read, one behind the other.
     pub(crate) buffers: Vec<u8>,
-    pub(crate) ids: Vec<ConnectionId>,
-    pub(crate) results: Vec<io::Result<usize>>,
+}
+
+/// A read that was made before its event is served.
+pub(crate) struct ReadAhead {
+    pub(crate) id: ConnectionId,
+    /// Where its bytes begin in [`Ahead::buffers`].
+    pub(crate) offset: usize,
+    pub(crate) result: io::Result<usize>,
 }

@@ -169,7 +169,7 @@ pub(crate) struct Connection<H> {
     /// The end of the peer's stream was read.
     pub(crate) input_ended: bool,
     /// The protocol was told of the end of the stream while the connection was paused.
-    pub(crate) input_closing_told: bool,
+    pub(crate) end_announced_told: bool,
     /// The protocol was told of the end of the stream, after its last message.
     pub(crate) input_ended_told: bool,
     /// The application has paused the connection.
@@ -222,7 +222,7 @@ impl<H> Connection<H> {
             writable: true,
             end_announced: false,
             input_ended: false,
-            input_closing_told: false,
+            end_announced_told: false,
             input_ended_told: false,
             paused: false,
             output_high: false,
@@ -274,7 +274,7 @@ impl<H> Connection<H> {
 
     /// Whether the pause hides the end of the peer's stream from the protocol.
     pub(crate) fn pause_hides_end(&self) -> bool {
-        let is_told = self.input_closing_told || self.input_ended_told;
+        let is_told = self.end_announced_told || self.input_ended_told;
         self.paused
             && (self.end_announced || self.input_ended)
             && !is_told

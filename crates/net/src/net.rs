@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use slab::Slab;
 
-use crate::ahead::Together;
+use crate::ahead::Ahead;
 use crate::config::LoopConfig;
 use crate::connection::Connection;
 use crate::error::{CloseReason, LoopError, PanicReport, panic_message};
@@ -88,7 +88,7 @@ pub(crate) trait Handler<A: Application>: Any {
 #[derive(Debug)]
 pub(crate) enum Notice<'a> {
     Open,
-    InputClosing,
+    EndAnnounced,
     InputClosed,
     OutputHigh,
     OutputLow,
@@ -174,7 +174,7 @@ pub struct Net<A: Application> {
     pub(crate) turn_bytes: usize,
     /// Read buffer shared by all connections; taken out while in use.
     pub(crate) scratch: Vec<u8>,
-    pub(crate) together: Together,
+    pub(crate) ahead: Ahead,
     pub(crate) tls_buffers: Buffers,
     /// Size of the incomplete messages of all unfinished TLS handshakes.
     pub(crate) unopened_bytes: usize,
@@ -208,7 +208,7 @@ impl<A: Application> Net<A> {
             gathered_bytes: 0,
             turn_bytes: 0,
             scratch,
-            together: Together::default(),
+            ahead: Ahead::default(),
             tls_buffers: Buffers::default(),
             unopened_bytes: 0,
             stopping: None,

@@ -64,7 +64,7 @@ pub trait Protocol<A: Application>: Sized + 'static {
 
     /// Called at most once, when the peer has ended its half of the stream while the connection is paused. Its last
     /// messages and [`Protocol::on_input_closed`] follow only if the connection is resumed.
-    fn on_input_closing(&mut self, app: &mut A, cx: &mut Context<'_, A>) {
+    fn on_end_announced(&mut self, app: &mut A, cx: &mut Context<'_, A>) {
         let _ = (app, cx);
     }
 
@@ -210,7 +210,7 @@ impl<A: Application, P: Protocol<A>> Handler<A> for P {
         let cx = &mut Context { net, id };
         match notice {
             Notice::Open => self.on_open(app, cx),
-            Notice::InputClosing => self.on_input_closing(app, cx),
+            Notice::EndAnnounced => self.on_end_announced(app, cx),
             Notice::InputClosed => self.on_input_closed(app, cx),
             Notice::OutputHigh => self.on_output_high(app, cx),
             Notice::OutputLow => self.on_output_low(app, cx),

@@ -109,8 +109,8 @@ impl<A: Application> Driver<A> {
     fn tell_input_ended(&mut self, id: ConnectionId) {
         let Some(connection) = self.net.connection_mut(id) else { return };
         if connection.pause_hides_end() {
-            connection.input_closing_told = true;
-            return self.notify(id, Notice::InputClosing);
+            connection.end_announced_told = true;
+            return self.notify(id, Notice::EndAnnounced);
         }
         let due = connection.input_ended && !connection.input_ended_told && connection.may_process();
         if due && !connection.has_work() {

@@ -6,7 +6,7 @@
 //!
 //! Invariant: what was read ahead for an event is taken when that event is served. Until then, nothing else reads the socket.
 
-use crate::ahead::{AHEAD_BYTES_MAX, Together};
+use crate::ahead::{AHEAD_BYTES_MAX, Ahead, ReadAhead};
 use crate::connection::Connection;
 use crate::driver::Driver;
 use crate::ids::ConnectionId;
@@ -19,16 +19,16 @@ const TOGETHER_BYTES_MAX: usize = 64 * 1024;
 impl<H> Connection<H> {
     /// Its socket, if the event's input may be read ahead.
     fn socket_to_read_ahead(&self, event: &Readiness) -> Option<SocketKey> {
-        let is_plain = self.tls.is_none() && !self.unopened && !self.input_ended && self.input.len() == 0;
+        let awaits_message = !self.unopened && !self.input_ended && self.input.len() == 0 && self.may_process();
         let has_input = event.readable && !event.read_closed && !event.error;
-        self.socket.filter(|_| has_input && is_plain && self.reads_little && self.may_process())
+        self.socket.filter(|_| has_input && awaits_message && self.reads_little && self.tls.is_none())
     }
 
     /// Its socket and output, if that may be sent together with the output of others.
     fn short_output(&self) -> Option<(SocketKey, &[u8])> {
-        let is_plain = self.tls.is_none() && self.connecting.is_none() && self.doom.is_none();
+        let can_send = self.writable && self.connecting.is_none() && self.doom.is_none();
         let is_short = (1..=TOGETHER_BYTES_MAX.min(self.config.output_high_bytes)).contains(&self.output.len());
-        self.socket.filter(|_| is_plain && is_short && self.writable).zip(self.output.contiguous())
+        self.socket.filter(|_| can_send && is_short && self.tls.is_none()).zip(self.output.contiguous())
     }
 }
 
@@ -39,60 +39,65 @@ impl<A: Application> Net<A> {
 
     /// Reads for these events, which are served next.
     pub(crate) fn read_ahead(&mut self, events: &[Readiness]) {
-        assert!(self.together.ahead.is_empty(), "earlier events were served");
+        assert!(self.ahead.reads.is_empty(), "earlier events were served");
         if events.len() < 2 {
             return;
         }
-        let mut sockets = Vec::with_capacity(events.len());
+        let room = self.ahead_bytes();
+        let Ahead { reads, mut buffers } = std::mem::take(&mut self.ahead);
+        buffers.resize(buffers.len().max(events.len() * room), 0);
+        let (mut ids, mut sockets) = (Vec::with_capacity(events.len()), Vec::with_capacity(events.len()));
+        let mut unused = buffers.chunks_mut(room);
         for event in events {
             let id = ConnectionId::from_token(event.token);
             if let Some(socket) = self.connection(id).and_then(|connection| connection.socket_to_read_ahead(event)) {
-                sockets.push(socket);
-                self.together.ids.push(id);
+                ids.push(id);
+                sockets.push((socket, unused.next().expect("each event has a buffer")));
             }
         }
-        let room = self.ahead_bytes();
-        let Together { ahead, buffers, ids, results } = &mut self.together;
-        buffers.resize(buffers.len().max(sockets.len() * room), 0);
-        let mut reads: Vec<_> = sockets.into_iter().zip(buffers.chunks_mut(room)).collect();
-        self.poller.read_each(&mut reads, results);
-        ahead.extend(ids.drain(..).zip(results.drain(..)).enumerate().map(|(at, (id, result))| (id, at, result)));
+        let mut results = Vec::with_capacity(ids.len());
+        self.poller.read_each(&mut sockets, &mut results);
+        self.ahead = Ahead { reads, buffers };
+        for (at, (id, result)) in ids.into_iter().zip(results).enumerate() {
+            self.ahead.reads.push_back(ReadAhead { id, offset: at * room, result });
+        }
     }
 
     /// Sends the short output of these connections, which are all different.
     fn send_together(&mut self, ids: &[ConnectionId]) {
-        let mut writes = Vec::with_capacity(ids.len());
+        let (mut senders, mut writes) = (Vec::with_capacity(ids.len()), Vec::with_capacity(ids.len()));
         for id in ids {
             if let Some(write) = self.connections[id.index as usize].short_output() {
+                senders.push(*id);
                 writes.push(write);
-                self.together.ids.push(*id);
             }
         }
-        self.poller.write_each(&writes, &mut self.together.results);
-        let mut together = std::mem::take(&mut self.together);
-        for (id, result) in together.ids.drain(..).zip(together.results.drain(..)) {
+        let mut results = Vec::with_capacity(writes.len());
+        self.poller.write_each(&writes, &mut results);
+        for (id, result) in senders.into_iter().zip(results) {
             let connection = &mut self.connections[id.index as usize];
             if let Err(error) = connection.account_write(result, connection.output.len(), self.now) {
                 self.doom(id, error.into());
             }
         }
-        self.together = together;
     }
 }
 
 impl<A: Application> Driver<A> {
     /// Processes what was read ahead for the connection, if anything. Must be called for each event, even of a closed connection.
     pub(crate) fn take_ahead(&mut self, id: ConnectionId, budget: &mut usize) {
-        let Some((_, at, result)) = self.net.together.ahead.pop_front_if(|(next, ..)| *next == id) else { return };
+        let Some(ReadAhead { offset, result, .. }) = self.net.ahead.reads.pop_front_if(|read| read.id == id) else {
+            return;
+        };
         if self.net.connection(id).is_some_and(|connection| connection.lingering) {
             // It discards its input, and will see the end of the stream with its next read.
             return;
         }
         let room = self.net.ahead_bytes();
         if let Some(count) = self.account_read(id, result, room, budget) {
-            let buffers = std::mem::take(&mut self.net.together.buffers);
-            self.take_input(id, &buffers[at * room..][..count]);
-            self.net.together.buffers = buffers;
+            let buffers = std::mem::take(&mut self.net.ahead.buffers);
+            self.take_input(id, &buffers[offset..][..count]);
+            self.net.ahead.buffers = buffers;
         }
     }
 
@@ -104,6 +109,7 @@ impl<A: Application> Driver<A> {
             if some.len() > 1 {
                 self.net.send_together(some);
             }
+            // Sends what is left, and handles water marks and closes.
             some.iter().for_each(|id| self.flush(*id));
         }
         ids.clear();

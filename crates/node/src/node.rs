@@ -123,8 +123,8 @@ impl<E: Engine> Node<E> {
     }
 
     /// The client has closed its sending side, behind requests that are not read yet.
-    pub fn expect_end_of_input(&mut self, id: SessionId) {
-        self.gateway.expect_end_of_input(id);
+    pub fn announce_end_of_input(&mut self, id: SessionId) {
+        self.gateway.announce_end_of_input(id);
         self.carry_out(self.now);
     }
 

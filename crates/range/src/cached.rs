@@ -76,7 +76,7 @@ struct State {
     /// Cached records, including the knowledge that a key is absent.
     records: Records,
     gathered: Arc<Gathered>,
-    /// Calls of [`Cached::keep_house`] since the last batch began to settle.
+    /// Calls of [`Cached::keep_house`] since `gathered` was new.
     stayed_seconds: usize,
     /// Being written to the engine, or written but not yet confirmed to the loop.
     settling: Arc<Gathered>,
@@ -492,7 +492,7 @@ impl<E: Engine> Engine for Cached<E> {
         let mut batch = state.gathered.ops();
         batch.extend_from_slice(ops);
         self.shared.engine.write(&batch)?;
-        state.gathered = Arc::default();
+        (state.gathered, state.stayed_seconds) = (Arc::default(), 0);
         state.direct_writes += 1;
         // The cache knows what had gathered.
         for op in ops {

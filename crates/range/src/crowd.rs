@@ -17,6 +17,9 @@ use dstore_raft::Time;
 /// With so many writers in an entry, the cost of its sync hardly matters.
 const WANTED_MAX: usize = 128;
 
+/// More writers than this do not go in parts: the loop and the disk have enough to do anyway.
+const PARTED_WRITERS_MAX: usize = 256;
+
 /// Writes are large if each of their parts has this many bytes.
 const PART_BYTES_MIN: usize = 16 << 10;
 
@@ -72,7 +75,7 @@ impl Crowd {
     pub(crate) fn parts(&self) -> Option<usize> {
         let are_large = self.writers / PARTS_OF_LARGE * self.batch_bytes >= PART_BYTES_MIN;
         let parts = if are_large { Some(PARTS_OF_LARGE) } else { self.is_alone.then_some(PARTS_ALONE) };
-        parts.filter(|_| self.writers <= 2 * WANTED_MAX)
+        parts.filter(|_| self.writers <= PARTED_WRITERS_MAX)
     }
 
     /// How many batches an entry should have, and the time of the last commit. None if entries should not wait.

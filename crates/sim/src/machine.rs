@@ -428,7 +428,7 @@ impl Machine {
         self.terms().iter().zip(&self.terms_then).any(|((term, leader), then)| *leader == own && term > then)
     }
 
-    /// A range that it serves as leader, and the term, if its log has only an older one. It could vote twice after a restart.
+    /// Finds a range that it leads in a term that is not in its log. After a restart, it could vote a second time in that term.
     pub fn unwritten_term(&self) -> Option<(RangeId, u64)> {
         let written = |range| self.log.status(range).map_or(0, |status| status.hard_state.term.0);
         let ranges = self.process.as_ref()?.core().status().ok()?.ranges;

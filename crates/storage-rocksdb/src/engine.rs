@@ -233,7 +233,7 @@ mod tests {
         }
         let engine = Arc::new(RocksEngine::open(&path, &RocksOptions::default()).expect("the same again"));
         let (key, absent) = (&b"key:001000"[..], &b"key:001000x"[..]);
-        engine.database.pace.rest(1 << 40);
+        engine.database.pace.rest_long(1 << 40);
         assert!(matches!(engine.try_get(key), Err(EngineError::WouldBlock)));
         let begun = engine.try_scan(key..&b"key:001100"[..], Direction::Forward);
         assert!(matches!(begun.map(drop), Err(EngineError::WouldBlock)));

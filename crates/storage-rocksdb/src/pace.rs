@@ -33,9 +33,10 @@ pub(crate) struct Pace {
     origin: Instant,
     /// No file is read before this time, in milliseconds since `origin`.
     rests_until_ms: AtomicU64,
-    /// The end of the last rest after a long wait, and the length of the next.
+    /// The end of the last rest after a long wait.
     long_rest_until_ms: AtomicU64,
-    rest_ms: AtomicU64,
+    /// The length of the next such rest.
+    next_long_rest_ms: AtomicU64,
     /// Bytes this thread had read from devices at the last check.
     device_bytes: AtomicU64,
 }
@@ -46,7 +47,7 @@ impl Pace {
             origin: Instant::now(),
             rests_until_ms: AtomicU64::new(0),
             long_rest_until_ms: AtomicU64::new(0),
-            rest_ms: AtomicU64::new(REST_MS_MIN),
+            next_long_rest_ms: AtomicU64::new(REST_MS_MIN),
             device_bytes: AtomicU64::new(device_bytes().unwrap_or(0)),
         }
     }
@@ -76,20 +77,20 @@ impl Pace {
 
     fn note_wait(&self, now_ms: u64, waited: Duration) {
         if waited > SHORT {
-            return self.rest(now_ms);
+            return self.rest_long(now_ms);
         }
         let rest_ms = (waited * REST_PER_SHORT_WAIT).as_millis() as u64 + 1;
         self.rests_until_ms.fetch_max(now_ms + rest_ms, Ordering::Relaxed);
     }
 
     /// Suspends reads from files after a long wait.
-    pub(crate) fn rest(&self, now_ms: u64) {
+    pub(crate) fn rest_long(&self, now_ms: u64) {
         // There was no long wait for a long time, so the suspension starts at the minimum again.
         let is_first = now_ms >= self.long_rest_until_ms.load(Ordering::Relaxed) + REST_MS_MAX;
-        let rest_ms = if is_first { REST_MS_MIN } else { self.rest_ms.load(Ordering::Relaxed) };
+        let rest_ms = if is_first { REST_MS_MIN } else { self.next_long_rest_ms.load(Ordering::Relaxed) };
         self.rests_until_ms.store(now_ms + rest_ms, Ordering::Relaxed);
         self.long_rest_until_ms.store(now_ms + rest_ms, Ordering::Relaxed);
-        self.rest_ms.store((2 * rest_ms).min(REST_MS_MAX), Ordering::Relaxed);
+        self.next_long_rest_ms.store((2 * rest_ms).min(REST_MS_MAX), Ordering::Relaxed);
         if is_first {
             tracing::debug!("reads of the data wait for the disk; other threads do them");
         }
@@ -121,14 +122,14 @@ mod tests {
         let mut now_ms = 20_000;
         let mut rests = Vec::new();
         for _ in 0..7 {
-            pace.rest(now_ms);
+            pace.rest_long(now_ms);
             let until_ms = pace.rests_until_ms.load(Ordering::Relaxed);
             rests.push(until_ms - now_ms);
             now_ms = until_ms;
         }
         assert_eq!(rests, [1_000, 2_000, 4_000, 8_000, 16_000, 16_000, 16_000]);
         now_ms += REST_MS_MAX;
-        pace.rest(now_ms);
+        pace.rest_long(now_ms);
         assert_eq!(pace.rests_until_ms.load(Ordering::Relaxed), now_ms + REST_MS_MIN, "it was quick for long");
     }
 

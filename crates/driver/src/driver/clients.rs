@@ -169,10 +169,10 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         });
     }
 
-    fn on_input_closing(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
+    fn on_end_announced(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
         let Some(session) = self.session else { return };
         driver.drive(cx.net, |node| {
-            node.expect_end_of_input(session);
+            node.announce_end_of_input(session);
             Ok(())
         });
     }

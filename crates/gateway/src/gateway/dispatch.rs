@@ -334,7 +334,7 @@ impl Gateway {
 
     /// The client has closed its sending side, and all its requests are here. It may still read the replies.
     pub fn end_of_input(&mut self, id: SessionId) {
-        self.expect_end_of_input(id);
+        self.announce_end_of_input(id);
         if self.sessions.get(id).is_some_and(|session| !session.closing) {
             self.hang_up(id);
         }
@@ -342,9 +342,9 @@ impl Gateway {
 
     /// The client has closed its sending side, perhaps behind requests that are not read yet. A client that is blocked is
     /// probably gone: its wait ends, so that it takes no data from others. So it does when it would begin to wait later.
-    pub fn expect_end_of_input(&mut self, id: SessionId) {
+    pub fn announce_end_of_input(&mut self, id: SessionId) {
         let Some(session) = self.sessions.get_mut(id) else { return };
-        session.input_ended = true;
+        session.end_announced = true;
         if session.waits_in_line() {
             // At once: a push in the same turn must not hand it an element.
             self.close_at_once(id);

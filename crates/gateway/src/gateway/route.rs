@@ -105,7 +105,7 @@ impl Gateway {
             if !session.take_batch(self.limits.request_timeout, &self.routes) {
                 continue;
             }
-            if session.input_ended && session.waits_in_line() {
+            if session.end_announced && session.waits_in_line() {
                 self.close_at_once(id);
                 continue;
             }

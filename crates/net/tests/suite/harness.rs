@@ -126,7 +126,7 @@ impl Protocol<Book> for Script {
         cx.write(b"E");
     }
 
-    fn on_input_closing(&mut self, app: &mut Book, cx: &mut Context<'_, Book>) {
+    fn on_end_announced(&mut self, app: &mut Book, cx: &mut Context<'_, Book>) {
         app.closing.push(cx.id());
     }
 
