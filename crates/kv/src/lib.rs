@@ -80,6 +80,7 @@ mod stop;
 mod stream;
 mod strings;
 mod sweep;
+mod sweep_room;
 mod users;
 mod value;
 mod versions;

@@ -14,8 +14,12 @@ use crate::error::{CorruptReason, ViewError};
 use crate::events::Happening;
 use crate::happenings::of_sweep;
 use crate::hash;
+use crate::sweep_room::SweepRoom;
 use crate::value::{Record, head_key};
 use crate::view::View;
+
+/// A sweep stores so much of the key at which the next one goes on. Any beginning of that key will do.
+const RESUME_KEY_BYTES_MAX: usize = 256;
 
 /// The result of a sweep.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +38,7 @@ pub struct Sweep {
 }
 
 /// Finds up to `index_records_max` due records of the expiry index, and what must be removed with them, for an entry at
-/// `stamp`. An orphan counts like an index record, so a large value is removed in several sweeps.
+/// `stamp`. An orphan counts like an index record, so a large value is removed in several sweeps. Fewer are removed if they are long.
 ///
 /// `from_ms` avoids scanning the engine's tombstones from earlier sweeps. 0 is always correct. So is the `resume_ms` of
 /// the previous sweep, once its effects are in an entry with this stamp: commands only set deadlines after their own
@@ -62,7 +66,7 @@ pub fn sweep(
     })?;
 
     let nothing_due = due.is_empty();
-    let (range, room) = (owner.range, index_records_max);
+    let (range, room) = (owner.range, SweepRoom::new(index_records_max));
     let mut removal = Removal { view, range, stamp, effects: Vec::new(), changes: Changes::new(), room };
     // Nothing is logged, so no entry keeps later stamps, and the deadlines they set, above this one.
     let mut resume_ms = if nothing_due { from_ms } else { now_ms + 1 };
@@ -92,14 +96,14 @@ struct Removal<'a> {
     effects: Vec<WriteOp>,
     /// Expired keys, and hashes with expired fields.
     changes: Changes,
-    /// How many more index records, orphans and fields may be removed.
-    room: usize,
+    room: SweepRoom,
 }
 
 impl Removal<'_> {
     /// Removes a due index record and what it names. False if the limit did not allow everything: then the index record
     /// stays.
     fn remove(&mut self, deadline_ms: u64, data_key: Bytes) -> Result<bool, ViewError> {
+        self.room.is_unused = self.effects.is_empty() && self.changes.is_empty();
         let index_key = local::expiry_key(self.range, deadline_ms, &data_key);
         let decoded = key::decode(&data_key).map_err(|error| ViewError::corrupt(&data_key, error))?;
         if !decoded.sub.is_empty() {
@@ -110,28 +114,29 @@ impl Removal<'_> {
             let from = self.view.get(&index_key)?.unwrap_or_default();
             let left = self.remove_orphans([&span.start[..], &from].concat()..span.end)?;
             if let Some(next) = left {
-                let value = Bytes::copy_from_slice(&next[span.start.len()..]);
+                let next = &next[span.start.len()..];
+                let value = Bytes::copy_from_slice(&next[..next.len().min(RESUME_KEY_BYTES_MAX)]);
                 self.effects.push(WriteOp::Put { key: index_key, value });
                 return Ok(false);
             }
         }
-        let Some(room) = self.room.checked_sub(1) else {
+        let Some(records) = self.room.records.checked_sub(1) else {
             return Ok(false);
         };
-        self.room = room;
+        self.room.records = records;
         // The index is only a hint; the head decides. A key with another deadline has another index record. If that is
         // due too, it removes the key: no key is removed twice in one sweep.
         let record = if decoded.sub.is_empty() { Record::get(self.view, &data_key)? } else { None };
         match record {
             Some(Record { head, .. }) if head.expires_at_ms == Some(deadline_ms) => {
-                self.room = self.room.saturating_sub(chunks_removed_at_once(&head).unwrap_or(0) as usize);
+                self.room.records = records.saturating_sub(chunks_removed_at_once(&head).unwrap_or(0) as usize);
                 self.changes.push(Change::Key { key: data_key, record: None, was: Some(head) });
             }
             Some(Record { head, .. })
                 if head.members_expire_from_ms == Some(deadline_ms) && !head.expired_at(self.stamp.ms()) =>
             {
-                let swept = hash::sweep::sweep(self.view, &data_key, self.stamp, self.room.max(1))?;
-                self.room = self.room.saturating_sub(swept.fields);
+                self.room.records = records.max(1);
+                let swept = hash::sweep::sweep(self.view, &data_key, self.stamp, &mut self.room)?;
                 self.changes.extend(swept.changes);
                 return Ok(!swept.more);
             }
@@ -145,11 +150,10 @@ impl Removal<'_> {
         let (room, effects) = (&mut self.room, &mut self.effects);
         let mut left = None;
         self.view.scan(&span.start..&span.end, Direction::Forward, &mut |sub_key, _| {
-            if *room == 0 {
+            if !room.take_member(sub_key.len()) {
                 left = Some(sub_key.to_vec());
                 return ControlFlow::Break(());
             }
-            *room -= 1;
             effects.push(WriteOp::Delete { key: Bytes::copy_from_slice(sub_key) });
             ControlFlow::Continue(())
         })?;

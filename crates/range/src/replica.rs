@@ -299,13 +299,13 @@ impl Replica {
     }
 
     /// Proposes the removal of expired keys. Reads up to `index_records_max` records of the expiry index, from
-    /// `from_ms` on.
+    /// `from_ms` on. Effects that exceed the size of an entry are not proposed, and stay in the result.
     pub(crate) fn sweep<E: Engine>(
         &mut self,
         now: Now,
-        from_ms: u64,
-        index_records_max: usize,
-        (patience, engine): (Patience, &E),
+        (from_ms, index_records_max): (u64, usize),
+        patience: Patience,
+        (engine, entry_bytes_max): (&E, usize),
     ) -> Result<Sweep, NodeError> {
         let stamp = self.open(now).stamp;
         let stamp = if planted!(self, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
@@ -315,7 +315,9 @@ impl Replica {
             mark!(SweepRemoves);
         }
         let fed = self.feed(&mut sweep.effects, 0);
-        self.add(sweep.effects.drain(..), fed, false);
+        if sweep.effects.iter().map(entry::encoded_len).sum::<usize>() <= entry_bytes_max {
+            self.add(sweep.effects.drain(..), fed, false);
+        }
         Ok(sweep)
     }
 

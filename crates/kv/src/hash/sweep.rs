@@ -15,20 +15,22 @@ use crate::error::{CorruptReason, ViewError};
 use crate::evaluation::Evaluation;
 use crate::meter::Meter;
 use crate::stop::Stop;
+use crate::sweep_room::SweepRoom;
 use crate::view::View;
+
+/// A field of a large hash has one record for its value, and one for its deadline.
+const RECORDS_PER_FIELD: usize = 2;
 
 /// The result of sweeping one hash.
 pub(crate) struct Swept {
     pub(crate) changes: Changes,
-    /// Number of removed fields.
-    pub(crate) fields: usize,
     /// Whether more fields are due than were removed.
     pub(crate) more: bool,
 }
 
-/// Removes up to `room` fields of the hash at `data_key` whose deadlines have passed at the entry's stamp. No client
+/// Removes fields of the hash at `data_key` whose deadlines have passed at the entry's stamp, while there is room. No client
 /// saw them any more, so the hash keeps its version.
-pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: usize) -> Result<Swept, ViewError> {
+pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut SweepRoom) -> Result<Swept, ViewError> {
     let name = key::decode(data_key).map_err(|error| ViewError::corrupt(data_key, error))?;
     // The key was accepted when it was written, whatever the limit is now.
     let limits = Limits { key_bytes_max: usize::MAX, ..Limits::default() };
@@ -48,29 +50,30 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: usize)
     let mut sweep = || {
         let mut hash = Hash::open(&evaluation, &name.key)?;
         hash.version = Some(hash.slot.version());
-        let due = hash.due(stamp.ms(), room)?;
+        let due =
+            hash.due(stamp.ms(), &mut |name| room.take_member(RECORDS_PER_FIELD * (data_key.len() + name.len())))?;
         for field in &due {
             hash.take(field)?;
         }
         hash.expire_from_ms = hash.next_deadline_ms()?;
         let more = hash.expire_from_ms.is_some_and(|next_ms| next_ms <= stamp.ms());
         hash.store(&mut evaluation)?;
-        Ok((due.len(), more))
+        Ok(more)
     };
     match sweep() {
-        Ok((fields, more)) => Ok(Swept { changes: evaluation.changes, fields, more }),
+        Ok(more) => Ok(Swept { changes: evaluation.changes, more }),
         Err(Stop::View(error)) => Err(error),
         Err(Stop::Reply(_) | Stop::NeedsTime) => Err(ViewError::corrupt(data_key, CorruptReason::Collection)),
     }
 }
 
 impl Hash<'_> {
-    /// Up to `max` fields whose deadline has passed.
-    fn due(&self, now_ms: u64, max: usize) -> Result<Vec<Bytes>, Stop> {
+    /// The fields whose deadline has passed, as long as `has_room` for them.
+    fn due(&self, now_ms: u64, has_room: &mut dyn FnMut(&[u8]) -> bool) -> Result<Vec<Bytes>, Stop> {
         let mut due = Vec::new();
         match &self.fields {
             Fields::Small { .. } => self.each_stored(&mut |name, field| {
-                if field.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) && due.len() < max {
+                if field.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) && has_room(&name) {
                     due.push(name);
                 }
                 ControlFlow::Continue(())
@@ -78,7 +81,7 @@ impl Hash<'_> {
             Fields::Large(records) => {
                 let end = (now_ms + 1).to_be_bytes();
                 each_deadline(records, self.expire_from_ms, Bound::Excluded(&end), &mut |_, name| {
-                    if due.len() == max {
+                    if !has_room(name) {
                         return ControlFlow::Break(());
                     }
                     due.push(Bytes::copy_from_slice(name));

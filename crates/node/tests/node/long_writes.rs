@@ -2,8 +2,6 @@
 
 use crate::driver::{Driver, limits};
 use dstore_node::{NodeLimits, SessionId};
-use dstore_storage::layout::key;
-use dstore_storage::{Direction, Reader as _};
 
 /// Three look-ups are more than the loop has time for, if the work writes.
 fn driver() -> Driver {
@@ -172,13 +170,6 @@ fn with_a_large_set() -> (Driver, SessionId) {
     (driver, client)
 }
 
-/// Records of user data in the engine.
-fn records(driver: &Driver) -> usize {
-    let span = key::user_span();
-    let mut cursor = driver.engine.scan(&span.start[..]..&span.end[..], Direction::Forward).unwrap();
-    std::iter::from_fn(|| cursor.entry().is_some().then(|| cursor.advance().unwrap())).count()
-}
-
 #[test]
 fn a_large_copy_is_logged_in_portions_and_shows_at_once() {
     let (mut driver, client) = with_a_large_set();
@@ -199,7 +190,7 @@ fn a_large_copy_is_logged_in_portions_and_shows_at_once() {
     assert_eq!(driver.settle(reader, "SCARD t"), ":301");
     driver.pass(60_000);
     driver.read_all();
-    assert_eq!(records(&driver), 300 + 301 + 2, "nothing was taken for an orphan");
+    assert_eq!(driver.records(), 300 + 301 + 2, "nothing was taken for an orphan");
 }
 
 #[test]
@@ -209,7 +200,7 @@ fn what_was_logged_for_one_who_left_is_swept() {
     driver.end_turn();
     driver.read_one();
     driver.sync_one();
-    assert!(records(&driver) > 301);
+    assert!(driver.records() > 301);
     driver.node.disconnect(client);
     driver.end_turn();
     driver.sync_all();
@@ -217,7 +208,7 @@ fn what_was_logged_for_one_who_left_is_swept() {
         driver.pass(1_000);
         driver.sync_all();
     }
-    assert_eq!(records(&driver), 301);
+    assert_eq!(driver.records(), 301);
 }
 
 #[test]

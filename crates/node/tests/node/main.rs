@@ -17,6 +17,7 @@ mod long_writes;
 mod membership;
 mod passwords;
 mod strangers;
+mod sweeps;
 mod telling;
 mod users;
 mod waiting;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::ViewError;
+use dstore_kv::{Sweep, ViewError};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Direction, Engine, Reader, WriteOp};
 use dstore_wire::Now;
@@ -44,7 +44,11 @@ impl<E: Engine> Range<E> {
         self.seal();
         let (from_ms, records_max) = (self.sweep_from_ms, self.sweep_records_max());
         let patience = self.parking.patience_of(Chore::Sweep);
-        let sweep = match self.replica.sweep(now, from_ms, records_max, (patience, &self.engine)) {
+        let at_hand = (&self.engine, self.limits.entry_bytes_max);
+        let mut sweep_up_to = |records_max| self.replica.sweep(now, (from_ms, records_max), patience, at_hand);
+        let sweep = sweep_up_to(records_max)
+            .and_then(|sweep| if sweep.effects.is_empty() { Ok(sweep) } else { sweep_up_to(1) });
+        let sweep = match sweep {
             Err(NodeError::View(ViewError::NotInMemory)) => {
                 mark!(ColdSweep);
                 let (owner, stamp) = (self.replica.owner().clone(), Stamp::from_ms(now.wall_ms()));
@@ -56,12 +60,31 @@ impl<E: Engine> Range<E> {
             sweep => sweep?,
         };
         self.parking.has_done(Chore::Sweep);
+        if !sweep.effects.is_empty() {
+            return Ok(self.skip_too_long(now, &sweep));
+        }
         self.sweep_from_ms = sweep.resume_ms;
         self.counts.expired_keys += sweep.keys_removed;
         self.call_watchers();
         self.replica.publish(now, self.limits.commands.shared.events.messages(&sweep.happened));
+        if self.replica.open_bytes() > self.limits.entry_bytes_max / 2 {
+            // Leaves room for what follows.
+            self.seal();
+        }
         let has_more = self.sweep_feeds(now)? | self.evict(now, sweep.more)? | sweep.more;
         Ok(if has_more { SWEEP_BACKLOG_INTERVAL } else { SWEEP_INTERVAL })
+    }
+
+    /// Goes on behind a record whose removal exceeds the size of an entry. It was written under higher limits. The next leader tries again.
+    fn skip_too_long(&mut self, now: Now, sweep: &Sweep) -> Duration {
+        tracing::warn!(
+            "range {}: the space of a deleted or expired member is not freed, because the member is too long for a log entry; \
+             raise value_bytes_max to what it was",
+            self.id()
+        );
+        self.replica.keep_time(now);
+        self.sweep_from_ms = sweep.resume_ms.max(self.sweep_from_ms + 1);
+        SWEEP_INTERVAL
     }
 
     /// Deletes outdated changes of watched keys, if it is time. True if there may be more.

@@ -231,6 +231,19 @@ impl Driver {
         self.replies.remove(&session).unwrap_or_default().join(" | ")
     }
 
+    /// Records of user data in the engine.
+    pub(crate) fn records(&self) -> usize {
+        use dstore_storage::{Direction, Reader as _};
+        let span = dstore_storage::layout::key::user_span();
+        let mut cursor = self.engine.scan(&span.start[..]..&span.end[..], Direction::Forward).unwrap();
+        std::iter::from_fn(|| cursor.entry().is_some().then(|| cursor.advance().unwrap())).count()
+    }
+
+    /// The node starts again with other limits.
+    pub(crate) fn restart_with(self, limits: NodeLimits) -> Driver {
+        Driver::bounded(self.engine, self.log, self.now, (self.starts + 1, limits))
+    }
+
     /// The machine loses power and starts again: the engine forgets what it had not flushed, the log what it had not
     /// synced.
     pub(crate) fn lose_power(self, seed: u64) -> Driver {
