@@ -24,6 +24,11 @@ use crate::view::{View, Visitor};
 /// Room for a key behind its prefix that is kept for the next lookup. A command may have thousands of collections open.
 const KEPT_KEY_BYTES_MAX: usize = 1 << 10;
 
+/// Each changed record has its own copy of the collection's name. Beyond this length, each byte of it counts on the meter as so many.
+/// Otherwise, a short request with a long name and many members would take gigabytes.
+const FREE_NAME_BYTES: usize = 512;
+const NAME_BYTE_COST: usize = 8;
+
 /// The part of a collection that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -146,10 +151,21 @@ impl<'a> Records<'a> {
         self.view.preload(&[&one, &self.at(table, other)]);
     }
 
+    /// Notes a new value of a record, or its removal.
+    fn change(&mut self, key: Bytes, record: Option<Bytes>) {
+        if self.prefix_len > FREE_NAME_BYTES
+            && let Some(meter) = self.view.meter()
+        {
+            // A meter that has run out also fails the next read.
+            let _ran_out = meter.spend(((self.prefix_len - FREE_NAME_BYTES) * NAME_BYTE_COST) as u64);
+        }
+        self.changed.0.insert(key, record);
+    }
+
     /// Writes a record.
     pub(crate) fn put(&mut self, table: Table, rest: &[u8], record: Bytes) {
         let key = join(&[&self.at(table, rest)]);
-        self.changed.0.insert(key, Some(record));
+        self.change(key, Some(record));
     }
 
     /// Writes a record that consists of these parts. It shares one allocation with its key.
@@ -161,13 +177,13 @@ impl<'a> Records<'a> {
             let mut record = join(&all);
             (record.split_to(key.len()), record)
         };
-        self.changed.0.insert(key, Some(record));
+        self.change(key, Some(record));
     }
 
     /// Removes an existing record.
     pub(crate) fn remove(&mut self, table: Table, rest: &[u8]) {
         let key = join(&[&self.at(table, rest)]);
-        self.changed.0.insert(key, None);
+        self.change(key, None);
     }
 
     /// Visits the records of a table within these bounds, in order. Their keys are passed without the part up to the table.
@@ -221,7 +237,7 @@ impl<'a> Records<'a> {
 
     /// Writes a record whose key, without the part up to the generation, is `rest`: see [`Records::each`].
     pub(crate) fn put_at(&mut self, rest: &[u8], record: Bytes) {
-        self.changed.0.insert([&self.prefix(), rest].concat().into(), Some(record));
+        self.change([&self.prefix(), rest].concat().into(), Some(record));
     }
 
     /// Adds the command's changes to `changes`.

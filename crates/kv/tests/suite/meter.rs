@@ -84,6 +84,18 @@ fn whatever_takes_long_costs_much() {
 }
 
 #[test]
+fn copies_of_a_long_name_cost_more_than_their_memory() {
+    let mut store = Store::new(1_000_000);
+    let members: Vec<String> = (0..1_000).map(|number| format!("{number} member{number}")).collect();
+    let (name, members) = ("n".repeat(10_000), members.join(" "));
+    store.run(&words(&format!("hset short {members}")));
+    for line in [format!("hset {name} {members}"), format!("zadd {name} {members}"), format!("copy short {name}")] {
+        let spent = cost(&mut store, &words(&line));
+        assert!(spent > 1_000 * 10_000 * 4, "{}: {spent}", &line[..4]);
+    }
+}
+
+#[test]
 fn whoever_evaluates_is_asked_after_every_portion() {
     let mut store = Store::new(1_000_000);
     store.run(&["set".into(), "long".into(), vec![0; 1 << 20].into()]);
