@@ -1,4 +1,4 @@
-//! The tools for operators on a running node: `dstore bench` and `dstore doctor`.
+//! The tools for operators on a running node: `dstore bench`, `dstore doctor` and INFO.
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
@@ -12,6 +12,18 @@ use dstore_testkit::scratch::Scratch;
 
 fn keys(server: &Server) -> usize {
     redis::cmd("DBSIZE").query(&mut connect(server.address())).unwrap()
+}
+
+/// Looks again and again until there is something.
+fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 #[test]
@@ -43,6 +55,47 @@ fn a_benchmark_tells_what_it_measured_and_leaves_no_keys() {
 }
 
 #[test]
+fn a_benchmark_writes_values_of_the_length_that_was_asked_for() {
+    let scratch = Scratch::new("tools");
+    let server = Dstore::on(&scratch.directory("data")).start(&scratch).unwrap();
+    let mut command = Command::new(dstore_program());
+    command.args(["bench", "--connect", &server.address().to_string(), "--load", "write", "--value-bytes", "1234"]);
+    let mut bench = command.args(["--keys", "10", "--seconds", "3600"]).stdout(Stdio::null()).spawn().unwrap();
+    let mut client = connect(server.address());
+    let mut any_key = || redis::cmd("RANDOMKEY").query::<Option<String>>(&mut client).unwrap();
+    let key = until("the benchmark has written a key", &mut any_key);
+    let length = redis::cmd("STRLEN").arg(key).query::<usize>(&mut client);
+    bench.kill().unwrap();
+    bench.wait().unwrap();
+    assert_eq!(length, Ok(1234));
+}
+
+#[test]
+fn info_tells_whether_the_data_fits_into_the_cache() {
+    let scratch = Scratch::new("tools");
+    let flags = ["--value-bytes-max", "1MiB", "--memory-bytes-max", "64MiB"];
+    let server = Dstore::on(&scratch.directory("data")).flags(&flags).start(&scratch).unwrap();
+    let mut client = connect(server.address());
+    let mut cache_after = |keys: usize| {
+        for key in 0..keys {
+            redis::cmd("SET").arg(key).arg(vec![b'x'; 50_000]).exec(&mut client).unwrap();
+        }
+        until("the warm-up has ended", || {
+            let info: redis::InfoDict = redis::cmd("INFO").query(&mut client).unwrap();
+            let [used, limit] =
+                ["used", "limit"].map(|name| info.get::<usize>(&format!("dstore_cache_{name}_bytes")).unwrap());
+            let coverage = info.get::<String>("dstore_data_in_cache").unwrap();
+            (coverage != "loading").then_some((coverage, used, limit))
+        })
+    };
+    let (coverage, used, limit) = cache_after(20);
+    assert!(coverage == "all" && (1_000_000..1_100_000).contains(&used), "{coverage}, {used}");
+    assert!((20 << 20..=24 << 20).contains(&limit), "{limit}");
+    let (coverage, used, limit) = cache_after(600);
+    assert!(coverage == "part" && used <= limit, "{coverage}, {used} of {limit}");
+}
+
+#[test]
 fn an_interrupted_benchmark_removes_its_keys() {
     let scratch = Scratch::new("tools");
     let server = Dstore::on(&scratch.directory("data")).start(&scratch).unwrap();
@@ -51,11 +104,7 @@ fn an_interrupted_benchmark_removes_its_keys() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let until = Instant::now() + PATIENCE;
-    while keys(&server) == 0 {
-        assert!(Instant::now() < until, "the benchmark writes nothing");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    until("the benchmark has written a key", || (keys(&server) > 0).then_some(()));
     send(Signal::INT, bench.id());
     assert_eq!(bench.wait().unwrap().code(), Some(0));
     assert_eq!(keys(&server), 0);

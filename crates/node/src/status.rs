@@ -1,6 +1,6 @@
 //! [`NodeStatus`]: the status of a node, for operators.
 
-use dstore_range::{CheckStatus, SYSTEM_RANGE};
+use dstore_range::{CacheStatus, CheckStatus, SYSTEM_RANGE};
 use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};
@@ -38,6 +38,8 @@ pub struct NodeStatus {
     pub commit_us: PowerHistogram,
     /// Memory and processor time of the process.
     pub usage: Usage,
+    /// The state of the cache of records.
+    pub cache: CacheStatus,
     /// The state of the disk.
     pub disk: DiskStatus,
     /// The size of the log.

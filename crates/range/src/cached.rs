@@ -92,6 +92,17 @@ struct State {
     planted: Option<dstore_wire::Planted>,
 }
 
+/// The state of the cache of records, for operators.
+#[derive(Clone, Copy, Debug)]
+pub struct CacheStatus {
+    /// How much of the user data it has: `loading`, `all` or `part`.
+    pub coverage: &'static str,
+    /// The memory in use.
+    pub bytes: u64,
+    /// The memory that it may use now.
+    pub bytes_max: u64,
+}
+
 /// Work for another thread: a batch of gathered operations for the engine, and the next step of a warm-up.
 pub struct Settlement {
     work: Arc<dyn Settle>,
@@ -272,13 +283,15 @@ impl<E: Engine> Cached<E> {
         state.records.preload(|load| keys.for_each(|key| load(key)));
     }
 
-    /// How much of the user data the cache has, as INFO says it: `loading`, `all` or `part`.
-    pub fn coverage(&self) -> &'static str {
-        match self.state().records.coverage() {
+    /// What the cache holds now.
+    pub fn cache_status(&self) -> CacheStatus {
+        let records = &self.state().records;
+        let coverage = match records.coverage() {
             Coverage::Before(_) => "loading",
             Coverage::Whole => "all",
             Coverage::Partial => "part",
-        }
+        };
+        CacheStatus { coverage, bytes: records.bytes() as u64, bytes_max: records.bytes_max() as u64 }
     }
 
     /// Changes the size of the cache.

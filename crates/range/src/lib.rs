@@ -68,7 +68,7 @@ mod view;
 mod writes;
 
 pub use applied::Applied;
-pub use cached::{Cached, GatheredMax, Settlement};
+pub use cached::{CacheStatus, Cached, GatheredMax, Settlement};
 pub use check::CheckStatus;
 pub use date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use entry::{Entry, EntryError};

@@ -70,6 +70,11 @@ impl Records {
         self.bytes_max
     }
 
+    /// The memory in use, including overhead.
+    pub(crate) fn bytes(&self) -> usize {
+        self.tables.iter().map(Table::bytes).sum()
+    }
+
     pub(crate) fn coverage(&self) -> &Coverage {
         &self.coverage
     }

@@ -50,6 +50,7 @@ impl<E: Engine> Governor<E> {
             command_us: Default::default(),
             commit_us,
             usage: self.host.usage(),
+            cache: self.engine.cache_status(),
             disk: self.disk_status(),
             log: self.host.log(),
         })

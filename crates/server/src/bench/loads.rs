@@ -43,9 +43,9 @@ impl Kind {
 
     pub(super) fn describe(self) -> &'static str {
         match self {
-            Kind::Cache => "GET, and SET once in 20 requests; 100-byte values; few keys often, most seldom",
-            Kind::Write => "SET of 100-byte values; each connection waits for its reply",
-            Kind::Mix => "GET and SET by halves; 4 KiB values; each connection sends 16 requests at once",
+            Kind::Cache => "GET, and SET once in 20 requests; few keys often, most seldom",
+            Kind::Write => "SET; each connection waits for its reply",
+            Kind::Mix => "GET and SET by halves; each connection sends 16 requests at once",
         }
     }
 
@@ -56,7 +56,7 @@ impl Kind {
         }
     }
 
-    fn value_bytes(self) -> usize {
+    pub(super) fn usual_value_bytes(self) -> usize {
         match self {
             Kind::Cache | Kind::Write => 100,
             Kind::Mix => 4096,
@@ -113,9 +113,15 @@ pub struct Run {
 }
 
 impl Run {
-    pub(super) fn new(kind: Kind, keys: &Keys, during: Duration, stops: Arc<AtomicBool>) -> anyhow::Result<Run> {
+    pub(super) fn new(
+        kind: Kind,
+        keys: &Keys,
+        value_bytes: usize,
+        during: Duration,
+        stops: Arc<AtomicBool>,
+    ) -> anyhow::Result<Run> {
         let mut random = ChaCha8Rng::from_seed(random::bytes()?);
-        let value = noise(&mut random, kind.value_bytes());
+        let value = noise(&mut random, value_bytes);
         let zipf = Zipf::new(kind.keys(keys));
         let now = Instant::now();
         Ok(Run { kind, keys: keys.clone(), zipf, value, random, until: now + during, stops, live: Live::new(now) })
@@ -189,9 +195,9 @@ pub struct Chore {
 
 impl Chore {
     /// Writes the keys that a load reads.
-    pub(super) fn fill(kind: Kind, keys: &Keys, stops: Arc<AtomicBool>) -> anyhow::Result<Chore> {
+    pub(super) fn fill(kind: Kind, keys: &Keys, value_bytes: usize, stops: Arc<AtomicBool>) -> anyhow::Result<Chore> {
         let mut random = ChaCha8Rng::from_seed(random::bytes()?);
-        let value = Some(noise(&mut random, kind.value_bytes()));
+        let value = Some(noise(&mut random, value_bytes));
         Ok(Chore { value, count: kind.keys(keys), stops: Some(stops), ..Chore::remove(keys) })
     }
 
@@ -278,7 +284,7 @@ mod tests {
             (names.len(), text.matches(PREFIX).count())
         };
         assert_eq!(count(Chore::remove(&keys)), (1234, 1234));
-        assert_eq!(count(Chore::fill(Kind::Cache, &keys, Arc::default()).unwrap()), (1234, 1234));
-        assert_eq!(count(Chore::fill(Kind::Mix, &keys, Arc::default()).unwrap()), (124, 124));
+        assert_eq!(count(Chore::fill(Kind::Cache, &keys, 100, Arc::default()).unwrap()), (1234, 1234));
+        assert_eq!(count(Chore::fill(Kind::Mix, &keys, 4096, Arc::default()).unwrap()), (124, 124));
     }
 }

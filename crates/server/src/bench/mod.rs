@@ -29,6 +29,8 @@ use crate::random;
 const CHORE_PIPELINE: usize = 32;
 /// Attempts to write or remove the keys.
 const CHORE_ATTEMPTS: usize = 3;
+/// Each connection holds a pipeline of such values.
+const VALUE_BYTES_MAX: i64 = 64 << 10;
 /// Time for a server to answer a PING.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
@@ -53,6 +55,10 @@ pub struct Bench {
     /// Number of keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     keys: u32,
+
+    /// Length of the values, up to 65536 [default: 100, and 4096 for the mix]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=VALUE_BYTES_MAX))]
+    value_bytes: Option<u32>,
 
     #[command(flatten)]
     login: LoginArgs,
@@ -106,12 +112,13 @@ impl Bench {
         if stops.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        say(&format!("\n{}: {}\n", kind.name(), kind.describe()));
-        self.chore(target, || Chore::fill(kind, keys, stops.clone()))?;
+        let value_bytes = self.value_bytes.map_or(kind.usual_value_bytes(), |bytes| bytes as usize);
+        say(&format!("\n{}: {}; values of {value_bytes} bytes\n", kind.name(), kind.describe()));
+        self.chore(target, || Chore::fill(kind, keys, value_bytes, stops.clone()))?;
         if stops.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let mut run = Run::new(kind, keys, Duration::from_secs(self.seconds), stops.clone())?;
+        let mut run = Run::new(kind, keys, value_bytes, Duration::from_secs(self.seconds), stops.clone())?;
         drive(target, self.connections.into(), kind.pipeline(), &mut run)?;
         Ok(Some(run.end()))
     }
