@@ -89,7 +89,8 @@ fn info_tells_whether_the_data_fits_into_the_cache() {
         })
     };
     let (coverage, used, limit) = cache_after(20);
-    assert!(coverage == "all" && (1_000_000..1_100_000).contains(&used), "{coverage}, {used}");
+    // The documentation promises at most a fifth more than the data.
+    assert!(coverage == "all" && (1_000_000..1_200_000).contains(&used), "{coverage}, {used}");
     assert!((20 << 20..=24 << 20).contains(&limit), "{limit}");
     let (coverage, used, limit) = cache_after(600);
     assert!(coverage == "part" && used <= limit, "{coverage}, {used} of {limit}");
