@@ -41,9 +41,7 @@ use dstore_wire::{Command, planted};
 
 use crate::gathered::{Gathered, Layers, Merged};
 use crate::records::{Coverage, Known, Records, VALUE_BYTES_MAX};
-
-/// Gathered operations settle after so long, however often they are replaced.
-const STAYS_SECONDS_MAX: usize = 10;
+use crate::seen::Seen;
 
 /// An engine with a cache and a write buffer.
 pub struct Cached<E> {
@@ -76,8 +74,6 @@ struct State {
     /// Cached records, including the knowledge that a key is absent.
     records: Records,
     gathered: Arc<Gathered>,
-    /// Calls of [`Cached::keep_house`] since `gathered` was new.
-    stayed_seconds: usize,
     /// Being written to the engine, or written but not yet confirmed to the loop.
     settling: Arc<Gathered>,
     /// A settlement is in progress and its result has not been reported.
@@ -88,19 +84,49 @@ struct State {
     warm_up_records: usize,
     /// Counts the writes to the engine that were made without `writing`.
     direct_writes: u64,
+    engine_state: EngineState,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
 }
 
+/// Changes whenever operations leave the layers above the engine, or bypass them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct EngineState(u64);
+
 /// The state of the cache of records, for operators.
 #[derive(Clone, Copy, Debug)]
 pub struct CacheStatus {
-    /// How much of the user data it has: `loading`, `all` or `part`.
-    pub coverage: &'static str,
+    /// How much of the user data it has.
+    pub data: DataInCache,
     /// The memory in use.
     pub bytes: u64,
     /// The memory that it may use now.
     pub bytes_max: u64,
+}
+
+/// How much of the user data the cache of records has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataInCache {
+    /// It is being loaded, as after a start.
+    Loading,
+    /// No read needs the engine.
+    All,
+    /// The data does not fit.
+    Part,
+}
+
+impl DataInCache {
+    /// Every value.
+    pub const EVERY: [DataInCache; 3] = [DataInCache::Loading, DataInCache::All, DataInCache::Part];
+
+    /// The word that operators see.
+    pub fn name(self) -> &'static str {
+        match self {
+            DataInCache::Loading => "loading",
+            DataInCache::All => "all",
+            DataInCache::Part => "part",
+        }
+    }
 }
 
 /// Work for another thread: a batch of gathered operations for the engine, and the next step of a warm-up.
@@ -163,7 +189,11 @@ impl<E: Engine> Shared<E> {
         }
         let batch = settling.ops();
         self.engine.write(&batch)?;
-        let settled = std::mem::take(&mut lock(&self.state).settling);
+        let settled = {
+            let mut state = lock(&self.state);
+            state.engine_state.0 += 1;
+            std::mem::take(&mut state.settling)
+        };
         // Frees the memory here instead of on the loop.
         drop((batch, settling, settled));
         Ok(())
@@ -210,7 +240,6 @@ impl State {
         // The next batch will be about as large; reserving avoids rehashing.
         let next = Arc::new(Gathered::with_capacity(self.gathered.len()));
         self.settling = std::mem::replace(&mut self.gathered, next);
-        self.stayed_seconds = 0;
         Ok(())
     }
 }
@@ -221,12 +250,12 @@ impl<E: Engine> Cached<E> {
         let state = State {
             records: Records::new(bytes_max, seed),
             gathered: Arc::default(),
-            stayed_seconds: 0,
             settling: Arc::default(),
             asked: false,
             installing: false,
             warm_up_records: 0,
             direct_writes: 0,
+            engine_state: EngineState::default(),
             #[cfg(feature = "planted")]
             planted: None,
         };
@@ -258,6 +287,20 @@ impl<E: Engine> Cached<E> {
         &self.shared.engine
     }
 
+    /// Freezes the engine alone. That is cheap: while a view of [`Engine::freeze`] lives, the next write copies all that has gathered.
+    pub(crate) fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineState) {
+        // Taken first: a batch that settles in between then makes the view count as outdated.
+        let state = self.state().engine_state;
+        (self.shared.engine.freeze(Caching::Keep), state)
+    }
+
+    /// Whether what was seen in a view of [`Cached::freeze_inner`] is certainly what a read would find now.
+    pub(crate) fn is_current(&self, frozen_at: EngineState, seen: &Seen) -> bool {
+        let state = self.state();
+        let is_hidden = !planted!(self, AnswerWithoutGathered) && state.layers().iter().any(|layer| layer.hides(seen));
+        state.engine_state == frozen_at && !state.installing && !is_hidden
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.shared.state)
     }
@@ -286,12 +329,12 @@ impl<E: Engine> Cached<E> {
     /// What the cache holds now.
     pub fn cache_status(&self) -> CacheStatus {
         let records = &self.state().records;
-        let coverage = match records.coverage() {
-            Coverage::Before(_) => "loading",
-            Coverage::Whole => "all",
-            Coverage::Partial => "part",
+        let data = match records.coverage() {
+            Coverage::Before(_) => DataInCache::Loading,
+            Coverage::Whole => DataInCache::All,
+            Coverage::Partial => DataInCache::Part,
         };
-        CacheStatus { coverage, bytes: records.bytes() as u64, bytes_max: records.bytes_max() as u64 }
+        CacheStatus { data, bytes: records.bytes() as u64, bytes_max: records.bytes_max() as u64 }
     }
 
     /// Changes the size of the cache.
@@ -351,13 +394,7 @@ impl<E: Engine> Cached<E> {
     /// Called once a second. Starts to settle the gathered operations, unless they are being replaced all the time: the engine
     /// would then get the same keys again and again.
     pub fn keep_house(&self) {
-        let stays = {
-            let State { gathered, stayed_seconds, .. } = &mut *self.state();
-            *stayed_seconds += 1;
-            // Each second has replaced as much as there is, on average.
-            let is_hot = !gathered.is_empty() && gathered.written_bytes() > gathered.bytes() * (*stayed_seconds + 1);
-            is_hot && *stayed_seconds < STAYS_SECONDS_MAX
-        };
+        let stays = self.state().gathered.stays_another_second();
         if !stays {
             self.settle_soon();
         }
@@ -421,6 +458,7 @@ impl<E: Engine> Stage for CachedStage<E> {
         let result = stage.commit(ops);
         let mut state = lock(&shared.state);
         state.installing = false;
+        state.engine_state.0 += 1;
         if result.is_ok() {
             let State { gathered, settling, .. } = &mut *state;
             for layer in [gathered, settling].map(Arc::make_mut) {
@@ -505,7 +543,8 @@ impl<E: Engine> Engine for Cached<E> {
         let mut batch = state.gathered.ops();
         batch.extend_from_slice(ops);
         self.shared.engine.write(&batch)?;
-        (state.gathered, state.stayed_seconds) = (Arc::default(), 0);
+        state.gathered = Arc::default();
+        state.engine_state.0 += 1;
         state.direct_writes += 1;
         // The cache knows what had gathered.
         for op in ops {

@@ -17,7 +17,7 @@ use dstore_raft::Time;
 /// With so many writers in an entry, the cost of its sync hardly matters.
 const WANTED_MAX: usize = 128;
 
-/// More writers than this do not go in parts: the loop and the disk have enough to do anyway.
+/// More writers than this do not go in parts. The gain was measured with 50.
 const PARTED_WRITERS_MAX: usize = 256;
 
 /// Writes are large if each of their parts has this many bytes.

@@ -10,6 +10,10 @@ use dstore_kv::Bounds;
 use dstore_storage::{Cursor, Direction, EngineError, Reader, WriteOp};
 
 use crate::keyed::Keyed;
+use crate::seen::Seen;
+
+/// Gathered operations settle after so long, however often they are replaced.
+const STAYS_SECONDS_MAX: usize = 10;
 
 /// The newest operation on each key.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +24,8 @@ pub(crate) struct Gathered {
     bytes: usize,
     /// Bytes of everything that was added, including operations replaced since.
     written_bytes: usize,
+    /// How long it has stayed: see [`Gathered::stays_another_second`].
+    seconds: usize,
 }
 
 impl Gathered {
@@ -62,6 +68,17 @@ impl Gathered {
         self.bytes -= self.records.replace(key, value).as_ref().map_or(0, bytes);
     }
 
+    /// Called once a second. Whether the operations should not settle yet, since they are being replaced all the time.
+    pub(crate) fn stays_another_second(self: &mut Arc<Gathered>) -> bool {
+        // Each second has replaced as much as there is, on average.
+        let is_hot = !self.is_empty() && self.written_bytes > self.bytes * (self.seconds + 2);
+        let stays = is_hot && self.seconds + 1 < STAYS_SECONDS_MAX;
+        if stays {
+            Arc::make_mut(self).seconds += 1;
+        }
+        stays
+    }
+
     /// All operations, sorted by key.
     pub(crate) fn ops(&self) -> Vec<WriteOp> {
         let op = |(key, value): (&Bytes, &Option<Bytes>)| match value.clone() {
@@ -88,6 +105,12 @@ impl Gathered {
     pub(crate) fn has_any_in(&self, range: &Range<&[u8]>) -> bool {
         let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));
         range.start < range.end && self.nearest(bounds, Direction::Forward).is_some()
+    }
+
+    /// Whether there is an operation on something that was seen below.
+    pub(crate) fn hides(&self, seen: &Seen) -> bool {
+        seen.keys.iter().any(|key| self.get(key).is_some())
+            || seen.spans.iter().any(|span| self.has_any_in(&(&span.start[..]..&span.end[..])))
     }
 
     /// The first operation within the bounds, or the last for a backward scan.

@@ -57,6 +57,7 @@ mod records;
 mod refusals;
 mod replica;
 mod retention;
+mod seen;
 mod size;
 mod spans;
 mod staged;
@@ -68,7 +69,7 @@ mod view;
 mod writes;
 
 pub use applied::Applied;
-pub use cached::{CacheStatus, Cached, GatheredMax, Settlement};
+pub use cached::{CacheStatus, Cached, DataInCache, GatheredMax, Settlement};
 pub use check::CheckStatus;
 pub use date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use entry::{Entry, EntryError};

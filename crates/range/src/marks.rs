@@ -10,6 +10,8 @@ dstore_raft::list_marks! {
     ReadWithoutLease => "a read finds that the lease does not hold, and is confirmed by others",
     ReadNeedsTime => "a read finds a deadline passed by the clock alone, and goes through the log",
     ColdRead => "what a batch reads is not in memory",
+    ColdReadAnswered => "the thread that loads the data of a read also answers it",
+    ColdAnswerOutdated => "the answer of such a thread may be outdated, and the loop reads again",
     ColdWrite => "what a batch that writes needs is not in memory",
     ColdSweep => "what is to be swept is not in memory",
     ColdLine => "what a blocked client needs whose key was written is not in memory",

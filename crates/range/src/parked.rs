@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use dstore_kv::Cursors;
 use dstore_storage::{Entry, LogError, RangeId};
-use dstore_wire::Origin;
+use dstore_wire::{Done, Origin};
 
+use crate::cached::EngineState;
 use crate::error::NodeError;
 use crate::long_reads::Answer;
 use crate::long_writes::Written;
+use crate::seen::Seen;
 use crate::task::{Conditions, Task, patience};
 use crate::view::Patience;
 
@@ -26,12 +29,24 @@ pub(crate) enum Read {
     Nothing,
     /// The result of a long read.
     Answer(Answer),
+    /// The answer of a rehearsal.
+    Rehearsed(Box<Rehearsed>),
     /// The result of a long write.
     Written(Box<Written>),
     /// The size of the data in bytes.
     Size(u64),
     /// Log entries, or the error.
     Entries(Result<Vec<Entry>, LogError>),
+}
+
+/// The answer to a read over the engine alone. It holds only if what it has seen is still current.
+#[derive(Debug)]
+pub(crate) struct Rehearsed {
+    pub(crate) done: Done,
+    /// The cursors that it created.
+    pub(crate) cursors: Cursors,
+    pub(crate) seen: Seen,
+    pub(crate) frozen_at: EngineState,
 }
 
 /// The result of a [`Reading`].

@@ -117,6 +117,15 @@ pub(crate) enum Evaluated {
     Locked,
 }
 
+/// The result of a sweep.
+#[derive(Debug)]
+pub(crate) enum Swept {
+    /// Its effects were moved to the open entry.
+    Proposed(Sweep),
+    /// Its effects exceed the size of an entry. Nothing was done.
+    TooLarge { resume_ms: u64 },
+}
+
 impl Replica {
     /// Creates a replica whose engine is at `applied`.
     pub(crate) fn new(range: RangeId, applied: Applied) -> Replica {
@@ -299,14 +308,14 @@ impl Replica {
     }
 
     /// Proposes the removal of expired keys. Reads up to `index_records_max` records of the expiry index, from
-    /// `from_ms` on. Effects that exceed the size of an entry are not proposed, and stay in the result.
+    /// `from_ms` on.
     pub(crate) fn sweep<E: Engine>(
         &mut self,
         now: Now,
         (from_ms, index_records_max): (u64, usize),
         patience: Patience,
         (engine, entry_bytes_max): (&E, usize),
-    ) -> Result<Sweep, NodeError> {
+    ) -> Result<Swept, NodeError> {
         let stamp = self.open(now).stamp;
         let stamp = if planted!(self, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
         let view = self.view(Order::Logged, patience, engine);
@@ -315,10 +324,11 @@ impl Replica {
             mark!(SweepRemoves);
         }
         let fed = self.feed(&mut sweep.effects, 0);
-        if sweep.effects.iter().map(entry::encoded_len).sum::<usize>() <= entry_bytes_max {
-            self.add(sweep.effects.drain(..), fed, false);
+        if sweep.effects.iter().map(entry::encoded_len).sum::<usize>() > entry_bytes_max {
+            return Ok(Swept::TooLarge { resume_ms: sweep.resume_ms });
         }
-        Ok(sweep)
+        self.add(sweep.effects.drain(..), fed, false);
+        Ok(Swept::Proposed(sweep))
     }
 
     /// Adds records for the change feeds to the effects. Returns the number of versions that this uses, after `versions_used`.

@@ -77,6 +77,8 @@ planted_bugs! {
     KeepHalfBlock,
     /// Reads of frozen data miss the gathered operations that the engine does not have yet.
     FreezeWithoutGathered,
+    /// The answer of a rehearsal is sent although gathered operations have replaced what it read.
+    AnswerWithoutGathered,
     /// INCR reads the applied state and misses logged writes.
     StaleIncrement,
     /// KV.RANGE within a block misses the block's own changes.

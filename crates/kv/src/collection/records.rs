@@ -24,8 +24,8 @@ use crate::view::{View, Visitor};
 /// Room for a key behind its prefix that is kept for the next lookup. A command may have thousands of collections open.
 const KEPT_KEY_BYTES_MAX: usize = 1 << 10;
 
-/// Each changed record has its own copy of the collection's name. Beyond this length, each byte of it counts on the meter as so many.
-/// Otherwise, a short request with a long name and many members would take gigabytes.
+/// Each changed record has its own copy of the collection's name, so a short request with a long name and many members could take
+/// gigabytes. The meter therefore counts the part of each copy beyond this length.
 const FREE_NAME_BYTES: usize = 512;
 const NAME_BYTE_COST: usize = 8;
 

@@ -170,7 +170,7 @@ impl<E: Engine> Governor<E> {
                 ("data_disk_bytes", engine.disk_bytes.to_string()),
                 ("data_unflushed_bytes", engine.unflushed_bytes.to_string()),
                 ("data_memory_bytes", engine.memory_bytes.to_string()),
-                ("data_in_cache", status.cache.coverage.to_owned()),
+                ("data_in_cache", status.cache.data.name().to_owned()),
                 ("cache_used_bytes", status.cache.bytes.to_string()),
                 ("cache_limit_bytes", status.cache.bytes_max.to_string()),
                 ("data_compaction_pending_bytes", engine.compaction_pending_bytes.to_string()),

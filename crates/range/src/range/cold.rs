@@ -6,10 +6,13 @@
 //!      └──────────────────── handle_read <────────────────────────────┘  what it comes to is dropped
 //! ```
 //!
-//! A *rehearsal* runs the same evaluation over the engine alone and drops the result. It only brings into memory what
+//! A *rehearsal* runs the same evaluation over the engine alone and mostly drops the result. It only brings into memory what
 //! the real evaluation will read, so it need not see the same data, and nothing has to be kept consistent. (TigerBeetle
 //! separates prefetch from execution in the same way.) If the data is still missing after several rehearsals, because
 //! it was evicted again or has changed, the loop reads it from the disk itself.
+//!
+//! A single read is not done twice: the loop sends the answer of its rehearsal, unless a record that it has seen was newer
+//! above the engine, or the engine was written meanwhile. The answer is then the one that the loop would find.
 //!
 //! A parked batch has not been started. The conditions under which it may start must still hold when it resumes: see
 //! [`Conditions`]. Request records mostly prevent a second execution of a copy, but not after they are deleted. A read-only
@@ -18,16 +21,20 @@
 
 use dstore_kv::{Mode, Outcome, View, ViewError};
 use dstore_storage::layout::Stamp;
-use dstore_storage::{Caching, Engine, Reader};
-use dstore_wire::{Now, Origin, Refused, Work};
+use dstore_storage::{Engine, Reader};
+use dstore_wire::{Item, Now, Origin, Refused, Work};
 
 use super::Range;
+use crate::cached::EngineState;
 use crate::error::NodeError;
+use crate::gone::Gone;
 use crate::load::{meter, turn_bytes};
+use crate::long_reads::Picture;
 use crate::output::Output;
-use crate::parked::{Parked, Read, ReadDone, Reading};
+use crate::parked::{Parked, Read, ReadDone, Reading, Rehearsed};
 use crate::record;
 use crate::replica::Order;
+use crate::seen::Seeing;
 use crate::task::{Conditions, Task};
 use crate::tools::Tools;
 use crate::view::{OverlayView, Patience};
@@ -35,7 +42,11 @@ use crate::view::{OverlayView, Patience};
 impl<E: Engine> Range<E> {
     /// Parks a batch until its data is in memory. Nothing of it was executed yet.
     pub(super) fn park_cold(&mut self, now: Now, task: Task, order: Order) {
-        let token = self.rehearse_batch(now, &task);
+        let is_single_read = order == Order::Applied
+            && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
+        // After an outdated answer, only a plain rehearsal draws the same random members as the loop will.
+        let may_answer = is_single_read && task.rehearsals == 0;
+        let token = if may_answer { self.rehearse_and_answer(now, &task) } else { self.rehearse_batch(now, &task) };
         self.park(token, Task { rehearsals: task.rehearsals + 1, ..task }, order);
     }
 
@@ -83,20 +94,43 @@ impl<E: Engine> Range<E> {
         })
     }
 
-    /// Requests a rehearsal over the engine alone. Returns its token.
+    /// Rehearses a batch of one read, and keeps the answer.
+    fn rehearse_and_answer(&mut self, now: Now, task: &Task) -> u64 {
+        let (batch, range, limits) = (task.request.batch.clone(), self.id(), self.limits.clone());
+        let (applied, now_ms) = (self.replica.applied().stamp, self.replica.date_ms(now));
+        let mut cursors = self.cursors.branch(&batch.items[0].work.cursors());
+        self.read_engine(move |view, frozen_at| {
+            let (item, view, gone) = (&batch.items[0], Seeing::new(view, range), Gone::default());
+            let meter = meter(&limits, &item.work);
+            let picture =
+                Picture { view: &view, gone: &gone, applied, now_ms, limits: &limits.commands, meter: &meter };
+            let Some(done) = picture.answer(item, &mut cursors)? else { return Ok(Read::Nothing) };
+            Ok(Read::Rehearsed(Box::new(Rehearsed { done, cursors, seen: view.into_seen(), frozen_at })))
+        })
+    }
+
+    /// Requests a rehearsal without an answer. Returns its token.
     pub(super) fn read_elsewhere(
         &mut self,
         rehearse: impl FnOnce(&dyn View) -> Result<(), ViewError> + Send + 'static,
     ) -> u64 {
+        self.read_engine(|view, _| rehearse(view).map(|()| Read::Nothing))
+    }
+
+    /// Requests a read over the engine alone. Returns its token.
+    fn read_engine(
+        &mut self,
+        read: impl FnOnce(&dyn View, EngineState) -> Result<Read, ViewError> + Send + 'static,
+    ) -> u64 {
         self.counts.rehearsals += 1;
         let (range, token) = (self.id(), self.parking.next_token());
         // A frozen state, so that the reads are consistent with each other.
-        let data = self.engine.inner().freeze(Caching::Keep);
+        let (data, frozen_at) = self.engine.freeze_inner();
         let reading = Reading::new(range, token, move || {
             let engine: &dyn Reader = &*data;
-            match rehearse(&OverlayView { range, engine, overlay: None, patience: Patience::Waits }) {
-                Ok(()) | Err(ViewError::TooMuch) => Ok(Read::Nothing),
-                Err(error) => Err(error.into()),
+            match read(&OverlayView { range, engine, overlay: None, patience: Patience::Waits }, frozen_at) {
+                Err(ViewError::TooMuch) => Ok(Read::Nothing),
+                read => Ok(read?),
             }
         });
         self.outputs.push_back(Output::Read(reading));
@@ -129,6 +163,7 @@ impl<E: Engine> Range<E> {
                     NodeError::Log(error)
                 })
             }
+            (Some(Parked::Read(task)), Read::Rehearsed(rehearsed)) => self.answer_rehearsed(now, task, *rehearsed),
             (Some(parked), _) => self.go_on_with(now, parked),
             (None, Read::Written(written)) => self.long_write_done(now, token, *written),
             (None, Read::Size(bytes)) => {
@@ -140,6 +175,18 @@ impl<E: Engine> Range<E> {
                 Ok(())
             }
         }
+    }
+
+    /// Sends the answer of a rehearsal if it is current; otherwise reads again.
+    fn answer_rehearsed(&mut self, now: Now, task: Task, rehearsed: Rehearsed) -> Result<(), NodeError> {
+        if !self.engine.is_current(rehearsed.frozen_at, &rehearsed.seen) {
+            mark!(ColdAnswerOutdated);
+            return self.serve_reads(now, task);
+        }
+        mark!(ColdReadAnswered);
+        self.cursors.join(rehearsed.cursors);
+        self.finish(task, vec![rehearsed.done]);
+        Ok(())
     }
 
     /// Resumes a parked batch, if it is still there.

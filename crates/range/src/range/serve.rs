@@ -130,6 +130,7 @@ impl<E: Engine> Range<E> {
         if self.serving().is_none_or(|serving| serving.0 != term) || !self.hear_gateway(node, (incarnation, epoch)) {
             return Ok(());
         }
+        self.make_room_for_cleanup();
         for &connection in &forget.connections {
             let origin = Origin { node, incarnation, connection };
             self.leave(origin);

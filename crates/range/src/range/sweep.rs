@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Sweep, ViewError};
+use dstore_kv::ViewError;
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Direction, Engine, Reader, WriteOp};
 use dstore_wire::Now;
@@ -15,7 +15,7 @@ use dstore_wire::Now;
 use super::Range;
 use crate::error::NodeError;
 use crate::parked::{Chore, Parked};
-use crate::replica::Order;
+use crate::replica::{Order, Swept};
 
 /// Interval between sweeps for expired keys; as in Redis.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -46,9 +46,11 @@ impl<E: Engine> Range<E> {
         let patience = self.parking.patience_of(Chore::Sweep);
         let at_hand = (&self.engine, self.limits.entry_bytes_max);
         let mut sweep_up_to = |records_max| self.replica.sweep(now, (from_ms, records_max), patience, at_hand);
-        let sweep = sweep_up_to(records_max)
-            .and_then(|sweep| if sweep.effects.is_empty() { Ok(sweep) } else { sweep_up_to(1) });
-        let sweep = match sweep {
+        let swept = match sweep_up_to(records_max) {
+            Ok(Swept::TooLarge { .. }) => sweep_up_to(1),
+            swept => swept,
+        };
+        let swept = match swept {
             Err(NodeError::View(ViewError::NotInMemory)) => {
                 mark!(ColdSweep);
                 let (owner, stamp) = (self.replica.owner().clone(), Stamp::from_ms(now.wall_ms()));
@@ -57,33 +59,38 @@ impl<E: Engine> Range<E> {
                 self.parking.keep(token, Parked::Chore(Chore::Sweep));
                 return Ok(SWEEP_BACKLOG_INTERVAL);
             }
-            sweep => sweep?,
+            swept => swept?,
         };
         self.parking.has_done(Chore::Sweep);
-        if !sweep.effects.is_empty() {
-            return Ok(self.skip_too_long(now, &sweep));
-        }
+        let sweep = match swept {
+            Swept::Proposed(sweep) => sweep,
+            Swept::TooLarge { resume_ms } => return Ok(self.skip_too_long(now, resume_ms)),
+        };
         self.sweep_from_ms = sweep.resume_ms;
         self.counts.expired_keys += sweep.keys_removed;
         self.call_watchers();
         self.replica.publish(now, self.limits.commands.shared.events.messages(&sweep.happened));
-        if self.replica.open_bytes() > self.limits.entry_bytes_max / 2 {
-            // Leaves room for what follows.
-            self.seal();
-        }
+        self.make_room_for_cleanup();
         let has_more = self.sweep_feeds(now)? | self.evict(now, sweep.more)? | sweep.more;
         Ok(if has_more { SWEEP_BACKLOG_INTERVAL } else { SWEEP_INTERVAL })
     }
 
+    /// Seals an open entry that is half full. The effects of commands are checked against its limit; those of a cleanup are not.
+    pub(super) fn make_room_for_cleanup(&mut self) {
+        if self.replica.open_bytes() > self.limits.entry_bytes_max / 2 {
+            self.seal();
+        }
+    }
+
     /// Goes on behind a record whose removal exceeds the size of an entry. It was written under higher limits. The next leader tries again.
-    fn skip_too_long(&mut self, now: Now, sweep: &Sweep) -> Duration {
+    fn skip_too_long(&mut self, now: Now, resume_ms: u64) -> Duration {
         tracing::warn!(
             "range {}: the space of a deleted or expired member is not freed, because the member is too long for a log entry; \
              raise value_bytes_max to what it was",
             self.id()
         );
         self.replica.keep_time(now);
-        self.sweep_from_ms = sweep.resume_ms.max(self.sweep_from_ms + 1);
+        self.sweep_from_ms = resume_ms.max(self.sweep_from_ms + 1);
         SWEEP_INTERVAL
     }
 
@@ -165,6 +172,7 @@ impl<E: Engine> Range<E> {
         }
         drop(cursor);
         let found = !keys.is_empty();
+        self.make_room_for_cleanup();
         keys.into_iter().for_each(|key| self.replica.put(now, WriteOp::Delete { key }));
         Ok(found)
     }

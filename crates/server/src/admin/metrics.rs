@@ -2,6 +2,7 @@
 
 use std::fmt::Error;
 
+use dstore_node::DataInCache;
 use dstore_resp::Kind;
 use dstore_storage::PowerHistogram;
 use prometheus_client::collector::Collector;
@@ -46,11 +47,17 @@ fn process(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.gauge("uptime", "Since the node began to serve", Some(Unit::Seconds), snapshot.uptime_s)?;
     page.gauge("incarnation", "How often the node was started", None, snapshot.incarnation)?;
     page.gauge("memory_resident", "Resident memory of the process", Some(Unit::Bytes), snapshot.resident_bytes)?;
-    page.gauge("cache_used", "Memory that the cache of records uses", Some(Unit::Bytes), snapshot.cache_bytes)?;
-    page.gauge("cache_limit", "Memory that it may use now", Some(Unit::Bytes), snapshot.cache_bytes_max)?;
-    let states =
-        ["loading", "all", "part"].map(|state| ([("state", state)], u64::from(snapshot.data_in_cache == state)));
-    page.gauges("data_in_cache", "1 for how much of the data the cache of records has", None, states)?;
+    page.gauge("cache_used", "Memory that the cache of records uses", Some(Unit::Bytes), snapshot.cache_used_bytes)?;
+    page.gauge("cache_limit", "Memory that it may use now", Some(Unit::Bytes), snapshot.cache_limit_bytes)?;
+    let states = DataInCache::EVERY
+        .map(DataInCache::name)
+        .map(|state| ([("state", state)], u64::from(snapshot.data_in_cache == state)));
+    page.gauges(
+        "data_in_cache",
+        "How much of the data the cache of records has: the current state is 1",
+        None,
+        states,
+    )?;
     let seconds = |us: u64| us as f64 / 1e6;
     let modes =
         [([("mode", "user")], seconds(snapshot.cpu_user_us)), ([("mode", "system")], seconds(snapshot.cpu_system_us))];

@@ -69,9 +69,9 @@ pub struct Snapshot {
     /// How much of the data the cache of records has: `loading`, `all` or `part`.
     pub data_in_cache: &'static str,
     /// Memory that the cache of records uses.
-    pub cache_bytes: u64,
+    pub cache_used_bytes: u64,
     /// Memory that it may use now.
-    pub cache_bytes_max: u64,
+    pub cache_limit_bytes: u64,
     /// Processor time in user mode since the start, in microseconds.
     pub cpu_user_us: u64,
     /// Processor time in the kernel since the start, in microseconds.
@@ -233,9 +233,9 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         sync_us: log.sync_us,
         keys: status.keys.iter().sum(),
         resident_bytes: usage.resident_bytes,
-        data_in_cache: cache.coverage,
-        cache_bytes: cache.bytes,
-        cache_bytes_max: cache.bytes_max,
+        data_in_cache: cache.data.name(),
+        cache_used_bytes: cache.bytes,
+        cache_limit_bytes: cache.bytes_max,
         cpu_user_us: usage.user_us,
         cpu_system_us: usage.system_us,
         log_bytes: log.bytes,

@@ -29,7 +29,7 @@ use crate::random;
 const CHORE_PIPELINE: usize = 32;
 /// Attempts to write or remove the keys.
 const CHORE_ATTEMPTS: usize = 3;
-/// Each connection holds a pipeline of such values.
+/// The limit of `--value-bytes`. It bounds memory, since each connection buffers a whole pipeline of values.
 const VALUE_BYTES_MAX: i64 = 64 << 10;
 /// Time for a server to answer a PING.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);

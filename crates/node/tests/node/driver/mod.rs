@@ -40,6 +40,8 @@ pub(crate) fn limits() -> NodeLimits {
         multi_bytes_max: 64 << 20,
         entry_bytes_max: 5 << 20,
         inflight_bytes_max: 1 << 20,
+        // Tests make the engine fail, which it should then do at once.
+        gathered_records_max: 0,
         ..NodeLimits::default()
     }
 }
@@ -95,8 +97,8 @@ impl Driver {
             contacts: Vec::new(),
             peer_address: String::new(),
             pass: Bytes::from_static(b"sixteen or more random bytes"),
-            // Tests make the engine fail, which it should then do at once; and they make it cold.
-            limits: NodeLimits { gathered_records_max: 0, warm_up_records: 0, ..limits },
+            // Tests make the engine cold.
+            limits: NodeLimits { warm_up_records: 0, ..limits },
             facts: Facts::default(),
             host: Box::new(Nowhere),
             seed: 7 + starts,
