@@ -116,6 +116,11 @@ impl Cursors {
         }
     }
 
+    /// Changes with each new cursor and each random number.
+    pub fn uses(&self) -> u64 {
+        self.issued.wrapping_add(self.drawn)
+    }
+
     /// Number of stored cursors.
     pub fn len(&self) -> usize {
         self.entries.len()

@@ -297,8 +297,8 @@ impl<E: Engine> Cached<E> {
     /// Whether what was seen in a view of [`Cached::freeze_inner`] is certainly what a read would find now.
     pub(crate) fn is_current(&self, frozen_at: EngineState, seen: &Seen) -> bool {
         let state = self.state();
-        let is_hidden = !planted!(self, AnswerWithoutGathered) && state.layers().iter().any(|layer| layer.hides(seen));
-        state.engine_state == frozen_at && !state.installing && !is_hidden
+        let is_hidden = || state.layers().iter().any(|layer| layer.hides(seen));
+        state.engine_state == frozen_at && !state.installing && (planted!(self, AnswerWithoutGathered) || !is_hidden())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

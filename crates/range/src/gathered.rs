@@ -70,11 +70,13 @@ impl Gathered {
 
     /// Called once a second. Whether the operations should not settle yet, since they are being replaced all the time.
     pub(crate) fn stays_another_second(self: &mut Arc<Gathered>) -> bool {
+        let seconds = self.seconds + 1;
         // Each second has replaced as much as there is, on average.
-        let is_hot = !self.is_empty() && self.written_bytes > self.bytes * (self.seconds + 2);
-        let stays = is_hot && self.seconds + 1 < STAYS_SECONDS_MAX;
+        let is_hot = !self.is_empty() && self.written_bytes > self.bytes * (seconds + 1);
+        let stays = is_hot && seconds < STAYS_SECONDS_MAX;
         if stays {
-            Arc::make_mut(self).seconds += 1;
+            // If this copies them, the next write would have.
+            Arc::make_mut(self).seconds = seconds;
         }
         stays
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use dstore_kv::Cursors;
 use dstore_storage::{Entry, LogError, RangeId};
 use dstore_wire::{Done, Origin};
 
@@ -43,8 +42,6 @@ pub(crate) enum Read {
 #[derive(Debug)]
 pub(crate) struct Rehearsed {
     pub(crate) done: Done,
-    /// The cursors that it created.
-    pub(crate) cursors: Cursors,
     pub(crate) seen: Seen,
     pub(crate) frozen_at: EngineState,
 }

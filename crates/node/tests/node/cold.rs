@@ -1,5 +1,7 @@
 //! Work on data that is not in memory: it waits elsewhere, others are served, and it is done once and whole.
 
+use std::collections::BTreeSet;
+
 use crate::driver::{Driver, limits};
 use dstore_node::NodeLimits;
 
@@ -74,6 +76,19 @@ fn a_single_read_is_answered_by_its_rehearsal() {
     ] {
         assert_eq!(rehearsed_after(write, read, |_| {}), (answer.to_owned(), String::new()), "{read}");
     }
+}
+
+#[test]
+fn random_keys_differ_although_they_are_not_in_memory() {
+    let mut driver = cold();
+    let client = driver.connect();
+    let mut keys = BTreeSet::new();
+    for _ in 0..20 {
+        assert_eq!(driver.call(client, "RANDOMKEY"), "");
+        driver.read_all();
+        keys.insert(driver.replies(client));
+    }
+    assert!(keys.len() > 1, "{keys:?}");
 }
 
 #[test]

@@ -2,17 +2,18 @@
 //!
 //! ```text
 //!  evaluation ── not in memory ──> parked ── Output::Read ──> a rehearsal, on a thread that may wait
-//!      ^                                                              │  what it reads is in the engine's cache now,
-//!      └──────────────────── handle_read <────────────────────────────┘  what it comes to is dropped
+//!      ^                                                              │
+//!      └──────────────────── handle_read <────────────────────────────┘  what it has read is in the engine's cache now
 //! ```
 //!
-//! A *rehearsal* runs the same evaluation over the engine alone and mostly drops the result. It only brings into memory what
-//! the real evaluation will read, so it need not see the same data, and nothing has to be kept consistent. (TigerBeetle
+//! A *rehearsal* runs the same evaluation over the engine alone and drops the result. It only brings into memory what
+//! the real evaluation will read, so it need not see the same data. (TigerBeetle
 //! separates prefetch from execution in the same way.) If the data is still missing after several rehearsals, because
 //! it was evicted again or has changed, the loop reads it from the disk itself.
 //!
-//! A single read is not done twice: the loop sends the answer of its rehearsal, unless a record that it has seen was newer
-//! above the engine, or the engine was written meanwhile. The answer is then the one that the loop would find.
+//! A single read is the exception: its rehearsal keeps the result. The loop sends it, unless a record that it has seen is newer
+//! above the engine, or the engine was written meanwhile. The read then takes effect at the moment when it was parked. Its records
+//! enter the cache of records only if they are read again.
 //!
 //! A parked batch has not been started. The conditions under which it may start must still hold when it resumes: see
 //! [`Conditions`]. Request records mostly prevent a second execution of a copy, but not after they are deleted. A read-only
@@ -44,9 +45,7 @@ impl<E: Engine> Range<E> {
     pub(super) fn park_cold(&mut self, now: Now, task: Task, order: Order) {
         let is_single_read = order == Order::Applied
             && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
-        // After an outdated answer, only a plain rehearsal draws the same random members as the loop will.
-        let may_answer = is_single_read && task.rehearsals == 0;
-        let token = if may_answer { self.rehearse_and_answer(now, &task) } else { self.rehearse_batch(now, &task) };
+        let token = if is_single_read { self.rehearse_and_answer(now, &task) } else { self.rehearse_batch(now, &task) };
         self.park(token, Task { rehearsals: task.rehearsals + 1, ..task }, order);
     }
 
@@ -98,14 +97,17 @@ impl<E: Engine> Range<E> {
     fn rehearse_and_answer(&mut self, now: Now, task: &Task) -> u64 {
         let (batch, range, limits) = (task.request.batch.clone(), self.id(), self.limits.clone());
         let (applied, now_ms) = (self.replica.applied().stamp, self.replica.date_ms(now));
-        let mut cursors = self.cursors.branch(&batch.items[0].work.cursors());
+        let mut cursors = self.cursors.twin(&batch.items[0].work.cursors());
+        let unused = cursors.is_empty().then(|| cursors.uses());
         self.read_engine(move |view, frozen_at| {
             let (item, view, gone) = (&batch.items[0], Seeing::new(view, range), Gone::default());
             let meter = meter(&limits, &item.work);
             let picture =
                 Picture { view: &view, gone: &gone, applied, now_ms, limits: &limits.commands, meter: &meter };
-            let Some(done) = picture.answer(item, &mut cursors)? else { return Ok(Read::Nothing) };
-            Ok(Read::Rehearsed(Box::new(Rehearsed { done, cursors, seen: view.into_seen(), frozen_at })))
+            // Only the loop may use up cursors and random numbers.
+            let done = picture.answer(item, &mut cursors)?.filter(|_| unused == Some(cursors.uses()));
+            let Some(done) = done else { return Ok(Read::Nothing) };
+            Ok(Read::Rehearsed(Box::new(Rehearsed { done, seen: view.into_seen(), frozen_at })))
         })
     }
 
@@ -184,7 +186,6 @@ impl<E: Engine> Range<E> {
             return self.serve_reads(now, task);
         }
         mark!(ColdReadAnswered);
-        self.cursors.join(rehearsed.cursors);
         self.finish(task, vec![rehearsed.done]);
         Ok(())
     }
