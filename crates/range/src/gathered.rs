@@ -13,7 +13,7 @@ use crate::keyed::Keyed;
 use crate::seen::Seen;
 
 /// Gathered operations settle after so long, however often they are replaced.
-const STAYS_SECONDS_MAX: usize = 10;
+pub(crate) const STAYS_SECONDS_MAX: usize = 10;
 
 /// The newest operation on each key.
 #[derive(Clone, Debug, Default)]

@@ -3,6 +3,7 @@
 use dstore_storage::MemoryEngine;
 
 use super::*;
+use crate::gathered::STAYS_SECONDS_MAX;
 
 const BYTES_MAX: usize = 2 << 20;
 
