@@ -16,6 +16,7 @@ mod examples;
 mod hostile;
 mod import;
 mod joining;
+mod kernel;
 mod languages;
 mod membership;
 mod messages;

@@ -8,7 +8,6 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use dstore_e2e::connect;
@@ -209,11 +208,8 @@ fn one_client_too_many_is_told_so() {
 /// A node whose process may open so many files: `ulimit` is the words behind that command. Its own files are so small that a
 /// few megabytes of writes make new ones.
 fn start_with_limit(scratch: &Scratch, ulimit: &str) -> Result<Server, Refused> {
-    let node = Dstore::on(&scratch.directory("data")).flags(&process::SMALL).command();
-    let mut command = Command::new("sh");
-    command.args(["-c", &format!("ulimit {ulimit}; exec \"$@\""), "sh"]).arg(node.get_program()).args(node.get_args());
-    let listens = |line: &str| line.split_once(" listens on ")?.1.split_whitespace().next()?.parse().ok();
-    Server::start(command, scratch, "dstore.stderr", listens)
+    let node = Dstore::on(&scratch.directory("data")).flags(&process::SMALL);
+    node.start_through(&["sh", "-c", &format!("ulimit {ulimit}; exec \"$@\""), "sh"], scratch)
 }
 
 /// Writes as much as makes the node open new files of every kind.

@@ -84,14 +84,14 @@ struct State {
     warm_up_records: usize,
     /// Counts the writes to the engine that were made without `writing`.
     direct_writes: u64,
-    engine_state: EngineState,
+    engine_writes: EngineWrites,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
 }
 
-/// Changes whenever operations leave the layers above the engine, or bypass them.
+/// Counts how often operations have left the layers above the engine, or bypassed them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct EngineState(u64);
+pub(crate) struct EngineWrites(u64);
 
 /// The state of the cache of records, for operators.
 #[derive(Clone, Copy, Debug)]
@@ -109,7 +109,7 @@ pub struct CacheStatus {
 pub enum DataInCache {
     /// It is being loaded, as after a start.
     Loading,
-    /// No read needs the engine.
+    /// It has all records but the longest. Only these and scans need the engine.
     All,
     /// The data does not fit.
     Part,
@@ -191,7 +191,7 @@ impl<E: Engine> Shared<E> {
         self.engine.write(&batch)?;
         let settled = {
             let mut state = lock(&self.state);
-            state.engine_state.0 += 1;
+            state.engine_writes.0 += 1;
             std::mem::take(&mut state.settling)
         };
         // Frees the memory here instead of on the loop.
@@ -255,7 +255,7 @@ impl<E: Engine> Cached<E> {
             installing: false,
             warm_up_records: 0,
             direct_writes: 0,
-            engine_state: EngineState::default(),
+            engine_writes: EngineWrites::default(),
             #[cfg(feature = "planted")]
             planted: None,
         };
@@ -287,18 +287,18 @@ impl<E: Engine> Cached<E> {
         &self.shared.engine
     }
 
-    /// Freezes the engine alone. That is cheap: while a view of [`Engine::freeze`] lives, the next write copies all that has gathered.
-    pub(crate) fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineState) {
+    /// Freezes the engine alone. Unlike [`Engine::freeze`], this does not make the next write copy all that has gathered.
+    pub(crate) fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineWrites) {
         // Taken first: a batch that settles in between then makes the view count as outdated.
-        let state = self.state().engine_state;
-        (self.shared.engine.freeze(Caching::Keep), state)
+        let writes = self.state().engine_writes;
+        (self.shared.engine.freeze(Caching::Keep), writes)
     }
 
     /// Whether what was seen in a view of [`Cached::freeze_inner`] is certainly what a read would find now.
-    pub(crate) fn is_current(&self, frozen_at: EngineState, seen: &Seen) -> bool {
+    pub(crate) fn is_current(&self, frozen_at: EngineWrites, seen: &Seen) -> bool {
         let state = self.state();
         let is_hidden = || state.layers().iter().any(|layer| layer.hides(seen));
-        state.engine_state == frozen_at && !state.installing && (planted!(self, AnswerWithoutGathered) || !is_hidden())
+        state.engine_writes == frozen_at && !state.installing && (planted!(self, AnswerWithoutGathered) || !is_hidden())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -458,7 +458,7 @@ impl<E: Engine> Stage for CachedStage<E> {
         let result = stage.commit(ops);
         let mut state = lock(&shared.state);
         state.installing = false;
-        state.engine_state.0 += 1;
+        state.engine_writes.0 += 1;
         if result.is_ok() {
             let State { gathered, settling, .. } = &mut *state;
             for layer in [gathered, settling].map(Arc::make_mut) {
@@ -544,7 +544,7 @@ impl<E: Engine> Engine for Cached<E> {
         batch.extend_from_slice(ops);
         self.shared.engine.write(&batch)?;
         state.gathered = Arc::default();
-        state.engine_state.0 += 1;
+        state.engine_writes.0 += 1;
         state.direct_writes += 1;
         // The cache knows what had gathered.
         for op in ops {

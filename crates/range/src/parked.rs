@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dstore_storage::{Entry, LogError, RangeId};
 use dstore_wire::{Done, Origin};
 
-use crate::cached::EngineState;
+use crate::cached::EngineWrites;
 use crate::error::NodeError;
 use crate::long_reads::Answer;
 use crate::long_writes::Written;
@@ -43,7 +43,7 @@ pub(crate) enum Read {
 pub(crate) struct Rehearsed {
     pub(crate) done: Done,
     pub(crate) seen: Seen,
-    pub(crate) frozen_at: EngineState,
+    pub(crate) frozen_at: EngineWrites,
 }
 
 /// The result of a [`Reading`].

@@ -1,4 +1,6 @@
 //! [`Seen`]: exactly the records that a read has looked at, present or absent; and [`Seeing`], a view that records them.
+//!
+//! A [footprint](crate::footprint) is too coarse for this: it names whole keys and whole spans, and none of the range's own records.
 
 use std::cell::RefCell;
 use std::ops::Range;

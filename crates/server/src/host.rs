@@ -7,10 +7,11 @@ use dstore_node::{Host, LogUse, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
+use crate::memory;
+
 /// This process.
 pub struct Process {
     ticks_per_second: u64,
-    page_bytes: u64,
     log: Arc<dyn Log>,
     segment_bytes: u64,
     secrets: Secrets,
@@ -19,24 +20,16 @@ pub struct Process {
 impl Process {
     /// Creates it for a log whose files have `segment_bytes`.
     pub fn new(log: Arc<dyn Log>, segment_bytes: u64, secrets: Secrets) -> Process {
-        Process {
-            ticks_per_second: rustix::param::clock_ticks_per_second(),
-            page_bytes: rustix::param::page_size() as u64,
-            log,
-            segment_bytes,
-            secrets,
-        }
+        Process { ticks_per_second: rustix::param::clock_ticks_per_second(), log, segment_bytes, secrets }
     }
 
     fn read(&self) -> Option<Usage> {
-        let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
-        let resident_pages: u64 = statm.split(' ').nth(1)?.parse().ok()?;
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
         // The second field is the program's name in parentheses and may contain spaces; fields 14 and 15 are the times.
         let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
         let mut time_us = || Some(fields.next()?.parse::<u64>().ok()? * 1_000_000 / self.ticks_per_second);
         let (user_us, system_us) = (time_us()?, time_us()?);
-        Some(Usage { resident_bytes: resident_pages * self.page_bytes, user_us, system_us })
+        Some(Usage { resident_bytes: memory::resident_bytes()?, user_us, system_us })
     }
 }
 

@@ -25,6 +25,7 @@ mod exit;
 mod export;
 mod founding;
 mod host;
+mod huge_pages;
 mod identity;
 mod import;
 mod journal;
@@ -36,6 +37,7 @@ mod private;
 mod progress;
 mod quotas;
 mod random;
+mod realtime;
 mod reclaim;
 mod restart;
 mod restore;
@@ -57,7 +59,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// Read by jemalloc at the start of the process. Few arenas, since memory that is free in one arena cannot be used by
 /// another. Memory unused for a second is returned to the kernel, even while the node is idle. Without `oversize_threshold`, pieces of
 /// 8 MB and more would be returned at once. Batches for the engine are as large, and the kernel has to clear the memory of each.
-/// Huge pages (`thp`) save a tenth of the time of pipelined commands: the processor has fewer pages to keep track of.
+/// Huge pages (`thp`) save a tenth of the time of pipelined commands: the processor has fewer pages to keep track of. A small node
+/// [does without them](huge_pages).
 #[allow(unsafe_code)] // an exported name; jemalloc declares it as a pointer to a C string, which this is
 #[unsafe(export_name = "malloc_conf")]
 pub static MALLOC_CONF: &[u8; 102] =

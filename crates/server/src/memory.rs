@@ -18,6 +18,12 @@ pub(crate) struct Available {
     pub(crate) is_limited: bool,
 }
 
+/// The memory that this process has now.
+pub(crate) fn resident_bytes() -> Option<u64> {
+    let pages: u64 = read("/proc/self/statm")?.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
 /// The memory of the machine, or of this process's control group if that is less.
 pub(crate) fn available() -> Option<Available> {
     let total = meminfo("MemTotal")?;

@@ -13,7 +13,7 @@ use dstore_driver::{
 };
 use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
-use dstore_node::{Facts, Node, NodeLimits, NodeParts};
+use dstore_node::{Facts, Node, NodeLimits, NodeParts, Space};
 use dstore_rpc::driver::Rpc;
 use dstore_storage::{Log, SegmentLog, SegmentOptions};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -30,9 +30,11 @@ use crate::descriptors;
 use crate::exit::{EXIT_FATAL, complain, end, exit_code};
 use crate::founding::{self, Founded};
 use crate::host::Process;
+use crate::huge_pages::HugePages;
 use crate::identity::node_text;
 use crate::machine::Machine;
 use crate::random;
+use crate::realtime;
 use crate::reclaim::Reclaimer;
 use crate::restart::Phases;
 use crate::secrets;
@@ -57,6 +59,7 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 pub fn run(config: &Config) -> anyhow::Result<()> {
     space::make_way(&config.data_dir);
     let shares = descriptors::share_out(config, PLACES_BESIDE_CLIENTS + WATCHERS_MAX)?;
+    let mut huge_pages = HugePages::put_off();
     let config = &Config { clients_max: shares.clients, ..config.clone() };
     let dir = DataDir::open(&config.data_dir)?;
     listeners(config).into_iter().try_for_each(|(_, address)| check_port(address))?;
@@ -91,8 +94,12 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
             .with_context(|| format!("cannot listen for peers on {address}"))?;
     }
     let open = open_client_ports(&mut event_loop, config, &door, certificates.as_ref())?;
-    let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
-    let watcher = watch_space(config, &dir, log.clone(), reclaimer, event_loop.mailbox())?;
+    let mut reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
+    let chores = move |now, level| {
+        reclaimer.note(now, level);
+        huge_pages.allow_if_large();
+    };
+    let watcher = watch_space(config, &dir, log.clone(), chores, event_loop.mailbox())?;
     stop_on_signal(event_loop.mailbox())?;
     if let Some(path) = config.cluster.secret_file.clone().filter(|_| founded.peer_listen.is_some()) {
         secrets::follow(path, founded.secrets.clone())?;
@@ -202,18 +209,17 @@ fn end_soon(fatal: &Fatal) {
     let _ = std::thread::Builder::new().name("end".to_owned()).spawn(wait);
 }
 
-/// Starts to watch the free space on the disk.
+/// Starts to watch the free space on the disk. The same thread does `chores` after each measurement.
 fn watch_space(
     config: &Config,
     dir: &DataDir,
     log: Arc<dyn Log>,
-    mut reclaimer: Reclaimer,
+    chores: impl FnMut(Instant, Space) + Send + 'static,
     mailbox: Mailbox<Mail>,
 ) -> anyhow::Result<Watcher> {
     let rooms = [dir.log_dir(), dir.engine_dir()];
     let watch = Watch::new(dir.path(), &rooms, config.space, log).context("cannot tell how much room there is")?;
-    let reclaim = move |now, level| reclaimer.note(now, level);
-    Watcher::start(watch, reclaim, mailbox).context("cannot start the thread that watches the disk")
+    Watcher::start(watch, chores, mailbox).context("cannot start the thread that watches the disk")
 }
 
 /// The opened log and data, with the core over them.
@@ -335,7 +341,13 @@ fn open_log(config: &Config, dir: &DataDir) -> anyhow::Result<SegmentLog> {
     options.segment_bytes = u32::try_from(config.log_segment_bytes).context("log_segment_bytes")?;
     // Never reached: the node accepts no more than this itself, plus one entry that passes the limit.
     options.backlog_bytes_max = (config.inflight_bytes_max + config.log_segment_bytes) as u64;
-    Ok(SegmentLog::open(&dir.log_dir(), &options)?)
+    let log = SegmentLog::open(&dir.log_dir(), &options)?;
+    match log.writer_thread().filter(|_| config.realtime_writer).map(realtime::promote) {
+        Some(Ok(())) => tracing::info!("the log's writer has real-time priority"),
+        Some(Err(error)) => tracing::info!("the log's writer has ordinary priority: {error}"),
+        None => tracing::info!("the log's writer has ordinary priority: realtime_writer is turned off"),
+    }
+    Ok(log)
 }
 
 fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {

@@ -297,6 +297,17 @@ impl Dstore {
         Server::start(self.command(), scratch, "dstore.stderr", listens_on)
     }
 
+    /// Starts it through a command that sets something up and then becomes its last arguments, as `env` does.
+    ///
+    /// # Errors
+    ///
+    /// If it refuses to start.
+    pub fn start_through(&self, through: &[&str], scratch: &Scratch) -> Result<Server, Refused> {
+        let (node, mut command) = (self.command(), Command::new(through[0]));
+        command.args(&through[1..]).arg(node.get_program()).args(node.get_args());
+        Server::start(command, scratch, "dstore.stderr", listens_on)
+    }
+
     /// Starts it with its data directory watched.
     ///
     /// # Errors

@@ -27,7 +27,7 @@ const KEPT_KEY_BYTES_MAX: usize = 1 << 10;
 /// Each changed record has its own copy of the collection's name, so a short request with a long name and many members could take
 /// gigabytes. The meter therefore counts the part of each copy beyond this length.
 const FREE_NAME_BYTES: usize = 512;
-/// Each such byte counts as so many.
+/// What the meter charges for each byte beyond that length.
 const NAME_BYTE_COST: usize = 8;
 
 /// The part of a collection that a record belongs to.

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! A *rehearsal* runs the same evaluation over the engine alone and drops the result. It only brings into memory what
-//! the real evaluation will read, so it need not see the same data. (TigerBeetle
-//! separates prefetch from execution in the same way.) If the data is still missing after several rehearsals, because
-//! it was evicted again or has changed, the loop reads it from the disk itself.
+//! the real evaluation will read, so it need not see the same data. (TigerBeetle separates prefetch from execution in the
+//! same way.) If the data is still missing after several rehearsals, because it was evicted again or has changed, the loop reads
+//! it from the disk itself.
 //!
 //! A single read is the exception: its rehearsal keeps the result. The loop sends it, unless a record that it has seen is newer
 //! above the engine, or the engine was written meanwhile. The read then takes effect at the moment when it was parked. Its records
@@ -26,7 +26,7 @@ use dstore_storage::{Engine, Reader};
 use dstore_wire::{Item, Now, Origin, Refused, Work};
 
 use super::Range;
-use crate::cached::EngineState;
+use crate::cached::EngineWrites;
 use crate::error::NodeError;
 use crate::gone::Gone;
 use crate::load::{meter, turn_bytes};
@@ -98,14 +98,14 @@ impl<E: Engine> Range<E> {
         let (batch, range, limits) = (task.request.batch.clone(), self.id(), self.limits.clone());
         let (applied, now_ms) = (self.replica.applied().stamp, self.replica.date_ms(now));
         let mut cursors = self.cursors.twin(&batch.items[0].work.cursors());
-        let unused = cursors.is_empty().then(|| cursors.uses());
+        let uses_before = cursors.is_empty().then(|| cursors.uses());
         self.read_engine(move |view, frozen_at| {
             let (item, view, gone) = (&batch.items[0], Seeing::new(view, range), Gone::default());
             let meter = meter(&limits, &item.work);
             let picture =
                 Picture { view: &view, gone: &gone, applied, now_ms, limits: &limits.commands, meter: &meter };
             // Only the loop may use up cursors and random numbers.
-            let done = picture.answer(item, &mut cursors)?.filter(|_| unused == Some(cursors.uses()));
+            let done = picture.answer(item, &mut cursors)?.filter(|_| uses_before == Some(cursors.uses()));
             let Some(done) = done else { return Ok(Read::Nothing) };
             Ok(Read::Rehearsed(Box::new(Rehearsed { done, seen: view.into_seen(), frozen_at })))
         })
@@ -122,7 +122,7 @@ impl<E: Engine> Range<E> {
     /// Requests a read over the engine alone. Returns its token.
     fn read_engine(
         &mut self,
-        read: impl FnOnce(&dyn View, EngineState) -> Result<Read, ViewError> + Send + 'static,
+        read: impl FnOnce(&dyn View, EngineWrites) -> Result<Read, ViewError> + Send + 'static,
     ) -> u64 {
         self.counts.rehearsals += 1;
         let (range, token) = (self.id(), self.parking.next_token());

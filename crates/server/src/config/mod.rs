@@ -62,6 +62,8 @@ pub struct Config {
     pub disk_stall: Duration,
     /// Whether to use io_uring for sockets, if the kernel allows it.
     pub io_uring: bool,
+    /// Whether the log's writer gets real-time priority, if the kernel allows it.
+    pub realtime_writer: bool,
     /// The cluster settings.
     pub cluster: ClusterConfig,
     /// The address for metrics and health checks.
@@ -128,6 +130,7 @@ impl Settings {
             // With a lower limit, normal pauses of a shared disk would cost a leader.
             disk_stall: ms_in("disk_stall_ms", self.disk_stall_ms, 300, 50, 60_000)?,
             io_uring: self.io_uring.unwrap_or(true),
+            realtime_writer: self.realtime_writer.unwrap_or(true),
             cluster,
             admin_listen: self.admin_listen.map(|address| address.look_up("admin_listen")).transpose()?,
             audit_log: self.audit_log,

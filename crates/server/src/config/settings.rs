@@ -86,6 +86,10 @@ pub struct Settings {
     #[arg(long, value_name = "BOOL")]
     pub io_uring: Option<bool>,
 
+    /// Give real-time priority to the thread that writes the log, where the kernel allows it. [default: true]
+    #[arg(long, value_name = "BOOL")]
+    pub realtime_writer: Option<bool>,
+
     /// Peer addresses of all founding nodes, including this one, in the same order on each of them. Without it the node
     /// forms a cluster of its own.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = CLUSTER)]
@@ -239,6 +243,7 @@ impl Settings {
             ballast_bytes: self.ballast_bytes.or(fallback.ballast_bytes),
             disk_stall_ms: self.disk_stall_ms.or(fallback.disk_stall_ms),
             io_uring: self.io_uring.or(fallback.io_uring),
+            realtime_writer: self.realtime_writer.or(fallback.realtime_writer),
             peers: self.peers.or(fallback.peers),
             join: self.join.or(fallback.join),
             join_token: self.join_token.or(fallback.join_token),

@@ -236,6 +236,11 @@ fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
         all_in_turn(round, &servers, |server| measure(&restore, UNTIL_FILLED, server, 0))?;
     }
     println!("{VALUE_BYTES}-byte values, {KEYS} keys, median of {rounds} rounds in alternation");
+    // It depends on the rights of whoever runs this, and changes the rate of writes.
+    let logged = servers[0].server.stderr();
+    if let Some(priority) = logged.lines().find_map(|line| line.split_once("the log's writer has ")) {
+        println!("dstore writes its log with {}", priority.1);
+    }
     println!(
         "fdatasync of a block in the same minutes: p50 {:.3} ms, p99 {:.3} ms, {} times",
         syncs.at(0.5),

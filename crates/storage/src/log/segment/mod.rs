@@ -66,7 +66,7 @@ impl SegmentOptions {
     /// for the backlog. A small cache, since consensus keeps recent entries itself.
     #[must_use]
     pub fn new(salt: u64) -> SegmentOptions {
-        SegmentOptions { segment_bytes: 64 << 20, cache_bytes_max: 8 << 20, backlog_bytes_max: 64 << 20, salt }
+        SegmentOptions { segment_bytes: 64 << 20, cache_bytes_max: 1 << 20, backlog_bytes_max: 64 << 20, salt }
     }
 }
 
@@ -83,7 +83,7 @@ pub struct SegmentLog {
 
 /// Who runs the writer.
 enum Drive {
-    /// The log's own threads.
+    /// The log's own threads: the keeper, then the writer.
     Threads(Vec<JoinHandle<()>>),
     /// The caller, through [`SegmentLog::step`].
     Steps(Mutex<Option<Box<Writer>>>),
@@ -149,6 +149,13 @@ impl SegmentLog {
         }
         self.keeper.work();
         true
+    }
+
+    /// The thread that writes and syncs, so that the caller can set its priority. None if the log has no threads.
+    #[must_use]
+    pub fn writer_thread(&self) -> Option<&JoinHandle<()>> {
+        let Drive::Threads(threads) = &self.drive else { return None };
+        threads.last()
     }
 
     /// Whether opening has created the log. If the node already has data or an identity, its log is missing.

@@ -1,0 +1,41 @@
+//! Real-time priority for the log's writer.
+//!
+//! For each sync, the writer wakes three times and runs for microseconds. All writing clients wait for it. If the processors are busy, an
+//! ordinary thread waits each time until another one has had its turn, often longer than the disk takes.
+
+use std::io;
+use std::os::unix::thread::JoinHandleExt;
+use std::thread::JoinHandle;
+
+use rustix::process::{Resource, getrlimit};
+
+/// The lowest real-time priority. It is above all ordinary threads, and below the kernel's threads for interrupts.
+const PRIORITY: libc::c_int = 1;
+
+/// Lets `thread` run as soon as it wakes.
+///
+/// # Errors
+///
+/// That is not allowed, or not safe. The thread runs as before.
+#[allow(unsafe_code)] // none of our libraries has a safe form
+pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
+    // The kernel kills a process whose real-time thread runs for that long without a pause.
+    if getrlimit(Resource::Rttime).current.is_some() {
+        return Err(io::Error::other("real-time threads have a time limit (ulimit -R)"));
+    }
+    // SAFETY: the call has no pointers.
+    if unsafe { libc::sched_getscheduler(0) } != libc::SCHED_OTHER {
+        return Err(io::Error::other("the process was started with a scheduling policy of its own"));
+    }
+    // SAFETY: the structure has only numbers, for which 0 is valid. The handle is borrowed, so the thread is not joined yet.
+    let code = unsafe {
+        let mut parameters: libc::sched_param = std::mem::zeroed();
+        parameters.sched_priority = PRIORITY;
+        libc::pthread_setschedparam(thread.as_pthread_t() as libc::pthread_t, libc::SCHED_FIFO, &raw const parameters)
+    };
+    match code {
+        0 => Ok(()),
+        libc::EPERM => Err(io::Error::other("this process may not use real-time priority (ulimit -r)")),
+        code => Err(io::Error::from_raw_os_error(code)),
+    }
+}

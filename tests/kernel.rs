@@ -1,0 +1,77 @@
+//! What a node asks of the kernel, as `/proc` shows it: a priority for the log's writer, and huge pages.
+
+#![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
+
+use std::fs;
+use std::process::Command;
+use std::time::Instant;
+
+use dstore_e2e::connect;
+use dstore_testkit::process::{self, Dstore, PATIENCE, Server};
+use dstore_testkit::scratch::Scratch;
+
+/// The number of `SCHED_FIFO`.
+const REALTIME: &str = "1";
+
+/// The names of the threads with real-time priority.
+fn realtime_threads(server: &Server) -> Vec<String> {
+    let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.unwrap().path().join("stat")).ok());
+    let name_if_realtime = |stat: String| {
+        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
+        // The policy is field 41, and the name is field 2.
+        (fields.split_whitespace().nth(38)? == REALTIME).then(|| name.to_owned())
+    };
+    stats.filter_map(name_if_realtime).collect()
+}
+
+/// Starts a node through the command `through`, and writes to it. Returns its real-time threads and what it has logged.
+fn priorities(through: &[&str], flags: &[&str]) -> (Vec<String>, String) {
+    let scratch = Scratch::new("priority");
+    let server = Dstore::on(&scratch.directory("data")).flags(&process::SMALL).flags(flags);
+    let server = server.start_through(through, &scratch).unwrap();
+    redis::cmd("SET").arg("key").arg("value").exec(&mut connect(server.address())).unwrap();
+    (realtime_threads(&server), server.stderr())
+}
+
+#[test]
+fn only_the_writer_of_the_log_gets_realtime_priority_and_only_where_that_is_allowed_and_safe() {
+    let is_allowed = Command::new("chrt").args(["--fifo", "1", "true"]).output().unwrap().status.success();
+    let (threads, logged) = priorities(&["env"], &[]);
+    assert_eq!(threads, if is_allowed { &["log-writer"][..] } else { &[] }, "{logged}");
+    assert_eq!(logged.contains("the log's writer has real-time priority"), is_allowed, "{logged}");
+
+    for (through, flags, why) in [
+        (&["env"][..], &["--realtime-writer", "false"][..], "realtime_writer is turned off"),
+        (&["prlimit", "--rttime=200000"], &[], "real-time threads have a time limit"),
+        (&["chrt", "--batch", "0"], &[], "the process was started with a scheduling policy of its own"),
+    ] {
+        let (threads, logged) = priorities(through, flags);
+        assert_eq!(threads, [""; 0], "{logged}");
+        assert!(logged.contains(&format!("the log's writer has ordinary priority: {why}")), "{logged}");
+    }
+}
+
+fn takes_huge_pages(process: &str) -> bool {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap();
+    status.lines().any(|line| line.split_whitespace().eq(["THP_enabled:", "1"]))
+}
+
+#[test]
+fn a_node_takes_huge_pages_only_when_it_has_grown() {
+    let scratch = Scratch::new("huge-pages");
+    let node = Dstore::on(&scratch.directory("data")).flags(&["--memory-bytes-max", "1GiB"]);
+    let server = node.start(&scratch).unwrap();
+    let pid = server.pid().to_string();
+    assert!(!takes_huge_pages(&pid));
+    let mut writer = connect(server.address());
+    for number in 0..2_000 {
+        redis::cmd("SET").arg(number).arg(vec![b'x'; 50_000]).exec(&mut writer).unwrap();
+    }
+    // The node inherits from this process whether it may have them at all.
+    let begun = Instant::now();
+    while takes_huge_pages(&pid) != takes_huge_pages("self") {
+        assert!(begun.elapsed() < PATIENCE, "a node with 100 MB of data refuses huge pages");
+        redis::cmd("PING").exec(&mut writer).unwrap();
+    }
+}
