@@ -40,6 +40,9 @@ fn only_the_writer_of_the_log_gets_realtime_priority_and_only_where_that_is_allo
     let (threads, logged) = priorities(&["env"], &[]);
     assert_eq!(threads, if is_allowed { &["log-writer"][..] } else { &[] }, "{logged}");
     assert_eq!(logged.contains("the log's writer has real-time priority"), is_allowed, "{logged}");
+    if !is_allowed {
+        eprintln!("real-time priority is not tested: this process may not use it");
+    }
 
     for (through, flags, why) in [
         (&["env"][..], &["--realtime-writer", "false"][..], "realtime_writer is turned off"),

@@ -1,7 +1,7 @@
 //! [`HugePages`]: keeps a small node in small pages.
 //!
-//! The allocator asks the kernel for huge pages. Some of them are always mostly empty, which costs about 15 MiB. That pays only if the node is
-//! much larger. So the process refuses huge pages until it has grown.
+//! The allocator asks the kernel for huge pages. Some of them are always mostly empty, which costs about 15 MiB. Only a much larger node
+//! gains from them. So the process refuses them until it has grown. The thread that watches the disk looks at its size once a second.
 
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 

@@ -1,7 +1,7 @@
 //! Real-time priority for the log's writer.
 //!
-//! For each sync, the writer wakes three times and runs for microseconds. All writing clients wait for it. If the processors are busy, an
-//! ordinary thread waits each time until another one has had its turn, often longer than the disk takes.
+//! The writer wakes three times for each sync, and all writing clients wait for it. If the processors are busy, an ordinary thread waits
+//! each time until another one has had its turn, often longer than the disk takes. The price: others wait while it copies large values.
 
 use std::io;
 use std::os::unix::thread::JoinHandleExt;
@@ -24,8 +24,10 @@ pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
         return Err(io::Error::other("real-time threads have a time limit (ulimit -R)"));
     }
     // SAFETY: the call has no pointers.
-    if unsafe { libc::sched_getscheduler(0) } != libc::SCHED_OTHER {
-        return Err(io::Error::other("the process was started with a scheduling policy of its own"));
+    match unsafe { libc::sched_getscheduler(0) } {
+        libc::SCHED_OTHER => {}
+        -1 => return Err(io::Error::last_os_error()),
+        _ => return Err(io::Error::other("the process was started with a scheduling policy of its own")),
     }
     // SAFETY: the structure has only numbers, for which 0 is valid. The handle is borrowed, so the thread is not joined yet.
     let code = unsafe {
@@ -35,7 +37,7 @@ pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
     };
     match code {
         0 => Ok(()),
-        libc::EPERM => Err(io::Error::other("this process may not use real-time priority (ulimit -r)")),
+        libc::EPERM => Err(io::Error::other("real-time priority is not allowed (ulimit -r, or the control group)")),
         code => Err(io::Error::from_raw_os_error(code)),
     }
 }

@@ -95,11 +95,11 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     }
     let open = open_client_ports(&mut event_loop, config, &door, certificates.as_ref())?;
     let mut reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
-    let chores = move |now, level| {
+    let note = move |now, level| {
         reclaimer.note(now, level);
         huge_pages.allow_if_large();
     };
-    let watcher = watch_space(config, &dir, log.clone(), chores, event_loop.mailbox())?;
+    let watcher = watch_space(config, &dir, log.clone(), note, event_loop.mailbox())?;
     stop_on_signal(event_loop.mailbox())?;
     if let Some(path) = config.cluster.secret_file.clone().filter(|_| founded.peer_listen.is_some()) {
         secrets::follow(path, founded.secrets.clone())?;
@@ -209,17 +209,17 @@ fn end_soon(fatal: &Fatal) {
     let _ = std::thread::Builder::new().name("end".to_owned()).spawn(wait);
 }
 
-/// Starts to watch the free space on the disk. The same thread does `chores` after each measurement.
+/// Starts to watch the free space on the disk. The same thread calls `note` after each measurement.
 fn watch_space(
     config: &Config,
     dir: &DataDir,
     log: Arc<dyn Log>,
-    chores: impl FnMut(Instant, Space) + Send + 'static,
+    note: impl FnMut(Instant, Space) + Send + 'static,
     mailbox: Mailbox<Mail>,
 ) -> anyhow::Result<Watcher> {
     let rooms = [dir.log_dir(), dir.engine_dir()];
     let watch = Watch::new(dir.path(), &rooms, config.space, log).context("cannot tell how much room there is")?;
-    Watcher::start(watch, chores, mailbox).context("cannot start the thread that watches the disk")
+    Watcher::start(watch, note, mailbox).context("cannot start the thread that watches the disk")
 }
 
 /// The opened log and data, with the core over them.
@@ -342,7 +342,8 @@ fn open_log(config: &Config, dir: &DataDir) -> anyhow::Result<SegmentLog> {
     // Never reached: the node accepts no more than this itself, plus one entry that passes the limit.
     options.backlog_bytes_max = (config.inflight_bytes_max + config.log_segment_bytes) as u64;
     let log = SegmentLog::open(&dir.log_dir(), &options)?;
-    match log.writer_thread().filter(|_| config.realtime_writer).map(realtime::promote) {
+    let writer = log.writer_thread().context("the log has no thread that writes")?;
+    match config.realtime_writer.then(|| realtime::promote(writer)) {
         Some(Ok(())) => tracing::info!("the log's writer has real-time priority"),
         Some(Err(error)) => tracing::info!("the log's writer has ordinary priority: {error}"),
         None => tracing::info!("the log's writer has ordinary priority: realtime_writer is turned off"),

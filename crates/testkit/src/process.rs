@@ -302,6 +302,10 @@ impl Dstore {
     /// # Errors
     ///
     /// If it refuses to start.
+    ///
+    /// # Panics
+    ///
+    /// If `through` is empty.
     pub fn start_through(&self, through: &[&str], scratch: &Scratch) -> Result<Server, Refused> {
         let (node, mut command) = (self.command(), Command::new(through[0]));
         command.args(&through[1..]).arg(node.get_program()).args(node.get_args());

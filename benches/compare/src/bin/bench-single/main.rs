@@ -49,6 +49,10 @@ const FILL: Load = Load { verb: Verb::Fill(VALUE_BYTES), connections: 50, pipeli
 /// Odd, so that there is one in the middle.
 const ROUNDS: usize = 7;
 
+/// dstore hands its last records to RocksDB by a timer, within a second, and does not tell when. That must count as its time, and
+/// must not disturb the next server.
+const SETTLED_AFTER: Duration = Duration::from_millis(1_200);
+
 /// Blocks synced between two loads, to see what the disk does at the time.
 const PROBES: u32 = 30;
 
@@ -178,8 +182,14 @@ fn dstore_on(data: &Path, scratch: &Scratch, flags: &[&str]) -> anyhow::Result<S
 
 /// Runs a load against a server, with what it spent on it.
 fn measure(load: &Load, during: Duration, server: &Server, seed: u64) -> anyhow::Result<Run> {
+    measure_with_rest(load, during, Duration::ZERO, server, seed)
+}
+
+/// The same, with what the server spends in a rest after the load.
+fn measure_with_rest(load: &Load, during: Duration, rest: Duration, server: &Server, seed: u64) -> anyhow::Result<Run> {
     let before = usage::cpu(&[server.pid()]);
     let figures = load.run(server.address(), during, seed)?;
+    std::thread::sleep(rest);
     Ok(Run::of(figures, usage::cpu(&[server.pid()]) - before))
 }
 
@@ -217,6 +227,10 @@ fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
     let scratch = Scratch::new("bench-single");
     let servers = [dstore(&scratch, &[])?.into(), durable_redis(&scratch).into(), durable_valkey(&scratch)];
     let peers = ["redis, appendfsync always", "valkey, the same, 2 I/O threads"];
+    let measure = |load: &Load, during, server: &Server, seed| {
+        let settles = server.pid() == servers[0].server.pid() && matches!(load.verb, Verb::Set(_) | Verb::Fill(_));
+        measure_with_rest(load, during, if settles { SETTLED_AFTER } else { Duration::ZERO }, server, seed)
+    };
     all_in_turn(0, &servers, |server| measure(&FILL, UNTIL_FILLED, server, 0))?;
     let (mut probe, mut syncs) = (Probe::new(scratch.path())?, Histogram::default());
     let rows: Vec<Row> = rows().into_iter().filter(|row| row.is_among(only)).collect();
@@ -238,9 +252,8 @@ fn side_by_side(rounds: usize, only: &str) -> anyhow::Result<()> {
     println!("{VALUE_BYTES}-byte values, {KEYS} keys, median of {rounds} rounds in alternation");
     // It depends on the rights of whoever runs this, and changes the rate of writes.
     let logged = servers[0].server.stderr();
-    if let Some(priority) = logged.lines().find_map(|line| line.split_once("the log's writer has ")) {
-        println!("dstore writes its log with {}", priority.1);
-    }
+    let priority = logged.lines().find_map(|line| Some(line.split_once("the log's writer has ")?.1));
+    println!("dstore writes its log with {}", priority.unwrap_or("a priority that it does not tell"));
     println!(
         "fdatasync of a block in the same minutes: p50 {:.3} ms, p99 {:.3} ms, {} times",
         syncs.at(0.5),
