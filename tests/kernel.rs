@@ -1,4 +1,4 @@
-//! What a node asks of the kernel, as `/proc` shows it: a priority for the log's writer, and huge pages.
+//! What a node asks of the kernel: a priority for the log's writer, memory, and huge pages.
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
@@ -34,24 +34,42 @@ fn priorities(through: &[&str], flags: &[&str]) -> (Vec<String>, String) {
     (realtime_threads(&server), server.stderr())
 }
 
+fn stays_ordinary(through: &[&str], flags: &[&str], why: &str) {
+    let (threads, logged) = priorities(through, flags);
+    assert_eq!(threads, [""; 0], "{logged}");
+    assert!(logged.contains(&format!("the log's writer has ordinary priority: {why}")), "{logged}");
+}
+
 #[test]
 fn only_the_writer_of_the_log_gets_realtime_priority_and_only_where_that_is_allowed_and_safe() {
-    let is_allowed = Command::new("chrt").args(["--fifo", "1", "true"]).output().unwrap().status.success();
-    let (threads, logged) = priorities(&["env"], &[]);
-    assert_eq!(threads, if is_allowed { &["log-writer"][..] } else { &[] }, "{logged}");
-    assert_eq!(logged.contains("the log's writer has real-time priority"), is_allowed, "{logged}");
-    if !is_allowed {
-        eprintln!("real-time priority is not tested: this process may not use it");
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let processors = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap().trim();
+    let first = processors.split([',', '-']).next().unwrap();
+    stays_ordinary(&["taskset", "--cpu-list", first], &[], "there is only one processor");
+    stays_ordinary(&["env"], &["--realtime-writer", "false"], "realtime_writer is turned off");
+    if std::thread::available_parallelism().unwrap().get() == 1 {
+        return eprintln!("real-time priority is not tested: there is only one processor");
     }
+    stays_ordinary(&["prlimit", "--rttime=200000"], &[], "real-time threads have a time limit");
+    stays_ordinary(&["chrt", "--batch", "0"], &[], "the process was started with a scheduling policy of its own");
+    if !Command::new("chrt").args(["--fifo", "1", "true"]).output().unwrap().status.success() {
+        stays_ordinary(&["env"], &[], "real-time priority is not allowed here");
+        return eprintln!("real-time priority is not tested: this process may not use it");
+    }
+    let (threads, logged) = priorities(&["env"], &[]);
+    assert_eq!(threads, ["log-writer"], "{logged}");
+    assert!(logged.contains("the log's writer has real-time priority"), "{logged}");
+}
 
-    for (through, flags, why) in [
-        (&["env"][..], &["--realtime-writer", "false"][..], "realtime_writer is turned off"),
-        (&["prlimit", "--rttime=200000"], &[], "real-time threads have a time limit"),
-        (&["chrt", "--batch", "0"], &[], "the process was started with a scheduling policy of its own"),
-    ] {
-        let (threads, logged) = priorities(through, flags);
-        assert_eq!(threads, [""; 0], "{logged}");
-        assert!(logged.contains(&format!("the log's writer has ordinary priority: {why}")), "{logged}");
+#[test]
+fn a_node_warns_if_its_budget_exceeds_the_memory() {
+    let mebibytes =
+        fs::read_to_string("/proc/meminfo").unwrap().split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024;
+    for (budget, warns) in [(64, false), (mebibytes + 1, true)] {
+        let scratch = Scratch::new("budget");
+        let node = Dstore::on(&scratch.directory("data")).flags(&["--memory-bytes-max", &format!("{budget}MiB")]);
+        let logged = node.start(&scratch).unwrap().stderr();
+        assert_eq!(logged.contains("WARN memory_bytes_max is more than"), warns, "{logged}");
     }
 }
 

@@ -19,6 +19,10 @@ const PRIORITY: libc::c_int = 1;
 /// That is not allowed, or not safe. The thread runs as before.
 #[allow(unsafe_code)] // none of our libraries has a safe form
 pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
+    // While it copies a large value, no client would be served.
+    if std::thread::available_parallelism()?.get() == 1 {
+        return Err(io::Error::other("there is only one processor"));
+    }
     // The kernel kills a process whose real-time thread runs for that long without a pause.
     if getrlimit(Resource::Rttime).current.is_some() {
         return Err(io::Error::other("real-time threads have a time limit (ulimit -R)"));
@@ -37,7 +41,9 @@ pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
     };
     match code {
         0 => Ok(()),
-        libc::EPERM => Err(io::Error::other("real-time priority is not allowed (ulimit -r, or the control group)")),
+        libc::EPERM => {
+            Err(io::Error::other("real-time priority is not allowed here; LimitRTPRIO=1 of systemd allows it"))
+        }
         code => Err(io::Error::from_raw_os_error(code)),
     }
 }

@@ -33,6 +33,7 @@ use crate::host::Process;
 use crate::huge_pages::HugePages;
 use crate::identity::node_text;
 use crate::machine::Machine;
+use crate::memory;
 use crate::random;
 use crate::realtime;
 use crate::reclaim::Reclaimer;
@@ -243,6 +244,10 @@ fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) ->
     phases.end("state");
     let memory = ByteSize(config.memory_bytes_max as u64);
     tracing::info!("opened in {}; {}; memory_bytes_max is {memory}", phases.text(), replay.text());
+    if let Some(available) = memory::available().filter(|available| available.bytes < memory.0) {
+        let mib = available.bytes >> 20;
+        tracing::warn!("memory_bytes_max is more than the {mib} MiB that there are: the kernel may end this node");
+    }
     // At the first start there was no data to protect yet.
     if let Some(mode) = dir.was_open().filter(|_| dir.incarnation().0 > 1) {
         tracing::warn!("other users could read {} (mode {mode:04o}) until now: its mode is 0700", dir.path().display());

@@ -38,7 +38,7 @@ pub struct Settings {
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<LogLevel>,
 
-    /// Memory of the node. The cache of records gets 3/8 of the first GiB and 5/8 of the rest. [default: a quarter of the machine's, or of the container's]
+    /// Memory of the node. The cache of records gets 3/8 of the first GiB and 5/8 of the rest. [default: a quarter of the machine's or the container's, at most 16GiB]
     #[arg(long, value_name = "SIZE")]
     pub memory_bytes_max: Option<ByteSize>,
 
