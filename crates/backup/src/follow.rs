@@ -55,10 +55,12 @@ pub fn follow(
         archive: Archive::new(files.clone(), &backup.cluster, range.range),
     };
     let mut tails: Vec<Tail> = backup.ranges.iter().map(tail).collect();
+    let mut has_tried = false;
     let followed = taker.persist(Duration::MAX, |taker| {
         // After a failure, which may be the end of the cluster.
         tails.iter_mut().try_for_each(|tail| tail.archive.store())?;
-        if is_over.load(Ordering::Relaxed) {
+        // The first attempt is made in any case: writes may have been acknowledged between the backup and the request to stop.
+        if std::mem::replace(&mut has_tried, true) && is_over.load(Ordering::Relaxed) {
             return Ok(Followed::Stopped);
         }
         let (node, id, mut client) = taker.connect()?;
