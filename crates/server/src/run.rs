@@ -13,7 +13,7 @@ use dstore_driver::{
 };
 use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
-use dstore_node::{Facts, Node, NodeLimits, NodeParts, Space};
+use dstore_node::{Facts, Node, NodeLimits, NodeParts};
 use dstore_rpc::driver::Rpc;
 use dstore_storage::{Log, SegmentLog, SegmentOptions};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
@@ -60,7 +60,7 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 pub fn run(config: &Config) -> anyhow::Result<()> {
     space::make_way(&config.data_dir);
     let shares = descriptors::share_out(config, PLACES_BESIDE_CLIENTS + WATCHERS_MAX)?;
-    let mut huge_pages = HugePages::put_off();
+    let huge_pages = HugePages::put_off();
     let config = &Config { clients_max: shares.clients, ..config.clone() };
     let dir = DataDir::open(&config.data_dir)?;
     listeners(config).into_iter().try_for_each(|(_, address)| check_port(address))?;
@@ -95,12 +95,8 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
             .with_context(|| format!("cannot listen for peers on {address}"))?;
     }
     let open = open_client_ports(&mut event_loop, config, &door, certificates.as_ref())?;
-    let mut reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
-    let note = move |now, level| {
-        reclaimer.note(now, level);
-        huge_pages.allow_if_large();
-    };
-    let watcher = watch_space(config, &dir, log.clone(), note, event_loop.mailbox())?;
+    let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
+    let watcher = watch_space(config, &dir, log.clone(), reclaimer, huge_pages, event_loop.mailbox())?;
     stop_on_signal(event_loop.mailbox())?;
     if let Some(path) = config.cluster.secret_file.clone().filter(|_| founded.peer_listen.is_some()) {
         secrets::follow(path, founded.secrets.clone())?;
@@ -210,16 +206,21 @@ fn end_soon(fatal: &Fatal) {
     let _ = std::thread::Builder::new().name("end".to_owned()).spawn(wait);
 }
 
-/// Starts to watch the free space on the disk. The same thread calls `note` after each measurement.
+/// Starts to watch the free space on the disk. The same thread decides about huge pages.
 fn watch_space(
     config: &Config,
     dir: &DataDir,
     log: Arc<dyn Log>,
-    note: impl FnMut(Instant, Space) + Send + 'static,
+    mut reclaimer: Reclaimer,
+    mut huge_pages: HugePages,
     mailbox: Mailbox<Mail>,
 ) -> anyhow::Result<Watcher> {
     let rooms = [dir.log_dir(), dir.engine_dir()];
     let watch = Watch::new(dir.path(), &rooms, config.space, log).context("cannot tell how much room there is")?;
+    let note = move |now, level| {
+        reclaimer.note(now, level);
+        huge_pages.allow_if_large();
+    };
     Watcher::start(watch, note, mailbox).context("cannot start the thread that watches the disk")
 }
 
