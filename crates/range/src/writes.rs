@@ -81,6 +81,11 @@ impl Writes {
         self.waiting.front().filter(|_| self.held.is_none()).map(|write| write.since)
     }
 
+    /// The payload of the largest write.
+    pub(crate) fn largest_bytes(&self) -> usize {
+        self.waiting.iter().map(|write| write.bytes).max().unwrap_or(0)
+    }
+
     /// Total payload that was submitted and is not durable.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes

@@ -12,8 +12,8 @@
 //!
 //! What must hold:
 //!
-//! 1. A disk is *stalled* when its oldest write has been in progress for longer than a limit. It stays stalled until no
-//!    write has been that old for a while. Otherwise a merely slow disk would make leadership flap.
+//! 1. A disk is *stalled* when its oldest write has been in progress for longer than a limit, which grows with the largest write.
+//!    It stays stalled until no write has been that old for a while. Otherwise a merely slow disk would make leadership flap.
 //! 2. A leader refuses writes that grow the data ([`CommandFlags::DENYOOM`]) while its own disk is [`Space::Low`] and no other
 //!    node takes over, or while fewer voters than a quorum have space. Reads, deletes and the removal of expired keys continue.
 //! 3. A follower at [`Space::Critical`] drops entries that grow the data; to consensus this looks like message loss. It
@@ -35,6 +35,9 @@ use dstore_wire::messages::{REPORT, Report};
 use super::Governor;
 use crate::disk::{DiskStatus, Heard, Served, Space, Stall};
 use crate::output::Output;
+
+/// A large write may take so much longer for each MiB. A healthy disk is faster than that, and another leader would need as long.
+const TIME_PER_MEBIBYTE: Duration = Duration::from_millis(25);
 
 /// Interval between disk reports while nothing changes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -136,8 +139,11 @@ impl<E: Engine> Governor<E> {
 
     /// Detects that the disk has stalled, and that it has recovered.
     fn watch_writes(&mut self, now: Now) {
+        // A small write may share its sync with a large one, also of another range.
+        let mebibytes = self.ranges.iter().map(|here| here.largest_write_bytes() >> 20).max().unwrap_or(0);
+        let allowed = self.limits.disk_stall + TIME_PER_MEBIBYTE * u32::try_from(mebibytes).unwrap_or(u32::MAX);
         let oldest = self.ranges.iter().filter_map(|here| here.oldest_write()).min();
-        let late = oldest.filter(|since| now.mono.since(*since) > self.limits.disk_stall);
+        let late = oldest.filter(|since| now.mono.since(*since) > allowed);
         // If only this loop was delayed, the completion of the write is already queued. So a write must be overdue at two checks in a row.
         let before = std::mem::replace(&mut self.disk.late, late);
         let late = late.filter(|_| before == late);

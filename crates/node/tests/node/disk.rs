@@ -399,3 +399,20 @@ fn a_node_alone_waits_for_its_disk_and_says_so() {
     driver.pass(50);
     assert!(!driver.node.status().unwrap().disk.stalled);
 }
+
+#[test]
+fn writes_may_take_longer_while_a_large_one_is_among_them() {
+    // The limit is 300 ms, and 75 more for 3 MiB.
+    for (ms, is_stalled) in [(310, false), (380, true)] {
+        let mut driver = Driver::new();
+        let (small, large) = (driver.connect(), driver.connect());
+        driver.settle(small, "SET k v");
+        driver.call(small, "SET k w");
+        driver.request_args(large, vec!["SET".into(), "large".into(), vec![b'x'; 3 << 20].into()]);
+        driver.end_turn();
+        driver.pass(ms);
+        // A write must be overdue at two checks in a row.
+        driver.pass(50);
+        assert_eq!(driver.node.status().unwrap().disk.stalled, is_stalled, "after {ms} ms");
+    }
+}

@@ -310,6 +310,11 @@ impl<E: Engine> Range<E> {
         self.writes.bytes()
     }
 
+    /// Bytes of the largest log write that is not durable.
+    pub fn largest_write_bytes(&self) -> usize {
+        self.writes.largest_bytes()
+    }
+
     /// Submission time of the oldest log write that is not durable.
     pub fn oldest_write(&self) -> Option<Time> {
         self.writes.oldest()
