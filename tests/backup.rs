@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
@@ -189,6 +189,47 @@ fn date(ms: u64) -> String {
     format!("{}.{:03}", text.trim(), ms % 1000)
 }
 
+/// Starts `dstore backup --follow`, and waits until it has taken its backup.
+fn follow(backups: &str, nodes: &str) -> Child {
+    let mut following = dstore(&["backup", backups, "--connect", nodes, "--follow"]);
+    let mut following = following.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(following.stdout.as_mut().unwrap()).lines();
+    if !lines.any(|line| line.unwrap().starts_with("archiving")) {
+        panic!("{:?}", following.wait_with_output());
+    }
+    following
+}
+
+#[test]
+fn a_stopped_backup_archives_the_last_writes_or_says_that_it_could_not() {
+    for nodes_return in [true, false] {
+        let mut cluster = Plan::new("backup-stop").flags(&FILES).start();
+        let backups = cluster.scratch().path().join("backups").to_str().unwrap().to_owned();
+        let following = follow(&backups, &cluster.address(0).to_string());
+        // It has a connection now, which will be broken when it sees the request to stop.
+        cluster.wait("the archived log", |_| Path::new(&backups).join("log").is_dir().then_some(()));
+        send(Signal::STOP, following.id());
+        redis::cmd("SET").arg("last").arg("write").exec(&mut connect(cluster.address(0))).unwrap();
+        cluster.kill_all();
+        if nodes_return {
+            cluster.start_all();
+            cluster.wait_all_equal();
+        }
+        send(Signal::TERM, following.id());
+        send(Signal::CONT, following.id());
+        let output = following.wait_with_output().unwrap();
+        if !nodes_return {
+            refused(&output, "stopped without the last writes: those after 20");
+            continue;
+        }
+        assert!(output.status.success(), "{output:?}");
+        let data = cluster.scratch().path().join("restored");
+        run(&mut dstore(&["restore", &backups, "--data-dir", data.to_str().unwrap()]), b"");
+        let node = Dstore::on(&data).flags(&FILES).start(cluster.scratch()).unwrap();
+        assert_eq!(redis::cmd("GET").arg("last").query(&mut connect(node.address())), Ok(Some("write".to_owned())));
+    }
+}
+
 #[test]
 fn a_cluster_is_restored_as_it_was_at_a_time_between_backups() {
     let mut cluster = Plan::new("backup-log").flags(&FILES).start();
@@ -206,10 +247,7 @@ fn a_cluster_is_restored_as_it_was_at_a_time_between_backups() {
         date(now)
     };
     write(&cluster, 0..10);
-    let mut following = dstore(&["backup", &backups, "--connect", &nodes, "--follow"]);
-    let mut following = following.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().starts_with("archiving")));
+    let following = follow(&backups, &nodes);
     write(&cluster, 10..100);
     let leader = cluster.leader();
     cluster.kill(leader);
@@ -218,7 +256,8 @@ fn a_cluster_is_restored_as_it_was_at_a_time_between_backups() {
     let later = write(&cluster, 200..250);
     write(&cluster, 250..300);
     send(Signal::TERM, following.id());
-    assert!(following.wait().unwrap().success());
+    let output = following.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
     cluster.kill_all();
 
     let restored = |name: &str, more: &[&str]| {

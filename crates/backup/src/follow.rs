@@ -19,14 +19,21 @@ use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, Taker, num
 
 /// Pause between two looks at the log. So much may be lost if the whole cluster is.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
+/// After the request to stop, new attempts begin for so long. That is enough for an election.
+const LAST_ATTEMPTS_FOR: Duration = Duration::from_secs(5);
 /// While nothing is written, the archive notes this once in such a time.
 const IDLE_FRAME_MS: u64 = 10_000;
 
 /// How archiving the log has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
-    /// It was stopped.
+    /// It was stopped, and everything that was acknowledged before is archived.
     Stopped,
+    /// It was stopped, and the last attempts failed.
+    Incomplete {
+        /// Everything is archived that was acknowledged until this time, in milliseconds since the Unix epoch.
+        covered_ms: u64,
+    },
     /// The cluster does not have the next entries any more: another backup is needed.
     Lost,
 }
@@ -55,13 +62,14 @@ pub fn follow(
         archive: Archive::new(files.clone(), &backup.cluster, range.range),
     };
     let mut tails: Vec<Tail> = backup.ranges.iter().map(tail).collect();
-    let mut has_tried = false;
+    let mut stopped_at = None;
     let followed = taker.persist(Duration::MAX, |taker| {
         // After a failure, which may be the end of the cluster.
         tails.iter_mut().try_for_each(|tail| tail.archive.store())?;
-        // The first attempt is made in any case: writes may have been acknowledged between the backup and the request to stop.
-        if std::mem::replace(&mut has_tried, true) && is_over.load(Ordering::Relaxed) {
-            return Ok(Followed::Stopped);
+        if is_over.load(Ordering::Relaxed) && stopped_at.get_or_insert_with(Instant::now).elapsed() >= LAST_ATTEMPTS_FOR
+        {
+            let covered_ms = tails.iter().map(|tail| tail.covered_ms).min().unwrap_or(0);
+            return Ok(Followed::Incomplete { covered_ms: covered_ms.max(backup.began_ms) });
         }
         let (node, id, mut client) = taker.connect()?;
         if id != backup.cluster {

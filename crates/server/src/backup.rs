@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{Cluster, Followed, Look, Manifest, Place, Progress, Store, Taken, Use, follow, take};
 use dstore_storage::date::time;
@@ -158,6 +158,9 @@ impl Taking {
             drop(line);
             match followed {
                 Followed::Stopped => return Ok(()),
+                Followed::Incomplete { covered_ms } => {
+                    bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
+                }
                 Followed::Lost => {
                     is_taken.store(true, Ordering::Relaxed);
                     say("the cluster does not have the next part of its log any more: a new backup follows\n")
