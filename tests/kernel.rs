@@ -62,14 +62,14 @@ fn only_the_writer_of_the_log_gets_realtime_priority_and_only_where_that_is_allo
 }
 
 #[test]
-fn a_node_warns_if_its_budget_exceeds_the_memory() {
+fn a_node_warns_if_its_budget_leaves_too_little_memory() {
     let mebibytes =
         fs::read_to_string("/proc/meminfo").unwrap().split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024;
-    for (budget, warns) in [(64, false), (mebibytes + 1, true)] {
+    for (budget, warns) in [(64, false), (mebibytes * 9 / 10, true)] {
         let scratch = Scratch::new("budget");
         let node = Dstore::on(&scratch.directory("data")).flags(&["--memory-bytes-max", &format!("{budget}MiB")]);
         let logged = node.start(&scratch).unwrap().stderr();
-        assert_eq!(logged.contains("WARN memory_bytes_max is more than"), warns, "{logged}");
+        assert_eq!(logged.contains("WARN memory_bytes_max is too high"), warns, "{logged}");
     }
 }
 

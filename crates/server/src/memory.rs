@@ -11,11 +11,28 @@ const SHARE_MAX: u64 = 16 << 30;
 /// The default where the kernel does not say how much memory there is.
 const SHARE_OF_UNKNOWN: u64 = 512 << 20;
 
+/// Memory that a node needs besides `memory_bytes_max`: the program, the newest log entries, messages for peers.
+const BESIDES_BYTES: u64 = 128 << 20;
+
 /// See the [module](self).
 pub(crate) struct Available {
     pub(crate) bytes: u64,
     /// A control group has less than the machine.
     pub(crate) is_limited: bool,
+}
+
+impl Available {
+    /// What to do, if a node with this `memory_bytes_max` may run out of memory.
+    pub(crate) fn advice_on(&self, budget: u64) -> Option<String> {
+        if budget + budget / 4 + BESIDES_BYTES <= self.bytes {
+            return None;
+        }
+        let fitting = self.bytes.saturating_sub(BESIDES_BYTES) * 3 / 4;
+        let remedy =
+            if fitting < SHARE_MIN { "give it more memory".to_owned() } else { format!("set {}MiB", fitting >> 20) };
+        let need = format!("a node needs up to 1.25 times memory_bytes_max plus {} MiB", BESIDES_BYTES >> 20);
+        Some(format!("{need}, and the kernel ends it when there is no more: {remedy}"))
+    }
 }
 
 /// The memory that this process has now.

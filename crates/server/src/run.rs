@@ -245,9 +245,8 @@ fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) ->
     phases.end("state");
     let memory = ByteSize(config.memory_bytes_max as u64);
     tracing::info!("opened in {}; {}; memory_bytes_max is {memory}", phases.text(), replay.text());
-    if let Some(available) = memory::available().filter(|available| available.bytes < memory.0) {
-        let mib = available.bytes >> 20;
-        tracing::warn!("memory_bytes_max is more than the {mib} MiB that there are: the kernel may end this node");
+    if let Some(advice) = memory::available().and_then(|available| available.advice_on(memory.0)) {
+        tracing::warn!("memory_bytes_max is too high for this machine or container; {advice}");
     }
     // At the first start there was no data to protect yet.
     if let Some(mode) = dir.was_open().filter(|_| dir.incarnation().0 > 1) {

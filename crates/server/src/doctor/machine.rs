@@ -5,14 +5,12 @@ use std::time::{Duration, Instant, SystemTime};
 use indicatif::HumanBytes;
 
 use super::finding::Finding;
-use crate::config::{ByteSize, Config};
+use crate::config::Config;
 use crate::descriptors;
 use crate::memory::{self, Available, read};
 
 /// A clock that moves by more while this command runs was set.
 const STEP_MIN: Duration = Duration::from_millis(50);
-/// Memory that a node needs besides `memory_bytes_max`: the program, the newest log entries, messages for peers.
-const MEMORY_BESIDES: u64 = 128 << 20;
 /// What fewer places for waiting connections mean is noticed when many clients connect at once.
 const WAITING_CONNECTIONS_MIN: u64 = 1024;
 
@@ -87,16 +85,10 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
 fn judge_memory(configured: u64, available: &Available) -> Finding {
     const WHAT: &str = "memory";
     let whose = if available.is_limited { "that its control group may use" } else { "of this machine" };
-    let available = available.bytes;
-    let found = format!("{} (memory_bytes_max) of {} {whose}", HumanBytes(configured), HumanBytes(available));
-    if configured + configured / 4 + MEMORY_BESIDES > available {
-        let advice = format!(
-            "a node needs up to a quarter more than memory_bytes_max, and the kernel ends it when there is no more: set {}",
-            ByteSize((available.saturating_sub(MEMORY_BESIDES) * 3 / 4) >> 20 << 20)
-        );
-        Finding::wrong(WHAT, found, advice)
-    } else {
-        Finding::good(WHAT, found)
+    let found = format!("{} (memory_bytes_max) of {} {whose}", HumanBytes(configured), HumanBytes(available.bytes));
+    match available.advice_on(configured) {
+        Some(advice) => Finding::wrong(WHAT, found, advice),
+        None => Finding::good(WHAT, found),
     }
 }
 
@@ -173,6 +165,8 @@ mod tests {
         let contained = judge_memory(4 * gib, &Available { bytes: 4 * gib, is_limited: true });
         assert_eq!(contained.found, "4.00 GiB (memory_bytes_max) of 4.00 GiB that its control group may use");
         assert!(contained.advice.ends_with("set 2976MiB"), "{}", contained.advice);
+        let tiny = judge_memory(64 << 20, &Available { bytes: 128 << 20, is_limited: true });
+        assert!(tiny.advice.ends_with("give it more memory"), "{}", tiny.advice);
     }
 
     #[test]
