@@ -16,7 +16,8 @@
 //! the simulator on simulated sockets, disks and clocks. The differences are in a [`Platform`], a type parameter.
 //!
 //! Invariants: everything here runs on the loop's thread and never blocks, neither on a disk nor on a peer; a [`Job`]
-//! does that. Time is an argument or [`Platform::now`].
+//! does that. The one exception is a rest of less than a millisecond under heavy load (`pace.rs`).
+//! Time is an argument or [`Platform::now`].
 //!
 //! Read [`Driver`] first, then [`Platform`].
 
@@ -30,6 +31,7 @@ mod handshakes;
 mod job;
 mod mail;
 mod names;
+mod pace;
 #[cfg(feature = "planted")]
 mod planted;
 mod platform;

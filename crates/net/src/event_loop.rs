@@ -115,9 +115,13 @@ impl<A: Application> EventLoop<A> {
             self.driver.guard_app(|app, net| app.on_start(net));
             self.driver.settle()?;
         }
+        let rest = self.driver.net.rest.take();
         if self.has_events() {
             self.driver.net.tick();
         } else {
+            if let Some(time) = rest.filter(|_| !self.has_work()) {
+                self.driver.net.poller.rest(time);
+            }
             self.wait(wait)?;
         }
         self.driver.net.turn_bytes = 0;

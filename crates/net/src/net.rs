@@ -172,6 +172,8 @@ pub struct Net<A: Application> {
     pub(crate) gathered_bytes: u64,
     /// Bytes read in this turn.
     pub(crate) turn_bytes: usize,
+    /// See [`Net::rest`].
+    pub(crate) rest: Option<Duration>,
     /// Read buffer shared by all connections; taken out while in use.
     pub(crate) scratch: Vec<u8>,
     pub(crate) ahead: Ahead,
@@ -207,6 +209,7 @@ impl<A: Application> Net<A> {
             spare: Spare::default(),
             gathered_bytes: 0,
             turn_bytes: 0,
+            rest: None,
             scratch,
             ahead: Ahead::default(),
             tls_buffers: Buffers::default(),
@@ -223,6 +226,12 @@ impl<A: Application> Net<A> {
     /// The current time: sampled at the start of the turn and after each read. Constant within a callback.
     pub fn now(&self) -> Instant {
         self.now
+    }
+
+    /// The loop rests for so long after this turn, unless connections have work left. Events, mail and timers wait meanwhile, and
+    /// are then served in one turn. That saves wake-ups if input trickles in which is not urgent.
+    pub fn rest(&mut self, time: Duration) {
+        self.rest = Some(time);
     }
 
     /// The mailbox through which other threads reach this loop.

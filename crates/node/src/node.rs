@@ -313,7 +313,7 @@ impl<E: Engine> Node<E> {
         } else {
             Refused::NotLeader
         };
-        let result = Ok(Executed::refusal(refused).encode_to_vec().into());
+        let result = Ok(Executed::refusal(refused));
         self.governor.outputs.push_back(Output::Answer { request, result });
         Ok(())
     }
@@ -510,7 +510,7 @@ impl<E: Engine> Node<E> {
             let output = match output {
                 FromRange::Outcome(Outcome { reply_to: ReplyTo::Peer(request), batch, result }) => {
                     let executed = result.map_or_else(Executed::refusal, |done| Executed::of(&batch, &done));
-                    Output::Answer { request, result: Ok(executed.encode_to_vec().into()) }
+                    Output::Answer { request, result: Ok(executed) }
                 }
                 FromRange::Outcome(Outcome { reply_to, batch, result }) => {
                     self.tell_outcome(now, reply_to, batch.first, result);

@@ -2,7 +2,7 @@
 //!
 //! A fast disk syncs again and again for a few commands each, and every sync costs as much processor time as several commands.
 //! Clients that were just answered mostly write again at once. So an entry waits for two thirds of the recent writers.
-//! PostgreSQL's `commit_siblings` has the same purpose.
+//! Of several hundred, it waits for half, so that the others fill the next entry. PostgreSQL's `commit_siblings` has the same purpose.
 //!
 //! Sometimes writers go in *parts* instead, so that one part is served while another is synced. Large writes take long enough for that to
 //! pay. So do small ones in a range without other voters, where an entry costs no messages. The numbers of parts are from measurements.
@@ -14,8 +14,11 @@ use std::time::Duration;
 
 use dstore_raft::Time;
 
-/// With so many writers in an entry, the cost of its sync hardly matters.
-const WANTED_MAX: usize = 128;
+/// An entry waits for no more writers than this, unless that is less than half of them.
+const WANTED_USUAL_MAX: usize = 128;
+
+/// More writers take longer to come. An entry waits the usual time for each [`WANTED_USUAL_MAX`] recent writers, at most so many times.
+const PATIENCE_MAX: usize = 5;
 
 /// More writers than this do not go in parts. The gain was measured with 50.
 const PARTED_WRITERS_MAX: usize = 256;
@@ -33,7 +36,7 @@ const FORGETS_ONE_IN: usize = 16;
 /// A wait in vain is paid off after so many times its length.
 const PAID_AFTER: u32 = 30;
 
-/// There are no waits while more than this is to be paid off.
+/// There are no waits while more than this is to be paid off. It grows with the [patience](Crowd::patience).
 const DEBT_MAX: Duration = Duration::from_millis(100);
 
 /// See the [module](self).
@@ -80,9 +83,14 @@ impl Crowd {
 
     /// How many batches an entry should have, and the time of the last commit. None if entries should not wait.
     pub(crate) fn wanted(&self) -> Option<(usize, Time)> {
-        let may_wait = self.writers >= self.writers_min && self.paid_at <= self.committed_at + DEBT_MAX;
+        let may_wait = self.writers >= self.writers_min && self.paid_at <= self.committed_at + self.patience(DEBT_MAX);
         let wanted = self.parts().map_or(self.writers * 2 / 3, |parts| (self.writers / parts).max(1));
-        may_wait.then(|| (wanted.min(WANTED_MAX), self.committed_at))
+        may_wait.then(|| (wanted.min(WANTED_USUAL_MAX.max(self.writers / 2)), self.committed_at))
+    }
+
+    /// How long an entry waits for the wanted batches, if `usual` is the time for few writers.
+    pub(crate) fn patience(&self, usual: Duration) -> Duration {
+        usual * (self.writers / WANTED_USUAL_MAX).clamp(1, PATIENCE_MAX) as u32
     }
 
     /// The open entry stays open.
@@ -90,8 +98,9 @@ impl Crowd {
         self.waits_since.get_or_insert(now);
     }
 
-    /// The open entry has waited as long as it may.
-    pub(crate) fn give_up(&mut self, now: Time, waited_max: Duration) {
+    /// The open entry has waited as long as it may: see [`Crowd::patience`].
+    pub(crate) fn give_up(&mut self, now: Time, usual: Duration) {
+        let waited_max = self.patience(usual);
         let waited = self.waits_since.take().map_or(Duration::ZERO, |since| now.since(since).min(waited_max));
         (self.writers, self.paid_at) = (0, self.paid_at.max(now) + waited * PAID_AFTER);
     }
@@ -112,6 +121,16 @@ mod tests {
         assert_eq!(crowd.wanted(), Some((16, now)));
         (0..20).for_each(|_| crowd.note_commit(now, 15));
         assert_eq!(crowd.wanted(), None);
+    }
+
+    #[test]
+    fn an_entry_waits_longer_for_half_of_a_large_crowd() {
+        for (writers, wanted, patience_ms) in [(150, 100, 2), (250, 128, 2), (400, 200, 6), (10_000, 5_000, 10)] {
+            let (mut crowd, now) = (Crowd::new(16), Time::from_millis(1));
+            crowd.note_commit(now, writers);
+            assert_eq!(crowd.wanted(), Some((wanted, now)));
+            assert_eq!(crowd.patience(Duration::from_millis(2)), Duration::from_millis(patience_ms));
+        }
     }
 
     #[test]

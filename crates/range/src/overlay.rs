@@ -120,6 +120,10 @@ impl Overlay {
 
     /// Removes the effects of entry `index`, whose operations were `ops`: the engine has them now.
     pub(crate) fn applied(&mut self, index: LogIndex, ops: &[WriteOp]) {
+        // As on every follower.
+        if self.is_empty() {
+            return;
+        }
         for op in ops {
             match op {
                 WriteOp::Put { key, .. } | WriteOp::Delete { key } => {

@@ -70,6 +70,9 @@ const ONE: u32 = 1;
 const BLOCK: u32 = 2;
 const WATCH: u32 = 3;
 
+/// The most common [`Executed`], encoded.
+const ONLY_OK: &[u8] = b"\x0a\x09\x08\x01\x12\x05+OK\r\n";
+
 /// A piece of work.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct WireItem {
@@ -219,15 +222,22 @@ fn done_to_wire(version: ProtocolVersion, done: &Done) -> WireDone {
 }
 
 impl Executed {
-    /// The answer with the results of a batch.
-    pub fn of(batch: &Batch, done: &[Done]) -> Executed {
-        let done = batch.items.iter().zip(done).map(|(item, done)| done_to_wire(item.version, done)).collect();
-        Executed { done, refused: Refused::No as i32 }
+    /// Encodes the answer with the results of a batch.
+    pub fn of(batch: &Batch, done: &[Done]) -> Bytes {
+        Executed::encoded(done, batch.items.iter().map(|item| item.version))
     }
 
-    /// The answer of a leader that refused.
-    pub fn refusal(why: Refused) -> Executed {
-        Executed { done: Vec::new(), refused: why as i32 }
+    fn encoded(done: &[Done], versions: impl Iterator<Item = ProtocolVersion>) -> Bytes {
+        if let [Done::Reply(Reply::Simple("OK"))] = done {
+            return Bytes::from_static(ONLY_OK);
+        }
+        let done = versions.zip(done).map(|(version, done)| done_to_wire(version, done)).collect();
+        Executed { done, refused: Refused::No as i32 }.encode_to_vec().into()
+    }
+
+    /// Encodes the answer of a leader that refused.
+    pub fn refusal(why: Refused) -> Bytes {
+        Executed { done: Vec::new(), refused: why as i32 }.encode_to_vec().into()
     }
 
     /// The results. `None` if this version cannot read them.
@@ -246,8 +256,7 @@ impl Executed {
 
     /// Encodes one result for a request record; see [`Executed::from_memory`].
     pub fn single(version: ProtocolVersion, done: &Done) -> Bytes {
-        let done = vec![done_to_wire(version, done)];
-        Executed { done, refused: Refused::No as i32 }.encode_to_vec().into()
+        Executed::encoded(std::slice::from_ref(done), std::iter::once(version))
     }
 
     /// Decodes a result encoded by [`Executed::single`].
@@ -263,6 +272,12 @@ mod tests {
     fn command(line: &str) -> Command {
         let args: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         Command { spec: resolve(&args).unwrap(), args, db: 3, user: Some(Bytes::from_static(b"ann")) }
+    }
+
+    #[test]
+    fn the_most_common_answer_is_encoded_like_any_other() {
+        let encoded = |reply| Executed::single(ProtocolVersion::Resp3, &Done::Reply(reply));
+        assert_eq!(encoded(Reply::OK), encoded(Reply::Encoded(Bytes::from_static(b"+OK\r\n"))));
     }
 
     #[test]
@@ -287,7 +302,7 @@ mod tests {
             Done::Block(Some(vec![Reply::Null, Reply::Integer(1)])),
             Done::Versions(vec![4, 0]),
         ];
-        let answer = Executed::of(&batch, &done).encode_to_vec();
+        let answer = Executed::of(&batch, &done);
         let read = Executed::decode(&answer[..]).unwrap().done().unwrap();
         let raw = |text: &'static str| Reply::Encoded(Bytes::from_static(text.as_bytes()));
         let expected = [

@@ -40,7 +40,8 @@ pub struct NodeLimits {
     pub gathered_bytes_max: usize,
     /// The same, including records that were replaced since. The log has to keep all of them.
     pub gathered_written_bytes_max: usize,
-    /// An entry collects commands for at most this long after the proposal of the one before it, and again after its commit.
+    /// An entry collects commands for at most this long after the proposal of the one before it, and again after its commit. With
+    /// hundreds of writers, up to five times as long.
     pub group_commit_max: Duration,
     /// With fewer clients writing at the same time, an entry never waits after that commit.
     pub group_commit_writers_min: usize,

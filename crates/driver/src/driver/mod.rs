@@ -33,6 +33,7 @@ use crate::fatal::Fatal;
 use crate::handshakes::Handshakes;
 use crate::job::Job;
 use crate::mail::Mail;
+use crate::pace::Pace;
 use crate::platform::Platform;
 use crate::ports;
 use crate::presence::Presence;
@@ -67,6 +68,7 @@ pub struct Driver<P: Platform> {
     pub(crate) budget: Budget,
     /// Client requests in this turn.
     pub(crate) requests: usize,
+    pace: Pace,
     /// The time of the last read, by the loop's clock and by the core's.
     pub(crate) read_time: Option<(Instant, Now)>,
     /// A session is stalled while it has more unsent output than this.
@@ -156,6 +158,7 @@ impl<P: Platform> Driver<P> {
             strangers: Rc::new(limits_of_strangers()),
             budget: Budget::new(door.clients_bytes_max, door.cache_bytes),
             requests: 0,
+            pace: Pace::default(),
             read_time: None,
             output_high_bytes: door.output_high_bytes,
             stalled: Vec::new(),

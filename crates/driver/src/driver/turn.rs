@@ -88,12 +88,15 @@ impl<P: Platform> Driver<P> {
                     self.rpc.send_raw(net.now(), to, method, body, TraceId(0));
                 }
                 Output::Call { to, token, method, body, timeout } => {
-                    let options = CallOptions::deadline(net.now() + timeout);
+                    self.pace.note_call();
+                    let called_at = net.now();
+                    let options = CallOptions::deadline(called_at + timeout);
                     let done = move |driver: &mut Driver<P>, net: &mut Net<Driver<P>>, result| {
+                        driver.pace.note_answer(net.now().saturating_duration_since(called_at));
                         let now = driver.platform.now();
                         driver.drive_soon(net, |node| node.handle_reply(now, token, result));
                     };
-                    self.rpc.call_raw(net.now(), to, method, body, options, done);
+                    self.rpc.call_raw(called_at, to, method, body, options, done);
                 }
                 Output::Answer { request, result } => {
                     self.rpc.answer(net.now(), Answer { request, result });
@@ -262,6 +265,9 @@ impl<P: Platform> Application for Driver<P> {
         }
         self.relieve(net);
         self.bound_clients(net, requests);
+        if let Some(time) = self.pace.end_turn(|calls| self.node.awaits_last(calls)) {
+            net.rest(time);
+        }
         self.maybe_flush(net);
         self.watch_replay(net);
         self.arm_timer(net);

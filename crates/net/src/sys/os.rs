@@ -125,6 +125,10 @@ impl Poller for OsPoller {
         Ok(())
     }
 
+    fn rest(&mut self, time: Duration) {
+        std::thread::sleep(time);
+    }
+
     fn waker(&self) -> Arc<dyn Wake> {
         self.waker.clone()
     }

@@ -66,6 +66,9 @@ pub trait Poller {
     /// Waits for events, at most `timeout` (`None`: without limit), and appends them to `events`.
     fn poll(&mut self, events: &mut Vec<Readiness>, timeout: Option<Duration>) -> io::Result<()>;
 
+    /// Lets so much time pass without looking for events.
+    fn rest(&mut self, time: Duration);
+
     /// The waker for this poller.
     fn waker(&self) -> Arc<dyn Wake>;
 

@@ -94,6 +94,7 @@ struct State {
     connects: VecDeque<Outcome>,
     failures: BTreeMap<Call, VecDeque<i32>>,
     calls: BTreeMap<Call, usize>,
+    rested: Duration,
     room: usize,
     disturbance: Option<u64>,
     woken: Arc<Woken>,
@@ -150,6 +151,7 @@ impl SimWorld {
             connects: VecDeque::new(),
             failures: BTreeMap::new(),
             calls: BTreeMap::new(),
+            rested: Duration::ZERO,
             room: usize::MAX,
             disturbance: None,
             woken: Arc::new(Woken(AtomicBool::new(false))),
@@ -198,6 +200,11 @@ impl SimWorld {
     /// Number of times `call` was made.
     pub fn calls(&self, call: Call) -> usize {
         self.state.borrow().calls.get(&call).copied().unwrap_or(0)
+    }
+
+    /// The sum of all rests. They take no simulated time.
+    pub fn rested(&self) -> Duration {
+        self.state.borrow().rested
     }
 
     /// Sets the outcomes of the next connects. Without one, a connect is pending.
@@ -457,6 +464,10 @@ impl State {
 impl Poller for SimPoller {
     fn now(&self) -> Instant {
         self.state.borrow().now
+    }
+
+    fn rest(&mut self, time: Duration) {
+        self.state.borrow_mut().rested += time;
     }
 
     fn poll(&mut self, events: &mut Vec<Readiness>, _timeout: Option<Duration>) -> io::Result<()> {

@@ -30,6 +30,25 @@ fn what_was_read_ahead_waits_for_its_turn_and_comes_before_later_bytes() {
 }
 
 #[test]
+fn a_loop_rests_once_and_not_while_connections_are_ready() {
+    let mut bench = Bench::new();
+    let peers = [bench.dial().0, bench.dial().0];
+    bench.settle();
+    let time = Duration::from_micros(500);
+    bench.net().rest(time);
+    bench.turn();
+    bench.turn();
+    assert_eq!(bench.world.rested(), time);
+    bench.event_loop.app().enough = Some(1);
+    peers.iter().for_each(|peer| bench.world.send(*peer, b"e"));
+    bench.turn();
+    bench.net().rest(time);
+    bench.settle();
+    bench.turn();
+    assert_eq!(bench.world.rested(), time, "the second connection was waiting");
+}
+
+#[test]
 fn what_was_read_ahead_for_a_closed_connection_goes_to_nobody() {
     let mut bench = Bench::new();
     let ((killer, killer_id), (victim, victim_id), (last, _)) = (bench.dial(), bench.dial(), bench.dial());

@@ -16,6 +16,11 @@ impl<E: Engine> Node<E> {
             .is_some_and(|wanted| self.gateway.ready_len() >= wanted.max(BATCHES_A_TURN_MIN))
     }
 
+    /// Whether the last `calls` calls to other nodes were all forwarded batches, and none is answered yet.
+    pub fn awaits_last(&self, calls: usize) -> bool {
+        self.gateway.awaits_last(calls)
+    }
+
     /// Whether so many bytes are in flight that no further requests should be read for now.
     pub fn is_congested(&self) -> bool {
         let load = self.governor.ranges.load();

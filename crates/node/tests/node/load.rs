@@ -219,3 +219,44 @@ fn what_one_leader_fell_silent_over_does_not_silence_the_next() {
     cluster.read(second);
     assert_eq!(cluster.take_replies(gateway), [format!("*200{}", " :8388608".repeat(200))]);
 }
+
+#[test]
+fn an_entry_waits_for_half_of_many_writers_but_not_for_long() {
+    for others_come in [true, false] {
+        let mut driver = Driver::new();
+        let clients: Vec<SessionId> = (0..400).map(|_| driver.connect()).collect();
+        let write = |driver: &mut Driver, clients: &[SessionId]| {
+            clients.iter().for_each(|client| driver.request(*client, "SET k v"));
+            driver.end_turn();
+        };
+        let is_proposed = |driver: &Driver| driver.submitted.iter().any(|(range, _)| *range == USER_RANGE);
+        write(&mut driver, &clients);
+        driver.sync_all();
+        write(&mut driver, &clients[..199]);
+        driver.pass(5);
+        assert!(!is_proposed(&driver));
+        if others_come {
+            write(&mut driver, &clients[199..200]);
+        } else {
+            driver.pass(1);
+        }
+        assert!(is_proposed(&driver));
+    }
+}
+
+#[test]
+fn a_follower_knows_whether_its_last_calls_are_all_unanswered() {
+    let mut cluster = Cluster::of_three();
+    let leader = cluster.leader(USER_RANGE).unwrap();
+    let gateway = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
+    for _ in 0..3 {
+        let client = cluster.connect(gateway);
+        cluster.send(gateway, client, "BLPOP queue 0");
+        cluster.settle();
+    }
+    let awaits = |cluster: &Cluster| [3, 4].map(|calls| cluster.machines[&gateway].node.awaits_last(calls));
+    assert_eq!(awaits(&cluster), [true, false]);
+    let client = cluster.connect(gateway);
+    assert_eq!(cluster.request(gateway, client, "SET k v"), "+OK");
+    assert_eq!(awaits(&cluster), [false, false]);
+}

@@ -206,19 +206,19 @@ impl<E: Engine> Range<E> {
         if !self.replica.has_open() || self.replica.open_bytes() >= KEPT_OPEN_BYTES_MAX {
             return None;
         }
-        let since = if self.is_committing() {
-            self.commits.last_proposed_at()
-        } else {
-            self.crowd.wanted().filter(|(wanted, _)| self.outcomes.unsealed.len() < *wanted).map(|(_, since)| since)
-        };
-        Some(since? + self.limits.group_commit_max)
+        let lacking = self.crowd.wanted().filter(|(wanted, _)| self.outcomes.unsealed.len() < *wanted);
+        let since =
+            if self.is_committing() { self.commits.last_proposed_at() } else { lacking.map(|(_, since)| since) };
+        let usual = self.limits.group_commit_max;
+        Some(since? + if lacking.is_some() { self.crowd.patience(usual) } else { usual })
     }
 
     /// With so many more batches, a part of the recent writers has come. None unless they go in parts.
     pub fn batches_wanted(&self, now: Time) -> Option<usize> {
         let (wanted, since) = self.crowd.wanted().filter(|_| self.crowd.parts().is_some())?;
         // An entry that has its part may stay open for the disk. Then another part is wanted.
-        (now < since + self.limits.group_commit_max).then(|| wanted - self.outcomes.unsealed.len() % wanted)
+        (now < since + self.crowd.patience(self.limits.group_commit_max))
+            .then(|| wanted - self.outcomes.unsealed.len() % wanted)
     }
 
     fn is_committing(&self) -> bool {
