@@ -313,7 +313,7 @@ impl<E: Engine> Node<E> {
         } else {
             Refused::NotLeader
         };
-        let result = Ok(Executed::refusal(refused));
+        let result = Ok(Executed::encode_refusal(refused));
         self.governor.outputs.push_back(Output::Answer { request, result });
         Ok(())
     }
@@ -509,7 +509,8 @@ impl<E: Engine> Node<E> {
         while let Some(output) = self.governor.ranges.poll_output(range) {
             let output = match output {
                 FromRange::Outcome(Outcome { reply_to: ReplyTo::Peer(request), batch, result }) => {
-                    let executed = result.map_or_else(Executed::refusal, |done| Executed::of(&batch, &done));
+                    let executed =
+                        result.map_or_else(Executed::encode_refusal, |done| Executed::encode_results(&batch, &done));
                     Output::Answer { request, result: Ok(executed) }
                 }
                 FromRange::Outcome(Outcome { reply_to, batch, result }) => {

@@ -17,8 +17,9 @@ use dstore_raft::Time;
 /// An entry waits for no more writers than this, unless that is less than half of them.
 const WANTED_USUAL_MAX: usize = 128;
 
-/// More writers take longer to come. An entry waits the usual time for each [`WANTED_USUAL_MAX`] recent writers, at most so many times.
-const PATIENCE_MAX: usize = 5;
+/// More writers take longer to come. So waits are multiplied by a *scale*: 1 for every so many recent writers, up to [`SCALE_MAX`].
+const WRITERS_PER_SCALE: usize = 128;
+const SCALE_MAX: usize = 5;
 
 /// More writers than this do not go in parts. The gain was measured with 50.
 const PARTED_WRITERS_MAX: usize = 256;
@@ -36,7 +37,7 @@ const FORGETS_ONE_IN: usize = 16;
 /// A wait in vain is paid off after so many times its length.
 const PAID_AFTER: u32 = 30;
 
-/// There are no waits while more than this is to be paid off. It grows with the [patience](Crowd::patience).
+/// There are no waits while more than this is to be paid off. It is multiplied by the scale too.
 const DEBT_MAX: Duration = Duration::from_millis(100);
 
 /// See the [module](self).
@@ -83,14 +84,18 @@ impl Crowd {
 
     /// How many batches an entry should have, and the time of the last commit. None if entries should not wait.
     pub(crate) fn wanted(&self) -> Option<(usize, Time)> {
-        let may_wait = self.writers >= self.writers_min && self.paid_at <= self.committed_at + self.patience(DEBT_MAX);
+        let may_wait = self.writers >= self.writers_min && self.paid_at <= self.committed_at + DEBT_MAX * self.scale();
         let wanted = self.parts().map_or(self.writers * 2 / 3, |parts| (self.writers / parts).max(1));
         may_wait.then(|| (wanted.min(WANTED_USUAL_MAX.max(self.writers / 2)), self.committed_at))
     }
 
     /// How long an entry waits for the wanted batches, if `usual` is the time for few writers.
     pub(crate) fn patience(&self, usual: Duration) -> Duration {
-        usual * (self.writers / WANTED_USUAL_MAX).clamp(1, PATIENCE_MAX) as u32
+        usual * self.scale()
+    }
+
+    fn scale(&self) -> u32 {
+        (self.writers / WRITERS_PER_SCALE).clamp(1, SCALE_MAX) as u32
     }
 
     /// The open entry stays open.

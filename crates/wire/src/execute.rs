@@ -223,7 +223,7 @@ fn done_to_wire(version: ProtocolVersion, done: &Done) -> WireDone {
 
 impl Executed {
     /// Encodes the answer with the results of a batch.
-    pub fn of(batch: &Batch, done: &[Done]) -> Bytes {
+    pub fn encode_results(batch: &Batch, done: &[Done]) -> Bytes {
         Executed::encoded(done, batch.items.iter().map(|item| item.version))
     }
 
@@ -236,7 +236,7 @@ impl Executed {
     }
 
     /// Encodes the answer of a leader that refused.
-    pub fn refusal(why: Refused) -> Bytes {
+    pub fn encode_refusal(why: Refused) -> Bytes {
         Executed { done: Vec::new(), refused: why as i32 }.encode_to_vec().into()
     }
 
@@ -302,7 +302,7 @@ mod tests {
             Done::Block(Some(vec![Reply::Null, Reply::Integer(1)])),
             Done::Versions(vec![4, 0]),
         ];
-        let answer = Executed::of(&batch, &done);
+        let answer = Executed::encode_results(&batch, &done);
         let read = Executed::decode(&answer[..]).unwrap().done().unwrap();
         let raw = |text: &'static str| Reply::Encoded(Bytes::from_static(text.as_bytes()));
         let expected = [

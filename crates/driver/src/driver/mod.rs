@@ -30,10 +30,10 @@ use crate::budget::Budget;
 use crate::door::{Door, limits_of_strangers};
 use crate::doubts::Doubts;
 use crate::fatal::Fatal;
+use crate::gathering::Gathering;
 use crate::handshakes::Handshakes;
 use crate::job::Job;
 use crate::mail::Mail;
-use crate::pace::Pace;
 use crate::platform::Platform;
 use crate::ports;
 use crate::presence::Presence;
@@ -68,7 +68,7 @@ pub struct Driver<P: Platform> {
     pub(crate) budget: Budget,
     /// Client requests in this turn.
     pub(crate) requests: usize,
-    pace: Pace,
+    gathering: Gathering,
     /// The time of the last read, by the loop's clock and by the core's.
     pub(crate) read_time: Option<(Instant, Now)>,
     /// A session is stalled while it has more unsent output than this.
@@ -158,7 +158,7 @@ impl<P: Platform> Driver<P> {
             strangers: Rc::new(limits_of_strangers()),
             budget: Budget::new(door.clients_bytes_max, door.cache_bytes),
             requests: 0,
-            pace: Pace::default(),
+            gathering: Gathering::default(),
             read_time: None,
             output_high_bytes: door.output_high_bytes,
             stalled: Vec::new(),

@@ -88,11 +88,11 @@ impl<P: Platform> Driver<P> {
                     self.rpc.send_raw(net.now(), to, method, body, TraceId(0));
                 }
                 Output::Call { to, token, method, body, timeout } => {
-                    self.pace.note_call();
+                    self.gathering.note_call();
                     let called_at = net.now();
                     let options = CallOptions::deadline(called_at + timeout);
                     let done = move |driver: &mut Driver<P>, net: &mut Net<Driver<P>>, result| {
-                        driver.pace.note_answer(net.now().saturating_duration_since(called_at));
+                        driver.gathering.note_answer(net.now().saturating_duration_since(called_at));
                         let now = driver.platform.now();
                         driver.drive_soon(net, |node| node.handle_reply(now, token, result));
                     };
@@ -265,7 +265,7 @@ impl<P: Platform> Application for Driver<P> {
         }
         self.relieve(net);
         self.bound_clients(net, requests);
-        if let Some(time) = self.pace.end_turn(|calls| self.node.awaits_last(calls)) {
+        if let Some(time) = self.gathering.end_turn(|calls| self.node.awaits_last(calls)) {
             net.rest(time);
         }
         self.maybe_flush(net);

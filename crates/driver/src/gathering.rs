@@ -1,4 +1,4 @@
-//! [`Pace`]: decides whether a node that forwards requests rests between two turns.
+//! [`Gathering`]: decides whether a node that forwards requests rests between two turns.
 //!
 //! A follower serves a request much faster than the leader commits it. With hundreds of clients, it would wake and send a message for every
 //! few requests, which then queue at the leader. So it lets them gather, for a small part of the time that they take anyway.
@@ -20,14 +20,14 @@ const REST_MAX: Duration = Duration::from_micros(700);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct Gathering {
     /// Calls to other nodes in this turn.
     calls: usize,
     /// How long the call took that was answered last.
     last_took: Duration,
 }
 
-impl Pace {
+impl Gathering {
     pub(crate) fn note_call(&mut self) {
         self.calls += 1;
     }
@@ -49,11 +49,11 @@ mod tests {
     use super::*;
 
     fn rest_us(calls: usize, took_ms: u64, is_queued: bool) -> Option<u128> {
-        let mut pace = Pace::default();
-        pace.note_answer(Duration::from_millis(took_ms));
-        (0..calls).for_each(|_| pace.note_call());
-        let rest = pace.end_turn(|_| is_queued);
-        assert_eq!(pace.end_turn(|_| true), None, "the next turn has no calls");
+        let mut gathering = Gathering::default();
+        gathering.note_answer(Duration::from_millis(took_ms));
+        (0..calls).for_each(|_| gathering.note_call());
+        let rest = gathering.end_turn(|_| is_queued);
+        assert_eq!(gathering.end_turn(|_| true), None, "the next turn has no calls");
         rest.map(|rest| rest.as_micros())
     }
 
