@@ -18,7 +18,7 @@ use dstore_testkit::client::Client;
 use dstore_testkit::cluster::{Cluster, Plan, RaftInfo};
 use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{
-    Dstore, PATIENCE, Server, Signal, dstore_program, run, run_to_end, send, start_redis_like,
+    Dstore, PATIENCE, Server, Signal, dstore_program, run, run_to_end, send, start_redis_like, until,
 };
 use dstore_testkit::python::{interpreter, valkey_server};
 use dstore_testkit::requests::Random;
@@ -189,6 +189,13 @@ fn date(ms: u64) -> String {
     format!("{}.{:03}", text.trim(), ms % 1000)
 }
 
+/// A node's next millisecond, when that is over: earlier writes are before it, and later ones after it.
+fn next_millisecond(connection: &mut redis::Connection) -> String {
+    let next = now_ms(connection) + 1;
+    while now_ms(connection) <= next {}
+    date(next)
+}
+
 /// Starts `dstore backup --follow`, and waits until it has taken its backup.
 fn follow(backups: &str, nodes: &str) -> Child {
     let mut following = dstore(&["backup", backups, "--connect", nodes, "--follow"]);
@@ -231,6 +238,35 @@ fn a_stopped_backup_archives_the_last_writes_or_says_that_it_could_not() {
 }
 
 #[test]
+fn the_time_of_a_stop_is_restored_and_one_before_the_next_run_is_refused() {
+    let scratch = Scratch::new("backup-gap");
+    let server = Dstore::on(&scratch.directory("node")).flags(&FILES).start(&scratch).unwrap();
+    let backups = scratch.path().join("backups").to_str().unwrap().to_owned();
+    let mut connection = connect(server.address());
+    // Returns the time that the program prints when it is stopped. Its first look at the log is earlier.
+    let follow_briefly = |files: usize| {
+        let following = follow(&backups, &server.address().to_string());
+        let found = || run_to_end(Command::new("find").args([&format!("{backups}/log"), "-type", "f"]), b"").stdout;
+        until("it has archived something", || (found().lines().count() == files).then_some(()));
+        send(Signal::TERM, following.id());
+        let output = following.wait_with_output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let said = String::from_utf8(output.stdout).unwrap();
+        said.split_once("stopped: everything until ").unwrap().1.split_once(" UTC").unwrap().0.to_owned()
+    };
+    let stopped = follow_briefly(1);
+    redis::cmd("SET").arg("not").arg("archived").exec(&mut connection).unwrap();
+    let between = next_millisecond(&mut connection);
+    follow_briefly(2);
+
+    let data = scratch.path().join("restored");
+    let restore = |to: &str| dstore(&["restore", &backups, "--data-dir", data.to_str().unwrap(), "--to", to]);
+    let refusal = run_to_end(&mut restore(&between), b"");
+    refused(&refusal, &format!("{between} UTC is not archived: the log ends at {stopped} UTC"));
+    run(&mut restore(&stopped), b"");
+}
+
+#[test]
 fn a_cluster_is_restored_as_it_was_at_a_time_between_backups() {
     let mut cluster = Plan::new("backup-log").flags(&FILES).start();
     let backups = cluster.scratch().path().join("backups").to_str().unwrap().to_owned();
@@ -241,10 +277,7 @@ fn a_cluster_is_restored_as_it_was_at_a_time_between_backups() {
             let block = redis::pipe().atomic().set("last", value).rpush("all", value).incr("count", 1).clone();
             block.exec(&mut connection).unwrap();
         }
-        let now = now_ms(&mut connection);
-        // The next write is at least a millisecond later.
-        while now_ms(&mut connection) == now {}
-        date(now)
+        next_millisecond(&mut connection)
     };
     write(&cluster, 0..10);
     let following = follow(&backups, &nodes);

@@ -179,7 +179,8 @@ impl Store {
         in_order(&files, read, |(after, name, content)| {
             let damaged = |why: String| E::from(self.damaged(&name, why));
             if after > last {
-                return Err(StoreError::NotArchived { last, after, path: self.files().shown(&name) }.into());
+                let path = self.files().shown(&name);
+                return Err(StoreError::NotArchived { last, covered_ms, after, path }.into());
             }
             let content = content.unwrap_or_default();
             let mut rest = &content[..];

@@ -45,10 +45,12 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The log was not archived between a backup and this file.
-    #[error("the log behind entry {last} is not archived: {path} begins behind entry {after}", path = .path.display())]
+    #[error("the archived log has a gap: it ends at entry {last}, and {path} begins behind entry {after}", path = .path.display())]
     NotArchived {
         /// The last entry that is there.
         last: u64,
+        /// Everything is archived that was acknowledged until this time, in milliseconds; 0 if nothing is.
+        covered_ms: u64,
         /// The entry behind which the file begins.
         after: u64,
         /// The file.

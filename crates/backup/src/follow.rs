@@ -28,7 +28,10 @@ const IDLE_FRAME_MS: u64 = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
     /// It was stopped, and everything that was acknowledged before is archived.
-    Stopped,
+    Stopped {
+        /// When it looked at the log for the last time, in milliseconds since the Unix epoch.
+        covered_ms: u64,
+    },
     /// It was stopped, and the last attempts failed.
     Incomplete {
         /// Everything is archived that was acknowledged until this time, in milliseconds since the Unix epoch.
@@ -107,13 +110,16 @@ impl Taker<'_> {
                 if !tail.catch_up(client, now_ms, stamp)? {
                     return Ok(Followed::Lost);
                 }
+                if ends || now_ms >= tail.covered_ms + IDLE_FRAME_MS {
+                    tail.note_covered(now_ms)?;
+                }
             }
             self.progressed = Instant::now();
             if tails.iter().all(|tail| tail.archive.is_stored()) {
                 (self.show)(&Progress::Following(now_ms));
             }
             if ends {
-                return Ok(Followed::Stopped);
+                return Ok(Followed::Stopped { covered_ms: now_ms });
             }
             std::thread::sleep(FOLLOW_INTERVAL);
         }
@@ -134,11 +140,14 @@ impl Tail {
                 Err(error) => return Err(error),
             }
         }
-        if now_ms >= self.covered_ms + IDLE_FRAME_MS {
-            self.archive.append(self.last, now_ms, &[])?;
-            self.covered_ms = now_ms;
-        }
         Ok(true)
+    }
+
+    /// Notes in the archive that it has everything until a time, so that this time can be restored.
+    fn note_covered(&mut self, now_ms: u64) -> anyhow::Result<()> {
+        self.archive.append(self.last, now_ms, &[])?;
+        self.covered_ms = now_ms;
+        Ok(())
     }
 
     fn archive(&mut self, entries: &[u8], now_ms: u64, stamp: u64) -> anyhow::Result<()> {

@@ -157,7 +157,10 @@ impl Taking {
             let followed = follow(&place, &cluster, &manifest, &is_over, &mut |progress| show(&mut line, progress))?;
             drop(line);
             match followed {
-                Followed::Stopped => return Ok(()),
+                Followed::Stopped { covered_ms } => {
+                    say(&format!("stopped: everything until {} UTC is archived\n", time(covered_ms)));
+                    return Ok(());
+                }
                 Followed::Incomplete { covered_ms } => {
                     bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
                 }
@@ -221,7 +224,7 @@ fn show(line: &mut Line, progress: &Progress<'_>) {
 fn report(name: &str, taken: &Taken) {
     let Taken { manifest, written_bytes } = taken;
     say(&format!(
-        "{name}: {} keys, {}, of which {} were new\n",
+        "{name}: {} keys, {}; the backups grew by {}\n",
         HumanCount(manifest.keys()),
         HumanBytes(manifest.bytes()),
         HumanBytes(*written_bytes)

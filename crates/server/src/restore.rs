@@ -181,13 +181,18 @@ impl Source {
 fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64) -> anyhow::Result<()> {
     for range in &manifest.ranges {
         let mut is_passed = false;
-        let covered_ms = store.read_log::<Failure>((manifest, range), until_ms, |payload| {
+        let read = store.read_log::<Failure>((manifest, range), until_ms, |payload| {
             is_passed = !payload.is_empty() && Entry::decode(&Bytes::copy_from_slice(payload))?.stamp.ms() > until_ms;
             Ok(if is_passed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-        })?;
+        });
+        let (covered_ms, cause) = match read {
+            Ok(covered_ms) => (covered_ms, String::new()),
+            Err(Failure::Backup(gap @ StoreError::NotArchived { covered_ms, .. })) => (covered_ms, format!(" ({gap})")),
+            Err(error) => return Err(error.into()),
+        };
         ensure!(
             is_passed || covered_ms >= until_ms,
-            "{} UTC is not archived: the log ends at {} UTC",
+            "{} UTC is not archived: the log ends at {} UTC{cause}",
             time(until_ms),
             time(covered_ms.max(Stamp::from_u64(range.stamp).ms()))
         );

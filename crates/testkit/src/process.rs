@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
@@ -20,6 +20,22 @@ use crate::scratch::{Scratch, profile_directory};
 
 /// Time limit for operations that normally take seconds at most, generous enough for the slowest hosts.
 pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Looks again and again until there is something.
+///
+/// # Panics
+///
+/// If there is nothing within [`PATIENCE`].
+pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
 
 /// Flags for a node with files so small that a test's writes fill several of them.
 pub const SMALL: [&str; 8] = [
