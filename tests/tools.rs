@@ -3,27 +3,14 @@
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use dstore_e2e::connect;
 use dstore_testkit::cluster::write_secret;
-use dstore_testkit::process::{Dstore, PATIENCE, Server, Signal, dstore_program, run_to_end, send};
+use dstore_testkit::process::{Dstore, Server, Signal, dstore_program, run_to_end, send, until};
 use dstore_testkit::scratch::Scratch;
 
 fn keys(server: &Server) -> usize {
     redis::cmd("DBSIZE").query(&mut connect(server.address())).unwrap()
-}
-
-/// Looks again and again until there is something.
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 #[test]
@@ -121,6 +108,7 @@ fn the_doctor_looks_at_a_node_that_runs_and_changes_nothing() {
     let output = run_to_end(Command::new(dstore_program()).arg("doctor").arg("--config").arg(&config), b"");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("a synced write takes") && text.contains("the node runs"), "{text}");
+    assert!(text.contains("priority of the log's writer") && text.contains("io_uring"), "{text}");
     // The verdict depends on the machine.
     assert_eq!(output.status.code(), Some(i32::from(text.contains("WRONG"))), "{text}");
     let names: Vec<_> = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().file_name()).collect();

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::os::unix::thread::JoinHandleExt;
+use std::sync::mpsc;
 use std::thread::JoinHandle;
 
 use rustix::process::{Resource, getrlimit};
@@ -42,8 +43,19 @@ pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
     match code {
         0 => Ok(()),
         libc::EPERM => {
-            Err(io::Error::other("real-time priority is not allowed here; LimitRTPRIO=1 of systemd allows it"))
+            let why = "real-time priority is not allowed here; LimitRTPRIO=1 of systemd allows it";
+            Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
         }
         code => Err(io::Error::from_raw_os_error(code)),
     }
+}
+
+/// Tries [`promote`] on a thread that does nothing, and ends at once.
+///
+/// # Errors
+///
+/// As for [`promote`].
+pub(crate) fn probe() -> io::Result<()> {
+    let (_ends_it, ended) = mpsc::channel::<()>();
+    promote(&std::thread::Builder::new().spawn(move || _ = ended.recv())?)
 }

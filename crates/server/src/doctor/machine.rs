@@ -1,13 +1,15 @@
 //! The machine: its clock, memory, limits, and settings of the kernel.
 
+use std::io;
 use std::time::{Duration, Instant, SystemTime};
 
+use dstore_net::sys::os::OsPoller;
 use indicatif::HumanBytes;
 
 use super::finding::Finding;
 use crate::config::Config;
-use crate::descriptors;
 use crate::memory::{self, Available, read};
+use crate::{descriptors, realtime};
 
 /// A clock that moves by more while this command runs was set.
 const STEP_MIN: Duration = Duration::from_millis(50);
@@ -78,6 +80,8 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
             .map(|(swap, eagerness)| judge_swap(swap, eagerness)),
         number("/proc/sys/vm/overcommit_memory").map(judge_overcommit),
         number("/proc/sys/net/core/somaxconn").map(judge_backlog),
+        config.realtime_writer.then(|| judge_priority(realtime::probe())),
+        config.io_uring.then(|| judge_io_uring(OsPoller::new().and_then(|mut poller| poller.use_io_uring()))),
     ];
     findings.into_iter().flatten().collect()
 }
@@ -151,6 +155,31 @@ fn judge_backlog(places: u64) -> Finding {
     Finding::good(WHAT, places.to_string())
 }
 
+fn judge_priority(promoted: io::Result<()>) -> Finding {
+    const WHAT: &str = "priority of the log's writer";
+    match promoted {
+        Ok(()) => Finding::good(WHAT, "real-time, if the node has the rights of this command"),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            let advice = "on busy processors, writes are 10 to 20 % faster with real-time priority: ulimit -r 1, or --ulimit rtprio=1 of \
+                          docker. A service has its own limit, which this command does not see: systemctl show -P LimitRTPRIO dstore";
+            Finding::fair(WHAT, "ordinary: real-time priority is not allowed", advice)
+        }
+        Err(error) => Finding::good(WHAT, format!("ordinary: {error}")),
+    }
+}
+
+fn judge_io_uring(opened: io::Result<()>) -> Finding {
+    const WHAT: &str = "io_uring";
+    match opened {
+        Ok(()) => Finding::good(WHAT, "available"),
+        Err(error) => {
+            let advice = "it saves system calls when many clients are connected. It needs Linux 5.18, sysctl kernel.io_uring_disabled=0, \
+                          and a seccomp profile that allows it. If it is forbidden on purpose, set io_uring = false";
+            Finding::fair(WHAT, format!("not available: {error}"), advice)
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::finding::Verdict;
@@ -182,6 +211,9 @@ mod tests {
         use Verdict::{Fair, Good};
         assert_eq!(verdicts, [Fair, Good, Fair, Good, Fair, Fair]);
         assert_eq!(judge_descriptors(100, Ok((50, 1024))).verdict, Fair);
+        assert_eq!(judge_io_uring(Err(io::ErrorKind::PermissionDenied.into())).verdict, Fair);
+        assert_eq!(judge_priority(Err(io::ErrorKind::PermissionDenied.into())).verdict, Fair);
+        assert_eq!(judge_priority(Err(io::Error::other("there is only one processor"))).verdict, Good);
     }
 
     #[test]
