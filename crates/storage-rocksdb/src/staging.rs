@@ -39,7 +39,9 @@ impl Drop for StagingDirectory {
 /// Removes staged snapshots that a crash left uncommitted.
 pub(crate) fn remove_leftovers(data: &Path) -> Result<(), EngineError> {
     let staging = data.join(STAGING);
+    let was_empty = fs::read_dir(&staging).is_ok_and(|mut entries| entries.next().is_none());
     match fs::remove_dir_all(&staging) {
+        Ok(()) if was_empty => {}
         Ok(()) => {
             tracing::info!(path = %staging.display(), "removed a snapshot that was not installed before the last stop")
         }
