@@ -57,11 +57,15 @@ impl Reclaimer {
         // If the engine cannot tell, the next flush or compaction will show it.
         let mut limits = self.engine.limits(free_bytes).unwrap_or_default();
         limits.held |= level == Space::Critical;
+        // Limits are raised only with room to spare, or they would change all the time.
+        let calm = || self.engine.limits(free_bytes / 4 * 3).unwrap_or_default();
         if let Some(before) = self.limits.filter(|before| before.moved < limits.moved) {
-            // Raised only with room to spare, or it would change all the time.
-            let calm = self.engine.limits(free_bytes / 4 * 3).unwrap_or_default();
-            limits.moved = calm.moved.max(before.moved);
+            limits.moved = calm().moved.max(before.moved);
         }
+        if limits.deletes_slowly && self.limits.is_some_and(|before| !before.deletes_slowly) {
+            limits.deletes_slowly = calm().deletes_slowly;
+        }
+        limits.deletes_slowly &= level == Space::Ample;
         let changed = self.limits != Some(limits);
         let mut rest = lock(&self.rest);
         let has_rested = rest.not_before.is_none_or(|time| now >= time);

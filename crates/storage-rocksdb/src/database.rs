@@ -13,6 +13,7 @@ use rocksdb::{Cache, ColumnFamily, DB, DBPinnableSlice, FlushOptions, Options, R
 use crate::error::{classify, io_error};
 use crate::options::{RocksOptions, rocksdb_options};
 use crate::pace::Pace;
+use crate::trash::Trash;
 use crate::{manifest, place, staging};
 
 /// The column family that holds all data.
@@ -27,6 +28,7 @@ pub(crate) const BLOB_GARBAGE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 pub(crate) struct Database {
     pub(crate) db: DB,
     pub(crate) cache: Cache,
+    pub(crate) trash: Trash,
     pub(crate) path: PathBuf,
     /// The options the database was opened with. Table files built for ingestion use the same.
     pub(crate) options: Options,
@@ -53,7 +55,8 @@ impl Database {
                 open_db(&db_options, making).map(drop)
             })?;
         }
-        let (db_options, cache) = rocksdb_options(options)?;
+        let (mut db_options, cache) = rocksdb_options(options)?;
+        let trash = Trash::attach(&mut db_options);
         let db = match open_db(&db_options, path) {
             Err(EngineError::Corrupt(detail)) if detail.contains("/MANIFEST-") && manifest::cut_torn_tail(path)? => {
                 open_db(&db_options, path)?
@@ -76,6 +79,7 @@ impl Database {
         Ok(Database {
             db,
             cache,
+            trash,
             path: path.to_owned(),
             options: db_options,
             writes,

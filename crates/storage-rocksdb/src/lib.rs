@@ -39,6 +39,7 @@ mod place;
 mod reclaim;
 mod stage;
 mod staging;
+mod trash;
 mod view;
 
 pub use engine::RocksEngine;

@@ -55,11 +55,13 @@ pub struct Limits {
     pub held: bool,
     /// Share of the blob files, oldest first, from which they move live values.
     pub moved: f64,
+    /// There is space for the files that they have replaced, so these are deleted with pauses.
+    pub deletes_slowly: bool,
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { held: false, moved: BLOBS_MOVED }
+        Limits { held: false, moved: BLOBS_MOVED, deletes_slowly: false }
     }
 }
 
@@ -146,7 +148,7 @@ impl RocksEngine {
         let database = self.database();
         let moved = database.blobs().moved_within(free_bytes, BLOBS_MOVED);
         if free_bytes >= COMPACTION_BYTES_MAX.min(database.disk_bytes().0 + SPARE_BYTES) {
-            return Ok(Limits { held: false, moved });
+            return Ok(Limits { held: false, moved, deletes_slowly: free_bytes >= COMPACTION_BYTES_MAX });
         }
         let tables = database.tables()?;
         let largest = tables.iter().map(|table| table.size as u64).max().unwrap_or(0);
@@ -155,12 +157,13 @@ impl RocksEngine {
         let upper: u64 = tables.iter().filter(is_upper).map(|table| table.size as u64).sum();
         let level_0 = tables.iter().filter(|table| table.level == 0).count();
         let may_compact = level_0 >= LEVEL_0_TABLES || free_bytes >= upper + TABLES_TOGETHER * largest + SPARE_BYTES;
-        Ok(Limits { held: !may_compact, moved })
+        Ok(Limits { held: !may_compact, moved, deletes_slowly: false })
     }
 
     /// Sets what the compactions may do that RocksDB starts itself, until the engine is closed.
     pub fn limit_compactions(&self, limits: Limits) {
         let database = self.database();
+        database.trash.empty_slowly(limits.deletes_slowly);
         let (held, moved) = (limits.held.to_string(), limits.moved.to_string());
         let options = [("disable_auto_compactions", &*held), ("blob_garbage_collection_age_cutoff", &moved)];
         // RocksDB first applies options, and then saves them in a file, which nothing reads. A full disk must not prevent this.
@@ -172,7 +175,7 @@ impl RocksEngine {
     /// Compacts all tables, and moves the live values out of this share of the blob files. Automatic compactions are held until
     /// other limits are set.
     fn compact(&self, moved: f64, bottommost: BottommostLevelCompaction) -> Result<(), EngineError> {
-        self.limit_compactions(Limits { held: true, moved });
+        self.limit_compactions(Limits { held: true, moved, deletes_slowly: false });
         let database = self.database();
         let mut options = CompactOptions::default();
         // Flushes continue at the same time.

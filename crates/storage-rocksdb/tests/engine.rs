@@ -2,12 +2,16 @@
 
 #![allow(clippy::unwrap_used)] // In helpers of tests, too.
 
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use dstore_storage::suite::engine::{Harness, all};
 use dstore_storage::suite::snapshot;
 use dstore_storage::{Bytes, Direction, Engine, EngineError, Reader, WriteOp};
 use dstore_storage_rocksdb::{Limits, Reclaimed, RocksEngine, RocksOptions, RocksView};
+use dstore_testkit::process::until;
+use dstore_testkit::requests::Random;
 use tempfile::TempDir;
 
 fn options() -> RocksOptions {
@@ -432,6 +436,44 @@ fn takes_back(values: usize, value_bytes: usize) {
         engine.flush().unwrap();
     }
     assert!(!engine.limits(8 << 20).unwrap().held);
+}
+
+#[test]
+fn replaced_files_are_cut_down_in_steps_unless_space_is_short() {
+    for (free_bytes, in_steps) in [(8 << 30, true), (1 << 30, false)] {
+        let dir = TempDir::new().unwrap();
+        let engine = RocksEngine::open(dir.path(), &RocksOptions::default()).unwrap();
+        let mut random = Random(1);
+        // Four tables of 6 MB with the same keys, which RocksDB compacts as soon as it may.
+        engine.limit_compactions(Limits { held: true, ..Limits::default() });
+        for _ in 0..4 {
+            for n in 0..3_000 {
+                let value: Vec<u8> = (0..250).flat_map(|_| random.next().to_le_bytes()).collect();
+                engine.write(&[put(&format!("k{n}"), &value)]).unwrap();
+            }
+            engine.flush().unwrap();
+        }
+        // An open file that is deleted keeps its last length.
+        let paths = std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+        let tables = paths.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
+        let tables: Vec<File> = tables.map(|path| File::open(path).unwrap()).collect();
+        assert_eq!(tables.len(), 4);
+        engine.limit_compactions(engine.limits(free_bytes).unwrap());
+        let last_length = |table: &File| table.metadata().ok().filter(|now| now.nlink() == 0).map(|now| now.len());
+        let lengths: Vec<u64> = until("the tables are deleted", || tables.iter().map(last_length).collect());
+        assert_eq!(lengths.iter().any(|length| *length <= 4 << 20), in_steps, "{lengths:?}");
+        assert!(engine.get(b"k2999").unwrap().is_some());
+    }
+}
+
+#[test]
+fn trash_that_a_stop_has_left_is_deleted_at_the_next_start() {
+    let dir = TempDir::new().unwrap();
+    drop(open(dir.path()).unwrap());
+    let trash = dir.path().join("000001.sst.trash");
+    std::fs::write(&trash, "part of a table").unwrap();
+    drop(open(dir.path()).unwrap());
+    assert!(!trash.exists());
 }
 
 #[test]
