@@ -2,7 +2,7 @@
 
     python3 examples/coordination.py 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003
 
-needs redis-py. docs/coordination.md explains it.
+needs redis-py. docs/manual/coordination.md explains it.
 """
 
 import itertools

@@ -195,7 +195,7 @@ impl Conversation {
     /// Appends the next request of a connection, or a few that belong together.
     ///
     /// Left out, because a Redis client cannot make sense of what Redis answers: HELLO and CLIENT REPLY within MULTI.
-    /// WATCH of a key that does not exist is followed by its EXEC before others can write: see `docs/testing.md`.
+    /// WATCH of a key that does not exist is followed by its EXEC before others can write: see `docs/internals/testing.md`.
     pub fn request(&mut self, connection: usize, requests: &mut Vec<Request>) {
         let in_multi = self.in_multi[connection];
         let words = |line: &str| Request::words(line);

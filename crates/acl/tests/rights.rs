@@ -254,7 +254,7 @@ fn answers_need_no_state() {
 
 #[test]
 fn the_roles_of_the_documentation_do_what_it_says() {
-    let page = include_str!("../../../docs/users.md");
+    let page = include_str!("../../../docs/manual/users.md");
     let role = |name: &str| {
         let line = page.lines().find_map(|line| line.strip_prefix(&format!("ACL SETUSER {name} ")));
         user(line.unwrap_or_else(|| panic!("{name} is not on the page")))

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! All numbers are little-endian. Entries are records: the key is the index (u64, big endian), the value the payload of the log entry
-//! (`docs/node.md`), empty for entries without effects.
+//! (`docs/internals/node.md`), empty for entries without effects.
 //!
 //! In a directory, each frame is synced before the next one is written, so an interruption can only leave the last one incomplete. A file in a
 //! bucket cannot grow: it is written anew, with the frames of some seconds more each time.

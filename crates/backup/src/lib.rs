@@ -23,7 +23,7 @@
 //! | `remove` | removes backups, and what only they need |
 //!
 //! A chunk is stored once, under the hash of its content. So a backup writes only what has changed since an earlier one, and still stands by
-//! itself. The manifest is written last: a backup exists completely or not at all. `docs/backup.md` describes the files.
+//! itself. The manifest is written last: a backup exists completely or not at all. `docs/manual/backup.md` describes the files.
 
 mod ahead;
 mod archive;

@@ -13,7 +13,7 @@
 //! including every acknowledged write.
 //!
 //! Read first: [`run`] (a run from start to verdict), [`world`] (the operations on nodes), [`nemesis`], then [`judge`].
-//! `docs/chaos.md` explains how to use it, and what it cannot show. [`redis`] runs the same clients and judge on a
+//! `docs/internals/chaos.md` explains how to use it, and what it cannot show. [`redis`] runs the same clients and judge on a
 //! Redis primary with a replica.
 
 pub mod auditor;

@@ -1,4 +1,4 @@
-//! The level of a cluster and of each range: which record formats may be written. See `docs/node.md`.
+//! The level of a cluster and of each range: which record formats may be written. See `docs/internals/node.md`.
 //!
 //! ```text
 //! level 1    hashes, lists, sets and sorted sets

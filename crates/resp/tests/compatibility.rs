@@ -1,4 +1,4 @@
-//! `docs/redis-compatibility.md` and the command table say the same, and the page leaves out no command of Redis.
+//! `docs/reference/redis-compatibility.md` and the command table say the same, and the page leaves out no command of Redis.
 
 mod common;
 
@@ -9,7 +9,7 @@ use common::redis::Redis;
 use dstore_resp::{CommandSpec, Reply};
 
 fn text() -> String {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/redis-compatibility.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/redis-compatibility.md");
     std::fs::read_to_string(path).expect("the page is there")
 }
 
@@ -38,10 +38,10 @@ fn the_page_knows_what_is_here_and_what_is_not() {
         // Those that are ours, or a Sentinel's, or came with later versions, have no status there.
         if name.starts_with("kv.") || name.starts_with("sentinel") || is_later(spec.since) {
             let written = format!("`{}`", name.replace('|', " ").to_ascii_uppercase());
-            assert!(text.contains(&written), "{name} is not in docs/redis-compatibility.md");
+            assert!(text.contains(&written), "{name} is not in docs/reference/redis-compatibility.md");
             continue;
         }
-        let status = page.get(name).unwrap_or_else(|| panic!("{name} is not in docs/redis-compatibility.md"));
+        let status = page.get(name).unwrap_or_else(|| panic!("{name} is not in docs/reference/redis-compatibility.md"));
         assert_ne!(status, "not yet", "{name} is here");
     }
     for (name, _) in page.iter().filter(|(_, status)| *status != "not yet") {
@@ -60,7 +60,7 @@ fn every_command_of_redis_is_on_the_page() {
     for name in &listed {
         let Reply::Bulk(name) = name else { panic!("COMMAND LIST gave {name:?}") };
         let name = String::from_utf8_lossy(name);
-        assert!(page.contains_key(&*name), "{name} is not in docs/redis-compatibility.md");
+        assert!(page.contains_key(&*name), "{name} is not in docs/reference/redis-compatibility.md");
     }
     assert_eq!(listed.len(), page.len(), "nothing else is on the page");
 }

@@ -2,7 +2,7 @@
 //!
 //! Made for nodes of one cluster that call each other constantly: many calls in flight on one connection, replies in any
 //! order, one-way messages that are dropped rather than delayed, streams that never delay a heartbeat, and for every failed
-//! call a status that says whether the request may have been executed. The page `docs/rpc.md` describes the bytes.
+//! call a status that says whether the request may have been executed. The page `docs/internals/rpc.md` describes the bytes.
 //!
 //! The protocol is *sans-IO*: bytes and the time go in, bytes and events come out. A real driver feeds it from sockets;
 //! a simulator feeds the same code from a seed.

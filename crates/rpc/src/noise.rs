@@ -1,10 +1,10 @@
 //! The Noise protocol, from the crate `snow`: who can read and write what, but not what is written.
 //!
 //! The pattern is `Noise_XXpsk0_25519_AESGCM_SHA256`. Both ends prove a common secret and their static keys, and every connection has
-//! new session keys. The page `docs/rpc.md` says why this pattern.
+//! new session keys. The page `docs/internals/rpc.md` says why this pattern.
 //!
 //! `snow` would draw its ephemeral keys from the operating system. Here they are given, so that simulations repeat exactly. AES-GCM and
-//! SHA-256 come from `ring`: at 6 GB/s and 0.1 us per record, it is three times as fast as the alternatives (docs/rpc.md, Speed).
+//! SHA-256 come from `ring`: at 6 GB/s and 0.1 us per record, it is three times as fast as the alternatives (docs/internals/rpc.md, Speed).
 
 use bytes::BytesMut;
 use snow::params::{CipherChoice, DHChoice, HashChoice, NoiseParams};

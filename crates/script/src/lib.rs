@@ -12,7 +12,7 @@
 //! 4. Numbers, strings and errors are those of Redis 7.0, which has Lua 5.1.
 //!
 //! The interpreter is LuaJIT with the JIT compiler disabled: its language is Lua 5.1, it is maintained, and it has none of
-//! the known vulnerabilities of the original 5.1.5. See `docs/scripts.md` for more.
+//! the known vulnerabilities of the original 5.1.5. See `docs/manual/scripts.md` for more.
 //!
 //! Read [`Host`] and [`Interpreter`] first, then `prelude.lua`.
 

@@ -116,7 +116,7 @@ enum Command {
             another node is used if one fails.",
         after_help = "Examples:\n  dstore backup /backup --connect 10.0.0.1:6379,10.0.0.2:6379\n  \
             dstore backup s3://company-backups/orders --keep 14 --rate 20MiB\n  dstore backup list /backup\n  dstore backup verify /backup\n\n\
-            `dstore restore` brings the data back: rehearse it. docs/backup.md says how, and which rights a user for backups needs."
+            `dstore restore` brings the data back: rehearse it. docs/manual/backup.md says how, and which rights a user for backups needs."
     )]
     Backup(Backup),
 
@@ -173,7 +173,7 @@ struct Start {
     #[command(flatten)]
     settings: Settings,
 
-    /// TOML file with settings, one key each; see docs/configuration.md.
+    /// TOML file with settings, one key each; see docs/reference/configuration.md.
     #[arg(long, value_name = "FILE.toml")]
     config: Option<PathBuf>,
 
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn every_setting_is_documented() {
-        let page = include_str!("../../../docs/configuration.md");
+        let page = include_str!("../../../docs/reference/configuration.md");
         let command = Cli::command();
         let start = command.find_subcommand("start").unwrap();
         for argument in
@@ -309,7 +309,7 @@ mod tests {
             let key = argument.get_id().as_str();
             let flag = argument.get_long().unwrap();
             assert_eq!(flag.replace('-', "_"), key);
-            assert!(page.contains(&format!("`{key}`")), "docs/configuration.md says nothing of {key}");
+            assert!(page.contains(&format!("`{key}`")), "docs/reference/configuration.md says nothing of {key}");
         }
     }
 }

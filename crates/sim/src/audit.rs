@@ -1,4 +1,4 @@
-//! Audits the consistency of the user range's records. After every log entry these must hold (`docs/kv.md`, rule 5):
+//! Audits the consistency of the user range's records. After every log entry these must hold (`docs/internals/kv.md`, rule 5):
 //!
 //! - a database's key count equals the number of its head records;
 //! - each head with a deadline, its own or that of fields, has its record in the expiry index, and each such record has

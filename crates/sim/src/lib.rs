@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Read first: [`run`] (a seed from start to verdict), [`world`] (the event queue), [`process`] (a node's driver in the
-//! simulation), [`checker`] (the requirements for a history). `docs/simulation.md` explains how to use it.
+//! simulation), [`checker`] (the requirements for a history). `docs/internals/simulation.md` explains how to use it.
 //!
 //! Not covered: the kernel, RocksDB, real disks, and the code of `dstore-server` around the driver.
 

@@ -2,7 +2,7 @@
 //! invented ones, and modified copies of real ones.
 //!
 //! Sometimes it is a *hostile member*: it has the key of a node that is down, and speaks in the name of that node. In this name it says only
-//! what concerns the node itself, since a member that lies about consensus, or writes, can do everything (`docs/security.md`).
+//! what concerns the node itself, since a member that lies about consensus, or writes, can do everything (`docs/manual/security.md`).
 //!
 //! It speaks in its own name, and in that of a member. It lacks that member's key, so nodes that know the key
 //! refuse it. It does not request joins and removals, since an operator may do that (see

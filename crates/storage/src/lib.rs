@@ -7,7 +7,7 @@
 //! it. The engine gets it later and may lose it in a crash. The log keeps every entry until the engine has *persisted*
 //! its applied position, so that a restart can replay what was lost.
 //!
-//! Read [`Engine`] and [`Log`] first; [`snapshot`] transfers data between replicas. `docs/storage.md` specifies the
+//! Read [`Engine`] and [`Log`] first; [`snapshot`] transfers data between replicas. `docs/internals/storage.md` specifies the
 //! file formats and explains the recovery rules.
 
 mod batch;

@@ -158,7 +158,7 @@ pub struct Join {
     /// The node's version.
     #[prost(string, tag = "4")]
     pub version: String,
-    /// The level that it supports: see `docs/node.md`.
+    /// The level that it supports: see `docs/internals/node.md`.
     #[prost(uint32, tag = "5")]
     pub level: u32,
     /// The node's public key.
@@ -248,7 +248,7 @@ pub struct Administered {
     /// Identifies the comparison that was started.
     #[prost(uint64, tag = "6")]
     pub check: u64,
-    /// For a node that joined: the pass, by which members recognize each other. See `docs/node.md`.
+    /// For a node that joined: the pass, by which members recognize each other. See `docs/internals/node.md`.
     #[prost(bytes = "bytes", tag = "7")]
     pub pass: bytes::Bytes,
     /// The node being removed.
@@ -347,7 +347,7 @@ pub struct NodeRecord {
     /// Only in a greeting: the proof that the sender is a member.
     #[prost(bytes = "bytes", tag = "7")]
     pub proof: bytes::Bytes,
-    /// The level that it supports: see `docs/node.md`. 0 for builds that do not report it.
+    /// The level that it supports: see `docs/internals/node.md`. 0 for builds that do not report it.
     #[prost(uint32, tag = "8")]
     pub level: u32,
     /// The node's public key, by which others know it; empty if it is not known yet. Once it is written, it never changes.

@@ -7,7 +7,7 @@
 //! Each range also stores a level, which its leader writes before it uses a new format. So a later leader with an old
 //! copy of the system range still accepts what the range already holds.
 //!
-//! `docs/node.md` lists the levels.
+//! `docs/internals/node.md` lists the levels.
 
 use dstore_range::{LEVEL, SYSTEM_RANGE, decode_level, encode_level};
 use dstore_storage::layout::system;

@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn every_metric_has_a_help_text_and_the_prefix_and_is_documented() {
         let page = encode(&sample());
-        let documentation = include_str!("../../../../docs/operations.md");
+        let documentation = include_str!("../../../../docs/reference/metrics.md");
         for line in page.lines().filter(|line| *line != "# EOF") {
             let words: Vec<&str> = line.splitn(4, ' ').collect();
             if line.starts_with('#') {
@@ -238,7 +238,10 @@ mod tests {
                 let series = line.split(['{', ' ']).next().unwrap();
                 let of_histogram = ["_bucket", "_sum", "_count"].iter().find_map(|suffix| series.strip_suffix(suffix));
                 let name = of_histogram.unwrap_or(series);
-                assert!(documentation.contains(&format!("`{name}`")), "docs/operations.md says nothing of {name}");
+                assert!(
+                    documentation.contains(&format!("`{name}`")),
+                    "docs/reference/metrics.md says nothing of {name}"
+                );
             }
         }
     }

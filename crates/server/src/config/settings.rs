@@ -191,7 +191,7 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// The file cannot be read, or is not valid TOML as described in `docs/configuration.md`; the message names the line.
+    /// The file cannot be read, or is not valid TOML as described in `docs/reference/configuration.md`; the message names the line.
     pub fn read(path: &Path) -> anyhow::Result<Settings> {
         let cannot = || format!("cannot read the configuration {}", path.display());
         let mut file = File::open(path).with_context(cannot)?;

@@ -1,7 +1,7 @@
 //! Key layout, head records, stamps and versions: the exact format of the ordered key space.
 //!
 //! Used by everything that reads or writes the data: evaluation (`dstore-kv`), engine tests, tools. It does no I/O and
-//! uses no clock. `docs/layout.md` documents the same formats.
+//! uses no clock. `docs/internals/layout.md` documents the same formats.
 //!
 //! ```text
 //! 0x01 | range id (u64 BE) | field ...                        range-local           [`local`]

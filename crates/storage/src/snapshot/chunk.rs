@@ -1,4 +1,4 @@
-//! The format of a chunk: header, body. Pure; `docs/storage.md` documents it.
+//! The format of a chunk: header, body. Pure; `docs/internals/storage.md` documents it.
 //!
 //! All numbers are little-endian. A chunk contains its type, its number, the id of its snapshot, and a checksum.
 //! [`parse`] validates every length before using it, and never allocates memory based on one.

@@ -193,7 +193,7 @@ pub(crate) fn dependency_reasons(root_manifest: &str, architecture: &str) -> Vec
     third_party_dependencies(root_manifest)
         .into_iter()
         .filter(|name| !has_reason(name))
-        .map(|name| format!("docs/ARCHITECTURE.md: does not say why the project depends on `{name}`"))
+        .map(|name| format!("docs/internals/ARCHITECTURE.md: does not say why the project depends on `{name}`"))
         .collect()
 }
 
@@ -207,7 +207,7 @@ pub(crate) fn crate_order(manifests: &[(&str, &str)], architecture: &str) -> Vec
     let mut complaints = Vec::new();
     for (name, manifest) in manifests {
         let Some(at) = place(name) else {
-            complaints.push(format!("docs/ARCHITECTURE.md: the list of crates lacks `{name}`"));
+            complaints.push(format!("docs/internals/ARCHITECTURE.md: the list of crates lacks `{name}`"));
             continue;
         };
         let dependencies = manifest.lines().skip_while(|line| line.trim() != "[dependencies]").skip(1);
@@ -215,8 +215,9 @@ pub(crate) fn crate_order(manifests: &[(&str, &str)], architecture: &str) -> Vec
             .take_while(|line| !line.starts_with('['))
             .filter_map(|line| line.strip_prefix("dstore-").and_then(|rest| rest.split(['.', ' ', '=']).next()));
         let above = imported.filter(|other| !is_for_tests(at) && place(other).is_some_and(|other| other < at));
-        complaints
-            .extend(above.map(|other| format!("docs/ARCHITECTURE.md: `{name}` imports `{other}`, which is above it")));
+        complaints.extend(
+            above.map(|other| format!("docs/internals/ARCHITECTURE.md: `{name}` imports `{other}`, which is above it")),
+        );
     }
     complaints
 }
@@ -316,10 +317,10 @@ mod tests {
         assert_eq!(check("net", "dstore-range.workspace = true"), Vec::<String>::new());
         assert_eq!(
             check("range", "dstore-net.workspace = true"),
-            ["docs/ARCHITECTURE.md: `range` imports `net`, which is above it"]
+            ["docs/internals/ARCHITECTURE.md: `range` imports `net`, which is above it"]
         );
         assert!(check("sim", "dstore-net.workspace = true").is_empty(), "test crates may import any");
-        assert_eq!(check("kv", ""), ["docs/ARCHITECTURE.md: the list of crates lacks `kv`"]);
+        assert_eq!(check("kv", ""), ["docs/internals/ARCHITECTURE.md: the list of crates lacks `kv`"]);
     }
 
     #[test]

@@ -120,7 +120,7 @@ fn every_package_takes_the_lints_of_the_workspace() {
 fn every_dependency_has_a_reason_on_the_architecture_page() {
     let files = text_files();
     let manifest = text_of(&files, "Cargo.toml").expect("the root manifest exists");
-    let architecture = text_of(&files, "docs/ARCHITECTURE.md").unwrap_or("");
+    let architecture = text_of(&files, "docs/internals/ARCHITECTURE.md").unwrap_or("");
     assert_none(checks::dependency_reasons(manifest, architecture));
 }
 
@@ -143,6 +143,6 @@ fn crates_are_listed_in_the_order_of_their_imports() {
         let name = file.path.strip_prefix("crates/")?.strip_suffix("/Cargo.toml")?;
         Some((name, file.text.as_str()))
     });
-    let architecture = text_of(&files, "docs/ARCHITECTURE.md").unwrap_or("");
+    let architecture = text_of(&files, "docs/internals/ARCHITECTURE.md").unwrap_or("");
     assert_none(checks::crate_order(&crates.collect::<Vec<_>>(), architecture));
 }

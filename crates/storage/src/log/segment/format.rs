@@ -1,4 +1,4 @@
-//! The format of a segment: header, frames, records. Pure; `docs/storage.md` documents it.
+//! The format of a segment: header, frames, records. Pure; `docs/internals/storage.md` documents it.
 //!
 //! All numbers are little-endian. A **record** is one fact about one range. A **frame** is what one write and one sync
 //! put on disk: a header and records; it is either complete or missing. The **life** of a segment is its number and a
