@@ -19,8 +19,8 @@
 //! 6. A key whose deadline has passed is invisible and never reappears: see [`Outcome::needs_time`].
 //! 7. Reads are metered: when the [`Meter`] runs out, evaluation ends and nothing is changed.
 //!
-//! Replies and errors match Redis 7.0, verified by randomized comparison; `docs/internals/kv.md` lists the differences and their
-//! reasons. Connection-level commands (MULTI, SELECT, CLIENT, ...) are not here: they change a connection, not data.
+//! Replies and errors match Redis 7.0, verified by randomized comparison; `docs/reference/redis-compatibility.md` lists the
+//! differences. Connection-level commands (MULTI, SELECT, CLIENT, ...) are not here: they change a connection, not data.
 //!
 //! # Caveats
 //!

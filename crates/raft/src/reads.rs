@@ -142,6 +142,8 @@ impl Reads {
 mod tests {
     use super::*;
 
+    /// The answer to a question that was sent may be on its way, and lack a write that was acknowledged since. The
+    /// explorer cannot reach this case, because it takes the output after every call.
     #[test]
     fn a_read_does_not_join_a_question_that_may_be_answered_already() {
         let mut reads = Reads::new(1);

@@ -1,7 +1,7 @@
 //! Messages from a sender that knows the cluster's secret but is not a member, or from a faulty member: arbitrary
 //! well-formed messages, and modified copies of real ones.
 //!
-//! Bodies are protobuf messages; `docs/internals/node.md` lists their fields. A copy is parsed as far as it looks like protobuf,
+//! Bodies are protobuf messages; `dstore-wire` defines their fields. A copy is parsed as far as it looks like protobuf,
 //! modified in a few places, and encoded again.
 //!
 //! Joins and removals are excluded: any holder of the secret is allowed to request them.

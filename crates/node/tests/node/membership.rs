@@ -196,6 +196,8 @@ fn a_forced_removal_waits_until_the_others_can_go_on_without_the_node() {
     assert_eq!(cluster.request(leader, client, "GET key"), "$7 round19");
 }
 
+/// After a power loss, a leader's copy of the system range may predate a removal. If it added the node again, the range
+/// would count on a voter that has stopped for good.
 #[test]
 fn a_range_that_has_let_a_node_go_never_takes_it_in_again() {
     // The leader loses power when the user range has let the node go, and the system range has not. Its copy of that may then

@@ -90,7 +90,7 @@ fn no_seed_breaks_a_promise() {
 }
 
 /// Every planted bug must be detected. To be quick, the search starts near a seed that is known to detect it. With
-/// `RAFT_PLANTED_SEEDS`, the maximum number of seeds per bug, it starts at 0 and prints the table of `docs/internals/raft.md`.
+/// `RAFT_PLANTED_SEEDS`, the maximum number of seeds per bug, it starts at 0 and prints how each bug was found.
 #[test]
 fn every_planted_bug_is_caught() {
     let steps = number("RAFT_EXPLORER_STEPS", 2000);
