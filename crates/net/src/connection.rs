@@ -178,6 +178,8 @@ pub(crate) struct Connection<H> {
     pub(crate) output_high: bool,
     /// The output passed the high-water mark, perhaps only until the socket accepted it, and has not been at the low-water mark since.
     pub(crate) output_passed: bool,
+    /// Input is read although it is not processed, until the peer takes output: see [`Net::buffer_input`](crate::Net::buffer_input).
+    pub(crate) buffers_input: bool,
     /// Whether it is to be flushed. It is then in the list of such connections, at least once.
     pub(crate) dirty: bool,
     /// Whether it is in the list of connections to serve without a new event.
@@ -227,6 +229,7 @@ impl<H> Connection<H> {
             paused: false,
             output_high: false,
             output_passed: false,
+            buffers_input: false,
             dirty: false,
             scheduled: false,
             lingering: false,
@@ -270,6 +273,11 @@ impl<H> Connection<H> {
     /// Whether the connection should be read from.
     pub(crate) fn may_read(&self) -> bool {
         !self.paused && !self.output_high && self.closing.is_none() && self.doom.is_none() && self.connecting.is_none()
+    }
+
+    /// Whether input is read even if it may not be processed.
+    pub(crate) fn may_buffer(&self) -> bool {
+        self.buffers_input && self.state() == ConnectionState::Established
     }
 
     /// Whether the pause hides the end of the peer's stream from the protocol.

@@ -153,6 +153,16 @@ impl<A: Application> Net<A> {
         }
     }
 
+    /// Reads a connection's input without processing it, although the connection is paused or above its high-water mark. This ends when
+    /// the peer takes output. It is for a peer that reads only after it has written everything: otherwise both ends would wait for
+    /// ever. The connection is closed at [`ConnectionConfig::input_bytes_max`].
+    pub fn buffer_input(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connection_mut(id).filter(|connection| !connection.writable) {
+            connection.buffers_input = true;
+            self.schedule(id);
+        }
+    }
+
     /// Sets or removes the connection's deadline, for [`Protocol::on_deadline`](crate::Protocol::on_deadline). A connection has only one.
     pub fn set_deadline(&mut self, id: ConnectionId, deadline: Option<Instant>) {
         let Some(connection) = self.connections.get_mut(id.index as usize) else { return };

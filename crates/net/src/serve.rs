@@ -55,6 +55,7 @@ impl<A: Application> Driver<A> {
             && connection.unsent() < before
         {
             connection.last_heard = now;
+            connection.buffers_input = false;
         }
     }
 
@@ -75,7 +76,7 @@ impl<A: Application> Driver<A> {
         }
         self.process_buffered(id);
         while let Some(connection) = self.net.connection(id) {
-            if !connection.readable || !connection.may_process() {
+            if !connection.readable || !(connection.may_process() || connection.may_buffer()) {
                 break;
             }
             if budget == 0 {

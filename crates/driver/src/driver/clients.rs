@@ -11,6 +11,7 @@ use dstore_resp::{ProtocolError, Reply, ReplySink, RequestDecoder};
 use dstore_rpc::handshake::is_greeting;
 
 use super::Driver;
+use crate::budget::STUCK_AFTER;
 use crate::platform::Platform;
 use crate::ports;
 
@@ -150,9 +151,16 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         }
     }
 
-    /// The client has not authenticated in time.
+    fn on_output_high(&mut self, _: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
+        if self.stranger.is_none() {
+            cx.set_deadline(Some(cx.now() + STUCK_AFTER));
+        }
+    }
+
+    /// The client has not authenticated in time, or has unread replies.
     fn on_deadline(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
-        let Some(session) = self.session.filter(|session| !driver.node.is_authenticated(*session)) else { return };
+        let is_late = |session: &SessionId| self.stranger.is_some() && !driver.node.is_authenticated(*session);
+        let Some(session) = self.session.filter(is_late) else { return watch_reader(cx) };
         let late = format!("ERR no authentication within {} s", AUTHENTICATE_WITHIN.as_secs());
         driver.drive_soon(cx.net, |node| {
             node.refuse(session, Reply::error(late));
@@ -201,7 +209,25 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         } else if let CloseReason::Tls(error) = reason {
             driver.handshakes.note(cx.now(), &self.peer, error);
         }
+        if let CloseReason::InputTooLarge(bytes) = reason
+            && self.stranger.is_none()
+        {
+            tracing::warn!("closed a client: more than request_bytes_max ({bytes} bytes) of its input waited");
+        }
         tracing::debug!(connection = ?cx.id(), %reason, "client gone");
+    }
+}
+
+/// A client that has stopped reading may be writing a long pipeline, and read only afterwards. So its requests are buffered, as far as
+/// the budget of clients allows.
+fn watch_reader<P: Platform>(cx: &mut Context<'_, Driver<P>>) {
+    let refused_for = cx.net.output_refused_for(cx.id());
+    let left = STUCK_AFTER.checked_sub(refused_for).filter(|left| !left.is_zero());
+    if left.is_none() {
+        cx.net.buffer_input(cx.id());
+    }
+    if cx.net.output_len(cx.id()) > 0 {
+        cx.set_deadline(Some(cx.now() + left.unwrap_or(STUCK_AFTER)));
     }
 }
 
