@@ -213,7 +213,7 @@ fn put_line(buffer: &mut Vec<u8>, kind: u8, text: &[u8]) {
     buffer.extend_from_slice(b"\r\n");
 }
 
-fn put_length(buffer: &mut Vec<u8>, kind: u8, length: usize) {
+pub(crate) fn put_length(buffer: &mut Vec<u8>, kind: u8, length: usize) {
     put_header(buffer, kind, i64::try_from(length).expect("no object is longer than isize::MAX"));
 }
 

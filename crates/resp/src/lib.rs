@@ -11,6 +11,7 @@ mod decode;
 mod decode_reply;
 mod encode;
 mod glob;
+mod pieces;
 mod reply;
 
 pub use command::{
@@ -25,4 +26,5 @@ pub use decode_reply::{ReplyDecoder, ReplyError, ReplyLimits};
 pub use dstore_rdb::parse_i64;
 pub use encode::{ArrayEncoder, HAND_OVER_BYTES_MIN, ProtocolVersion, ReplySink, encode, encode_request};
 pub use glob::{glob_matches, glob_matches_nocase};
+pub use pieces::PieceEncoder;
 pub use reply::Reply;
