@@ -24,6 +24,7 @@ help:
 	@echo "make test-redis           compare a million requests with Redis, fuzz, and measure hostile clients and long commands"
 	@echo "make test-redis-suite     Redis's own test suite on a node and on a real Redis, and what passes there alone"
 	@echo "make test-applications [APPLICATIONS=\"bullmq rq\"]   real applications on three nodes, while the leader is killed"
+	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
 	@echo "make test-failover        kill the leader 20 times and pause it 5 times, and print the gaps"
 	@echo "make test-membership      nodes that come and go, a snapshot of 1 GB under load, 50 power cuts during snapshots"
 	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
@@ -145,6 +146,12 @@ test-applications: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq
 	python3 tests/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(APPLICATIONS)
+
+test-replies: test-packages build
+	for mib in 128 1024; do REPLIES_MEMORY_MIB=$$mib REPLIES_CLIENTS=50 \
+		cargo test $(CARGO_FLAGS) -p dstore-e2e --test alone -- --nocapture the_largest_replies || exit; done
+
+.PHONY: test-replies
 
 test-failover: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) CLUSTER_KILLS=20 CLUSTER_PAUSES=5 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- \

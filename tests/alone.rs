@@ -5,5 +5,6 @@ mod console;
 mod costs;
 mod heavy;
 mod log;
+mod replies;
 mod scripts;
 mod timely;

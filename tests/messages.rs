@@ -93,3 +93,20 @@ fn subscribers_who_have_missed_messages_are_disconnected() {
     assert_eq!(publish(&mut sender, "heard"), 2);
     assert_eq!(again.receive().unwrap(), Reply::Array(vec![bulk("message"), bulk("news"), bulk("heard")]));
 }
+
+#[test]
+fn a_message_keeps_its_place_among_those_of_scripts() {
+    let cluster = Plan::new("order").start();
+    let mut listeners: Vec<Client> = (0..3).map(|node| listener(&cluster, node)).collect();
+    let pipeline = "PUBLISH news 1\nEVAL \"redis.call('incr','n') redis.call('publish','news',2)\" 0\nPUBLISH news 3\n";
+    for node in 0..3 {
+        let mut sender = cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
+        wait_for_listeners(&mut sender, 3);
+        sender.send(format!("MULTI\n{pipeline}EXEC\n{pipeline}").repeat(10).as_bytes()).unwrap();
+        for listener in &mut listeners {
+            for text in ["1", "2", "3"].repeat(20) {
+                assert_eq!(listener.receive().unwrap(), Reply::Array(vec![bulk("message"), bulk("news"), bulk(text)]));
+            }
+        }
+    }
+}

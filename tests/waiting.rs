@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use dstore_e2e::ask;
+use dstore_e2e::{ask, exchange};
 use dstore_testkit::client::{Reply, pack};
 use dstore_testkit::cluster::{Dialer, Plan};
 use dstore_testkit::process::PATIENCE;
@@ -191,4 +191,34 @@ fn a_reader_gets_what_came_while_its_node_was_away() {
     let entry = Reply::Array(vec![text("2-1"), Reply::Array(vec![text("field"), text("value")])]);
     let stream = Reply::Array(vec![text("log"), Reply::Array(vec![entry])]);
     assert_eq!(reader.receive().unwrap(), Reply::Array(vec![stream]));
+}
+
+#[test]
+fn a_blocked_client_that_has_lost_its_rights_gets_nothing() {
+    let cluster = Plan::new("rights").start();
+    let cases = [
+        ("BLPOP key 0", "RPUSH key secret", "LLEN"),
+        ("BLMOVE key other LEFT LEFT 0", "RPUSH key secret", "LLEN"),
+        ("BZPOPMIN key 0", "ZADD key 1 secret", "ZCARD"),
+        ("XREAD BLOCK 0 STREAMS key 0", "XADD key * f secret", "XLEN"),
+    ];
+    let ways = cluster.nodes().flat_map(|node| [(node, false), (node, true)]);
+    for ((node, in_one_entry), (waits, writes, counts)) in ways.flat_map(|way| cases.map(|case| (way, case))) {
+        ask(&cluster, node, &["DEL", "key"]);
+        ask(&cluster, node, &["ACL", "SETUSER", "ann", "on", "nopass", "~*", "&*", "+@all"]);
+        let mut client = cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
+        client.call(&[b"AUTH", b"ann", b"any"]).unwrap();
+        client.send(format!("{waits}\nDUMP key\n").as_bytes()).unwrap();
+        cluster
+            .wait("it blocks", |cluster| cluster.info(node, "clients", "blocked_clients").filter(|count| count == "1"));
+        let change = format!("ACL SETUSER ann resetkeys\n{writes}\n");
+        let change = if in_one_entry { format!("MULTI\n{change}EXEC\n") } else { change };
+        exchange(cluster.address(node), format!("{change}QUIT\n").as_bytes());
+        // For the next request, a change counts once it is confirmed. In one entry, that is after the wait has ended.
+        for request in std::iter::once(waits).chain((!in_one_entry).then_some("DUMP")) {
+            let reply = client.receive().unwrap();
+            assert!(matches!(&reply, Reply::Error(text) if text.starts_with("NOPERM")), "{request}: {reply:?}");
+        }
+        assert_eq!(ask(&cluster, node, &[counts, "key"]), Reply::Integer(1));
+    }
 }

@@ -7,15 +7,22 @@
 //! Clients that have stopped reading go first, if that is enough. Otherwise they could fill the budget with small shares, and every
 //! client that asks for a large value would be closed.
 //!
+//! Replies that are not small wait for memory before they are built ([`ReplyBudget`]), so a client that reads them is not closed for
+//! their size. If a reply waits for long, the clients that hold the memory are closed.
+//!
 //! Memory of clients is taken from the cache of records, so the whole process stays within `memory_bytes_max`.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use dstore_net::ConnectionId;
+use dstore_node::ReplyBudget;
 
 /// At least this fraction (1/STEP) of the budget may be added before the next count, however little remains.
 const STEP: usize = 32;
+
+/// The cache of records shrinks in steps of this fraction of the budget.
+const CACHE_STEPS: usize = 8;
 
 /// Upper estimate of the memory that a request needs besides its bytes.
 const REQUEST_OVERHEAD_BYTES: u64 = 512;
@@ -23,6 +30,12 @@ const REQUEST_OVERHEAD_BYTES: u64 = 512;
 /// A client counts as having stopped reading if its socket has been full for so long. That includes slow readers:
 /// the socket takes more only when a third of its buffer is free, which can be a megabyte.
 pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(1);
+
+/// When a reply has waited so long for memory, clients that hold it are closed even if they still read.
+const SHORTAGE_MAX: Duration = Duration::from_secs(10);
+
+/// Interval between counts while a reply waits for memory.
+const SHORTAGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Minimum time between log lines about closed clients.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,6 +50,10 @@ pub(crate) struct Budget {
     taken_bytes: usize,
     /// What the loop had gathered at the last count.
     gathered_then: u64,
+    /// The memory of replies, and how much of it was used at the last count.
+    replies: ReplyBudget,
+    reply_bytes_then: usize,
+    wait: Option<Wait>,
     /// Requests since the last count.
     requests: u64,
     /// Growth in bytes until the next count.
@@ -46,13 +63,24 @@ pub(crate) struct Budget {
     last_line: Option<Instant>,
 }
 
+/// A reply that waits for memory.
+#[derive(Clone, Copy, Debug)]
+struct Wait {
+    ticket: u64,
+    since: Instant,
+    next_count: Instant,
+}
+
 impl Budget {
-    pub(crate) fn new(bytes_max: usize, cache_bytes: usize) -> Budget {
+    pub(crate) fn new(bytes_max: usize, cache_bytes: usize, replies: ReplyBudget) -> Budget {
         Budget {
             bytes_max,
             cache_bytes,
             taken_bytes: 0,
             gathered_then: 0,
+            replies,
+            reply_bytes_then: 0,
+            wait: None,
             requests: 0,
             patience: patience(bytes_max, 0),
             closed: 0,
@@ -62,14 +90,31 @@ impl Budget {
 
     /// Whether clients may use too much memory by now, so that it must be counted. `gathered` is [`Net::gathered_bytes`](dstore_net::Net::gathered_bytes),
     /// `requests` the number of requests since the last call.
-    pub(crate) fn is_due(&mut self, gathered: u64, requests: usize) -> bool {
+    pub(crate) fn is_due(&mut self, now: Instant, gathered: u64, requests: usize) -> bool {
         self.requests += requests as u64;
+        self.wait = self.replies.shortage().map(|shortage| {
+            let new = Wait { ticket: shortage.ticket, since: now, next_count: now + SHORTAGE_INTERVAL };
+            self.wait.filter(|wait| wait.ticket == shortage.ticket).unwrap_or(new)
+        });
+        if let Some(wait) = self.wait.as_mut().filter(|wait| wait.next_count <= now) {
+            wait.next_count = now + SHORTAGE_INTERVAL;
+            return true;
+        }
         gathered - self.gathered_then + self.requests * REQUEST_OVERHEAD_BYTES >= self.patience
+            || self.replies.used_bytes().abs_diff(self.reply_bytes_then) >= self.bytes_max / CACHE_STEPS
     }
 
-    /// The clients to close so that the rest fit into the budget.
-    pub(crate) fn surplus(&self, shares: Vec<Share>, used: usize) -> Vec<Share> {
-        surplus(shares, used, self.bytes_max)
+    /// The clients to close so that the rest fit into the budget, or so that a waiting reply gets its memory.
+    pub(crate) fn surplus(&self, now: Instant, mut shares: Vec<Share>, used: usize) -> Vec<Share> {
+        let bytes_max = self.bytes_max + self.replies.used_bytes().min(self.bytes_max);
+        let Some((wait, shortage)) = self.wait.zip(self.replies.shortage()).filter(|_| used <= bytes_max) else {
+            return surplus(shares, used, bytes_max);
+        };
+        let is_overdue = now - wait.since >= SHORTAGE_MAX;
+        shares.retain(|share| {
+            !self.replies.is_small(share.unread_bytes) && (is_overdue || (share.is_stuck && !share.goes_last))
+        });
+        surplus(shares, used, used.saturating_sub(shortage.bytes))
     }
 
     /// Notes that a client is closed. Returns a line for the log, unless there was one a moment ago.
@@ -80,8 +125,8 @@ impl Budget {
         }
         self.last_line = Some(now);
         Some(format!(
-            "closed client {peer}: it took {} KiB of memory, {} of them unread replies, and all clients together {} KiB, more than \
-             their share of memory_bytes_max, {} KiB; {} closed for that since the start",
+            "closed client {peer}: it took {} KiB of memory, {} of them unread replies, and all clients together {} KiB, which leaves \
+             too little of their share of memory_bytes_max, {} KiB; {} closed for that since the start",
             share.bytes >> 10,
             share.unread_bytes >> 10,
             used >> 10,
@@ -95,8 +140,9 @@ impl Budget {
     pub(crate) fn counted(&mut self, gathered: u64, used: usize) -> Option<usize> {
         (self.gathered_then, self.requests) = (gathered, 0);
         self.patience = patience(self.bytes_max, used);
-        let step = self.bytes_max / 8;
-        let taken = used / step * step;
+        self.reply_bytes_then = self.replies.used_bytes();
+        let step = self.bytes_max / CACHE_STEPS;
+        let taken = used.max(self.reply_bytes_then) / step * step;
         let is_new = std::mem::replace(&mut self.taken_bytes, taken) != taken;
         is_new.then(|| self.cache_bytes.saturating_sub(taken).max(self.cache_bytes / 4))
     }

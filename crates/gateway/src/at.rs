@@ -4,7 +4,8 @@ use bytes::Bytes;
 use dstore_kv::Shared;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::RangeId;
-use dstore_wire::{Now, Origin};
+use dstore_wire::Now;
+use dstore_wire::messages::Awaited;
 
 use crate::counts::ClientCounts;
 use crate::facts::Facts;
@@ -38,8 +39,11 @@ pub trait Surroundings {
     /// The replication state of a range, as this node knows it.
     fn replication(&self, range: RangeId) -> Replication;
 
-    /// Whether a range on this node is running a long command of a connection. Such a request does not time out.
-    fn works_on(&self, range: RangeId, origin: Origin) -> bool;
+    /// Those of this gateway's batches that a range on this node works on. They do not time out.
+    fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited;
+
+    /// Whether all nodes know the fences between messages, and PUBLISH within a block.
+    fn orders_messages(&self) -> bool;
 }
 
 /// A member of the cluster, for clients that discover nodes.

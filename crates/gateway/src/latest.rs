@@ -8,7 +8,7 @@
 //! ```
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, CommandSpec, Decoded, Reply, ReplyDecoder, ReplyLimits};
+use dstore_resp::{CommandId, CommandSpec, Decoded, ProtocolVersion, Reply, ReplyDecoder, ReplyLimits, encode};
 use dstore_wire::{Command, Done, Item, Work};
 
 /// Replaces a request by the lookup of the last ids that it needs. Returns the request.
@@ -23,14 +23,11 @@ pub(crate) fn ask_first(items: &mut [Item]) -> Option<Item> {
 
 /// The ids from the range; none if it returned an error.
 pub(crate) fn ids_of(outcome: &Done) -> Option<Vec<Bytes>> {
-    let reply = match outcome {
-        Done::Reply(Reply::Encoded(bytes)) => match ReplyDecoder::new(ReplyLimits::default()).decode(bytes) {
-            Ok(Decoded::Message(reply, _)) => reply,
-            _ => return None,
-        },
-        Done::Reply(reply) => reply.clone(),
-        Done::Block(_) | Done::Versions(_) => return None,
-    };
-    let Reply::Array(ids) = reply else { return None };
+    let Done::Reply(reply) = outcome else { return None };
+    // It may be encoded already, in one piece or in several.
+    let mut bytes = Vec::new();
+    encode(reply, ProtocolVersion::Resp2, &mut bytes);
+    let decoded = ReplyDecoder::new(ReplyLimits::default()).decode(&bytes);
+    let Ok(Decoded::Message(Reply::Array(ids), _)) = decoded else { return None };
     ids.into_iter().map(|id| if let Reply::Bulk(id) = id { Some(id) } else { None }).collect()
 }

@@ -29,6 +29,7 @@ mod calls;
 mod connection;
 mod counts;
 mod facts;
+mod fetches;
 mod gateway;
 mod gathered;
 mod guesses;
@@ -37,6 +38,7 @@ mod latency;
 mod latest;
 #[cfg(feature = "marks")]
 pub mod marks;
+mod message_order;
 mod output;
 mod rest;
 mod routes;

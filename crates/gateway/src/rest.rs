@@ -24,6 +24,8 @@ pub(crate) enum Rest {
     /// The first held request is a pub/sub command: everything before it must be answered first, and this turn must
     /// have time for it.
     Turn,
+    /// The first held request waits at a [fence](crate::message_order) for so many nodes, at most until this time.
+    Fence { number: u64, senders: usize, until: Time },
     /// A subscription that is confirmed when all nodes know this version, or at this time.
     Subscribe { command: CommandId, topics: Vec<Topic>, version: u64, until: Time },
     /// A change of users, which is answered when all nodes obey it, or at this time.

@@ -13,7 +13,7 @@
 //! | state | begins | ends | meanwhile |
 //! |---|---|---|---|
 //! | `paused` | too much waits, or a password must wait | little waits | its socket is not read |
-//! | `barrier` | a change of users, or EXEC with one or with commands that change the session | their reply | requests wait in `backlog` |
+//! | `barrier` | a blocking command, a change of users, or EXEC with one or with commands that change the session | their reply | requests wait in `backlog` |
 //! | `rest` | see [`Rest`] | `Gateway::wake_one`, or an event | the same |
 //! | `postponed` | CLIENT PAUSE | `Gateway::end_pause` | the same |
 //! | `stalled` | the client reads slowly | `Gateway::go_on` | no batch is formed |
@@ -31,10 +31,12 @@ use dstore_acl::User;
 use dstore_raft::Time;
 use dstore_resp::{ARG_OVERHEAD_BYTES, CommandSpec, ProtocolVersion, Reply};
 use dstore_storage::{RangeId, Term};
-use dstore_wire::{Batch, Item, SessionId, Watched, Work, bytes_of};
+use dstore_wire::large_answer::KeptAnswer;
+use dstore_wire::{Batch, Item, SessionId, Watched, Work, bytes_of, publishes};
 
 use crate::facts::ClientAddress;
 use crate::latest::ask_first;
+use crate::message_order::Unfenced;
 use crate::rest::Rest;
 use crate::routes::Routes;
 use crate::slot::Slot;
@@ -84,7 +86,7 @@ pub(crate) struct Session {
     /// Bytes of replies sent in turn `burst_turn` of the loop.
     pub(crate) burst_bytes: usize,
     pub(crate) burst_turn: u64,
-    /// Whether a transaction in progress will change this session if it succeeds. Until then requests wait in `backlog`.
+    /// Whether the session or its rights may change before the work in progress ends. Until then requests wait in `backlog`.
     pub(crate) barrier: bool,
     pub(crate) backlog: VecDeque<Vec<Bytes>>,
     /// The error for invalid input that came behind them.
@@ -106,6 +108,8 @@ pub(crate) struct Session {
     pub(crate) postponed: bool,
     /// Its subscriptions.
     pub(crate) listening: Listening,
+    /// The paths on which its messages may still travel.
+    pub(crate) unfenced: Unfenced,
     /// Its CLIENT TRACKING options, if enabled.
     pub(crate) tracking: Option<Box<Tracking>>,
     /// Whether it is in MONITOR mode.
@@ -149,6 +153,13 @@ pub(crate) struct Multi {
     pub(crate) aborted: bool,
 }
 
+impl Multi {
+    /// Whether it has a PUBLISH.
+    pub(crate) fn publishes(&self) -> bool {
+        self.commands.iter().any(|(spec, _)| publishes(spec))
+    }
+}
+
 /// The mode of CLIENT REPLY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
@@ -177,6 +188,8 @@ pub(crate) struct Outstanding {
     pub(crate) bytes: usize,
     /// The client gets an error at this time if there is no result.
     pub(crate) deadline: Time,
+    /// When its leader was last asked about it.
+    pub(crate) asked_at: Time,
     pub(crate) place: Place,
     /// Whether a leader that never answered may have executed it.
     pub(crate) maybe_executed: bool,
@@ -196,7 +209,9 @@ pub(crate) enum Place {
     /// At a range on this node.
     Here,
     /// At the leader of a term on another node.
-    Sent { token: u64, term: Term },
+    Sent { token: u64, leader: u64, term: Term },
+    /// Executed. Another node keeps the answer until it is fetched.
+    Kept(KeptAnswer),
 }
 
 impl Session {
@@ -240,6 +255,7 @@ impl Session {
             wakes_at: None,
             postponed: false,
             listening: Listening::default(),
+            unfenced: Unfenced::default(),
             tracking: None,
             monitors: false,
             no_evict: false,
@@ -270,12 +286,9 @@ impl Session {
         self.rest.is_some() || self.postponed || self.waits_in_line()
     }
 
-    /// For a session that waits for data: whether a reply may bring a copy of a key that is no longer tracked. With
-    /// prefixes, later reads are tracked anyway.
+    /// For a session that waits for data: whether its reply may bring a copy of a key that is no longer tracked.
     pub(crate) fn may_get_copies(&self) -> bool {
-        let has_prefixes = self.tracking.as_ref().is_some_and(|tracking| tracking.prefixes.is_some());
-        let reads = self.outstanding.as_ref().is_some_and(|outstanding| !outstanding.batch.writes());
-        reads || (self.slots.len() > 1 && !has_prefixes)
+        self.outstanding.as_ref().is_some_and(|outstanding| !outstanding.batch.writes())
     }
 
     /// Whether no reply is owed and no request waits.
@@ -384,6 +397,7 @@ impl Session {
             batch,
             bytes,
             deadline: deadline.expect("there was work"),
+            asked_at: Time::default(),
             place: Place::Held,
             maybe_executed: false,
             travelled: false,

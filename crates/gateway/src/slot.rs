@@ -20,6 +20,8 @@ pub(crate) enum Slot {
 pub(crate) enum Expects {
     /// A command's reply.
     Reply,
+    /// The reply of a blocking command. Later requests wait for it, and are checked against the rights of that time.
+    Unblocked,
     /// The result of a change of users, and the request without its passwords, for the audit log.
     Users { what: String },
     /// The replies of an EXEC; some of its commands may run on the gateway.
@@ -35,6 +37,8 @@ pub(crate) enum Part {
     Range,
     /// Runs on the gateway after the range has succeeded.
     Here(Command),
+    /// A PUBLISH that runs on the range, with its reply.
+    Published(Reply),
     /// Changes users on the range.
     Users {
         /// The request, for the audit log.

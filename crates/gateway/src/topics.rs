@@ -11,6 +11,7 @@ use dstore_wire::channels::{PUBLISHED, Publication, Published, WANTS, Wanted, Wa
 use dstore_wire::{Now, SessionId};
 use prost::Message as _;
 
+use crate::message_order::Fences;
 use crate::output::Output;
 
 /// Maximum number of channels of which another node's clients have missed messages.
@@ -72,6 +73,7 @@ pub(crate) struct Channels {
     pub(crate) steps: u64,
     /// Messages of scripts and keyspace notifications that wait for the next turn, because this one has compared enough.
     pub(crate) deferred: VecDeque<Message>,
+    pub(crate) fences: Fences,
 }
 
 /// The state for another node.
@@ -86,6 +88,8 @@ pub(crate) struct Peer {
     /// Messages to send at the end of the turn, and the bytes that it has not acknowledged.
     pub(crate) pending: Vec<Publication>,
     pub(crate) flying_bytes: u64,
+    /// Bytes of all messages that were sent to it. `flying_bytes <= sent_bytes`.
+    pub(crate) sent_bytes: u64,
     /// When there were none, or fewer than before, for the last time.
     pub(crate) caught_up_at: Time,
     /// Channels of which its clients have missed messages. They are told when it is reached again.
@@ -134,6 +138,18 @@ impl Listening {
 }
 
 impl Channels {
+    /// Whether no node has a subscriber.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.listeners.is_empty() && self.peers.values().all(|peer| peer.wants.is_empty())
+    }
+
+    /// The number of clients on all nodes that receive a message.
+    pub(crate) fn receivers(&self, exact: &Topic) -> u64 {
+        let here = self.listeners.get_key_value(exact).into_iter().chain(matching(&self.listeners, exact));
+        let here = here.flat_map(|(_, clients)| clients.values()).filter(|is_confirmed| **is_confirmed).count();
+        here as u64 + self.peers.values().filter(|peer| peer.is_linked).map(|peer| peer.listeners(exact)).sum::<u64>()
+    }
+
     /// Whether every connected node knows this version.
     pub(crate) fn is_heard(&self, version: u64) -> bool {
         self.peers.values().all(|peer| !peer.is_linked || peer.heard >= version)
@@ -240,6 +256,7 @@ impl Peer {
                 continue;
             }
             self.flying_bytes += bytes;
+            self.sent_bytes += bytes;
             outputs.push(publish(to, &Published { messages, ..Published::default() }));
         }
         outputs

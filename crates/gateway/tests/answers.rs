@@ -13,8 +13,8 @@ use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, encode};
 use dstore_rpc::{ClusterId, Code, Execution, Identity, Incarnation, NodeId, Status};
 use dstore_storage::{RangeId, Term};
-use dstore_wire::messages::FORGET;
-use dstore_wire::{NodeLimits, Now, Origin};
+use dstore_wire::messages::{Awaited, FORGET};
+use dstore_wire::{NodeLimits, Now, ReplyBudget};
 
 /// A node that has one range, and nothing in it.
 struct Alone;
@@ -44,8 +44,12 @@ impl Surroundings for Alone {
         Replication { matched: Some(Vec::new()), ..Replication::default() }
     }
 
-    fn works_on(&self, _: RangeId, _: Origin) -> bool {
-        false
+    fn working_on(&self, _: Now, _: &Awaited) -> Awaited {
+        Awaited::default()
+    }
+
+    fn orders_messages(&self) -> bool {
+        true
     }
 }
 
@@ -58,7 +62,11 @@ const NOW: Now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
 fn gateway() -> Gateway {
     let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(1) };
     let (facts, limits) = (Facts::default(), NodeLimits::default());
-    Gateway::new(GatewayParts { identity, facts, limits, spans: BTreeMap::from([(Bytes::new(), RangeId(1))]) }, NOW)
+    let replies = ReplyBudget::new(&limits);
+    Gateway::new(
+        GatewayParts { identity, replies, facts, limits, spans: BTreeMap::from([(Bytes::new(), RangeId(1))]) },
+        NOW,
+    )
 }
 
 /// What a new client is told that gives this command alone.

@@ -24,7 +24,7 @@ pub struct Context<'a> {
     pub cursors: &'a mut dyn CursorTable,
     /// Limits how much may be read.
     pub meter: &'a Meter<'a>,
-    /// The user whose rights the commands of a script need; none if everything is allowed.
+    /// The user whose rights a blocking command or the commands of a script need; none if everything is allowed.
     pub user: Option<&'a [u8]>,
     /// An empty list for the changes. That of an earlier outcome saves an allocation.
     pub spare: Changes,

@@ -99,19 +99,19 @@ fn dump_hash(evaluation: &Evaluation<'_>, hash: &Hash<'_>) -> Result<Option<Vec<
 }
 
 /// The payload of a collection being dumped.
-struct Payload {
+struct Payload<'a> {
     writer: ValueWriter,
     bytes: Vec<u8>,
-    room: ReplyRoom,
+    room: ReplyRoom<'a>,
 }
 
-impl Payload {
-    fn new(evaluation: &Evaluation<'_>, shape: Shape) -> Result<Payload, Stop> {
+impl<'a> Payload<'a> {
+    fn new(evaluation: &Evaluation<'a>, shape: Shape) -> Result<Payload<'a>, Stop> {
         let limits = evaluation.context.limits;
         let mut bytes = Vec::new();
         let writer = ValueWriter::new(shape, Dialect::Valkey, packing(limits), &mut bytes);
         let writer = writer.expect("there are no values of modules here");
-        Ok(Payload { writer, bytes, room: ReplyRoom::new(limits) })
+        Ok(Payload { writer, bytes, room: ReplyRoom::new(evaluation) })
     }
 
     fn push(&mut self, element: Element<'_>) -> Result<(), Stop> {

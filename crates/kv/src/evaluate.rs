@@ -7,9 +7,11 @@ use crate::block::Block;
 use crate::context::{Context, Outcome};
 use crate::error::ViewError;
 use crate::evaluation::{Command, Handler};
+use crate::events::Message;
 use crate::handlers;
 use crate::run::run;
 use crate::script::{self, library};
+use crate::users;
 use crate::view::{Metered, View};
 
 /// Evaluates one command.
@@ -30,6 +32,12 @@ pub fn evaluate<V: View + ?Sized>(
     context: Context<'_>,
 ) -> Result<Outcome, ViewError> {
     let handler = handler(spec).unwrap_or_else(|| panic!("{} is not for evaluation", spec.full_name));
+    if let Some(user) = context.user.filter(|_| spec.group != Group::Scripting)
+        && let Some(refusal) =
+            users::refusal(&Metered { view, meter: context.meter }, context.limits, user, (spec, args))?
+    {
+        return Ok(Outcome::unchanged(refusal));
+    }
     run(handler, Command { spec, args }, &Metered { view, meter: context.meter }, context)
 }
 
@@ -53,6 +61,12 @@ impl Block<'_> {
         args: &[Bytes],
         context: Context<'_>,
     ) -> Result<Reply, ViewError> {
+        if matches!(spec.id, CommandId::Publish | CommandId::SPublish) {
+            let is_shard = spec.id == CommandId::SPublish;
+            self.publish(Message { is_shard, channel: args[1].clone(), payload: args[2].clone() });
+            // The gateway knows the number of receivers.
+            return Ok(Reply::Null);
+        }
         let outcome = evaluate(spec, args, &*self, self.within(context))?;
         Ok(self.take(outcome))
     }

@@ -8,10 +8,11 @@ use dstore_resp::{CommandSpec, Reply};
 use dstore_storage::layout::{Chunked, Head, Kind, chunk, key};
 
 use crate::change::{Change, Changes};
-use crate::context::{Context, Limits, Mode, Outcome};
+use crate::context::{Context, Mode, Outcome};
 use crate::error::ViewError;
 use crate::errors;
 use crate::events::Message;
+use crate::meter::Meter;
 use crate::stop::Stop;
 use crate::value::{Record, WHOLE_BYTES_MAX, chunk_bits, chunk_index};
 use crate::view::View;
@@ -313,24 +314,27 @@ fn check_kind(kind: Kind, record: Option<&Record>) -> Result<(), Stop> {
     }
 }
 
-/// The remaining space in a reply.
-pub(crate) struct ReplyRoom {
+/// The remaining space in a reply. It tells the meter how much memory the reply takes.
+pub(crate) struct ReplyRoom<'a> {
+    meter: &'a Meter<'a>,
+    bytes_max: usize,
     bytes_left: usize,
 }
 
 /// The cost of an element besides its bytes.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
 
-impl ReplyRoom {
-    pub(crate) fn new(limits: &Limits) -> ReplyRoom {
-        ReplyRoom { bytes_left: limits.reply_bytes_max }
+impl<'a> ReplyRoom<'a> {
+    pub(crate) fn new(evaluation: &Evaluation<'a>) -> ReplyRoom<'a> {
+        let bytes_max = evaluation.context.limits.reply_bytes_max;
+        ReplyRoom { meter: evaluation.context.meter, bytes_max, bytes_left: bytes_max }
     }
 
     /// Fails the command if there is no space for so many elements, however short they are.
     pub(crate) fn has_for(&self, elements: u64) -> Result<(), Stop> {
         match elements.saturating_mul(ELEMENT_OVERHEAD_BYTES as u64) > self.bytes_left as u64 {
             true => Err(Stop::error(errors::REPLY_TOO_LONG)),
-            false => Ok(()),
+            false => Ok(self.meter.hold(elements as usize * ELEMENT_OVERHEAD_BYTES)?),
         }
     }
 
@@ -340,6 +344,6 @@ impl ReplyRoom {
             .bytes_left
             .checked_sub(len.saturating_add(ELEMENT_OVERHEAD_BYTES))
             .ok_or_else(|| Stop::error(errors::REPLY_TOO_LONG))?;
-        Ok(())
+        Ok(self.meter.hold(self.bytes_max - self.bytes_left)?)
     }
 }

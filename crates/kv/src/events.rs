@@ -59,7 +59,7 @@ impl Events {
     }
 
     /// Whether any events are published.
-    pub(crate) fn is_any(self) -> bool {
+    pub fn is_any(self) -> bool {
         self.has(b'K') || self.has(b'E')
     }
 

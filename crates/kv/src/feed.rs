@@ -22,7 +22,7 @@ use crate::change::Change;
 use crate::context::Mode;
 use crate::error::{CorruptReason, ViewError};
 use crate::errors;
-use crate::evaluation::{Command, Evaluation};
+use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
 use crate::stop::Stop;
 use crate::versions::version_reply;
@@ -117,15 +117,18 @@ pub(crate) fn watch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         let record = Feed { asked_ms: now_ms, ..known }.encode();
         evaluation.changes.push(Change::Sub { key: at, record: Some(record) });
     }
+    let (mut room, mut fits) = (ReplyRoom::new(evaluation), Ok(()));
     let (mut last, mut changes) = (from, Vec::new());
     let (start, end) = (feed::change_key(known.id, from.saturating_add(1)), feed::change_key(known.id, u64::MAX));
     evaluation.view.scan(&start..&end, Direction::Forward, &mut |key, record| {
         if let (Some(version), Some(change)) = (feed::version_of(key), feed::decode_change(record)) {
             last = version;
+            fits = room.take(record.len());
             changes.push(described(version, change));
         }
-        if changes.len() < request.count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if fits.is_ok() && changes.len() < request.count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
+    fits?;
     if changes.is_empty() && request.block_ms.is_some() {
         return Ok(Reply::NullArray);
     }

@@ -4,6 +4,8 @@
 //! LCS, pattern matching. No clock is involved, so the same command over the same data always costs the same. The unit
 //! is one byte, which takes about a nanosecond.
 //!
+//! Its owner may also limit the memory of the reply: [`Meter::with_memory`].
+//!
 //! It also carries what scripts have called, which its owner takes when the evaluation has succeeded.
 
 use std::cell::{Cell, RefCell};
@@ -13,6 +15,9 @@ use crate::error::ViewError;
 
 /// The cost of a record besides its bytes: a lookup takes about as long as reading this much.
 pub const RECORD_BYTES: u64 = 512;
+
+/// The owner of a meter is asked whenever a reply has grown by this much.
+const MEMORY_STEP_BYTES: usize = 64 << 10;
 
 /// A limit on reads. One meter may serve several evaluations in sequence.
 ///
@@ -26,6 +31,11 @@ pub struct Meter<'a> {
     asks_at: Cell<u64>,
     portion: u64,
     goes_on: &'a dyn Fn(u64) -> bool,
+    /// Memory of the finished replies of a transaction.
+    kept_bytes: Cell<usize>,
+    /// Above this much memory, `may_hold` is called.
+    asks_to_hold_at: Cell<usize>,
+    may_hold: &'a dyn Fn(usize) -> bool,
     /// What scripts have called.
     script_calls: RefCell<Option<Box<ScriptCalls>>>,
 }
@@ -41,7 +51,44 @@ impl<'a> Meter<'a> {
     #[inline]
     pub fn in_portions(portion: u64, goes_on: &'a dyn Fn(u64) -> bool) -> Meter<'a> {
         let (spent, spent_on_own) = (Cell::new(0), Cell::new(0));
-        Meter { spent, spent_on_own, asks_at: Cell::new(portion), portion, goes_on, script_calls: RefCell::default() }
+        Meter {
+            spent,
+            spent_on_own,
+            asks_at: Cell::new(portion),
+            portion,
+            goes_on,
+            kept_bytes: Cell::new(0),
+            asks_to_hold_at: Cell::new(MEMORY_STEP_BYTES),
+            may_hold: &|_| true,
+            script_calls: RefCell::default(),
+        }
+    }
+
+    /// The same meter, which calls `may_hold` with the size of the reply while that grows, to decide whether to continue.
+    pub fn with_memory(self, may_hold: &'a dyn Fn(usize) -> bool) -> Meter<'a> {
+        Meter { may_hold, ..self }
+    }
+
+    /// Counts a finished reply that stays in memory while further commands are evaluated.
+    ///
+    /// # Errors
+    /// [`ViewError::TooMuch`].
+    pub fn keep(&self, bytes: usize) -> Result<(), ViewError> {
+        self.kept_bytes.set(self.kept_bytes.get() + bytes);
+        self.hold(0)
+    }
+
+    /// The reply of the current command grows to `bytes`.
+    #[inline]
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), ViewError> {
+        let total = self.kept_bytes.get() + bytes;
+        if total > self.asks_to_hold_at.get() {
+            if !(self.may_hold)(total) {
+                return Err(ViewError::TooMuch);
+            }
+            self.asks_to_hold_at.set(total + MEMORY_STEP_BYTES);
+        }
+        Ok(())
     }
 
     /// The total so far.

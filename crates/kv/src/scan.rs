@@ -44,7 +44,7 @@ pub(crate) fn keys(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let pattern = &command.args[1];
     check_pattern(evaluation.context.limits, pattern)?;
     let span = pattern_span(evaluation.context.db, pattern);
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
         if pattern_matches(evaluation, pattern, &entry.user_key)? && evaluation.is_live(&entry.head)? {
@@ -122,12 +122,7 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         None => evaluation.context.cursors.position(db, cursor).map(|position| position.to_vec()),
     };
     let start = start.map_or(span.start.clone(), |start| start.max(span.start));
-    let mut batch = Batch {
-        options: &options,
-        room: ReplyRoom::new(evaluation.context.limits),
-        found: Vec::new(),
-        last: Vec::new(),
-    };
+    let mut batch = Batch { options: &options, room: ReplyRoom::new(evaluation), found: Vec::new(), last: Vec::new() };
     let count = options.count.min(evaluation.context.limits.scan_count_max);
     let next = match batch.fill(evaluation, start..span.end.clone(), count, b"")? {
         None => {
@@ -170,7 +165,7 @@ fn next_cursor(
 /// The result of one SCAN.
 struct Batch<'a> {
     options: &'a ScanOptions<'a>,
-    room: ReplyRoom,
+    room: ReplyRoom<'a>,
     found: Vec<Reply>,
     /// The last visited key.
     last: Vec<u8>,
@@ -266,7 +261,7 @@ pub(crate) fn range(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let start = key::encode_prefix(db, &args[1]);
     let end = if args[2].is_empty() { key::db_span(db).end } else { key::encode_prefix(db, &args[2]) };
     let mut left = options.limit.unwrap_or(u64::MAX);
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     if left == 0 {
         return Ok(Reply::Array(found));

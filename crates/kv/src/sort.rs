@@ -24,7 +24,7 @@ use crate::zset::place::END;
 pub(crate) fn sort(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = Options::parse(&command.args[2..], command.spec.id == CommandId::Sort)?;
     let found = options.sorted(evaluation, &command.args[1])?;
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut replies = Vec::new();
     for element in found {
         if options.get.is_empty() {
@@ -145,7 +145,7 @@ impl<'a> Options<'a> {
     fn sort(&self, evaluation: &Evaluation<'_>, elements: Vec<Bytes>, by_name: bool) -> Result<Vec<Bytes>, Stop> {
         let by = self.by.filter(|_| !by_name);
         let mut weighed = Vec::with_capacity(elements.len());
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         for element in elements {
             let value = match by {
                 Some(pattern) => look_up(evaluation, pattern, &element)?,
@@ -179,7 +179,7 @@ const NOT_NUMBERS: &str = "ERR One or more scores can't be converted into double
 
 /// All elements of a collection.
 fn elements(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<Vec<Bytes>, Stop> {
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     match kind {
         Kind::List => List::open(evaluation, key)?.each(0, false, &mut |element| {

@@ -68,7 +68,7 @@ pub(crate) fn strlen(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 
 /// `MGET key ...`
 pub(crate) fn mget(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::with_capacity(command.args.len() - 1);
     for key in &command.args[1..] {
         found.push(value_of(evaluation, key, &mut room)?);
@@ -77,7 +77,7 @@ pub(crate) fn mget(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
 }
 
 /// A value within a larger reply; null if it is not a string.
-fn value_of(evaluation: &Evaluation<'_>, key: &[u8], room: &mut ReplyRoom) -> Result<Reply, Stop> {
+fn value_of(evaluation: &Evaluation<'_>, key: &[u8], room: &mut ReplyRoom<'_>) -> Result<Reply, Stop> {
     let record = evaluation.read(key)?.filter(|record| record.head.kind == Kind::String);
     room.take(record.as_ref().map_or(0, Record::len))?;
     Ok(value_reply(evaluation.view, record)?)

@@ -7,10 +7,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_acl::{User, Users};
+use dstore_acl::{Denied, User, Users};
+use dstore_resp::{CommandSpec, Reply};
 use dstore_storage::Direction;
 use dstore_storage::layout::library::{self, Table, key, span};
 
+use crate::context::Limits;
 use crate::error::ViewError;
 use crate::view::View;
 
@@ -18,6 +20,26 @@ use crate::view::View;
 pub(crate) fn changes(view: &dyn View) -> Result<u64, ViewError> {
     let stored = view.get(&key(Table::UserChanges, b""))?;
     Ok(stored.and_then(|stored| Some(u64::from_be_bytes((&stored[..]).try_into().ok()?))).unwrap_or(0))
+}
+
+/// The error for a command that a user may no longer run. It reads the user's record, so that a change counts from its place in the
+/// log on, even before it is applied.
+#[cold]
+pub(crate) fn refusal(
+    view: &dyn View,
+    limits: &Limits,
+    name: &[u8],
+    (spec, args): (&CommandSpec, &[Bytes]),
+) -> Result<Option<Reply>, ViewError> {
+    let checked = match view.get(&key(Table::Users, name))? {
+        Some(record) => match limits.shared.users.get(name).filter(|user| user.record()[..] == record[..]) {
+            Some(user) => user.check(spec, args),
+            None => User::from_record(Bytes::copy_from_slice(name), &record).check(spec, args),
+        },
+        None if name == b"default" => Ok(()),
+        None => Err(Denied::Command),
+    };
+    Ok(checked.err().map(|denied| denied.reply(spec)))
 }
 
 /// Reads all users. Those that are as they were in `before` are taken from there.

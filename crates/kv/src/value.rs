@@ -133,6 +133,7 @@ impl Chunks<'_> {
         }
         if let Some(meter) = view.meter() {
             meter.expect(range.len() as u64)?;
+            meter.hold(range.len())?;
         }
         // Not zeroed in advance: for long values the kernel would have to clear every page.
         let mut out = Vec::with_capacity(range.len());

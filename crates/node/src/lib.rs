@@ -24,6 +24,7 @@ macro_rules! mark {
     };
 }
 
+mod answers;
 mod backups;
 mod dates;
 mod disk;
@@ -59,7 +60,7 @@ pub use dstore_wire::messages::{
 pub use dstore_wire::overview::{
     KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, RangeOverview, SAMPLE_S, Sample, SlowCommand,
 };
-pub use dstore_wire::{DATABASES, NodeLimits, Now, SessionId};
+pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use founding::{USER_RANGE, ranges_in};
 pub use host::{Host, LogUse, Usage};
 pub use node::Node;

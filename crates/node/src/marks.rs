@@ -21,6 +21,7 @@ dstore_raft::list_marks! {
     ToldOfOwnRemoval => "a node hears that all ranges have let it go",
     StrangerNotHeard => "one who is no member speaks as one, and is not heard",
     MemberProven => "a member that was not known shows that it is one",
+    AnswerKept => "an answer is too large for one message, and is kept until its gateway fetches it",
     UnknownMessage => "a message comes that this version does not know",
     UnknownCall => "a call comes that this version does not know",
 }

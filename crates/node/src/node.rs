@@ -1,9 +1,9 @@
 //! [`Node`]: the core of a node. The driver passes in events and the time.
 
+mod gateways;
 mod load;
 mod overview;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,12 +14,14 @@ use dstore_rpc::{Code, Execution, Identity, NodeId, RequestId, Status};
 use dstore_storage::snapshot::{Install, SpanSum};
 use dstore_storage::{Engine, EngineError, LogIndex, RangeId};
 use dstore_wire::channels::CLIENTS;
+use dstore_wire::large_answer::FETCH;
 use dstore_wire::messages;
 use dstore_wire::overview::OVERVIEW;
-use dstore_wire::{Execute, Executed, Now, Origin, Outcome, RaftBody, Refused, ReplyTo, Request, SessionId};
+use dstore_wire::{Now, Outcome, RaftBody, Refused, ReplyTo, Request, SessionId};
 use prost::Message as _;
 
 use crate::NodeError;
+use crate::answers::Answers;
 use crate::disk::Space;
 use crate::founding::first_spans;
 use crate::governor::{Governor, GovernorParts};
@@ -30,6 +32,7 @@ use crate::parts::NodeParts;
 pub struct Node<E> {
     pub(crate) gateway: Gateway,
     pub(crate) governor: Governor<E>,
+    answers: Answers,
     /// Above this many bytes of writes and requests in flight, no further requests are read.
     inflight_bytes_max: usize,
     /// Time of the last event.
@@ -52,7 +55,6 @@ impl<E: Engine> Node<E> {
         } = parts;
         let inflight_bytes_max = limits.inflight_bytes_max;
         let (client_address, version) = (facts.client_address.clone(), facts.version);
-        let clients = GatewayParts { identity, facts, limits: limits.clone(), spans: first_spans() };
         let parts = GovernorParts {
             engine,
             log,
@@ -64,14 +66,17 @@ impl<E: Engine> Node<E> {
             client_address,
             version,
             pass,
-            limits,
+            limits: limits.clone(),
             host,
             seed: parts.seed,
             cache_seed: parts.cache_seed,
         };
+        let governor = Governor::new(parts, now)?;
+        let replies = governor.ranges.replies.clone();
         Ok(Node {
-            gateway: Gateway::new(clients, now),
-            governor: Governor::new(parts, now)?,
+            answers: Answers::new(identity, &limits, replies.clone()),
+            gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans: first_spans() }, now),
+            governor,
             inflight_bytes_max,
             now,
             events: Vec::new(),
@@ -220,6 +225,7 @@ impl<E: Engine> Node<E> {
                     self.tell_range(now, from.0, RangeId(forget.range), Notice::Forget(forget))?;
                 }
             }
+            _ if self.handle_batch_message(now, from, method, &body) => {}
             _ if self.gateway.handle_message(now, peer, method, &body) => self.carry_out(now),
             _ => {
                 mark!(UnknownMessage);
@@ -260,6 +266,9 @@ impl<E: Engine> Node<E> {
                 Ok(execute) => return self.execute_for(now, from, request, execute),
                 Err(status) => Err(status),
             },
+            number if number == FETCH.number => FETCH
+                .decode_request(body)
+                .map(|fetch| self.answers.fetch(now.mono, from.node.0, &fetch).encode_to_vec().into()),
             number if number == messages::ADMINISTER.number => match messages::ADMINISTER.decode_request(body) {
                 Ok(administer) => Ok(self.governor.administer(now, from.node, &administer)?.encode_to_vec().into()),
                 Err(status) => Err(status),
@@ -286,34 +295,6 @@ impl<E: Engine> Node<E> {
                 Err(Status::new(Code::UnknownMethod, Execution::NotExecuted, message))
             }
         };
-        self.governor.outputs.push_back(Output::Answer { request, result });
-        Ok(())
-    }
-
-    /// Executes a batch for another node's gateway.
-    fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
-        let range = RangeId(execute.range);
-        let Execute { term, epoch, incarnation, connection, .. } = execute;
-        let is_congested = self.is_congested();
-        // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
-        let refused = if self.governor.is_out(from.node.0, range) || !self.governor.hears(from.node) {
-            Refused::NotLeader
-        } else if range == SYSTEM_RANGE || !execute.is_own(from) {
-            Refused::Stale
-        } else if let Some(here) = self.governor.ranges.get_mut(range) {
-            if let Some(batch) = execute.batch(now.mono) {
-                let origin = Origin { node: from.node.0, incarnation, connection };
-                let (reply_to, batch) = (ReplyTo::Peer(request), Arc::new(batch));
-                let asked = Request { reply_to, origin, is_remembered: true, batch };
-                here.handle_remote_request(now, asked, (term, epoch), is_congested)?;
-                self.hear_range(now, range);
-                return self.governor.take_failure();
-            }
-            Refused::Stale
-        } else {
-            Refused::NotLeader
-        };
-        let result = Ok(Executed::encode_refusal(refused));
         self.governor.outputs.push_back(Output::Answer { request, result });
         Ok(())
     }
@@ -508,12 +489,10 @@ impl<E: Engine> Node<E> {
         use dstore_range::Output as FromRange;
         while let Some(output) = self.governor.ranges.poll_output(range) {
             let output = match output {
-                FromRange::Outcome(Outcome { reply_to: ReplyTo::Peer(request), batch, result }) => {
-                    let executed =
-                        result.map_or_else(Executed::encode_refusal, |done| Executed::encode_results(&batch, &done));
-                    Output::Answer { request, result: Ok(executed) }
+                FromRange::Outcome(outcome @ Outcome { reply_to: ReplyTo::Peer { request, fetches }, .. }) => {
+                    Output::Answer { request, result: Ok(self.answers.encode(now.mono, outcome, fetches)) }
                 }
-                FromRange::Outcome(Outcome { reply_to, batch, result }) => {
+                FromRange::Outcome(Outcome { reply_to, batch, result, .. }) => {
                     self.tell_outcome(now, reply_to, batch.first, result);
                     continue;
                 }
@@ -628,6 +607,7 @@ impl<E: Engine> Node<E> {
         self.gateway.handle_timeout(At { now, node: &self.governor });
         if self.governor.handle_timeout(now)? {
             self.gateway.keep_house(now);
+            self.answers.expire(now.mono);
         }
         self.carry_out(now);
         self.governor.take_failure()

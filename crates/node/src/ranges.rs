@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dstore_raft::Time;
 use dstore_range::{NodeError, Output, Range};
 use dstore_storage::{Engine, RangeId};
-use dstore_wire::Now;
+use dstore_wire::{Now, ReplyBudget};
 
 /// More ranges than any node has: a peer that asks for more is faulty.
 const RANGES_MAX: usize = 100_000;
@@ -24,6 +24,8 @@ pub(crate) struct Ranges<E> {
     behind: BTreeSet<RangeId>,
     /// The least [`Range::batches_wanted`] of the ranges that were visited last.
     pub(crate) batches_wanted: Option<usize>,
+    /// The memory for replies, which the ranges share with the gateway.
+    pub(crate) replies: ReplyBudget,
 }
 
 /// A range with its last known load and deadline.
@@ -60,7 +62,7 @@ impl Load {
 
 impl<E: Engine> Ranges<E> {
     /// Creates an empty set.
-    pub(crate) fn new() -> Ranges<E> {
+    pub(crate) fn new(replies: ReplyBudget) -> Ranges<E> {
         Ranges {
             all: BTreeMap::new(),
             touched: Vec::new(),
@@ -69,6 +71,7 @@ impl<E: Engine> Ranges<E> {
             load: Load::default(),
             behind: BTreeSet::new(),
             batches_wanted: None,
+            replies,
         }
     }
 

@@ -32,6 +32,11 @@ impl Commits {
         }
     }
 
+    /// When the oldest entry that is not committed was proposed.
+    pub(crate) fn first_proposed_at(&self) -> Option<Time> {
+        self.waiting.front().map(|(_, since)| *since)
+    }
+
     /// When the newest entry was proposed, unless it is committed.
     pub(crate) fn last_proposed_at(&self) -> Option<Time> {
         self.waiting.back().map(|(_, since)| *since)

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dstore_storage::WriteOp;
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 4;
+pub const LEVEL: u32 = 5;
 
 /// The level that adds collections.
 pub(crate) const COLLECTIONS: u32 = 1;
@@ -24,6 +24,9 @@ pub(crate) const USERS: u32 = 3;
 
 /// The level that adds members of sorted sets that are counted late.
 pub(crate) const LATE_COUNTS: u32 = 4;
+
+/// The level that adds PUBLISH within a block, and fences between the messages of gateway and leader.
+pub const ORDERED_MESSAGES: u32 = 5;
 
 /// Encodes a level record.
 pub fn encode_level(key: Bytes, level: u32) -> WriteOp {

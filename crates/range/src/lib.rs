@@ -74,7 +74,7 @@ pub use check::CheckStatus;
 pub use date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use entry::{Entry, EntryError};
 pub use error::{HandOverError, NodeError};
-pub use level::{LEVEL, decode_level, encode_level};
+pub use level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
 pub use output::{Event, Output};
 pub use parked::{ReadDone, Reading};
 pub use range::{Range, RangeCounts, RangeParts};

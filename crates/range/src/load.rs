@@ -10,7 +10,8 @@
 //! batch can silence a leader, so any batch may be resent to the next one.
 
 use dstore_kv::Meter;
-use dstore_wire::{NodeLimits, Work};
+use dstore_raft::Time;
+use dstore_wire::{NodeLimits, ReplyBudget, Work};
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
 const PORTIONS_A_TURN: u64 = 4;
@@ -19,7 +20,7 @@ const PORTIONS_A_TURN: u64 = 4;
 const SCRIPT_PORTIONS: u64 = 4;
 
 /// See the [module](self).
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Load {
     /// Bytes read for clients in this turn.
     pub(crate) read_bytes: u64,
@@ -27,6 +28,16 @@ pub(crate) struct Load {
     pub(crate) line_bytes: u64,
     /// Tokens of parked batches that the next turn starts with, in order.
     pub(crate) put_off: Vec<u64>,
+    /// The node's memory for replies. While it is used up, the loop builds only small ones.
+    pub(crate) replies: ReplyBudget,
+    /// When long work that waits for that memory is tried again.
+    pub(crate) claims_at: Option<Time>,
+}
+
+impl Load {
+    pub(crate) fn new(replies: ReplyBudget) -> Load {
+        Load { read_bytes: 0, line_bytes: 0, put_off: Vec::new(), replies, claims_at: None }
+    }
 }
 
 /// The meter for a piece of work on the loop.

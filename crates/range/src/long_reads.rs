@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use dstore_kv::{Context, Cursors, Limits, Meter, Mode, Outcome, ScriptCalls, View, ViewError, version_of};
 use dstore_raft::Time;
-use dstore_resp::{ArrayEncoder, ProtocolVersion, Reply};
+use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
-use dstore_wire::{Command, Done, Item, Origin, Watched, Work};
+use dstore_wire::{Claim, Command, Done, Item, Origin, Watched, Work};
 
 use crate::gone::Gone;
 use crate::refusals::{REPLIES_TOO_LARGE, nothing_done};
 use crate::task::Task;
 
-/// Arrays with at least this many items are encoded on the thread that built them: it would take too long on the loop.
-const LONG_ARRAY: usize = 1_000;
+/// Larger replies are encoded on the thread that built them: it would take too long on the loop.
+const UNENCODED_BYTES_MAX: usize = 64 << 10;
 
 /// See the [module](self).
 #[derive(Default)]
@@ -27,9 +27,11 @@ pub(crate) struct LongReads {
 /// A batch whose first piece runs on another thread.
 pub(crate) struct LongRead {
     pub(crate) task: Task,
+    /// The memory of its reply.
+    pub(crate) claim: Claim,
     /// Whether it is in the second queue.
     pub(crate) is_endless: bool,
-    /// The time by which a remote gateway has certainly given it up.
+    /// It is dropped at this time, unless its remote gateway says that it still waits.
     pub(crate) given_up: Time,
     /// If set: read as of this time, once the range has reached it.
     pub(crate) as_of_ms: Option<u64>,
@@ -52,9 +54,19 @@ impl LongReads {
         self.all().filter(|read| !read.task.is_local()).map(|read| read.given_up).min()
     }
 
-    /// Whether a connection has a batch here.
-    pub(crate) fn has(&self, origin: Origin) -> bool {
-        self.all().any(|read| read.task.origin() == origin)
+    /// The connections with a batch here.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.all().map(|read| read.task.origin())
+    }
+
+    pub(crate) fn waits_for_memory(&self) -> bool {
+        self.waiting.iter().any(|read| read.claim.waits())
+    }
+
+    /// Keeps the reads of some connections until this time.
+    pub(crate) fn renew(&mut self, until: Time, is_awaited: impl Fn(Origin) -> bool) {
+        let all = self.running.values_mut().map(|running| &mut running.read).chain(&mut self.waiting);
+        all.filter(|read| is_awaited(read.task.origin())).for_each(|read| read.given_up = until);
     }
 
     /// Removes the reads for which `keeps` is false. Their threads stop.
@@ -133,7 +145,9 @@ impl Picture<'_> {
             if reply_bytes > self.limits.reply_bytes_max {
                 return Ok(Some(Done::Reply(nothing_done(REPLIES_TOO_LARGE))));
             }
-            replies.push(encoded(outcome.reply, version));
+            let reply = encoded(outcome.reply, version);
+            self.meter.keep(reply.bytes_len())?;
+            replies.push(reply);
         }
         Ok(Some(Done::Block(Some(replies))))
     }
@@ -153,14 +167,10 @@ impl Picture<'_> {
     }
 }
 
-/// Encodes a long array to bytes; frees each item once it is encoded.
-fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
-    match reply {
-        Reply::Array(items) if items.len() >= LONG_ARRAY => {
-            let mut array = ArrayEncoder::new(version);
-            items.into_iter().for_each(|item| array.push(&item));
-            array.finish()
-        }
-        reply => reply,
+/// Encodes a large reply.
+pub(crate) fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
+    if matches!(reply, Reply::Error(_)) || reply.bytes_len() <= UNENCODED_BYTES_MAX {
+        return reply;
     }
+    Reply::Pieces(PieceEncoder::encode(reply, version))
 }

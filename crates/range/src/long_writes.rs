@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_kv::{Cursors, Outcome, ScriptCalls};
 use dstore_storage::LogIndex;
 use dstore_storage::layout::Stamp;
-use dstore_wire::Origin;
+use dstore_wire::{Claim, Origin};
 
 use crate::footprint::{Footprint, Notes};
 use crate::staged::Staged;
@@ -30,6 +30,8 @@ pub(crate) struct LongWrites {
 pub(crate) struct LongWrite {
     pub(crate) task: Task,
     pub(crate) conditions: Conditions,
+    /// The memory of its reply.
+    pub(crate) claim: Claim,
     /// Number of failed attempts.
     pub(crate) tries: u32,
     pub(crate) phase: Phase,
@@ -50,7 +52,7 @@ pub(crate) enum Phase {
 /// The result from the other thread.
 #[derive(Debug)]
 pub(crate) struct Written {
-    /// None if it would read more than any work may.
+    /// None if it would read more than any work may, or if its reply waits for memory.
     pub(crate) outcome: Option<Outcome>,
     /// Changes that are logged before those in the outcome.
     pub(crate) staged: Option<Staged>,
@@ -63,9 +65,13 @@ pub(crate) struct Written {
 }
 
 impl LongWrites {
-    /// Whether a connection has a batch here.
-    pub(crate) fn has(&self, origin: Origin) -> bool {
-        self.queue.iter().any(|write| write.task.origin() == origin)
+    /// The connections with a batch here.
+    pub(crate) fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.queue.iter().map(|write| write.task.origin())
+    }
+
+    pub(crate) fn waits_for_memory(&self) -> bool {
+        self.queue.front().is_some_and(|write| write.claim.waits())
     }
 
     /// Removes the first write if it runs under `token`.

@@ -21,6 +21,7 @@ dstore_raft::list_marks! {
     LongReadElsewhere => "a read is more than the loop has time for, and is done elsewhere",
     LongReadEndless => "a long read takes longer than others should wait for it, and begins again in a line of its own",
     LongReadGivenUp => "the gateway that a long read is for has certainly given it up",
+    ReplyWaitsForMemory => "a reply is dropped for want of memory, and built again later",
     BatchPutOff => "a turn has done enough, and a batch waits for the next",
     ReadHandedBack => "a read is dropped by consensus, and tried elsewhere",
     WatchedKeyChanged => "EXEC finds a watched key changed",

@@ -28,6 +28,8 @@ pub(crate) enum Read {
     Nothing,
     /// The result of a long read.
     Answer(Answer),
+    /// A long read has not finished: it exceeds its limit, waits for memory, or is no longer needed.
+    Stopped,
     /// The answer of a rehearsal.
     Rehearsed(Box<Rehearsed>),
     /// The result of a long write.
@@ -84,6 +86,11 @@ impl Reading {
 }
 
 impl ReadDone {
+    /// Whether a command was evaluated that is too long for the loop.
+    pub fn is_of_long_command(&self) -> bool {
+        matches!(self.result, Ok(Read::Answer(_) | Read::Stopped | Read::Written(_)))
+    }
+
     /// The range that requested it.
     pub fn range(&self) -> RangeId {
         self.range
@@ -167,6 +174,14 @@ impl Parking {
             Parked::Read(_) | Parked::Consensus(_) => {}
         }
         Some(parked)
+    }
+
+    /// The connection of a parked batch.
+    pub(crate) fn origin_of(&self, token: u64) -> Option<Origin> {
+        match self.parked.get(&token)? {
+            Parked::Read(task) | Parked::Logged(task, _) => Some(task.origin()),
+            Parked::Chore(_) | Parked::Consensus(_) => None,
+        }
     }
 
     /// Removes a connection's batch that waits for execution in log order.

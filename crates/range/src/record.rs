@@ -27,6 +27,9 @@ const TOO_LARGE: u32 = u32::MAX;
 /// the work was executed.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 
+/// A result that takes more memory cannot fit, and is not encoded to find that out.
+const ENCODED_BYTES_MAX: usize = 16 * RECORD_BYTES_MAX;
+
 /// The key of a connection's record.
 pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
     local::request_key(range, of.node, of.incarnation, of.connection)
@@ -58,12 +61,12 @@ pub(crate) fn encode(batch: &Batch, done: &[Done]) -> Bytes {
     out.put_u64_le(batch.first);
     out.put_u32_le(u32::try_from(done.len()).expect("batches are bounded far below 2^32 pieces"));
     for (item, done) in batch.items.iter().zip(done) {
-        let bytes = Executed::single(item.version, done);
-        if out.len() + bytes.len() > RECORD_BYTES_MAX {
-            out.put_u32_le(TOO_LARGE);
-        } else {
+        let bytes = (done.bytes() <= ENCODED_BYTES_MAX).then(|| Executed::single(item.version, done));
+        if let Some(bytes) = bytes.filter(|bytes| out.len() + bytes.len() <= RECORD_BYTES_MAX) {
             out.put_u32_le(u32::try_from(bytes.len()).expect("bounded above"));
             out.put_slice(&bytes);
+        } else {
+            out.put_u32_le(TOO_LARGE);
         }
     }
     out.freeze()

@@ -1,9 +1,11 @@
 //! [`Task`]: a batch on the leader, and the ways in which a piece of it can end.
 
+use std::sync::Arc;
+
 use dstore_kv::{Meter, ScriptCalls};
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::Term;
-use dstore_wire::{Batch, Command, Done, Item, Origin, ReplyTo, Request, Work};
+use dstore_wire::{Batch, Charge, Command, Done, Item, Origin, ReplyTo, Request, Work};
 
 use crate::gateways::Life;
 use crate::replica::{Evaluated, Order};
@@ -29,11 +31,13 @@ pub(crate) struct Task {
     pub(crate) rehearsals: u8,
     /// What its scripts have called, when they have ended.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
+    /// Counts its results while they wait for their entry.
+    pub(crate) charge: Option<Arc<Charge>>,
 }
 
 impl Task {
     pub(crate) fn new(request: Request) -> Task {
-        Task { request, rehearsals: 0, script_calls: None }
+        Task { request, rehearsals: 0, script_calls: None, charge: None }
     }
 
     pub(crate) fn batch(&self) -> &Batch {

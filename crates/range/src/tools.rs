@@ -102,11 +102,13 @@ impl<'a> Tools<'a> {
                 return Ok(block.into_outcome(Reply::Null));
             }
             let reply = reply?;
-            reply_bytes += reply.bytes_len();
+            let bytes = reply.bytes_len();
+            reply_bytes += bytes;
             replies.push(reply);
             if reply_bytes > self.limits.commands.reply_bytes_max {
                 return Ok(Outcome::unchanged(nothing_done(REPLIES_TOO_LARGE)));
             }
+            self.meter.keep(bytes)?;
             if block.bytes_len() > self.limits.entry_bytes_max {
                 return Ok(Outcome::unchanged(changes_too_large()));
             }

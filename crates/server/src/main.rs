@@ -8,6 +8,7 @@
 #![allow(unreachable_pub)]
 
 mod admin;
+mod allocator;
 mod audit;
 mod backup;
 mod bench;

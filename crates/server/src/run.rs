@@ -72,7 +72,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
 
     let door = door(config);
     let driver = Driver::new(Parts {
-        platform: Machine { founders: founded.tells.clone(), workers: Workers::new() },
+        platform: Machine { founders: founded.tells.clone(), workers: Workers::new(config.memory_bytes_max) },
         node,
         log: log.clone(),
         rpc,
@@ -370,6 +370,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         entry_bytes_max: log.payload_bytes_max(),
         // Clients must wait for the disk before their share of the memory is used up.
         inflight_bytes_max: config.inflight_bytes_max.min(config.clients_bytes_max() / 2),
+        replies_bytes_max: config.clients_bytes_max(),
         cache_bytes_max: cache_bytes(config),
         tracked_bytes_max: tracked_bytes(config),
         gathered_bytes_max: gathered_bytes(config),

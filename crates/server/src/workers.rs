@@ -7,10 +7,16 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use dstore_driver::{Job, Mail, STEP_BYTES, Step};
 use dstore_net::Mailbox;
 use dstore_storage_rocksdb::RocksEngine;
+
+use crate::allocator;
+
+/// A command that takes less time has not freed much memory.
+const PURGE_AFTER: Duration = Duration::from_millis(5);
 
 /// Maximum concurrent reads. Twice as many add little throughput on one disk, and cost memory.
 const READERS_MAX: usize = 8;
@@ -44,11 +50,13 @@ pub struct Workers {
 
 impl Workers {
     /// Starts without threads.
-    pub fn new() -> Workers {
+    pub fn new(memory_bytes_max: usize) -> Workers {
+        // The caches take up to three quarters.
+        let of_readers = Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 3), ..Shared::default() };
         Workers {
             settler: Lane::new("settler", 1),
             flusher: Lane::new("flusher", 1),
-            readers: Lane::new("reader", READERS_MAX),
+            readers: Lane { shared: Arc::new(of_readers), ..Lane::new("reader", READERS_MAX) },
             snapshots: Lane::new("snapshot", SNAPSHOTS_MAX),
             backups: Lane { niceness: YIELDING, ..Lane::new("backup", BACKUPS_MAX) },
             sums: Lane { niceness: YIELDING, ..Lane::new("checksum", SUMS_MAX) },
@@ -101,6 +109,8 @@ struct Shared {
     state: Mutex<State>,
     /// Signals new work or the end.
     came: Condvar,
+    /// After a long command, freed memory is returned if the process is larger than this.
+    purge_above: Option<u64>,
 }
 
 #[derive(Default)]
@@ -137,8 +147,13 @@ impl Shared {
 
     /// Runs a job to its end, unless the node stops first.
     fn finish(&self, mut job: Work) -> Option<Mail> {
+        let begun = Instant::now();
         loop {
             match job.step(STEP_BYTES) {
+                Step::Done(Mail::Read(done)) if done.is_of_long_command() && begun.elapsed() >= PURGE_AFTER => {
+                    self.purge_above.into_iter().for_each(allocator::purge_above);
+                    return Some(Mail::Read(done));
+                }
                 Step::Done(mail) => return Some(mail),
                 Step::Rest(rest_of_job, pause) => {
                     job = rest_of_job;

@@ -249,6 +249,11 @@ impl Temper {
         }
     }
 
+    /// Whether there are no faults at all.
+    pub fn is_calm(&self) -> bool {
+        self.weights.iter().all(|weight| *weight == 0)
+    }
+
     /// The next fault among the `present` machines; `leader` is the assumed leader.
     pub fn fault(&self, random: &mut Random, present: &[Machine], leader: Option<Machine>) -> Option<(Kind, Fault)> {
         let total: u64 = self.weights.iter().sum();

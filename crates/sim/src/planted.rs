@@ -5,6 +5,8 @@ use std::fmt;
 use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
+use crate::nemesis::{KINDS, Kind, Temper};
+
 /// A planted bug of every node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
@@ -20,6 +22,20 @@ impl Bug {
         if self != Bug::Core(CoreBug::KeepCopies) {
             habits.cachers = 0;
         }
+    }
+
+    /// Keeps only the faults that a rare bug needs. Otherwise it takes hundreds of seeds to draw such a mixture.
+    pub(crate) fn choose_faults(self, temper: &mut Temper) {
+        let kinds: &[Kind] = match self {
+            Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
+            Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],
+            Bug::Core(CoreBug::IgnoreFailedSync) => &[Kind::Broken, Kind::Blackout],
+            Bug::Core(CoreBug::ReadByOldClock) => &[Kind::Pause],
+            Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
+            Bug::Core(CoreBug::SkipFences) => &[],
+            _ => return,
+        };
+        temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());
     }
 
     /// Every bug: those of the core, then those of the client protocol.

@@ -155,6 +155,9 @@ fn run_to_verdict(options: Options) -> Outcome {
     habits.draw_others(&mut Random::new(options.seed.rotate_left(32)));
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_others(&mut habits));
+    #[cfg(feature = "planted")]
+    options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
+    habits.publishers = if temper.is_calm() { 3 } else { 0 };
     let limits = node_limits(&mut random, options.seed, lease_reads);
     let settings = ClusterSettings {
         founders,
@@ -236,6 +239,10 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool) -> NodeLimits 
         limits.group_commit_writers_min = [16, 16, 2, 3, 16][seed as usize % 5];
         // Sometimes too small for the data.
         limits.cache_bytes_max = if seed.is_multiple_of(7) { 20_000 } else { limits.cache_bytes_max };
+    }
+    // Sometimes so little that usual replies wait for memory, and are fetched in parts.
+    if Random::new(!seed.rotate_left(5)).one_in(4) {
+        (limits.replies_bytes_max, limits.small_reply_bytes_max, limits.answer_part_bytes) = (4_000, 150, 300);
     }
     limits.commands.measures_scripts = false;
     limits

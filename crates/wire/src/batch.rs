@@ -14,7 +14,7 @@ pub struct Command {
     pub args: Vec<Bytes>,
     /// The database that it applies to.
     pub db: u8,
-    /// For a script: the user whose rights its commands need; none if everything is allowed.
+    /// The user whose rights a blocking command or the commands of a script need; none if everything is allowed.
     pub user: Option<Bytes>,
 }
 
@@ -114,7 +114,7 @@ impl Work {
     pub fn writes(&self) -> bool {
         match self {
             Work::One(command) => command.writes(),
-            Work::Block { commands, .. } => commands.iter().any(Command::writes),
+            Work::Block { commands, .. } => commands.iter().any(|command| command.writes() || publishes(command.spec)),
             Work::Watch { .. } => false,
         }
     }
@@ -183,6 +183,12 @@ impl Batch {
     pub fn watches(&self) -> bool {
         self.items.iter().any(|item| matches!(item.work, Work::Watch { .. }))
     }
+}
+
+/// Whether a command is PUBLISH or SPUBLISH. A range runs these only within a block, and logs it like one that writes.
+#[inline]
+pub fn publishes(spec: &CommandSpec) -> bool {
+    matches!(spec.id, CommandId::Publish | CommandId::SPublish)
 }
 
 /// Total size of arguments.

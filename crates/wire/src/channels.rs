@@ -10,6 +10,11 @@ pub const HEARD: MessageMethod<Heard> = MessageMethod::new(9, "heard");
 /// Pub/sub messages for clients of the receiving node.
 pub const PUBLISHED: MessageMethod<Published> = MessageMethod::new(10, "published");
 
+/// Asks to be told when the receiver's messages so far have arrived: see the gateway's module `message_order`.
+pub const FENCE: MessageMethod<Fence> = MessageMethod::new(14, "fence");
+/// The answer to [`FENCE`].
+pub const FENCE_OPEN: MessageMethod<Fence> = MessageMethod::new(15, "fence-open");
+
 /// Lists, closes or unblocks the clients of another node: see the gateway's module `everywhere`.
 pub const CLIENTS: CallMethod<ClientsAsked, ClientsTold> = CallMethod::new(19, "clients");
 
@@ -42,6 +47,20 @@ pub struct Wanted {
     /// Number of clients; 0 if there are no subscribers any more.
     #[prost(uint64, tag = "3")]
     pub clients: u64,
+}
+
+/// The wait of a session for earlier messages.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Fence {
+    /// The session's slot.
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    /// Its client's id.
+    #[prost(uint64, tag = "2")]
+    pub connection: u64,
+    /// The number of the fence at its gateway.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
 }
 
 /// An acknowledgement.

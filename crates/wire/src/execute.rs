@@ -1,11 +1,14 @@
 //! Batches of commands and their results, as sent between a gateway and a leader.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{ProtocolVersion, Reply, encode, resolve};
+use dstore_resp::{PieceEncoder, ProtocolVersion, Reply, encode, resolve};
 use prost::Message;
 
-use crate::batch::{Batch, Command, Done, Item, Watched, Work};
+use crate::batch::{Batch, Command, Done, Item, Watched, Work, publishes};
+use crate::large_answer::{KeptAnswer, take_front};
 use crate::limits::DATABASES;
 
 /// A gateway's request to the leader of a range to execute a batch.
@@ -35,6 +38,9 @@ pub struct Execute {
     /// How long ago the request arrived, in microseconds.
     #[prost(uint64, tag = "8")]
     pub waited_us: u64,
+    /// Whether the gateway can fetch a [large answer](crate::large_answer).
+    #[prost(bool, tag = "9")]
+    pub fetches: bool,
 }
 
 /// The leader's answer: results or a refusal.
@@ -46,6 +52,9 @@ pub struct Executed {
     /// Why nothing was done: see [`Refused`].
     #[prost(enumeration = "Refused", tag = "2")]
     pub refused: i32,
+    /// Set if the leader keeps the bytes of the replies.
+    #[prost(message, optional, tag = "3")]
+    pub kept: Option<KeptAnswer>,
 }
 
 /// Why a leader refused a batch.
@@ -69,6 +78,9 @@ pub enum Refused {
 const ONE: u32 = 1;
 const BLOCK: u32 = 2;
 const WATCH: u32 = 3;
+
+/// A fetched reply up to this size is joined into one piece, so that the gateway can look into it.
+const JOINED_BYTES_MAX: usize = 64 << 10;
 
 /// The most common [`Executed`], encoded.
 const ONLY_OK: &[u8] = b"\x0a\x09\x08\x01\x12\x05+OK\r\n";
@@ -118,6 +130,9 @@ struct WireDone {
     changed: bool,
     #[prost(uint64, repeated, tag = "4")]
     versions: Vec<u64>,
+    /// The lengths of the replies instead, if the leader keeps them.
+    #[prost(uint32, repeated, tag = "5")]
+    lengths: Vec<u32>,
 }
 
 impl Execute {
@@ -171,10 +186,12 @@ fn to_wire(item: &Item) -> WireItem {
 }
 
 fn from_wire(wire: WireItem, arrived: Time) -> Option<Item> {
+    let is_block = wire.kind == BLOCK;
     let command = |wire: WireCommand| {
         let spec = (!wire.args.is_empty()).then(|| resolve(&wire.args).ok()).flatten()?;
         // Other commands run on the client's own node.
-        spec.is_evaluated().then_some(Command { spec, args: wire.args, db: database(wire.db)?, user: wire.user })
+        let is_for_range = spec.is_evaluated() || (is_block && publishes(spec));
+        is_for_range.then_some(Command { spec, args: wire.args, db: database(wire.db)?, user: wire.user })
     };
     let work = match wire.kind {
         ONE => Work::One(command(wire.commands.into_iter().next()?)?),
@@ -232,18 +249,53 @@ impl Executed {
             return Bytes::from_static(ONLY_OK);
         }
         let done = versions.zip(done).map(|(version, done)| done_to_wire(version, done)).collect();
-        Executed { done, refused: Refused::No as i32 }.encode_to_vec().into()
+        Executed { done, ..Executed::default() }.encode_to_vec().into()
+    }
+
+    /// Encodes an answer without the bytes of its replies. Returns these beside it, to be kept.
+    pub fn encode_kept(batch: &Batch, done: Vec<Done>, kept: KeptAnswer) -> (Bytes, Vec<Bytes>) {
+        let mut encoder = PieceEncoder::default();
+        let to_wire = |(item, done): (&Item, Done)| {
+            let (kind, replies) = match done {
+                Done::Reply(reply) => (ONE, vec![reply]),
+                Done::Block(Some(replies)) => (BLOCK, replies),
+                Done::Block(None) | Done::Versions(_) => return done_to_wire(item.version, &done),
+            };
+            let push =
+                |reply| u32::try_from(encoder.push(reply, item.version)).expect("replies are bounded below 4 GiB");
+            WireDone { kind, lengths: replies.into_iter().map(push).collect(), ..WireDone::default() }
+        };
+        let done = batch.items.iter().zip(done).map(to_wire).collect();
+        (Executed { done, kept: Some(kept), ..Executed::default() }.encode_to_vec().into(), encoder.finish())
+    }
+
+    /// The bytes that the leader keeps.
+    pub fn kept_bytes(&self) -> usize {
+        self.done.iter().flat_map(|done| &done.lengths).map(|length| *length as usize).sum()
     }
 
     /// Encodes the answer of a leader that refused.
     pub fn encode_refusal(why: Refused) -> Bytes {
-        Executed { done: Vec::new(), refused: why as i32 }.encode_to_vec().into()
+        Executed { refused: why as i32, ..Executed::default() }.encode_to_vec().into()
     }
 
     /// The results. `None` if this version cannot read them.
     pub fn done(self) -> Option<Vec<Done>> {
+        self.done_with(VecDeque::new())
+    }
+
+    /// The same, with the bytes that were fetched.
+    pub fn done_with(self, mut fetched: VecDeque<Bytes>) -> Option<Vec<Done>> {
+        if fetched.iter().map(Bytes::len).sum::<usize>() != self.kept_bytes() {
+            return None;
+        }
+        let mut take = |length: u32| match take_front(&mut fetched, length as usize) {
+            pieces if length as usize <= JOINED_BYTES_MAX => Reply::Encoded(pieces.concat().into()),
+            pieces => Reply::Pieces(pieces),
+        };
         let read = |wire: WireDone| {
-            let mut replies = wire.replies.into_iter().map(Reply::Encoded);
+            let mut replies =
+                wire.replies.into_iter().map(Reply::Encoded).chain(wire.lengths.into_iter().map(&mut take));
             Some(match wire.kind {
                 ONE => Done::Reply(replies.next()?),
                 BLOCK => Done::Block((!wire.changed).then(|| replies.collect())),
@@ -311,6 +363,12 @@ mod tests {
             Done::Versions(vec![4, 0]),
         ];
         assert_eq!(read, expected);
+
+        let (answer, pieces) = Executed::encode_kept(&batch, done.to_vec(), KeptAnswer::default());
+        let answer = Executed::decode(answer).unwrap();
+        assert_eq!(answer.clone().done(), None, "the bytes are missing");
+        let bytewise = pieces.concat().into_iter().map(|byte| Bytes::from(vec![byte])).collect();
+        assert_eq!(answer.done_with(bytewise).unwrap(), expected);
     }
 
     #[test]

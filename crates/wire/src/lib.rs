@@ -7,27 +7,30 @@
 //! ```
 //!
 //! A gateway sends a [`Request`] to a range and gets an [`Outcome`]; a [`Batch`] is the work in it. [`messages`] lists
-//! all messages between nodes with their numbers. This crate has no behaviour of its own.
+//! all messages between nodes with their numbers. All parts of a node share one [`ReplyBudget`].
 
 mod batch;
 pub mod channels;
 mod consensus;
 mod execute;
+pub mod large_answer;
 mod limits;
 pub mod messages;
 mod now;
 pub mod overview;
 #[cfg(feature = "planted")]
 mod planted;
+mod reply_budget;
 mod request;
 
-pub use batch::{Batch, Command, Done, Item, Watched, Work, bytes_of};
+pub use batch::{Batch, Command, Done, Item, Watched, Work, bytes_of, publishes};
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Refused};
 pub use limits::{DATABASES, NodeLimits};
 pub use now::Now;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
+pub use reply_budget::{CLAIM_INTERVAL, Charge, Claim, ReplyBudget, Shortage};
 pub use request::{Origin, Outcome, ReplyTo, Request, SessionId, Told, Touched};
 
 /// Whether a planted bug is active. Without the feature `planted` this is the constant `false`.

@@ -12,11 +12,17 @@
 //! | 8 | message | [`WANTS`](crate::channels::WANTS): what the clients of a node listen to |
 //! | 9 | message | [`HEARD`](crate::channels::HEARD): a node says how far it is with the messages 8 and 10 of another |
 //! | 10 | message | [`PUBLISHED`](crate::channels::PUBLISHED): messages for clients of the receiving node |
+//! | 11 | message | [`AWAITED`]: a gateway names the slow batches that it still waits for |
+//! | 12 | message | [`WORKING`]: the leader names those of them that it works on |
+//! | 13 | message | [`DISCARD`](crate::large_answer::DISCARD): a gateway no longer needs a large answer |
+//! | 14 | message | [`FENCE`](crate::channels::FENCE): a gateway asks when the leader's messages for clients have arrived |
+//! | 15 | message | [`FENCE_OPEN`](crate::channels::FENCE_OPEN): they have |
 //! | 16 | call | [`EXECUTE`]: a gateway has a batch of commands executed by the leader of a range |
 //! | 17 | call | [`ADMINISTER`]: an operator wants something done, or a node wants to join |
 //! | 18 | call | [`GREET`]: a node says to one it has just connected to who it is, and learns who else there is |
 //! | 19 | call | [`CLIENTS`](crate::channels::CLIENTS): a gateway asks for the clients of another, closes or wakes them |
 //! | 20 | call | [`OVERVIEW`](crate::overview::OVERVIEW): the web console of a node asks how another is |
+//! | 21 | call | [`FETCH`](crate::large_answer::FETCH): a gateway takes the next part of a large answer |
 //! | 32 | stream | [`SNAPSHOT`]: the data of a range; the opening says of which, the chunks are `dstore-storage`'s |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
@@ -26,6 +32,7 @@ use dstore_rpc::{Identity, PublicKey};
 
 use crate::consensus::RaftBody;
 use crate::execute::{Execute, Executed};
+use crate::request::Origin;
 
 /// Longer than any address: a host name has at most 253 bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
@@ -47,6 +54,10 @@ pub const REPORT: MessageMethod<Report> = MessageMethod::new(5, "report");
 pub const SUM: MessageMethod<Sum> = MessageMethod::new(6, "sum");
 /// See [`Unblock`].
 pub const UNBLOCK: MessageMethod<Unblock> = MessageMethod::new(7, "unblock");
+/// Names the slow batches that a gateway still waits for.
+pub const AWAITED: MessageMethod<Awaited> = MessageMethod::new(11, "awaited");
+/// Names those of them that the leader works on.
+pub const WORKING: MessageMethod<Awaited> = MessageMethod::new(12, "working");
 /// Executes a batch of commands.
 pub const EXECUTE: CallMethod<Execute, Executed> = CallMethod::new(16, "execute");
 
@@ -58,6 +69,28 @@ pub const GREET: CallMethod<NodeRecord, Greeted> = CallMethod::new(18, "greet");
 
 /// Transfers a snapshot.
 pub const SNAPSHOT: MessageMethod<SnapshotOpening> = MessageMethod::new(32, "snapshot");
+
+/// Batches in progress, by their connections.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Awaited {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The gateway's start.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    /// The connections, in ascending order.
+    #[prost(uint64, repeated, tag = "3")]
+    pub connections: Vec<u64>,
+}
+
+impl Awaited {
+    /// Whether it names a connection. `gateway` is the node that it came from.
+    pub fn has(&self, gateway: u64, origin: Origin) -> bool {
+        (origin.node, origin.incarnation) == (gateway, self.incarnation)
+            && self.connections.binary_search(&origin.connection).is_ok()
+    }
+}
 
 /// An operator's request to a node. Exactly one field is set.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -38,6 +38,8 @@ planted_bugs! {
     ReorderConnection,
     /// A client is told that a batch was not executed, although another node may have executed it.
     CallUncertainNotExecuted,
+    /// The client of a large answer that cannot be fetched is told that nothing was executed.
+    CallUnfetchedNotExecuted,
     /// A late copy of a request is executed after a newer request.
     AcceptStale,
     /// A batch that was given up leaves its numbers to the next one.
@@ -115,6 +117,8 @@ planted_bugs! {
     ServeAgain,
     /// Clients that keep copies of keys are not told when they change.
     KeepCopies,
+    /// A connection changes the path of its messages without waiting for the earlier ones.
+    SkipFences,
     /// Blocked clients time out early.
     EndWaitsEarly,
     /// The members of large collections are not written.

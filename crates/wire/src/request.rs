@@ -8,6 +8,7 @@ use dstore_rpc::RequestId;
 
 use crate::batch::{Batch, Done};
 use crate::execute::Refused;
+use crate::reply_budget::Charge;
 
 /// Identifies a session of a gateway. It stays safe to use after the session is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,7 +53,12 @@ pub enum ReplyTo {
     /// A session of this node's gateway.
     Session(SessionId),
     /// A call from another node's gateway.
-    Peer(RequestId),
+    Peer {
+        /// The call.
+        request: RequestId,
+        /// Whether its version can fetch a [large answer](crate::large_answer).
+        fetches: bool,
+    },
 }
 
 /// A gateway's request to a range to execute a batch.
@@ -73,10 +79,14 @@ pub struct Request {
 pub struct Outcome {
     /// The receiver.
     pub reply_to: ReplyTo,
+    /// The connection that the batch came from.
+    pub origin: Origin,
     /// The requested batch.
     pub batch: Arc<Batch>,
     /// The results of the first items, at least one; or why nothing was done, as far as the range knows.
     pub result: Result<Vec<Done>, Refused>,
+    /// Counts results that have waited for their entry, until the receiver counts them.
+    pub charge: Option<Arc<Charge>>,
 }
 
 /// What a range tells its node's gateway besides outcomes.

@@ -10,12 +10,12 @@ use crate::platform::Platform;
 impl<P: Platform> Driver<P> {
     /// Counts the memory of clients if it may exceed the budget. Called at the end of a turn with the number of its requests.
     pub(crate) fn bound_clients(&mut self, net: &mut Net<Self>, requests: usize) {
-        if !self.budget.is_due(net.gathered_bytes(), requests) {
+        if !self.budget.is_due(net.now(), net.gathered_bytes(), requests) {
             return;
         }
         let shares: Vec<Share> = self.connections.iter().flatten().filter_map(|id| self.share_of(net, *id)).collect();
         let mut used = shares.iter().map(|share| share.bytes).sum();
-        for share in self.budget.surplus(shares, used) {
+        for share in self.budget.surplus(net.now(), shares, used) {
             let peer = net.peer(share.id).map(ToString::to_string).unwrap_or_default();
             if let Some(line) = self.budget.close(net.now(), &share, &peer, used) {
                 tracing::warn!("{line}");

@@ -136,6 +136,7 @@ impl<P: Platform> Driver<P> {
         let door = parts.door;
         // Entries found at a restart count too. Otherwise a node that is killed repeatedly would find more each time.
         let unflushed_bytes = parts.replay.as_ref().map_or(0, Replay::bytes);
+        let budget = Budget::new(door.clients_bytes_max, door.cache_bytes, parts.node.replies().clone());
         Driver {
             platform: parts.platform,
             node: parts.node,
@@ -156,7 +157,7 @@ impl<P: Platform> Driver<P> {
             replay: parts.replay,
             connections: Vec::new(),
             strangers: Rc::new(limits_of_strangers()),
-            budget: Budget::new(door.clients_bytes_max, door.cache_bytes),
+            budget,
             requests: 0,
             gathering: Gathering::default(),
             read_time: None,

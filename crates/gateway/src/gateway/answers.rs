@@ -18,7 +18,10 @@ impl Gateway {
         let container = spec.parent.unwrap_or(spec.id);
         match container {
             CommandId::Ping => connection::ping(session, args),
-            CommandId::Publish | CommandId::SPublish => self.publish(spec.id, &args[1], &args[2]),
+            CommandId::Publish | CommandId::SPublish => {
+                session.unfenced.note_publish();
+                self.publish(spec.id, &args[1], &args[2])
+            }
             CommandId::PubSub => self.pubsub(spec.id, args),
             CommandId::Echo => Reply::Bulk(args[1].clone()),
             CommandId::Select => connection::select(session, args),

@@ -13,7 +13,7 @@
 //! 1. After a client's subscription is confirmed, it receives every later message, from any node. So it is confirmed
 //!    only when every connected node knows of it, or after [`HEARD_AFTER`] if a node is stalled.
 //! 2. A message is published after the sender's earlier commands on the same connection are done: its receivers see their effects. ([`Rest::Turn`])
-//! 3. Messages of one sender arrive in order and at most once. They are lost if the connection between two nodes breaks, or if a
+//! 3. Messages of one sender arrive [in order](crate::message_order) and at most once. They are lost if the connection between two nodes breaks, or if a
 //!    node receives more than it can take; then the subscribers there are disconnected as soon as it is reached again. So are clients that do not
 //!    read, at [`UNREAD_BYTES_MAX`].
 
@@ -24,7 +24,7 @@ use bytes::Bytes;
 use dstore_kv::Message;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
 use dstore_rpc::Identity;
-use dstore_wire::channels::{HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants};
+use dstore_wire::channels::{FENCE, FENCE_OPEN, HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants};
 use dstore_wire::{Now, SessionId};
 use prost::Message as _;
 
@@ -36,7 +36,7 @@ use crate::session::Session;
 use crate::topics::{DEFERRED_MAX, Kind, Listening, Peer, Topic, as_sent, is_about_listening, matching};
 
 /// Maximum time to wait until all nodes know of a subscription; also the time before unacknowledged subscriptions are resent.
-const HEARD_AFTER: Duration = Duration::from_secs(1);
+pub(super) const HEARD_AFTER: Duration = Duration::from_secs(1);
 /// Messages to another node that are not acknowledged for this long were dropped on the way.
 const LOST_AFTER: Duration = Duration::from_secs(10);
 /// A subscriber with more unread bytes than this is disconnected.
@@ -193,14 +193,25 @@ impl Gateway {
         self.publish(command, &message.channel, &message.payload);
     }
 
+    fn refuses_message(&self, channel: &Bytes, payload: &Bytes) -> Option<Reply> {
+        let bytes_max = self.limits.commands.value_bytes_max;
+        let too_long = || Reply::error(format!("ERR the message is longer than {bytes_max} bytes"));
+        self.refuses_name(channel).or_else(|| (payload.len() > bytes_max).then(too_long))
+    }
+
+    /// The reply to a PUBLISH whose message the leader sends, or its refusal.
+    pub(super) fn count_receivers(&self, command: CommandId, args: &[Bytes]) -> Result<Reply, Reply> {
+        if let Some(refusal) = self.refuses_message(&args[1], &args[2]) {
+            return Err(refusal);
+        }
+        let exact = Topic { kind: Kind::of(command), name: args[1].clone() };
+        Ok(Reply::Integer(self.channels.receivers(&exact).cast_signed()))
+    }
+
     /// PUBLISH, SPUBLISH: returns the number of receivers on all nodes.
     pub(super) fn publish(&mut self, command: CommandId, channel: &Bytes, payload: &Bytes) -> Reply {
-        let bytes_max = self.limits.commands.value_bytes_max;
-        if let Some(refusal) = self.refuses_name(channel) {
+        if let Some(refusal) = self.refuses_message(channel, payload) {
             return refusal;
-        }
-        if payload.len() > bytes_max {
-            return Reply::error(format!("ERR the message is longer than {bytes_max} bytes"));
         }
         let exact = Topic { kind: Kind::of(command), name: channel.clone() };
         let mut clients = self.deliver(&exact, payload);
@@ -404,6 +415,8 @@ impl Gateway {
                 }
                 self.answer_channels(from, Heard { bytes, ..Heard::default() });
             }
+        } else if method == FENCE.number || method == FENCE_OPEN.number {
+            self.handle_fence(now, from.node, method, body);
         } else {
             return false;
         }

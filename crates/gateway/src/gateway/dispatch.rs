@@ -1,28 +1,21 @@
-//! Dispatches requests and keeps their replies in order; implements MULTI and WATCH.
+//! Dispatches requests and keeps their replies in order.
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, ProtocolVersion, Reply, Traits, resolve};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, PieceEncoder, ProtocolVersion, Reply, Traits, resolve};
 use dstore_wire::{Command, Done, Item, SessionId, Watched, Work, bytes_of};
 
-use super::audit::text_of;
 use super::state::Gateway;
 use super::{channels, monitor, users};
 use crate::at::At;
 use crate::output::Output;
 use crate::rest::Rest;
-use crate::session::{Multi, Unsent};
+use crate::session::Unsent;
 use crate::slot::{Expects, Part, Slot};
 use crate::topics::is_about_listening;
-use crate::{absent, calls, connection};
+use crate::{absent, calls};
 
-/// Commands queued by one MULTI, or the number of their keys: no other client is served while they run. Their bytes are
-/// limited too, by the maximum request size.
-const MULTI_COMMANDS_MAX: usize = 100_000;
-/// The weight of a command that scans keys.
-const WALK_WEIGHT: usize = 1_000;
-
-/// Maximum keys that one command may change, for the same reason.
+/// Maximum keys that one command may change, since no other client is served meanwhile.
 const CHANGED_KEYS_MAX: usize = 50_000;
 
 /// The start of HTTP request lines. If a malicious web page makes a browser send a request here, the connection closes
@@ -33,18 +26,10 @@ fn changes_too_many(spec: &CommandSpec, args: &[Bytes]) -> bool {
     args.len() > CHANGED_KEYS_MAX && spec.writes() && spec.keys(args).count() > CHANGED_KEYS_MAX
 }
 
-/// The weight of a command within a MULTI.
-fn weight(spec: &CommandSpec, args: &[Bytes]) -> usize {
-    if spec.walks() { WALK_WEIGHT } else { spec.keys(args).count().max(1) }
-}
-
 /// Whether a command that compares names with a pattern got one that takes too long. KEYS and SCAN check theirs themselves.
 fn has_long_pattern(spec: &CommandSpec, args: &[Bytes], bytes_max: usize) -> bool {
     spec.traits.has(Traits::MATCHES) && args.iter().any(|arg| arg.len() > bytes_max)
 }
-
-/// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
-const BYTES_HERE_MAX: usize = 8 << 20;
 
 impl Gateway {
     /// Handles a request of a session. Replies come from [`Gateway::poll_output`] in request order: at once if this
@@ -83,7 +68,7 @@ impl Gateway {
         if self.waits_to_guess(at, id, spec.id, &mut args) {
             return;
         }
-        if self.waits_its_turn(at, id, spec, &mut args) {
+        if self.waits_its_turn(at, id, spec, &mut args) || self.waits_at_fence(at, id, spec, &mut args) {
             return;
         }
         let Some(session) = self.sessions.get_mut(id) else { return };
@@ -101,13 +86,23 @@ impl Gateway {
             self.show(at, id, spec, &args, db);
         }
         if spec.is_evaluated() {
-            self.track_reads(id, std::iter::once((spec, &args[..])));
-            let user = self.caller(id, spec);
-            let work = Work::One(Command { spec, args, db, user });
-            self.submit(at, id, work, None, Expects::Reply);
-            return;
+            return self.submit_command(at, id, Command { spec, args, db, user: None });
         }
         self.control(at, id, Command { spec, args, db, user: None })
+    }
+
+    /// Queues a command on data. The leader checks the rights of a blocking command again whenever it tries it.
+    fn submit_command(&mut self, at: At<'_>, id: SessionId, mut command: Command) {
+        self.track_reads(id, std::iter::once((command.spec, &command.args[..])));
+        command.user = self.caller(id, command.spec);
+        let mut expects = Expects::Reply;
+        if command.waits().is_some()
+            && let Some(session) = self.sessions.get_mut(id)
+        {
+            (session.barrier, expects) = (true, Expects::Unblocked);
+            command.user = Some(session.user.name().clone());
+        }
+        self.submit(at, id, Work::One(command), None, expects);
     }
 
     /// Looks up a request's command and checks whether the client may run it now.
@@ -274,6 +269,10 @@ impl Gateway {
                     self.calls.hits += 1 - misses;
                 }
                 if command.waits().is_some() {
+                    if failed {
+                        // For ACL LOG, if it has lost its rights meanwhile.
+                        let _ = self.check_rights(at, id, (command.spec, &command.args), false);
+                    }
                     // The time that it has waited for data says nothing about this node.
                     self.calls.note(command.spec.id, None, failed);
                 } else {
@@ -364,7 +363,7 @@ impl Gateway {
         self.maybe_pause(id);
     }
 
-    fn send_reply(&mut self, session: SessionId, reply: Reply, version: ProtocolVersion, muted: bool) {
+    fn send_reply(&mut self, session: SessionId, mut reply: Reply, version: ProtocolVersion, muted: bool) {
         if let Some(text) = calls::error_text(&reply) {
             self.counts.errors += 1;
             self.calls.note_error(&text);
@@ -379,6 +378,11 @@ impl Gateway {
             let bytes = reply.bytes_len();
             sender.burst_bytes += bytes;
             self.turn_reply_bytes += bytes;
+            let budget = self.fetches.budget();
+            if !budget.is_small(bytes) {
+                let pieces = PieceEncoder::encode(reply, version).into_iter();
+                reply = Reply::Pieces(pieces.map(|piece| budget.charged(piece)).collect());
+            }
         }
         self.outputs.push_back(Output::Reply { session, reply, version });
     }
@@ -387,6 +391,7 @@ impl Gateway {
     pub(super) fn submit(&mut self, at: At<'_>, id: SessionId, work: Work, transaction: Option<u64>, expects: Expects) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let (version, muted) = (session.resp, session.muted);
+        session.unfenced.note_work(&work);
         let bytes = work.bytes();
         session.bytes += bytes;
         self.waiting_bytes += bytes;
@@ -402,159 +407,6 @@ impl Gateway {
             session.paused = true;
             self.outputs.push_back(Output::Pause { session: id });
         }
-    }
-
-    fn multi(&mut self, id: SessionId) -> Reply {
-        let Some(session) = self.sessions.get_mut(id) else { return Reply::Null };
-        if session.multi.is_some() {
-            return Reply::error("ERR MULTI calls can not be nested");
-        }
-        session.multi = Some(Multi::default());
-        Reply::OK
-    }
-
-    fn queue(&mut self, id: SessionId, spec: &'static CommandSpec, args: Vec<Bytes>) -> Reply {
-        let bytes_max = self.limits.multi_bytes_max;
-        let guesses = self.may_guess(id, spec.id, &args);
-        let Some(multi) = self.sessions.get_mut(id).and_then(|session| session.multi.as_mut()) else {
-            return Reply::Null;
-        };
-        if guesses {
-            // EXEC would check them all at once, without the pause after a wrong one.
-            multi.aborted = true;
-            return Reply::error("ERR a user with restricted rights cannot give a password inside MULTI");
-        }
-        let bytes = bytes_of(&args);
-        let weight = weight(spec, &args);
-        if multi.weight + weight > MULTI_COMMANDS_MAX || multi.bytes + bytes > bytes_max {
-            multi.aborted = true;
-            return Reply::error(format!(
-                "ERR the transaction is too large: it may hold {MULTI_COMMANDS_MAX} commands, or keys of commands, and \
-                 {bytes_max} bytes"
-            ));
-        }
-        if !multi.aborted {
-            multi.bytes += bytes;
-            multi.args += args.len();
-            multi.weight += weight;
-            multi.commands.push((spec, args));
-        }
-        Reply::Simple("QUEUED")
-    }
-
-    fn discard(&mut self, id: SessionId) -> Reply {
-        let Some(session) = self.sessions.get_mut(id) else { return Reply::Null };
-        if session.multi.is_none() {
-            return Reply::error("ERR DISCARD without MULTI");
-        }
-        session.end_transaction();
-        Reply::OK
-    }
-
-    /// WATCH key [key ...]: the range returns the versions after everything that is logged. If one of those entries is
-    /// lost, EXEC finds another version and does nothing.
-    fn watch(&mut self, at: At<'_>, id: SessionId, mut args: Vec<Bytes>) {
-        let Some(session) = self.sessions.get_mut(id) else { return };
-        if session.multi.is_some() {
-            return self.answer(id, Reply::error("ERR WATCH inside MULTI is not allowed"));
-        }
-        let keys = args.split_off(1);
-        let (db, transaction) = (session.db, session.transaction);
-        session.watches_pending += 1;
-        let expects = Expects::Versions { transaction, db, keys: keys.clone() };
-        self.submit(at, id, Work::Watch { db, keys }, None, expects);
-    }
-
-    /// EXEC: the commands on data go to the range as one block; the others run here after it has succeeded.
-    fn exec(&mut self, at: At<'_>, id: SessionId) {
-        let Some(session) = self.sessions.get_mut(id) else { return };
-        let Some(multi) = session.multi.take() else {
-            self.answer(id, Reply::error("ERR EXEC without MULTI"));
-            return;
-        };
-        if multi.aborted {
-            session.unwatch();
-            self.answer(id, Reply::error("EXECABORT Transaction discarded because of previous errors."));
-            return;
-        }
-        self.counts.commands += multi.commands.len() as u64;
-        let (watches, transaction) = (session.watches(), session.transaction);
-        let is_first = session.slots.is_empty();
-        session.transaction += 1;
-        let first_db = session.db;
-        let (mut commands, mut parts) = (Vec::new(), Vec::with_capacity(multi.commands.len()));
-        let mut db = first_db;
-        for (spec, args) in multi.commands {
-            // The rights may have changed since the command was queued.
-            if let Err(denied) = self.check_rights(at, id, (spec, &args), true) {
-                parts.push(Part::Refused(denied.reply_in_exec()));
-                continue;
-            }
-            self.show(at, id, spec, &args, db);
-            if spec.is_evaluated() {
-                let user = self.caller(id, spec);
-                commands.push(Command { spec, args, db, user });
-                parts.push(Part::Range);
-                continue;
-            }
-            if let Some(change) = users::change(&self.accounts, spec, &args) {
-                commands.push(change);
-                parts.push(Part::Users { what: text_of(&args) });
-                continue;
-            }
-            if spec.id == CommandId::Select
-                && let Ok(selected) = connection::database(&args[1])
-            {
-                db = selected;
-            }
-            parts.push(Part::Here(Command { spec, args, db, user: None }));
-        }
-        // Behind other requests it waits for its turn, so that a PUBLISH in it does not overtake them.
-        if commands.is_empty() && !watches && is_first {
-            let (reply, _) = self.combine(at, id, parts, Vec::new());
-            self.answer(id, reply);
-            return;
-        }
-        if let Some(session) = self.sessions.get_mut(id) {
-            session.barrier = parts.iter().any(Part::changes_session);
-        }
-        self.track_reads(id, commands.iter().map(|command| (command.spec, &command.args[..])));
-        let work = Work::Block { watched: Vec::new(), commands };
-        self.submit(at, id, work, Some(transaction), Expects::Exec(parts));
-    }
-
-    /// The replies of a transaction: merges those of the range with those made here. Also how often users were changed, if it
-    /// has changed them.
-    fn combine(&mut self, at: At<'_>, id: SessionId, parts: Vec<Part>, replies: Vec<Reply>) -> (Reply, Option<u64>) {
-        if parts.iter().all(|part| matches!(part, Part::Range)) {
-            return (Reply::Array(replies), None);
-        }
-        let (mut of_range, mut changes) = (replies.into_iter(), None);
-        let mut all = Vec::with_capacity(parts.len());
-        let mut bytes_here = 0;
-        for part in parts {
-            all.push(match part {
-                Part::Range => of_range.next().unwrap_or(Reply::Null),
-                Part::Here(_) if bytes_here > BYTES_HERE_MAX => Reply::error(
-                    "ERR not executed: the replies of the transaction about this node are too large together",
-                ),
-                Part::Here(command) => {
-                    let reply = self.answer_here(at, id, &command);
-                    bytes_here += reply.bytes_len();
-                    reply
-                }
-                Part::Users { what } => {
-                    let (reply, changed) = users::unpack(of_range.next().unwrap_or(Reply::Null));
-                    if changed.is_some() {
-                        self.audit(id, "changed", || what);
-                        changes = changed;
-                    }
-                    reply
-                }
-                Part::Refused(refusal) => refusal,
-            });
-        }
-        (Reply::Array(all), changes)
     }
 
     /// A session's batch, or the first part of it, is done: sends its replies and the replies that waited behind them.
@@ -634,6 +486,7 @@ impl Gateway {
         let Some(Slot::Pending { expects, version, muted }) = session.slots.pop_front() else {
             panic!("an outcome came that no reply waits for");
         };
+        session.barrier &= !matches!(expects, Expects::Unblocked);
         let reply = match (expects, outcome) {
             (Expects::Versions { transaction, db, keys }, outcome) => {
                 session.watches_pending -= 1;
@@ -664,8 +517,8 @@ impl Gateway {
                 }
             }
             (Expects::Users { what }, outcome) => return self.users_changed(at, id, outcome, what),
-            (Expects::Reply, Done::Reply(reply)) => reply,
-            (Expects::Reply, _) => Reply::error(users::NONSENSE),
+            (Expects::Reply | Expects::Unblocked, Done::Reply(reply)) => reply,
+            (Expects::Reply | Expects::Unblocked, _) => Reply::error(users::NONSENSE),
         };
         self.send_reply(id, reply, version, muted);
     }

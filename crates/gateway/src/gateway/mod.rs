@@ -1,6 +1,6 @@
 //! Serves the clients of a node: each file does one task of a [`Gateway`].
 //!
-//! `state` is the gateway itself. `dispatch` handles sessions, reply order, MULTI and WATCH; `route` finds the leaders;
+//! `state` is the gateway itself. `dispatch` handles sessions and reply order; `multi` MULTI and WATCH; `route` finds the leaders;
 //! `answers`, `clients` and `config` handle commands without data; `rest` holds paused connections; `channels` implements
 //! pub/sub. Here are the events that concern them all: connections, turns, timers and routes.
 
@@ -11,13 +11,17 @@ mod channels;
 mod clients;
 mod config;
 mod console;
+mod deadlines;
 mod dispatch;
 mod everywhere;
+mod fences;
+mod fetch;
 mod figures;
 mod guesses;
 mod hear;
 mod latest;
 mod monitor;
+mod multi;
 mod rest;
 mod route;
 mod state;
@@ -30,7 +34,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_storage::RangeId;
-use dstore_wire::{Now, SessionId};
+use dstore_wire::{CLAIM_INTERVAL, Now, SessionId};
 
 pub use self::console::{Attempt, LogIn, Viewer};
 pub use self::state::{Gateway, GatewayParts};
@@ -96,7 +100,9 @@ impl Gateway {
     /// Finishes one round of a turn. True if there is more work in this turn.
     pub fn end_turn(&mut self, at: At<'_>) -> bool {
         self.take_users(at);
+        self.start_fetches(at);
         self.tell_channels(at);
+        self.open_fences(at.now);
         if !self.changing.is_empty() {
             self.tell_changers(at);
         }
@@ -110,7 +116,7 @@ impl Gateway {
             self.retry_held(at.now);
         }
         if at.now.mono >= self.next_expiry {
-            self.expire(at);
+            self.check_deadlines(at);
         }
         self.wake(at);
     }
@@ -130,6 +136,7 @@ impl Gateway {
         // The times themselves, not the intervals: these would begin again with every event, and never end on a busy node.
         let retry = if self.held.is_empty() { self.next_expiry } else { self.next_retry };
         let next = self.next_expiry.min(retry);
+        let next = if self.fetches.waits_for_memory() { next.min(now.mono + CLAIM_INTERVAL) } else { next };
         self.next_wake(now).map_or(next, |wake| wake.min(next)).since(now.mono)
     }
 

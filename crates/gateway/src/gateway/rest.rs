@@ -168,7 +168,8 @@ impl Gateway {
             Some(Rest::Subscribe { .. }) => return self.subscribed(at, id),
             Some(Rest::Gather(_)) => return self.end_gathering(at, id),
             Some(Rest::Obeyed { .. }) => return self.tell_changer(at, id),
-            Some(Rest::Users) => {
+            Some(Rest::Fence { until, .. }) if until > at.now.mono => return,
+            Some(Rest::Users | Rest::Fence { .. }) => {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.rest = None;
                 }

@@ -1,5 +1,4 @@
-//! Sends batches to the leader of their range, resends them when leadership moves, and answers clients when no result
-//! comes in time.
+//! Sends batches to the leader of their range, and resends them when leadership moves.
 //!
 //! A batch that ran on this node leaves no request record: if leadership is lost before its entry is known to be committed, the range
 //! waits for the log to decide. A batch sent to another node does leave a record, so it can safely be resent with the same numbers to
@@ -15,15 +14,15 @@ use dstore_wire::messages::{EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unbloc
 use dstore_wire::{Command, Done, Execute, Executed, Now, Refused, ReplyTo, Request, SessionId, planted};
 use prost::Message as _;
 
-use super::state::{DEADLINE_INTERVAL, Gateway};
+use super::state::Gateway;
 use crate::at::At;
 use crate::output::{Notice, Output};
-use crate::session::{Place, Session};
+use crate::session::Place;
 
 /// Delay before a batch without a leader is retried, unless an event triggers it earlier.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Maximum timeout of one call to a leader; a client that waits longer is sent again.
+/// The timeout of a call to a leader, after which the batch is sent again. The batch's own [deadline](super::deadlines) may move.
 const CALL_MAX: Duration = Duration::from_secs(3600);
 
 /// Bytes of replies per session and turn; then other sessions are served first.
@@ -151,14 +150,13 @@ impl Gateway {
     fn send_batch(&mut self, now: Now, id: SessionId, leader: u64, term: Term) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let Some(outstanding) = &mut session.outstanding else { return };
-        let timeout = outstanding.deadline.since(now.mono).min(CALL_MAX);
-        if timeout.is_zero() {
+        if outstanding.deadline <= now.mono {
             // The deadline check will answer it soon.
             return self.hold(id);
         }
         self.last_token += 1;
         let token = self.last_token;
-        outstanding.place = Place::Sent { token, term };
+        outstanding.place = Place::Sent { token, leader, term };
         outstanding.travelled |= outstanding.batch.writes();
         session.recorded |= outstanding.travelled || outstanding.batch.waiting_command().is_some();
         let mut execute = Execute {
@@ -167,12 +165,19 @@ impl Gateway {
             epoch: self.epoch,
             incarnation: self.identity.incarnation.0,
             connection: id.client(),
+            fetches: true,
             ..Execute::default()
         };
         execute.set_batch(now.mono, &outstanding.batch);
         self.sent.insert(token, id);
         let body = Bytes::from(execute.encode_to_vec());
-        self.outputs.push_back(Output::Call { to: NodeId(leader), token, method: EXECUTE.number, body, timeout });
+        self.outputs.push_back(Output::Call {
+            to: NodeId(leader),
+            token,
+            method: EXECUTE.number,
+            body,
+            timeout: CALL_MAX,
+        });
     }
 
     /// A call that this gateway made has ended.
@@ -180,22 +185,27 @@ impl Gateway {
         if let Some(id) = self.asked.remove(&token) {
             return self.clients_told(at, id, result);
         }
-        let Some(id) = self.sent.remove(&token) else { return };
-        let Some(session) = self.sessions.get_mut(id) else { return };
-        let Some(outstanding) = &mut session.outstanding else { return };
-        if !matches!(outstanding.place, Place::Sent { token: current, .. } if current == token) {
-            // The call was given up: the batch has been sent elsewhere since.
-            return;
+        if let Some(fetching) = self.fetches.take_running(token) {
+            return self.part_fetched(at, fetching, result);
         }
-        let first = outstanding.batch.first;
-        let status = match result.map(Executed::decode) {
-            Ok(Ok(executed)) if executed.refused() == Refused::No => {
-                let expected = outstanding.batch.items.len();
-                match executed.done().filter(|done| (1..=expected).contains(&done.len())) {
-                    Some(done) => return self.complete(at, id, first, done),
-                    None => Status::new(Code::InvalidReply, Execution::Executed, "the leader's answer makes no sense"),
-                }
+        let result = result.map(Executed::decode);
+        let waiting =
+            self.sent.remove(&token).and_then(|id| Some((id, self.sessions.get_mut(id)?.outstanding.as_mut()?)));
+        let is_current = |place| matches!(place, Place::Sent { token: current, .. } if current == token);
+        let Some((id, outstanding)) = waiting.filter(|(_, outstanding)| is_current(outstanding.place)) else {
+            // The client is gone, or the batch was given up or sent elsewhere.
+            if let Ok(Ok(Executed { kept: Some(answer), .. })) = result {
+                self.discard_answer(answer);
             }
+            return;
+        };
+        let first = outstanding.batch.first;
+        let status = match result {
+            Ok(Ok(executed @ Executed { kept: Some(answer), .. })) => {
+                outstanding.place = Place::Kept(answer);
+                return self.fetches.add(id, answer, executed);
+            }
+            Ok(Ok(executed)) if executed.refused() == Refused::No => return self.take_answer(at, id, executed.done()),
             Ok(Ok(executed)) => return self.take_back(id, first, executed.refused()),
             Ok(Err(error)) => Status::new(Code::InvalidReply, Execution::Executed, error.to_string()),
             Err(status) => status,
@@ -212,6 +222,15 @@ impl Gateway {
         self.hold(id);
     }
 
+    /// Completes a session's batch with the results from another node; `None` if they cannot be read.
+    pub(super) fn take_answer(&mut self, at: At<'_>, id: SessionId, done: Option<Vec<Done>>) {
+        let Some(outstanding) = self.sessions.get(id).and_then(|session| session.outstanding.as_ref()) else { return };
+        match done.filter(|done| (1..=outstanding.batch.items.len()).contains(&done.len())) {
+            Some(done) => self.complete(at, id, outstanding.batch.first, done),
+            None => self.give_up(at, id, "UNCERTAIN the leader's answer cannot be read: it makes no sense", true),
+        }
+    }
+
     /// A range on this node returns the result of a session's batch, which begins with number `first`.
     pub fn handle_outcome(&mut self, at: At<'_>, id: SessionId, first: u64, result: Result<Vec<Done>, Refused>) {
         match result {
@@ -221,7 +240,7 @@ impl Gateway {
     }
 
     /// A batch was refused or its result is unknown: retries it if that is safe.
-    fn take_back(&mut self, id: SessionId, first: u64, why: Refused) {
+    pub(super) fn take_back(&mut self, id: SessionId, first: u64, why: Refused) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let Some(outstanding) = session.outstanding.as_mut().filter(|outstanding| outstanding.batch.first == first)
         else {
@@ -274,7 +293,7 @@ impl Gateway {
                 let outstanding = sessions.get_mut(*id).and_then(|session| session.outstanding.as_mut());
                 let Some(outstanding) = outstanding else { return false };
                 match outstanding.place {
-                    Place::Sent { token: at, term }
+                    Place::Sent { token: at, term, .. }
                         if at == *token && outstanding.range == range && term != current =>
                     {
                         mark!(BatchRerouted);
@@ -291,43 +310,9 @@ impl Gateway {
         self.retry_held(now);
     }
 
-    /// Answers clients whose request timed out. Requests that are still running because they are long keep waiting.
-    pub(super) fn expire(&mut self, at: At<'_>) {
-        self.next_expiry = at.now.mono + DEADLINE_INTERVAL;
-        let late = |session: &Session| {
-            session.outstanding.as_ref().is_some_and(|outstanding| outstanding.deadline <= at.now.mono)
-        };
-        let late: Vec<SessionId> = self.sessions.iter().filter(|session| late(session)).map(|s| s.id).collect();
-        let timeout = self.limits.request_timeout;
-        let timeout_ms = timeout.as_millis();
-        for id in late {
-            let origin = self.origin(id);
-            let outstanding = self.sessions.get_mut(id).and_then(|session| session.outstanding.as_mut());
-            let Some(outstanding) = outstanding else { continue };
-            if outstanding.place == Place::Here && at.node.works_on(outstanding.range, origin) {
-                outstanding.deadline = at.now.mono + timeout;
-                continue;
-            }
-            let under_way = outstanding.place != Place::Held && outstanding.batch.writes();
-            let uncertain = under_way || outstanding.maybe_executed;
-            if uncertain && !planted!(self, CallUncertainNotExecuted) {
-                mark!(BatchToldUncertain);
-                let text = format!(
-                    "UNCERTAIN whether the command was executed is unknown: no answer within {timeout_ms} ms; the \
-                     connection closes"
-                );
-                self.give_up(at, id, &text, true);
-            } else {
-                mark!(BatchToldNotExecuted);
-                let text = format!("NOQUORUM not executed: no quorum of nodes answered within {timeout_ms} ms");
-                self.give_up(at, id, &text, false);
-            }
-        }
-    }
-
     /// Answers a batch with an error. If the outcome is uncertain, the connection closes, so that nothing of it is ever
     /// retried.
-    fn give_up(&mut self, at: At<'_>, id: SessionId, text: &str, uncertain: bool) {
+    pub(super) fn give_up(&mut self, at: At<'_>, id: SessionId, text: &str, uncertain: bool) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let Some(outstanding) = session.outstanding.take() else { return };
         session.bytes -= outstanding.bytes;

@@ -8,13 +8,14 @@ use dstore_raft::Time;
 use dstore_resp::Kind;
 use dstore_rpc::{Entropy, Identity};
 use dstore_storage::{PowerHistogram, RangeId};
-use dstore_wire::{NodeLimits, Now, Origin, SessionId};
+use dstore_wire::{NodeLimits, Now, Origin, ReplyBudget, SessionId};
 
 use crate::accounts::Accounts;
 use crate::acl_log::AclLog;
 use crate::calls::Calls;
 use crate::counts::{ClientCounts, Pace};
 use crate::facts::Facts;
+use crate::fetches::Fetches;
 use crate::guesses::Guesses;
 use crate::history::History;
 use crate::latency::Latency;
@@ -38,6 +39,8 @@ pub struct GatewayParts {
     pub facts: Facts,
     /// Limits.
     pub limits: NodeLimits,
+    /// The node's memory for replies.
+    pub replies: ReplyBudget,
     /// The ranges by their first data keys, until `Gateway::set_ranges` is called.
     pub spans: BTreeMap<Bytes, RangeId>,
 }
@@ -69,6 +72,7 @@ pub struct Gateway {
     pub(super) next_expiry: Time,
     /// The sessions of batches at other nodes, by the token of the call.
     pub(super) sent: BTreeMap<u64, SessionId>,
+    pub(super) fetches: Fetches,
     pub(super) last_token: u64,
     /// Calls that ask other nodes about their clients.
     pub(super) asked: BTreeMap<u64, SessionId>,
@@ -121,7 +125,7 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway without clients.
     pub fn new(parts: GatewayParts, now: Now) -> Gateway {
-        let GatewayParts { identity, facts, limits, spans } = parts;
+        let GatewayParts { identity, facts, limits, replies, spans } = parts;
         Gateway {
             identity,
             accounts: Accounts::new(facts.password.as_ref()),
@@ -144,6 +148,7 @@ impl Gateway {
             next_retry: now.mono,
             next_expiry: now.mono + DEADLINE_INTERVAL,
             sent: BTreeMap::new(),
+            fetches: Fetches::new(replies),
             last_token: 0,
             asked: BTreeMap::new(),
             epoch: 0,

@@ -25,6 +25,9 @@ use crate::view::Visitor;
 
 const HASH_BYTES: usize = 4;
 
+/// A page ends at this many bytes of names, whatever its COUNT. They are in memory before the reply counts them.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+
 /// Number of possible hashes.
 const HASHES: u64 = 1 << 32;
 
@@ -120,7 +123,7 @@ pub(crate) fn page(
     visit: &mut dyn FnMut(&[u8], &[u8]),
 ) -> Result<u64, ViewError> {
     let Ok(from) = u32::try_from(cursor) else { return Ok(0) };
-    let (mut visited, mut last, mut next) = (0, None, 0);
+    let (mut visited, mut bytes, mut last, mut next) = (0, 0, None, 0);
     let bounds = (from.to_be_bytes(), Bound::Unbounded);
     records.scan(
         Table::Members,
@@ -128,12 +131,13 @@ pub(crate) fn page(
         Direction::Forward,
         &mut |place, record| {
             let (hash, member) = place.split_at(HASH_BYTES.min(place.len()));
-            if visited >= count && last.as_deref() != Some(hash) {
+            if (visited >= count || bytes >= PAGE_BYTES_MAX) && last.as_deref() != Some(hash) {
                 next = hash.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
                 return ControlFlow::Break(());
             }
             last = Some(hash.to_vec());
             visited += 1;
+            bytes += member.len();
             visit(member, record);
             ControlFlow::Continue(())
         },

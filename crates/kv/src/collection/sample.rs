@@ -64,20 +64,23 @@ pub(crate) trait Sampled {
         evaluation: &Evaluation<'_>,
         records: &Records<'_>,
         positions: &[u64],
-        room: &mut ReplyRoom,
+        room: &mut ReplyRoom<'_>,
     ) -> Result<Vec<Member>, Stop> {
         let (mut names, mut positions, mut at) = (Vec::new(), positions.iter().peekable(), 0);
+        let (mut room_of_names, mut fits) = (ReplyRoom::new(evaluation), Ok(()));
         members::walk(records, 0, &mut |member, _| {
             let mut times = 0;
             while positions.next_if(|position| **position == at).is_some() {
                 times += 1;
             }
             if times > 0 {
+                fits = room_of_names.take(member.len());
                 names.push((Bytes::copy_from_slice(member), times));
             }
             at += 1;
-            if positions.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if fits.is_ok() && positions.peek().is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
+        fits?;
         let mut found = Vec::new();
         for (member, times) in names {
             let Some(beside) = self.seen(evaluation, &member)? else { continue };
@@ -92,7 +95,7 @@ pub(crate) trait Sampled {
     /// `count` distinct members; for a negative count, members that may repeat.
     fn sample(&self, evaluation: &mut Evaluation<'_>, count: i64) -> Result<Vec<Member>, Stop> {
         let wanted = count.unsigned_abs();
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let walks = wanted.saturating_mul(WALKS_FROM) > self.len();
         if count < 0 {
             if self.len() > 0 {

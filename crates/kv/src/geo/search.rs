@@ -231,7 +231,7 @@ impl<'a> Search<'a> {
         middle: Point,
         shape: Shape,
     ) -> Result<Vec<Found>, Stop> {
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::new();
         for cell in shape.cells(middle) {
             let (from, to) = cell.scores();

@@ -63,7 +63,7 @@ pub(crate) fn hget(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
 /// `HMGET key field ...`
 pub(crate) fn hmget(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let hash = Hash::open(evaluation, &command.args[1])?;
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::with_capacity(command.args.len() - 2);
     for name in &command.args[2..] {
         let field = hash.get(evaluation, name)?;
@@ -130,7 +130,7 @@ pub(crate) fn hgetall(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 
 /// All fields; an error if they exceed a reply.
 fn pairs(evaluation: &Evaluation<'_>, hash: &Hash<'_>) -> Result<Vec<(Bytes, Bytes)>, Stop> {
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     hash.each(evaluation, &mut |name, field| {
         room.take(name.len())?;
@@ -187,7 +187,7 @@ pub(crate) fn hscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         return Ok(MemberScan::reply(0, Vec::new()));
     };
     let scan = MemberScan::new(evaluation, cursor, &command.args[3..])?;
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     let mut take = |name: Bytes, value: Bytes| {
         if scan.wants(evaluation, &name)? {

@@ -148,7 +148,7 @@ pub(crate) fn hgetex(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let fields = fields(&command.args[at..], 1)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
     let new_deadline_ms = expiry(evaluation, command, ttl)?;
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let (mut has_changed, mut found) = (false, Vec::with_capacity(fields.len()));
     for name in fields {
         let Some(field) = hash.get(evaluation, name)? else {
@@ -179,7 +179,7 @@ pub(crate) fn hgetex(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 pub(crate) fn hgetdel(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let fields = fields(&command.args[2..], 1)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let (before, mut found) = (hash.len, Vec::with_capacity(fields.len()));
     for name in fields {
         let field = hash.get(evaluation, name)?;

@@ -89,7 +89,7 @@ pub(crate) fn lmpop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 impl<'a> List<'a> {
     /// Removes up to `count` elements from an end.
     pub(crate) fn take(mut self, evaluation: &mut Evaluation<'a>, end: End, count: u64) -> Result<Vec<Bytes>, Stop> {
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::new();
         while (found.len() as u64) < count
             && let Some(element) = self.pop(end)?

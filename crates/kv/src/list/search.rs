@@ -48,7 +48,7 @@ pub(crate) fn lrange(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let (start, stop) = (integer(&command.args[2])?, integer(&command.args[3])?);
     let list = List::open(evaluation, &command.args[1])?;
     let (first, mut left) = span(&list, start, stop);
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     if left > 0 {
         list.each(first, false, &mut |element| {
@@ -140,7 +140,10 @@ pub(crate) fn lpos(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     };
     let looked_max = if looked_max == 0 { u64::MAX } else { looked_max };
     let list = List::open(evaluation, &command.args[1])?;
+    // More than fit into a reply need not be found.
+    let wanted = wanted.min((evaluation.context.limits.reply_bytes_max / size_of::<Reply>()) as u64 + 1);
     let found = matches(&list, &command.args[2], rank.unsigned_abs() - 1, rank < 0, looked_max, wanted)?;
+    ReplyRoom::new(evaluation).has_for(found.len() as u64)?;
     let mut found = found.into_iter().map(|position| Reply::Integer(position as i64));
     Ok(match count {
         None => found.next().unwrap_or(Reply::Null),

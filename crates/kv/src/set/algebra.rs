@@ -74,7 +74,7 @@ pub(crate) fn sintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
 }
 
 fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -> Result<Reply, Stop> {
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     combine(evaluation, keys, operation, &mut |member| {
         room.take(member.len())?;

@@ -148,7 +148,7 @@ pub(crate) fn sscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             0
         }
     };
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut wanted = Vec::new();
     for member in found {
         if !scan.wants(evaluation, &member)? {

@@ -226,7 +226,7 @@ impl<'a> Set<'a> {
 
     /// All members; an error if they exceed a reply. Integers are sorted, as long as Redis keeps them sorted.
     pub(crate) fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<Bytes>, Stop> {
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::new();
         self.each(&mut |member| {
             room.take(member.len())?;

@@ -43,7 +43,7 @@ impl<'a> Claim<'a> {
     }
 
     /// The entry as a reply, or only its id; none if it was deleted.
-    fn show(&self, id: StreamId, id_alone: bool, room: &mut ReplyRoom) -> Result<Option<Reply>, Stop> {
+    fn show(&self, id: StreamId, id_alone: bool, room: &mut ReplyRoom<'_>) -> Result<Option<Reply>, Stop> {
         self.stream.entry(id, |entry| if id_alone { Ok(id_of(id)) } else { reply_of(entry, room) })
     }
 
@@ -128,7 +128,7 @@ pub(crate) fn xclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let options = Options::parse(&command.args[5 + ids.len()..], evaluation.time_ms().cast_signed())?;
     group.last_id = group.last_id.max(options.last_id);
     let mut claim = Claim::begin(evaluation, stream, group, &command.args[3])?;
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut claimed = Vec::new();
     for id in ids {
         let pending = claim.group.pending_at(claim.stream.of_groups(), id)?;
@@ -174,7 +174,7 @@ pub(crate) fn xautoclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     let group = stream.group(name)?.ok_or_else(missing)?;
     let mut claim = Claim::begin(evaluation, stream, group, &command.args[3])?;
 
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     // Ids with their entries as replies; an id without one was deleted.
     let (mut found, mut looked_at, mut next) = (Vec::new(), 0, MIN);
     claim.group.each_pending(claim.stream.records()?, (start, MAX), &mut |id, pending| {

@@ -46,7 +46,7 @@ fn range(
     if count == Some(0) {
         return Ok(Reply::NullArray);
     }
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     stream.entries((start, end), reverse, count.unwrap_or(0), &mut room).map(Reply::Array)
 }
 
@@ -63,7 +63,7 @@ impl Stream<'_> {
         (start, end): (StreamId, StreamId),
         reverse: bool,
         count: u64,
-        room: &mut ReplyRoom,
+        room: &mut ReplyRoom<'_>,
     ) -> Result<Vec<Reply>, Stop> {
         let mut found = Vec::new();
         self.each(start, end, reverse, &mut |entry| {
@@ -75,8 +75,8 @@ impl Stream<'_> {
 }
 
 /// An entry as a reply: its id, then alternating names and values.
-pub(super) fn reply_of(entry: &StreamEntry<'_>, room: &mut ReplyRoom) -> Result<Reply, Stop> {
-    let mut fields = Vec::new();
+pub(super) fn reply_of(entry: &StreamEntry<'_>, room: &mut ReplyRoom<'_>) -> Result<Reply, Stop> {
+    let mut fields = Vec::with_capacity(2);
     for text in entry.fields.clone().flat_map(|(name, value)| [name, value]) {
         let text = Bytes::copy_from_slice(&text.text());
         room.take(text.len())?;

@@ -228,7 +228,7 @@ fn list_pending(
     group: &Group,
     wanted: &Wanted<'_>,
 ) -> Result<Reply, Stop> {
-    let (now_ms, mut room) = (evaluation.time_ms().cast_signed(), ReplyRoom::new(evaluation.context.limits));
+    let (now_ms, mut room) = (evaluation.time_ms().cast_signed(), ReplyRoom::new(evaluation));
     let records = stream.records()?;
     let mut found = Vec::new();
     let mut visit = |id: StreamId, pending: Pending| {

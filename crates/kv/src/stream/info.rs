@@ -40,7 +40,7 @@ pub(crate) fn xinfo_stream(evaluation: &mut Evaluation<'_>, command: Command<'_>
         }
         _ => return Err(Stop::Reply(wrong_subcommand(command.args))),
     };
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let totals = stream.totals;
     let mut fields = vec![
         ("length", count_of(totals.entries)),
@@ -67,7 +67,7 @@ pub(crate) fn xinfo_stream(evaluation: &mut Evaluation<'_>, command: Command<'_>
     Ok(map(fields))
 }
 
-fn describe_fully(stream: &Stream<'_>, group: &Group, count: u64, room: &mut ReplyRoom) -> Result<Reply, Stop> {
+fn describe_fully(stream: &Stream<'_>, group: &Group, count: u64, room: &mut ReplyRoom<'_>) -> Result<Reply, Stop> {
     let records = stream.records()?;
     let mut pending = Vec::new();
     group.each_pending(records, (MIN, MAX), &mut |id, entry| {
@@ -95,7 +95,7 @@ fn describe_consumer(
     group: &Group,
     consumer: &Consumer,
     count: u64,
-    room: &mut ReplyRoom,
+    room: &mut ReplyRoom<'_>,
 ) -> Result<Reply, Stop> {
     let records = stream.records()?;
     let count = if count == 0 { usize::MAX } else { usize::try_from(count).unwrap_or(usize::MAX) };

@@ -116,7 +116,7 @@ pub(crate) fn xread(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         };
         streams.push((key, stream, behind));
     }
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     for (key, stream, behind) in streams {
         let Some(from) = next(behind).filter(|from| *from <= stream.totals.last_id) else { continue };
@@ -161,7 +161,7 @@ pub(crate) fn xreadgroup(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
             id => parse(id, 0)?,
         });
     }
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     for (key, behind) in request.keys.iter().zip(behind) {
         let Some((_, stream)) = streams.iter_mut().find(|(known, _)| *known == key) else { continue };
@@ -179,7 +179,7 @@ fn read_for<'a>(
     request: &Request<'_>,
     stream: &mut Stream<'a>,
     behind: StreamId,
-    room: &mut ReplyRoom,
+    room: &mut ReplyRoom<'_>,
 ) -> Result<Option<Vec<Reply>>, Stop> {
     let Some((name, consumer_name)) = request.group else { return Ok(None) };
     let Some(mut group) = stream.group(name)? else { return Ok(None) };
@@ -225,7 +225,7 @@ fn read_new(
     stream: &mut Stream<'_>,
     group: &mut Group,
     count: u64,
-    room: &mut ReplyRoom,
+    room: &mut ReplyRoom<'_>,
 ) -> Result<Vec<(StreamId, Reply)>, Stop> {
     let mut entries = Vec::new();
     let Some(from) = next(group.last_id).filter(|from| *from <= stream.totals.last_id) else { return Ok(entries) };

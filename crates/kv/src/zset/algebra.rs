@@ -184,7 +184,7 @@ impl<'a> Request<'a> {
 
     /// The resulting members, ordered by score.
     fn combine(mut self, evaluation: &Evaluation<'_>, operation: Operation) -> Result<Vec<(Bytes, f64)>, Stop> {
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let mut found = BTreeMap::new();
         if operation != Operation::Difference {
             self.sources.sort_by_key(Source::len);

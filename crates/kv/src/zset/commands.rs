@@ -231,7 +231,7 @@ pub(crate) fn zscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             })?
         }
     };
-    let mut room = ReplyRoom::new(evaluation.context.limits);
+    let mut room = ReplyRoom::new(evaluation);
     let mut wanted = Vec::new();
     for (member, score) in found {
         if !scan.wants(evaluation, &member)? {
@@ -281,7 +281,7 @@ impl Sampled for SortedSet<'_> {
     }
 
     fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<Member>, Stop> {
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::new();
         self.each((&[], END), false, (0, u64::MAX), &mut |member, score| {
             room.take(member.len())?;

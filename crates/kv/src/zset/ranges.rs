@@ -83,7 +83,7 @@ impl Query {
             let Ok(offset) = u64::try_from(offset) else { return Ok(Vec::new()) };
             (skip, take) = (offset, u64::try_from(count).unwrap_or(u64::MAX));
         }
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::with_capacity(take.min(set.len()).min(RESERVED_MAX) as usize);
         set.each((&from, &to), self.reverse, (skip, take), &mut |member, score| {
             room.take(member.len())?;

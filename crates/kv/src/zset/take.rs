@@ -84,7 +84,7 @@ impl<'a> SortedSet<'a> {
         reverse: bool,
         count: u64,
     ) -> Result<Vec<(Bytes, f64)>, Stop> {
-        let mut room = ReplyRoom::new(evaluation.context.limits);
+        let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::new();
         self.each((&[], END), reverse, (0, count), &mut |member, score| {
             room.take(member.len())?;

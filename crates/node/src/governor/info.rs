@@ -9,13 +9,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_gateway::{Figures, Neighbour, REDIS_VERSION, Replication, Surroundings};
 use dstore_kv::Shared;
-use dstore_range::SYSTEM_RANGE;
+use dstore_range::{ORDERED_MESSAGES, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply, help};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{Direction, Engine, EngineError, LogIndex, RangeId, Reader};
-use dstore_wire::messages::NodeRecord;
-use dstore_wire::{DATABASES, Now, Origin};
+use dstore_wire::messages::{Awaited, NodeRecord};
+use dstore_wire::{DATABASES, Now};
 
 use super::Governor;
 use crate::NodeError;
@@ -120,8 +120,13 @@ impl<E: Engine> Surroundings for Governor<E> {
         }
     }
 
-    fn works_on(&self, range: RangeId, origin: Origin) -> bool {
-        self.ranges.get(range).is_some_and(|here| here.works_on(origin))
+    fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited {
+        let here = self.ranges.get(RangeId(awaited.range));
+        here.map(|here| here.working_on(now, self.identity.node.0, awaited)).unwrap_or_default()
+    }
+
+    fn orders_messages(&self) -> bool {
+        self.level >= ORDERED_MESSAGES
     }
 }
 

@@ -27,7 +27,7 @@ use dstore_range::{Cached, Event, GatheredMax, Range, RangeParts, SYSTEM_RANGE};
 use dstore_rpc::{Identity, NodeId, PublicKey};
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::messages::{Invitation, RETAIN, Retain};
-use dstore_wire::{NodeLimits, Now};
+use dstore_wire::{NodeLimits, Now, ReplyBudget};
 use prost::Message as _;
 
 use crate::NodeError;
@@ -155,9 +155,9 @@ impl<E: Engine> Governor<E> {
             engine,
             log,
             identity,
+            ranges: Ranges::new(ReplyBudget::new(&limits)),
             limits,
             host,
-            ranges: Ranges::new(),
             outputs: VecDeque::new(),
             failure: RefCell::new(None),
             first_founder,
@@ -216,6 +216,7 @@ impl<E: Engine> Governor<E> {
             engine: self.engine.clone(),
             log: self.log.clone(),
             limits: self.limits.clone(),
+            replies: self.ranges.replies.clone(),
             // Ranges of one node need different random numbers.
             seed: self.seed.wrapping_add(range.0.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
         };

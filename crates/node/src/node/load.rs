@@ -1,6 +1,7 @@
 //! Tells the driver when to stop reading requests.
 
 use dstore_storage::Engine;
+use dstore_wire::ReplyBudget;
 
 use super::Node;
 
@@ -26,6 +27,11 @@ impl<E: Engine> Node<E> {
         let load = self.governor.ranges.load();
         let most = load.inflight_bytes.max(load.led_unwritten_bytes).max(self.gateway.waiting_bytes());
         most > self.inflight_bytes_max
+    }
+
+    /// The memory of replies.
+    pub fn replies(&self) -> &ReplyBudget {
+        &self.governor.ranges.replies
     }
 
     /// Whether committed entries wait because the engine is busy.

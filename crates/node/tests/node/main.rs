@@ -9,6 +9,7 @@ mod cold;
 mod disk;
 mod driver;
 mod eviction;
+mod followers;
 mod gateway;
 mod invitations;
 mod load;

@@ -157,7 +157,7 @@ fn a_copy_is_void_behind_the_reply_that_may_have_brought_it() {
 }
 
 #[test]
-fn a_blocked_client_is_told_at_once_and_again_behind_what_it_reads_next() {
+fn a_blocked_client_is_told_at_once_and_what_it_reads_next_is_tracked() {
     let mut driver = Driver::new();
     let [client, other] = [(); 2].map(|()| driver.connect());
     for line in ["HELLO 3", "CLIENT TRACKING ON", "GET k"] {
@@ -169,11 +169,11 @@ fn a_blocked_client_is_told_at_once_and_again_behind_what_it_reads_next() {
     assert_eq!(driver.replies(client), void);
     driver.settle(client, "GET k");
     driver.settle(other, "SET k 2");
-    assert_eq!(driver.replies(client), void);
-    driver.settle(other, "SET k 3");
-    assert_eq!(driver.replies(client), "", "it was told already");
+    assert_eq!(driver.replies(client), "", "it was told already, and has not read again yet");
     driver.settle(other, "RPUSH q 1");
-    assert_eq!(driver.replies(client), format!("*2 $1 q $1 1 | $1 3 | {void}"), "this copy is not tracked");
+    assert_eq!(driver.replies(client), "*2 $1 q $1 1 | $1 2");
+    driver.settle(other, "SET k 3");
+    assert_eq!(driver.replies(client), void);
 }
 
 #[test]

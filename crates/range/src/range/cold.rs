@@ -185,6 +185,10 @@ impl<E: Engine> Range<E> {
             mark!(ColdAnswerOutdated);
             return self.serve_reads(now, task);
         }
+        if !self.load.replies.has_room() && !self.load.replies.is_small(rehearsed.done.bytes()) {
+            self.read_at_length(now, task);
+            return Ok(());
+        }
         mark!(ColdReadAnswered);
         self.finish(task, vec![rehearsed.done]);
         Ok(())

@@ -27,6 +27,7 @@ use crate::crowd::Crowd;
 use crate::error::{HandOverError, NodeError};
 use crate::eviction::Eviction;
 use crate::installation::Installation;
+use crate::load::Load;
 use crate::output::{Event, Output};
 use crate::range_log::{RangeLog, entry_id, position, write_ops};
 use crate::record::RECORD_BYTES_MAX;
@@ -45,7 +46,7 @@ impl<E: Engine> Range<E> {
     ///
     /// The data or the log cannot be read, or they do not match.
     pub fn open(parts: RangeParts<'_, E>, now: Now) -> Result<Range<E>, NodeError> {
-        let RangeParts { range, me, founders, engine, log, mut limits, seed } = parts;
+        let RangeParts { range, me, founders, engine, log, mut limits, replies, seed } = parts;
         let (applied, configuration) = restore(&engine, range, founders)?;
         join_log_to_data(&*log, range, applied.position)?;
         let config = config(&limits, &*log);
@@ -88,7 +89,7 @@ impl<E: Engine> Range<E> {
             parking: Default::default(),
             long_reads: Default::default(),
             long_writes: Default::default(),
-            load: Default::default(),
+            load: Load::new(replies),
             cursors: Cursors::new(seed),
             gone: Default::default(),
             gateways: Default::default(),

@@ -27,7 +27,7 @@ impl<E: Engine> Range<E> {
     ) -> Result<Evaluated, NodeError> {
         let (term, applied_until) = (self.serving(), self.replica.applied().stamp);
         let ignores_locks = planted!(self, IgnoreLocks);
-        let Range { replica, engine, limits, cursors, line, gone, long_writes, .. } = self;
+        let Range { replica, engine, limits, cursors, line, gone, long_writes, load, .. } = self;
         let (locked, mut is_locked) = (&long_writes.locked, false);
         #[cfg(feature = "planted")]
         let applied = OverlayView { range: replica.range(), engine: &*engine, overlay: None, patience };
@@ -41,6 +41,10 @@ impl<E: Engine> Range<E> {
         let at_hand = (&*engine, limits.entry_bytes_max);
         let evaluated = replica.evaluate(now, (order, patience), at_hand, |view, mode| {
             let outcome = work(&mut tools, view, mode)?;
+            if !load.replies.has_room() && !load.replies.is_small(outcome.reply.bytes_len()) {
+                // As long work, it waits for memory.
+                return Err(ViewError::TooMuch);
+            }
             is_locked = !locked.is_empty()
                 && !ignores_locks
                 && outcome.changes.iter().any(|change| locked.is_changed_by(change));

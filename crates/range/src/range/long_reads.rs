@@ -14,12 +14,13 @@
 //! leadership was confirmed. Later writes are not visible. Only a few reads run at a time, since each occupies a
 //! thread, holds its reply in memory and keeps old data alive; the others wait. There are two queues: a read that does
 //! not finish within [`FIRST_TRY_PORTIONS`] restarts in the second. So a GET of a few megabytes does not wait for a
-//! scan of the whole database.
+//! scan of the whole database. A read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
 
 use std::sync::{Arc, Weak};
 
 use dstore_kv::{Meter, ViewError};
 use dstore_storage::{Caching, Engine};
+use dstore_wire::messages::Awaited;
 use dstore_wire::{Done, Now, Origin, Refused, Work};
 
 use super::Range;
@@ -49,14 +50,15 @@ impl<E: Engine> Range<E> {
     /// Queues the first piece of a batch for another thread. The applied state is known to be the latest.
     pub(super) fn read_at_length(&mut self, now: Now, task: Task) {
         let given_up = now.mono + self.limits.request_timeout;
-        self.long_reads.waiting.push_back(LongRead { task, is_endless: false, given_up, as_of_ms: None });
+        let claim = self.load.replies.claim();
+        self.long_reads.waiting.push_back(LongRead { task, claim, is_endless: false, given_up, as_of_ms: None });
     }
 
     /// Whether a waiting read may start.
     fn may_begin(&self, read: &LongRead) -> bool {
         let beside = self.long_reads.running.values().filter(|running| running.read.is_endless == read.is_endless);
         let has_come = read.as_of_ms.is_none_or(|as_of_ms| self.replica.applied().stamp.ms() >= as_of_ms);
-        has_come && beside.count() < RUNNING_MAX
+        has_come && beside.count() < RUNNING_MAX && read.claim.try_grant()
     }
 
     /// Starts waiting reads while there is capacity.
@@ -86,6 +88,7 @@ impl<E: Engine> Range<E> {
         let limits = self.limits.commands.clone();
         let runs_script = work.runs_script();
         let mut cursors = self.cursors.branch(&work.cursors());
+        let claim = read.claim.clone();
         Reading::new(range, token, move || {
             let most = match (is_endless, runs_script) {
                 (false, _) => FIRST_TRY_PORTIONS * portion_bytes,
@@ -93,17 +96,20 @@ impl<E: Engine> Range<E> {
                 (true, false) => u64::MAX,
             };
             let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
-            let meter = Meter::in_portions(portion_bytes, &goes_on);
+            let may_hold = |bytes| claim.hold(bytes);
+            let meter = Meter::in_portions(portion_bytes, &goes_on).with_memory(&may_hold);
             let view = OverlayView { range, engine: &*data, overlay: None, patience: Patience::Waits };
             let picture = Picture { view: &view, gone: &gone, applied, now_ms, limits: &limits, meter: &meter };
             match picture.answer(&batch.items[0], &mut cursors) {
+                Ok(Some(done)) if !claim.hold(done.bytes()) => Ok(Read::Stopped),
+                Err(ViewError::TooMuch) if claim.waits() => Ok(Read::Stopped),
                 Ok(done) => Ok(Read::Answer(Answer { done, script_calls: meter.take_script_calls(), cursors })),
                 // A script may run forever; end it, since others need the thread.
                 Err(ViewError::TooMuch) if is_endless && runs_script && wanted.strong_count() > 0 => {
                     let done = Some(Done::Reply(nothing_done(RUNS_TOO_LONG)));
                     Ok(Read::Answer(Answer { done, script_calls: None, cursors }))
                 }
-                Err(ViewError::TooMuch) => Ok(Read::Nothing),
+                Err(ViewError::TooMuch) => Ok(Read::Stopped),
                 Err(error) => Err(error.into()),
             }
         })
@@ -112,6 +118,11 @@ impl<E: Engine> Range<E> {
     /// A long read has finished; or it was stopped, because it exceeds its queue's limit or its client is gone.
     pub(super) fn long_read_done(&mut self, now: Now, token: u64, found: Read) {
         let Some(Running { mut read, now_ms, .. }) = self.long_reads.running.remove(&token) else { return };
+        if read.claim.waits() {
+            mark!(ReplyWaitsForMemory);
+            return self.long_reads.waiting.push_front(read);
+        }
+        read.claim.clear();
         let Read::Answer(Answer { done, script_calls, cursors }) = found else {
             mark!(LongReadEndless);
             self.long_reads.waiting.push_back(LongRead { is_endless: true, ..read });
@@ -143,9 +154,23 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Whether a connection has a long read or write waiting or in progress. Its client waits as long as that takes.
-    pub fn works_on(&self, origin: Origin) -> bool {
-        self.long_reads.has(origin) || self.long_writes.has(origin)
+    /// Those of a gateway's batches that are long work, or wait behind other work. Their clients wait as long as that takes.
+    /// Writes count only while entries are committed in time.
+    pub fn working_on(&self, now: Now, gateway: u64, awaited: &Awaited) -> Awaited {
+        let commits =
+            self.commits.first_proposed_at().is_none_or(|at| now.mono.since(at) < self.limits.request_timeout);
+        let parked = self.long_writes.behind.iter().chain(&self.load.put_off);
+        let others = parked.filter_map(|token| self.parking.origin_of(*token)).chain(self.long_writes.origins());
+        let all = self.long_reads.origins().chain(others.filter(|_| commits));
+        let mut connections: Vec<u64> =
+            all.filter(|origin| awaited.has(gateway, *origin)).map(|origin| origin.connection).collect();
+        connections.sort_unstable();
+        Awaited { connections, ..*awaited }
+    }
+
+    /// A gateway on another node still waits for these batches.
+    pub fn renew(&mut self, now: Now, gateway: u64, awaited: &Awaited) {
+        self.long_reads.renew(now.mono + self.limits.request_timeout, |origin| awaited.has(gateway, origin));
     }
 
     /// Drops a connection's long reads: no client waits for them any more.
@@ -155,7 +180,7 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Ends reads that remote gateways have certainly given up.
+    /// Ends reads whose remote gateways have fallen silent.
     pub(super) fn give_up_long_reads(&mut self, now: Now) {
         for task in self.long_reads.take_unless(|read| read.task.is_local() || read.given_up > now.mono) {
             mark!(LongReadGivenUp);

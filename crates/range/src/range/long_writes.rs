@@ -29,11 +29,12 @@ use dstore_kv::{Changes, Meter, Mode, Outcome, ViewError, version_of};
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Caching, Engine};
-use dstore_wire::{Done, Now, Origin, Refused, Watched, Work, planted};
+use dstore_wire::{Claim, Done, Item, Now, Origin, Refused, Watched, Work, planted};
 
 use super::Range;
 use crate::error::NodeError;
 use crate::footprint::{Footprint, Noting};
+use crate::long_reads::encoded;
 use crate::long_writes::{LongWrite, Phase, Written};
 use crate::output::Output;
 use crate::parked::{Read, Reading};
@@ -57,7 +58,8 @@ impl<E: Engine> Range<E> {
     /// Queues the first piece of a batch as a long write.
     pub(super) fn write_at_length(&mut self, task: Task) {
         let Some(conditions) = self.conditions(&task) else { return self.hand_back(task, Refused::NotLeader) };
-        self.long_writes.queue.push_back(LongWrite { task, conditions, tries: 0, phase: Phase::Waiting });
+        let claim = self.load.replies.claim();
+        self.long_writes.queue.push_back(LongWrite { task, claim, conditions, tries: 0, phase: Phase::Waiting });
     }
 
     /// Parks a batch that changes locked keys until they are unlocked.
@@ -90,20 +92,21 @@ impl<E: Engine> Range<E> {
         if let Some((write, written)) = self.long_writes.take_staging(self.replica.applied().position.index) {
             return self.log_long_write(now, write, written);
         }
-        if matches!(self.long_writes.queue.front(), Some(LongWrite { phase: Phase::Waiting, .. })) {
+        if matches!(self.long_writes.queue.front(), Some(LongWrite { phase: Phase::Waiting, claim, .. }) if claim.try_grant())
+        {
             self.seal();
             let last = self.replica.last();
             self.replica.written = Some(Footprint::default());
             self.long_writes.queue[0].phase = Phase::Settling(last);
         }
         let applied = self.replica.applied().position.index;
-        let Some(LongWrite { phase: Phase::Settling(last), task, .. }) = self.long_writes.queue.front() else {
+        let Some(LongWrite { phase: Phase::Settling(last), task, claim, .. }) = self.long_writes.queue.front() else {
             return Ok(());
         };
         if applied < *last {
             return Ok(());
         }
-        let task = task.clone();
+        let (task, claim) = (task.clone(), claim.clone());
         if let Some(outcome) = self.refuses_at_length(now, &task)? {
             self.long_writes.queue.pop_front();
             self.end_long_write(now, task, outcome, false);
@@ -111,7 +114,7 @@ impl<E: Engine> Range<E> {
         }
         mark!(LongWriteElsewhere);
         let (token, wanted) = (self.parking.next_token(), Arc::new(()));
-        let reading = self.writing(now, token, &task, Arc::downgrade(&wanted));
+        let reading = self.writing(now, token, &task, claim, Arc::downgrade(&wanted));
         self.outputs.push_back(Output::Read(reading));
         self.long_writes.queue[0].phase = Phase::Running { token, _wanted: wanted };
         Ok(())
@@ -130,7 +133,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Creates the evaluation for another thread, over the data as it is now.
-    fn writing(&mut self, now: Now, token: u64, task: &Task, wanted: Weak<()>) -> Reading {
+    fn writing(&mut self, now: Now, token: u64, task: &Task, claim: Claim, wanted: Weak<()>) -> Reading {
         let (range, batch, limits) = (self.id(), task.request.batch.clone(), self.limits.clone());
         let now_ms = self.replica.date_ms(now);
         let stamp = Stamp::next(self.replica.applied().stamp.as_u64(), now_ms);
@@ -138,7 +141,8 @@ impl<E: Engine> Range<E> {
         let mut cursors = self.cursors.branch(&batch.items[0].work.cursors());
         Reading::new(range, token, move || {
             let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= READ_BYTES_MAX;
-            let meter = Meter::in_portions(limits.portion_bytes_max, &goes_on);
+            let may_hold = |bytes| claim.hold(bytes);
+            let meter = Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&may_hold);
             let view = OverlayView { range, engine: &*data, overlay: None, patience: Patience::Waits };
             let noting = Noting::new(&view, stamp);
             let mut tools = Tools::new(now_ms, &limits, &mut cursors, &meter);
@@ -154,7 +158,9 @@ impl<E: Engine> Range<E> {
             };
             let mut staged = None;
             let outcome = match outcome {
+                Ok(outcome) if !claim.hold(outcome.reply.bytes_len()) => None,
                 Ok(mut outcome) => {
+                    outcome.reply = encoded_for(&batch.items[0], outcome.reply);
                     staged = Staged::take_from(&mut outcome.changes, stamp, limits.staged_records_max);
                     Some(outcome)
                 }
@@ -184,6 +190,12 @@ impl<E: Engine> Range<E> {
         if self.conditions(&write.task) != Some(write.conditions) {
             self.long_writes.locked = Footprint::default();
             self.hand_back(write.task, Refused::NotLeader);
+            return Ok(());
+        }
+        if write.claim.waits() {
+            mark!(ReplyWaitsForMemory);
+            self.unlock();
+            self.long_writes.queue.push_front(LongWrite { phase: Phase::Waiting, ..write });
             return Ok(());
         }
         if written.outcome.is_none() {
@@ -233,8 +245,9 @@ impl<E: Engine> Range<E> {
             (_, reply) => Done::Reply(reply),
         };
         write.task.script_calls = script_calls.map(|calls| without_returned(calls, &done));
+        let waits = has_nothing(&write.task.batch().items[0], &done);
         match done {
-            Done::Reply(nothing) if has_nothing(&write.task.batch().items[0], &Done::Reply(nothing.clone())) => {
+            Done::Reply(nothing) if waits => {
                 self.unlock();
                 self.line_up(now, write.task, nothing);
             }
@@ -277,6 +290,7 @@ impl<E: Engine> Range<E> {
 
     /// Retries work whose input has changed, now with its keys locked.
     fn write_again(&mut self, now: Now, mut write: LongWrite, read: Footprint) {
+        write.claim.clear();
         write.tries += 1;
         if write.tries >= TRIES_MAX {
             return self.end_long_write(now, write.task, Done::Reply(nothing_done(EXPIRES_TOO_FAST)), false);
@@ -320,5 +334,15 @@ impl<E: Engine> Range<E> {
             }
             self.hand_back(task, Refused::Stale);
         }
+    }
+}
+
+/// Encodes the large replies of a piece of work.
+fn encoded_for(item: &Item, reply: Reply) -> Reply {
+    match (&item.work, reply) {
+        (Work::Block { .. }, Reply::Array(replies)) => {
+            Reply::Array(replies.into_iter().map(|reply| encoded(reply, item.version)).collect())
+        }
+        (_, reply) => encoded(reply, item.version),
     }
 }

@@ -33,7 +33,7 @@ use dstore_raft::{Configuration, Message, NodeId, Raft, Role, Status, Time};
 use dstore_resp::CommandSpec;
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, Log, LogIndex, Position, PowerHistogram, RangeId, Term, WriteOp};
-use dstore_wire::{NodeLimits, Now};
+use dstore_wire::{CLAIM_INTERVAL, NodeLimits, Now, ReplyBudget};
 
 use crate::applied::Applied;
 use crate::cached::Cached;
@@ -95,6 +95,8 @@ pub struct RangeParts<'a, E> {
     pub log: Arc<dyn Log>,
     /// Limits.
     pub limits: NodeLimits,
+    /// The node's memory for replies.
+    pub replies: ReplyBudget,
     /// Random seed; must differ at every start and for each range of a node.
     pub seed: u64,
 }
@@ -189,7 +191,7 @@ impl<E: Engine> Range<E> {
             deadline = deadline.min(self.open_until().unwrap_or(deadline));
             deadline = if self.is_system() { deadline } else { deadline.min(self.next_sweep) };
         }
-        self.long_reads.next_end().map_or(deadline, |end| end.min(deadline))
+        self.long_reads.next_end().into_iter().chain(self.load.claims_at).fold(deadline, Time::min)
     }
 
     /// Begins the end of a turn of the loop with the work that the last turn left.
@@ -229,6 +231,8 @@ impl<E: Engine> Range<E> {
         self.begin_sums();
         self.begin_long_reads(now);
         self.begin_long_write(now)?;
+        let waits_for_memory = self.long_reads.waits_for_memory() || self.long_writes.waits_for_memory();
+        self.load.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
         let is_unlocked = self.long_writes.locked.is_empty() && !self.long_writes.behind.is_empty();
         let seals = self.serving().is_some() && self.replica.has_open() && !self.keeps_open(now.mono);
         Ok(has_news || is_unlocked || self.serves_line() || seals)

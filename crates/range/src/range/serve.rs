@@ -227,7 +227,7 @@ impl<E: Engine> Range<E> {
                 }
             }
             bytes += done.last().map_or(0, Done::bytes);
-            if bytes > REPLIES_BYTES_MAX || self.has_done_enough() {
+            if self.ends_batch(bytes) {
                 break;
             }
         }
@@ -348,7 +348,7 @@ impl<E: Engine> Range<E> {
                 }
             }
             bytes += done.last().map_or(0, Done::bytes);
-            if bytes > REPLIES_BYTES_MAX || self.has_done_enough() {
+            if self.ends_batch(bytes) {
                 break;
             }
         }
@@ -440,7 +440,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Sends the result of a batch, or holds it until the open entry is applied.
-    fn await_entry(&mut self, now: Now, outcome: Unsealed) {
+    fn await_entry(&mut self, now: Now, mut outcome: Unsealed) {
         let settled = !self.replica.has_pending();
         if settled && (self.is_latest(now.mono) || planted!(self, AnswerBeforeCommit)) {
             return self.finish(outcome.task, outcome.done);
@@ -449,6 +449,10 @@ impl<E: Engine> Range<E> {
         self.replica.keep_time(now);
         if planted!(self, AnswerBeforeCommit) {
             return self.finish(outcome.task, outcome.done);
+        }
+        let bytes = outcome.done.iter().map(Done::bytes).sum();
+        if !self.load.replies.is_small(bytes) {
+            outcome.task.charge = Some(self.load.replies.charge(bytes).into());
         }
         self.outcomes.unsealed.push(outcome);
     }
@@ -468,6 +472,12 @@ impl<E: Engine> Range<E> {
             let (key, value) = (record::key(self.id(), origin), record::encode(task.batch(), done));
             self.replica.put(now, WriteOp::Put { key, value });
         }
+    }
+
+    /// Whether a batch ends early after replies of this size.
+    fn ends_batch(&self, bytes: usize) -> bool {
+        let replies = &self.load.replies;
+        self.has_done_enough() || (!replies.is_small(bytes) && (bytes > REPLIES_BYTES_MAX || !replies.has_room()))
     }
 
     /// Whether this turn has done enough client work.
@@ -494,14 +504,15 @@ impl<E: Engine> Range<E> {
         if self.outcomes.waiters.front().is_some_and(|waiter| waiter.position.index <= applied) {
             self.crowd.note_commit(now, self.outcomes.waiters.len() + self.outcomes.unsealed.len());
         }
+        // Before the results, behind which a connection may publish its next message.
+        for message in self.replica.take_messages() {
+            self.outputs.push_back(Output::Tell(Told::Message(message)));
+        }
         let early = planted!(self, AnswerBeforeDurable);
         while let Some(Waiter { task, done, .. }) =
             self.outcomes.waiters.pop_front_if(|waiter| waiter.position.index <= applied || early)
         {
             self.finish(task, done);
-        }
-        for message in self.replica.take_messages() {
-            self.outputs.push_back(Output::Tell(Told::Message(message)));
         }
         self.outputs.extend(self.replica.touches.take().map(|touched| Output::Tell(Told::Changed(touched))));
     }
@@ -582,7 +593,7 @@ impl<E: Engine> Range<E> {
     }
 
     fn tell_outcome(&mut self, task: Task, result: Result<Vec<Done>, Refused>) {
-        let Request { reply_to, batch, .. } = task.request;
-        self.outputs.push_back(Output::Outcome(Outcome { reply_to, batch, result }));
+        let Request { reply_to, origin, batch, .. } = task.request;
+        self.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: task.charge }));
     }
 }

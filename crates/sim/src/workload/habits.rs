@@ -58,6 +58,8 @@ pub struct Habits {
     pub watchers: usize,
     /// Number of clients that keep copies of what they read. None if databases are cleared.
     pub cachers: usize,
+    /// Number of clients that publish messages. None if there are faults.
+    pub publishers: usize,
     /// Number of transactions that all clients begin before the end of the faults.
     pub transactions_max: usize,
 }
@@ -116,6 +118,7 @@ impl Habits {
             workers: 0,
             watchers: 0,
             cachers: 0,
+            publishers: 0,
             transactions_max: usize::MAX,
         }
     }

@@ -5,7 +5,8 @@
 //! [`Client`] is a pure state machine: its input is received data, the end of its connection and the time; its output is to
 //! connect, send and close. Requests and answers are recorded by the [`Recorder`], whose history the checker examines.
 //!
-//! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies. Their results are checked separately.
+//! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
+//! Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -16,6 +17,7 @@ mod caller;
 mod client;
 mod habits;
 mod jobs;
+mod publisher;
 mod recorder;
 mod request;
 mod scan;
@@ -29,6 +31,7 @@ pub use cacher::{Cache, Cacher};
 pub use client::Client;
 pub use habits::Habits;
 pub use jobs::Jobs;
+pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;
 pub use sightings::Sightings;
 pub use values::Values;

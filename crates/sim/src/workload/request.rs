@@ -112,7 +112,7 @@ fn of_collection(op: &MicroOp, values: Values) -> Option<Vec<u8>> {
 const SCRIPT: &str = "return redis.call(unpack(ARGV))";
 
 /// The same request, run by a script.
-fn by_script(request: &[u8]) -> Vec<u8> {
+pub(super) fn by_script(request: &[u8]) -> Vec<u8> {
     let header = request.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     let args = std::str::from_utf8(&request[1..header]).ok().and_then(|count| count.trim_end().parse::<usize>().ok());
     let args = args.expect("a request begins with the number of its arguments") + 3;

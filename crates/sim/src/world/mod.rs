@@ -27,7 +27,9 @@ use crate::process::{Input, Surroundings};
 use crate::random::Random;
 use crate::time::{MILLI, Moment};
 use crate::trace::{Text, Trace};
-use crate::workload::{Cache, Cacher, Client, ClientAction, Habits, Recorder, Watch, Watcher, Work, Worker};
+use crate::workload::{
+    Cache, Cacher, Client, ClientAction, Habits, Publish, Publisher, Recorder, Watch, Watcher, Work, Worker,
+};
 use connected::Connected;
 use event::{Ending, Event};
 use operator::Operator;
@@ -35,7 +37,11 @@ use state::Samples;
 pub use state::World;
 
 /// The clients whose results are checked separately.
-fn visitors([workers, watchers, cachers]: [usize; 3], founders: &[MachineId], random: &mut Random) -> Vec<Connected> {
+fn visitors(
+    [workers, watchers, cachers, publishers]: [usize; 4],
+    founders: &[MachineId],
+    random: &mut Random,
+) -> Vec<Connected> {
     let mut others = Vec::new();
     let worker = |random: Random| Connected::new(Worker::new(random, founders.to_vec(), Work::busy()));
     others.extend((0..workers).map(|_| worker(random.fork())));
@@ -43,6 +49,8 @@ fn visitors([workers, watchers, cachers]: [usize; 3], founders: &[MachineId], ra
     others.extend((0..watchers).map(|_| watcher(random.fork())));
     let cacher = |random: Random| Connected::new(Cacher::new(random, founders.to_vec(), Cache::blank()));
     others.extend((0..cachers).map(|_| cacher(random.fork())));
+    let publisher = |random: Random| Connected::new(Publisher::new(random, founders.to_vec(), Publish::default()));
+    others.extend((0..publishers).map(|_| publisher(random.fork())));
     others
 }
 
@@ -58,10 +66,10 @@ impl World {
         // The last two machines belong to the operator and to an outsider.
         let machines = settings.machines + 2;
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
-        let others = [habits.workers, habits.watchers, habits.cachers];
-        let [workers, watchers, cachers] = others.map(|some| some.min(narrow.clients_max));
+        let others = [habits.workers, habits.watchers, habits.cachers, habits.publishers];
+        let others = others.map(|some| some.min(narrow.clients_max));
         let readers = machines + 1;
-        let mut network = Network::new(random.fork(), machines + clients + workers + watchers + cachers + readers);
+        let mut network = Network::new(random.fork(), machines + clients + others.iter().sum::<usize>() + readers);
         for from in 0..machines {
             for to in (0..machines).filter(|to| *to != from) {
                 network.set_quality(from, to, temper.quality);
@@ -78,7 +86,7 @@ impl World {
         let founders: Vec<MachineId> = (0..settings.founders).collect();
         let client = |_| Connected::new(Client::new(random.fork(), habits.clone(), founders.clone()));
         let mut clients: Vec<Connected> = (0..clients).map(client).collect();
-        clients.extend(visitors([workers, watchers, cachers], &founders, random));
+        clients.extend(visitors(others, &founders, random));
         let mut world = World {
             now: 0,
             recorder: Recorder::default(),

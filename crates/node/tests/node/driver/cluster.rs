@@ -63,6 +63,9 @@ pub(crate) struct Cluster {
     administered: BTreeMap<u64, Administered>,
     /// What the last node that joined was told to be known by.
     pass: Bytes,
+    /// The link whose messages are held back, and those messages.
+    delayed_link: Option<(u64, u64)>,
+    delayed: Vec<Output>,
     /// Hears what nodes say to each other.
     pub(crate) babble: Babble,
 }
@@ -78,6 +81,8 @@ impl Cluster {
             last_call: 0,
             administered: BTreeMap::new(),
             pass: Bytes::from_static(b"sixteen or more random bytes"),
+            delayed_link: None,
+            delayed: Vec::new(),
             babble: Babble::new(1),
         };
         cluster.start(1, "one:1", true, (MemoryEngine::new(), MemoryLog::new()));
@@ -260,6 +265,17 @@ impl Cluster {
         }
     }
 
+    /// Holds back the messages from one node to another.
+    pub(crate) fn delay(&mut self, from: u64, to: u64) {
+        self.delayed_link = Some((from, to));
+    }
+
+    /// Delivers them.
+    pub(crate) fn end_delay(&mut self) {
+        let (from, _) = self.delayed_link.take().unwrap();
+        std::mem::take(&mut self.delayed).into_iter().for_each(|output| self.carry_out(from, output));
+    }
+
     fn carry_out(&mut self, id: u64, output: Output) {
         let now = self.now_at(id);
         match output {
@@ -275,6 +291,7 @@ impl Cluster {
                 machine.log.sync();
                 machine.node.handle_durable(now, range, ticket);
             }
+            Output::Send { to, .. } if self.delayed_link == Some((id, to.0)) => self.delayed.push(output),
             Output::Send { to, method, body } => {
                 self.babble.hear(method, &body);
                 let (there, from) = (self.now_at(to.0), self.identity(id));

@@ -1,0 +1,105 @@
+//! [`Answers`]: encodes the outcomes for gateways on other nodes, and keeps [large ones](dstore_wire::large_answer) until they are fetched.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::HAND_OVER_BYTES_MIN;
+use dstore_rpc::Identity;
+use dstore_wire::large_answer::{Fetch, Fetched, KeptAnswer, take_front};
+use dstore_wire::messages::Awaited;
+use dstore_wire::{Done, Executed, NodeLimits, Origin, Outcome, ReplyBudget};
+
+/// An answer of which nothing is fetched is dropped after so many request timeouts, even if its gateway still waits. After a change
+/// of leader, two nodes could each wait for the memory that they keep for the other.
+const UNFETCHED_TIMEOUTS_MAX: u32 = 12;
+
+/// See the [module](self).
+pub(crate) struct Answers {
+    budget: ReplyBudget,
+    part_bytes: usize,
+    timeout: Duration,
+    last: KeptAnswer,
+    kept: BTreeMap<u64, Kept>,
+}
+
+struct Kept {
+    origin: Origin,
+    /// The bytes that were fetched, and the rest.
+    offset: u64,
+    pieces: VecDeque<Bytes>,
+    fetched_at: Time,
+    /// When its gateway last showed that it waits.
+    awaited_at: Time,
+}
+
+impl Answers {
+    pub(crate) fn new(me: Identity, limits: &NodeLimits, budget: ReplyBudget) -> Answers {
+        Answers {
+            budget,
+            part_bytes: limits.answer_part_bytes,
+            timeout: limits.request_timeout,
+            last: KeptAnswer { node: me.node.0, incarnation: me.incarnation.0, number: 0 },
+            kept: BTreeMap::new(),
+        }
+    }
+
+    /// The answer to an EXECUTE call. `fetches`: whether the gateway's version can fetch.
+    pub(crate) fn encode(&mut self, now: Time, outcome: Outcome, fetches: bool) -> Bytes {
+        let Outcome { origin, batch, result, .. } = outcome;
+        let done = match result {
+            Ok(done) => done,
+            Err(why) => return Executed::encode_refusal(why),
+        };
+        if !fetches || done.iter().map(Done::bytes).sum::<usize>() <= self.part_bytes {
+            let answer = Executed::encode_results(&batch, &done);
+            return if answer.len() < HAND_OVER_BYTES_MIN { answer } else { self.budget.charged(answer) };
+        }
+        mark!(AnswerKept);
+        self.last.number += 1;
+        let (answer, pieces) = Executed::encode_kept(&batch, done, self.last);
+        let pieces = pieces.into_iter().map(|piece| self.budget.charged(piece)).collect();
+        self.kept.insert(self.last.number, Kept { origin, offset: 0, pieces, fetched_at: now, awaited_at: now });
+        answer
+    }
+
+    /// Gives out the next part of an answer.
+    pub(crate) fn fetch(&mut self, now: Time, from: u64, fetch: &Fetch) -> Fetched {
+        let part_bytes = self.part_bytes;
+        let Some(kept) = self.find(from, fetch.answer).filter(|kept| kept.offset == fetch.offset) else {
+            return Fetched::default();
+        };
+        let pieces = take_front(&mut kept.pieces, part_bytes);
+        (kept.offset, kept.fetched_at, kept.awaited_at) = (kept.offset + part_bytes as u64, now, now);
+        if kept.pieces.is_empty() {
+            self.kept.remove(&fetch.answer.number);
+        }
+        Fetched { pieces }
+    }
+
+    /// Drops an answer that its gateway no longer needs.
+    pub(crate) fn discard(&mut self, from: u64, answer: KeptAnswer) {
+        if self.find(from, answer).is_some() {
+            self.kept.remove(&answer.number);
+        }
+    }
+
+    /// Keeps the answers that a gateway still waits for.
+    pub(crate) fn renew(&mut self, now: Time, from: u64, awaited: &Awaited) {
+        self.kept.values_mut().filter(|kept| awaited.has(from, kept.origin)).for_each(|kept| kept.awaited_at = now);
+    }
+
+    /// Drops the answers of gateways that have fallen silent.
+    pub(crate) fn expire(&mut self, now: Time) {
+        let timeout = self.timeout;
+        self.kept.retain(|_, kept| {
+            now.since(kept.awaited_at) < timeout && now.since(kept.fetched_at) < UNFETCHED_TIMEOUTS_MAX * timeout
+        });
+    }
+
+    fn find(&mut self, from: u64, answer: KeptAnswer) -> Option<&mut Kept> {
+        let is_of_this_start = answer.incarnation == self.last.incarnation;
+        self.kept.get_mut(&answer.number).filter(|kept| is_of_this_start && kept.origin.node == from)
+    }
+}

@@ -1,0 +1,87 @@
+//! [`Publisher`]: a client that publishes numbered messages, by itself and through scripts, and checks the order of all that it hears.
+//!
+//! That order is promised while the leader stays and nodes answer within a second. So publishers run only in seeds without faults.
+
+use std::collections::BTreeMap;
+
+use dstore_resp::Reply;
+
+use super::caller::{Caller, Errand, refusal};
+use super::recorder::Recorder;
+use super::request;
+use crate::random::Random;
+use crate::time::{Moment, SECOND};
+
+const CHANNEL: &str = "news";
+
+/// By then the cluster is founded.
+const BEGINS_AT: Moment = 4 * SECOND;
+
+/// The task of a publisher.
+#[derive(Debug, Default)]
+pub struct Publish {
+    /// Names this connection in its messages.
+    name: u64,
+    /// Requests on this connection so far.
+    requests: u64,
+    /// The number of the last message from each connection.
+    heard: BTreeMap<u64, u64>,
+    problem: Option<String>,
+    is_done: bool,
+}
+
+/// See [`Publish`].
+pub type Publisher = Caller<Publish>;
+
+impl Errand for Publish {
+    fn connects(&mut self) {
+        (self.requests, self.heard) = (0, BTreeMap::new());
+    }
+
+    fn ask(&mut self, now: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
+        self.requests += u64::from(now >= BEGINS_AT);
+        let message = format!("{} {}", self.name, self.requests);
+        let request = match self.requests {
+            0 => request::encode(&["PING"]),
+            1 => {
+                self.name = random.number();
+                request::encode(&["HELLO", "3"])
+            }
+            // The confirmation is a message, not a reply.
+            2 => [request::encode(&["SUBSCRIBE", CHANNEL]), request::encode(&["PING"])].concat(),
+            _ if random.one_in(2) => request::encode(&["PUBLISH", CHANNEL, &message]),
+            _ => request::by_script(&request::encode(&["PUBLISH", CHANNEL, &message])),
+        };
+        (request, 0)
+    }
+
+    fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
+        if let Reply::Error(text) = reply {
+            refusal(text).ok_or_else(|| format!("a publisher was answered with {reply:?}"))?;
+        }
+        self.problem.take().map_or(Ok(()), Err)
+    }
+
+    fn told(&mut self, message: &Reply) -> bool {
+        let Reply::Push(parts) = message else { return false };
+        let [_, _, Reply::Bulk(text)] = &parts[..] else { return true };
+        let numbers: Vec<u64> = String::from_utf8_lossy(text).split(' ').filter_map(|word| word.parse().ok()).collect();
+        let [name, number] = numbers[..] else { return false };
+        if let Some(last) = self.heard.insert(name, number).filter(|last| *last >= number) {
+            self.problem = Some(format!("message {number} of a connection came after its message {last}"));
+        }
+        true
+    }
+
+    fn recover(&mut self, _: Moment) {
+        self.is_done = true;
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    fn may_leave(&self) -> bool {
+        true
+    }
+}
