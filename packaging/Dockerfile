@@ -8,7 +8,7 @@ RUN make build && strip --strip-debug target/release/dstore
 
 FROM debian:bookworm-slim
 RUN apt-get update \
- && apt-get install -y --no-install-recommends libstdc++6 \
+ && apt-get install -y --no-install-recommends ca-certificates libstdc++6 \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --system --uid 999 --home-dir /nonexistent --shell /usr/sbin/nologin dstore \
  && install -d -o dstore -g dstore -m 0700 /data /secrets
