@@ -13,7 +13,7 @@ BUILD_PACKAGES := g++ libclang-dev
 TEST_PACKAGES := git redis-server redis-tools python3 python3-venv iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
 
-.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
+.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
@@ -27,6 +27,7 @@ help:
 	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
 	@echo "make test-failover        kill the leader 20 times and pause it 5 times, and print the gaps"
 	@echo "make test-membership      nodes that come and go, a snapshot of 1 GB under load, 50 power cuts during snapshots"
+	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
 	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
 	@echo "make sim-planted          plants known bugs into simulated clusters, and sees each caught"
 	@echo "make chaos [MINUTES=m] [SEED=s]    five real nodes under real faults, 5 minutes by default"
@@ -125,6 +126,9 @@ test-power-loss: test-packages build
 test-membership: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) SNAPSHOT_BYTES=1000000000 SNAPSHOT_KILLS=50 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- \
 		--nocapture --test-threads 1 membership::
+
+test-bucket: test-packages build
+	DSTORE_SEED=$(SEED_OF_TESTS) BUCKET_OUTAGE_SECONDS=600 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture bucket::outage::
 
 # Everything that is compared with Redis, at length: a million requests, ten thousand idle clients, a million keys.
 test-redis: test-packages build

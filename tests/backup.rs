@@ -25,7 +25,7 @@ use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
 
-const FILES: [&str; 4] = ["--value-bytes-max", "1MiB", "--log-segment-bytes", "10MiB"];
+pub(crate) const FILES: [&str; 4] = ["--value-bytes-max", "1MiB", "--log-segment-bytes", "10MiB"];
 const ACCOUNTS: u64 = 500;
 
 fn dstore(arguments: &[&str]) -> Command {
@@ -190,7 +190,7 @@ fn date(ms: u64) -> String {
 }
 
 /// A node's next millisecond, when that is over: earlier writes are before it, and later ones after it.
-fn next_millisecond(connection: &mut redis::Connection) -> String {
+pub(crate) fn next_millisecond(connection: &mut redis::Connection) -> String {
     let next = now_ms(connection) + 1;
     while now_ms(connection) <= next {}
     date(next)
@@ -263,7 +263,10 @@ fn the_time_of_a_stop_is_restored_and_one_before_the_next_run_is_refused() {
     let restore = |to: &str| dstore(&["restore", &backups, "--data-dir", data.to_str().unwrap(), "--to", to]);
     let refusal = run_to_end(&mut restore(&between), b"");
     refused(&refusal, &format!("{between} UTC is not archived: the log ends at {stopped} UTC"));
-    run(&mut restore(&stopped), b"");
+    let said = run(&mut restore(&stopped), b"");
+    assert!(said.contains(&format!("{stopped} UTC is restored: 0 keys")), "{said}");
+    let listed = run(&mut dstore(&["backup", "list", &backups]), b"");
+    assert!(listed.lines().next().unwrap().ends_with(&format!(" to {stopped} UTC")), "{listed}");
 }
 
 #[test]

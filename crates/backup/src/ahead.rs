@@ -1,15 +1,37 @@
-//! [`in_order`]: reads several files at the same time, and takes them in order.
+//! [`files_in_order`]: reads several files at the same time, and takes them in order.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::panic::resume_unwind;
 use std::thread;
 
+use crate::error::StoreError;
+
 /// Files that are read at the same time. A file in a bucket takes some time to come, and to unpack a chunk takes processor time.
 const READERS: usize = 4;
+/// Maximum size of a file that is read ahead. Only a single huge record or entry makes a larger one.
+pub(crate) const AHEAD_BYTES_MAX: u64 = 16 << 20;
+
+/// As [`in_order`], in bounded memory: `read` gets a limit. A file above [`AHEAD_BYTES_MAX`] is read in its turn, with the limit `bytes_max`.
+pub(crate) fn files_in_order<N: Sync, E: From<StoreError>>(
+    names: &[N],
+    bytes_max: u64,
+    read: impl Fn(&N, u64) -> Result<Vec<u8>, StoreError> + Sync,
+    mut take: impl FnMut(&N, Vec<u8>) -> Result<ControlFlow<()>, E>,
+) -> Result<(), E> {
+    let ahead = |name: &N| match read(name, AHEAD_BYTES_MAX) {
+        Err(error) if error.is_too_large() && bytes_max > AHEAD_BYTES_MAX => Ok(None),
+        content => content.map(Some),
+    };
+    let mut turns = names.iter();
+    in_order(names, ahead, |content| {
+        let name = turns.next().expect("each name has one result");
+        take(name, content.map_or_else(|| read(name, bytes_max), Ok)?)
+    })
+}
 
 /// Reads all `names` with `read`, some of them ahead, and passes the results to `take` in order, until it breaks.
-pub(crate) fn in_order<N: Sync, T: Send, R: Send, E: From<R>>(
+fn in_order<N: Sync, T: Send, R: Send, E: From<R>>(
     names: &[N],
     read: impl Fn(&N) -> Result<T, R> + Sync,
     mut take: impl FnMut(T) -> Result<ControlFlow<()>, E>,

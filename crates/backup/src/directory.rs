@@ -5,8 +5,8 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
+use crate::compression::read_at_most;
 use crate::error::{StoreError, at};
 use crate::files::{Claim, Files, Listed, Use, ms_of, now_ms, unique};
 
@@ -39,9 +39,9 @@ impl Files for Directory {
         if name.is_empty() { self.path.clone() } else { self.path.join(name) }
     }
 
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
+    fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError> {
         let path = self.shown(name);
-        match fs::read(&path) {
+        match File::open(&path).and_then(|file| read_at_most(file, bytes_max)) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(at("read", &path)(error)),
@@ -49,7 +49,7 @@ impl Files for Directory {
     }
 
     fn has(&self, name: &str) -> Result<bool, StoreError> {
-        Ok(self.shown(name).exists())
+        Ok(self.shown(name).metadata().is_ok_and(|file| file.len() > 0))
     }
 
     fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), StoreError> {
@@ -72,20 +72,22 @@ impl Files for Directory {
         directories.iter().try_for_each(|directory| sync_directory(&self.shown(directory)))
     }
 
-    fn extend(&self, name: &str, whole: &[u8], stored: usize) -> Result<(), StoreError> {
+    fn append(&self, name: &str, bytes: &[u8], _: &dyn Fn(String)) -> Result<(), StoreError> {
         let path = self.shown(name);
         let directory = path.parent().unwrap_or(&self.path);
-        if stored == 0 {
+        let is_new = !path.exists();
+        if is_new {
             make_directory(directory)?;
         }
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path);
-        let added = file.and_then(|mut file| file.write_all(&whole[stored..]).and_then(|()| file.sync_data()));
+        let added = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_data()));
         added.map_err(at("write", &path))?;
-        if stored == 0 { sync_directory(directory) } else { Ok(()) }
+        // The directories above it may be new too.
+        if is_new { directory.ancestors().take(name.split('/').count()).try_for_each(sync_directory) } else { Ok(()) }
     }
 
-    fn extend_interval(&self) -> Duration {
-        Duration::ZERO
+    fn can_grow(&self) -> bool {
+        true
     }
 
     fn list(&self, directory: &str) -> Result<Vec<Listed>, StoreError> {
@@ -103,7 +105,13 @@ impl Files for Directory {
             if !name.ends_with(UNFINISHED) {
                 let name = if directory.is_empty() { name } else { format!("{directory}/{name}") };
                 let changed_ms = metadata.modified().map_or_else(|_| now_ms(), ms_of);
-                found.push(Listed { name, bytes: metadata.len(), is_directory: metadata.is_dir(), changed_ms });
+                found.push(Listed {
+                    name,
+                    bytes: metadata.len(),
+                    is_directory: metadata.is_dir(),
+                    is_cold: false,
+                    changed_ms,
+                });
             }
         }
         found.sort();

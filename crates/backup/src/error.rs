@@ -16,6 +16,16 @@ pub enum StoreError {
         /// The system's error.
         error: io::Error,
     },
+    /// A bucket has failed again and again, in a way that may pass.
+    #[error("cannot {verb} {path}: {error}", path = .path.display())]
+    Unavailable {
+        /// `read`, `write` or `remove`.
+        verb: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// The last failure.
+        error: io::Error,
+    },
     /// It has no backups, but other files.
     #[error("{path} has no backups: there is no file FORMAT", path = .path.display())]
     Foreign {
@@ -72,6 +82,13 @@ pub enum StoreError {
         /// What is wrong.
         why: String,
     },
+}
+
+impl StoreError {
+    /// Whether a file exceeds the limit that it was read with.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(self, StoreError::Io { error, .. } if error.kind() == io::ErrorKind::FileTooLarge)
+    }
 }
 
 /// Says what failed, and with which file.

@@ -6,7 +6,7 @@ use std::fmt;
 use std::hash::{BuildHasher, Hasher};
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::error::StoreError;
 
@@ -57,6 +57,8 @@ pub(crate) struct Listed {
     pub(crate) name: String,
     pub(crate) bytes: u64,
     pub(crate) is_directory: bool,
+    /// Whether it is in a storage class that cannot be read at once.
+    pub(crate) is_cold: bool,
     /// When it was last written, in milliseconds since the Unix epoch. The current time if that is unknown: somebody may still write to it.
     pub(crate) changed_ms: u64,
 }
@@ -73,10 +75,10 @@ pub(crate) trait Files: fmt::Debug + Send + Sync {
     /// How messages name a file.
     fn shown(&self, name: &str) -> PathBuf;
 
-    /// The content of a file. None if there is none.
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError>;
+    /// The content of a file. None if there is none. It stops at `bytes_max`: see [`StoreError::is_too_large`].
+    fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Whether a file exists.
+    /// Whether a file exists, is not empty, and can be read. The answer may be as old as the last [`Files::sync`].
     fn has(&self, name: &str) -> Result<bool, StoreError>;
 
     /// Writes a file, which has its name only when it is complete. Failures may be reported by a later call, at the latest by [`Files::sync`].
@@ -86,11 +88,11 @@ pub(crate) trait Files: fmt::Debug + Send + Sync {
     /// directories.
     fn sync(&self, directories: &BTreeSet<String>) -> Result<(), StoreError>;
 
-    /// Adds to the end of a file, durably. `whole` is its content, and `stored` the number of bytes that it has already.
-    fn extend(&self, name: &str, whole: &[u8], stored: usize) -> Result<(), StoreError>;
+    /// Adds to the end of a file, durably, or creates it. `warn` is told why an attempt is repeated.
+    fn append(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError>;
 
-    /// How often a file should be extended at most.
-    fn extend_interval(&self) -> Duration;
+    /// Whether files can grow. If not, [`Files::append`] writes the whole file.
+    fn can_grow(&self) -> bool;
 
     /// What is in a directory, in order; nothing if it does not exist.
     fn list(&self, directory: &str) -> Result<Vec<Listed>, StoreError>;

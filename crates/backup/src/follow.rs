@@ -2,11 +2,14 @@
 //!
 //! Twice a second, the program asks the leader for the newest stamp, and a node for the log up to there. Then everything is archived that was
 //! acknowledged before. Where a node fails, another one goes on: committed entries are the same everywhere.
+//!
+//! While a bucket fails, entries wait in memory. When that is full, they wait in the cluster's log.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use bytes::Bytes;
 use dstore_import::Client;
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
@@ -23,6 +26,11 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 const LAST_ATTEMPTS_FOR: Duration = Duration::from_secs(5);
 /// While nothing is written, the archive notes this once in such a time.
 const IDLE_FRAME_MS: u64 = 10_000;
+/// No more of the log is read while so much waits for the bucket.
+const BACKLOG_BYTES_MAX: usize = 256 << 20;
+/// After the request to stop, the bucket has so long for each file, and so many rounds of its own retries.
+const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(60);
+const LAST_UPLOAD_ROUNDS: u64 = 5;
 
 /// How archiving the log has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,11 +51,11 @@ pub enum Followed {
 
 /// Archives what is written after a backup, until `is_over` is set.
 ///
-/// While no node answers, it waits.
+/// While no node answers or the bucket fails, it waits.
 ///
 /// # Errors
 ///
-/// The archive cannot be written, or the user may not read the log.
+/// A directory cannot be written, or the user may not read the log.
 pub fn follow(
     place: &Place,
     cluster: &Cluster<'_>,
@@ -59,114 +67,152 @@ pub fn follow(
     let mut taker = Taker::new(cluster, show);
     let tail = |range: &RangeBackup| Tail {
         range: RangeId(range.range),
-        last: range.index,
         stamp: range.stamp,
-        covered_ms: 0,
-        archive: Archive::new(files.clone(), &backup.cluster, range.range),
+        archive: Archive::new(files.clone(), &backup.cluster, range.range, range.index),
+        shown_failure: None,
     };
     let mut tails: Vec<Tail> = backup.ranges.iter().map(tail).collect();
+    let incomplete = |tails: &[Tail]| Followed::Incomplete { covered_ms: stored_ms(tails).max(backup.began_ms) };
     let mut stopped_at = None;
     let followed = taker.persist(Duration::MAX, |taker| {
         // After a failure, which may be the end of the cluster.
-        tails.iter_mut().try_for_each(|tail| tail.archive.store())?;
+        tails.iter_mut().for_each(|tail| tail.archive.flush());
         if is_over.load(Ordering::Relaxed) && stopped_at.get_or_insert_with(Instant::now).elapsed() >= LAST_ATTEMPTS_FOR
         {
-            let covered_ms = tails.iter().map(|tail| tail.covered_ms).min().unwrap_or(0);
-            return Ok(Followed::Incomplete { covered_ms: covered_ms.max(backup.began_ms) });
+            return Ok(None);
         }
         let (node, id, mut client) = taker.connect()?;
         if id != backup.cluster {
-            return Ok(Followed::Lost);
+            return Ok(Some(Followed::Lost));
         }
         let followed = taker.follow_at(&mut client, &mut tails, is_over);
         taker.blame(&node, followed)
-    })?;
-    tails.iter_mut().try_for_each(|tail| tail.archive.store())?;
-    Ok(followed)
+    });
+    // What was read is stored, also after an error.
+    tails.iter_mut().for_each(|tail| tail.archive.flush());
+    let is_stored = taker.wait_for_uploads(&mut tails, 0, is_over);
+    Ok(followed?.filter(|_| is_stored).unwrap_or_else(|| incomplete(&tails)))
+}
+
+/// Everything is stored that was acknowledged until this time.
+fn stored_ms(tails: &[Tail]) -> u64 {
+    tails.iter().map(|tail| tail.archive.stored().covered_ms).min().unwrap_or(0)
 }
 
 /// The end of the archived log of a range.
 struct Tail {
     range: RangeId,
-    /// The last archived entry.
-    last: u64,
-    /// Its last stamp, or that of the last entry with effects.
+    /// The last stamp of the last archived entry with effects.
     stamp: u64,
-    /// Until when everything is archived.
-    covered_ms: u64,
     archive: Archive,
+    /// The failure of the bucket that was shown last.
+    shown_failure: Option<String>,
 }
 
 impl Taker<'_> {
-    /// Archives the log from one node.
-    fn follow_at(&mut self, client: &mut Client, tails: &mut [Tail], is_over: &AtomicBool) -> anyhow::Result<Followed> {
+    /// Archives the log from one node. None if the program is stopped while the backlog is full and the bucket fails.
+    fn follow_at(
+        &mut self,
+        client: &mut Client,
+        tails: &mut [Tail],
+        is_over: &AtomicBool,
+    ) -> anyhow::Result<Option<Followed>> {
         loop {
             // What was acknowledged before the program was stopped is still archived.
             let ends = is_over.load(Ordering::Relaxed);
             // What is acknowledged by now is in the log up to the stamp that is asked for afterwards.
             let now_ms = time(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
-            for tail in &mut *tails {
-                if !tail.catch_up(client, now_ms, stamp)? {
-                    return Ok(Followed::Lost);
+            loop {
+                if !self.wait_for_uploads(tails, BACKLOG_BYTES_MAX, is_over) {
+                    return Ok(None);
                 }
-                if ends || now_ms >= tail.covered_ms + IDLE_FRAME_MS {
-                    tail.note_covered(now_ms)?;
+                let Some(tail) = tails.iter_mut().find(|tail| tail.stamp < stamp) else { break };
+                let Some(entries) = tail.read(client)? else { return Ok(Some(Followed::Lost)) };
+                tail.archive(&entries, now_ms, stamp)?;
+            }
+            for Tail { archive, .. } in &mut *tails {
+                let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
+                // A frame without entries says that this time can be restored.
+                if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_MS) {
+                    archive.append(archive.last(), now_ms, &[])?;
+                }
+                if is_due {
+                    archive.flush();
                 }
             }
             self.progressed = Instant::now();
-            if tails.iter().all(|tail| tail.archive.is_stored()) {
-                (self.show)(&Progress::Following(now_ms));
-            }
             if ends {
-                return Ok(Followed::Stopped { covered_ms: now_ms });
+                return Ok(Some(Followed::Stopped { covered_ms: now_ms }));
             }
             std::thread::sleep(FOLLOW_INTERVAL);
+        }
+    }
+
+    /// Shows how far the log is stored, and waits until the backlog is at most `bytes_max`. False if the program is stopped and the bucket fails.
+    fn wait_for_uploads(&mut self, tails: &mut [Tail], bytes_max: usize, is_over: &AtomicBool) -> bool {
+        // Backlog, failures and time at the request to stop, or at the last upload since.
+        let mut before = (usize::MAX, 0, Instant::now());
+        loop {
+            let (mut backlog_bytes, mut failures) = (0, 0);
+            for tail in &mut *tails {
+                let stored = tail.archive.stored();
+                if let Some(why) = stored.failure.as_ref().filter(|_| stored.failure != tail.shown_failure) {
+                    (self.show)(&Progress::Failed(why));
+                }
+                tail.shown_failure = stored.failure;
+                (backlog_bytes, failures) = (backlog_bytes + stored.backlog_bytes, failures + stored.failures);
+            }
+            if let covered_ms @ 1.. = stored_ms(tails) {
+                (self.show)(&Progress::Following(covered_ms));
+            }
+            if backlog_bytes <= bytes_max {
+                return true;
+            }
+            if backlog_bytes < before.0 || !is_over.load(Ordering::Relaxed) {
+                before = (backlog_bytes, failures, Instant::now());
+            } else if failures >= before.1 + LAST_UPLOAD_ROUNDS || before.2.elapsed() >= LAST_UPLOAD_WITHIN {
+                return false;
+            }
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 }
 
 impl Tail {
-    /// Archives everything up to a stamp. False if the node does not have the next entries any more.
-    fn catch_up(&mut self, client: &mut Client, now_ms: u64, stamp: u64) -> anyhow::Result<bool> {
+    /// The next entries. None if the node does not have them any more.
+    fn read(&self, client: &mut Client) -> anyhow::Result<Option<Bytes>> {
         let until = Instant::now() + CATCH_UP_WITHIN;
-        while self.stamp < stamp {
-            match client.call(&["KV.BACKUP", "LOG", &self.range.0.to_string(), &self.last.to_string()]) {
-                Ok(Reply::Bulk(entries)) => self.archive(&entries, now_ms, stamp)?,
+        loop {
+            match client.call(&["KV.BACKUP", "LOG", &self.range.0.to_string(), &self.archive.last().to_string()]) {
+                Ok(Reply::Bulk(entries)) => return Ok(Some(entries)),
                 Ok(Reply::Null) if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
                 Ok(Reply::Null) => bail!("it does not have all data yet"),
                 Ok(other) => bail!("log entries are described by {other:?}"),
-                Err(error) if error.to_string().starts_with("GONE") => return Ok(false),
+                Err(error) if error.to_string().starts_with("GONE") => return Ok(None),
                 Err(error) => return Err(error),
             }
         }
-        Ok(true)
     }
 
-    /// Notes in the archive that it has everything until a time, so that this time can be restored.
-    fn note_covered(&mut self, now_ms: u64) -> anyhow::Result<()> {
-        self.archive.append(self.last, now_ms, &[])?;
-        self.covered_ms = now_ms;
-        Ok(())
-    }
-
-    fn archive(&mut self, entries: &[u8], now_ms: u64, stamp: u64) -> anyhow::Result<()> {
-        let before = self.last;
+    /// Archives the next entries. If they reach `newest`, they cover `now_ms`.
+    fn archive(&mut self, entries: &[u8], now_ms: u64, newest: u64) -> anyhow::Result<()> {
+        let (mut last, mut stamp) = (self.archive.last(), self.stamp);
         for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
             let index = index.try_into().map(u64::from_be_bytes)?;
-            if index != self.last + 1 {
-                bail!("it sent entry {index} behind entry {}", self.last);
+            if index != last + 1 {
+                bail!("it sent entry {index} behind entry {last}");
             }
-            self.last = index;
+            last = index;
             // A payload is a version (u8), and the entry's first and last stamp (u64, little-endian).
             if let Some(last_stamp) = payload.get(9..17) {
-                self.stamp = u64::from_le_bytes(last_stamp.try_into()?);
+                stamp = u64::from_le_bytes(last_stamp.try_into()?);
             }
         }
-        if self.stamp >= stamp {
-            self.covered_ms = now_ms;
-        }
-        Ok(self.archive.append(before, self.covered_ms, entries)?)
+        let covered_ms = if stamp >= newest { now_ms } else { self.archive.covered_ms() };
+        self.archive.append(last, covered_ms, entries)?;
+        self.stamp = stamp;
+        Ok(())
     }
 }
 

@@ -13,6 +13,7 @@
 //! | `directory` | files in a directory |
 //! | `bucket` | files in Amazon S3, or a service like it |
 //! | `chunk` | [`ChunkId`]: the name of a chunk |
+//! | `compression` | packs chunks and log entries, and bounds what is unpacked |
 //! | `ahead` | reads several files at the same time |
 //! | `manifest` | [`Manifest`]: what a backup consists of |
 //! | `cut` | cuts records into chunks, so that equal data makes equal chunks |
@@ -29,6 +30,7 @@ mod ahead;
 mod archive;
 mod bucket;
 mod chunk;
+mod compression;
 mod cut;
 mod directory;
 mod error;

@@ -1,6 +1,7 @@
 //! [`Manifest`]: what a backup consists of. A JSON text, followed by a line with its SHA-256.
 
 use bytes::Bytes;
+use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::{SpanSum, Spans};
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +91,11 @@ impl Manifest {
             return Err("no cluster has such a state".to_owned());
         }
         Ok(manifest)
+    }
+
+    /// The time of its state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
+    pub fn state_ms(&self) -> u64 {
+        self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).fold(self.began_ms, u64::max)
     }
 
     /// Number of keys of clients.

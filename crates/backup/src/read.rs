@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 
 use dstore_storage::snapshot::{Records, SpanSum};
 
-use crate::ahead::in_order;
+use crate::ahead::files_in_order;
 use crate::chunk::ChunkId;
+use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::store::Store;
@@ -22,6 +23,12 @@ pub struct Verified {
     pub log_files: usize,
 }
 
+/// No chunk of a range is larger than all its records with their lengths. Compression may add a little.
+fn chunk_bytes_max(range: &RangeBackup) -> u64 {
+    let bytes = range.records.saturating_mul(8).saturating_add(range.bytes);
+    bytes.saturating_add(bytes / 128).min(FILE_BYTES_MAX)
+}
+
 impl Store {
     /// Passes the records of a range to `take`, in order. Each chunk is checked before its records are used, and all of them at the end.
     ///
@@ -34,11 +41,12 @@ impl Store {
         mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut sum = SpanSum::default();
-        in_order(
+        files_in_order(
             &range.chunks,
-            |id| Ok::<_, StoreError>((*id, self.get(id)?)),
-            |(id, chunk)| {
-                for (key, value) in self.records(&id, &chunk)? {
+            chunk_bytes_max(range),
+            |id, bytes_max| self.get_at_most(id, bytes_max),
+            |id, chunk| {
+                for (key, value) in self.records(id, &chunk)? {
                     sum.add(key, value);
                     take(key, value)?;
                 }
@@ -67,17 +75,17 @@ impl Store {
         contents.extend(all.map(|id| (*id, (0, 0))));
         let count = contents.len();
         let (ids, mut done): (Vec<ChunkId>, _) = (contents.keys().copied().collect(), 0);
-        in_order(
+        let bytes_max = backups.iter().flat_map(|backup| &backup.ranges).map(chunk_bytes_max).max().unwrap_or(0);
+        files_in_order(
             &ids,
-            |id| {
-                let (chunk, mut content) = (self.get(id)?, (0, 0));
+            bytes_max,
+            |id, bytes_max| self.get_at_most(id, bytes_max),
+            |id, chunk| {
+                let mut content = (0, 0);
                 for (key, value) in self.records(id, &chunk)? {
                     content = (content.0 + 1, content.1 + (key.len() + value.len()) as u64);
                 }
-                Ok::<_, StoreError>((*id, content))
-            },
-            |(id, content)| {
-                contents.insert(id, content);
+                contents.insert(*id, content);
                 done += 1;
                 show(done, count);
                 Ok::<_, StoreError>(ControlFlow::Continue(()))
@@ -98,6 +106,28 @@ impl Store {
             }
         }
         let bytes = contents.values().map(|(_, bytes)| bytes).sum();
-        Ok(Verified { chunks: count, bytes, log_files: self.verify_logs()? })
+        Ok(Verified { chunks: count, bytes, log_files: self.verify_logs(backups)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ahead::AHEAD_BYTES_MAX;
+    use crate::files::Use;
+    use crate::place::Place;
+
+    #[test]
+    fn a_huge_chunk_is_read_only_if_the_backup_is_as_large() {
+        let scratch = tempfile::tempdir().unwrap();
+        let store = Store::open(&Place::Directory(scratch.path().to_owned()), Use::Adds).unwrap();
+        let (value, mut chunk, mut sum) = (vec![7; AHEAD_BYTES_MAX as usize], Vec::new(), SpanSum::default());
+        Records::push(&mut chunk, b"key", &value);
+        sum.add(b"key", &value);
+        let (SpanSum { records, bytes, crc32c }, chunks) = (sum, vec![store.put(&chunk).unwrap().0]);
+        let range = RangeBackup { records, bytes, crc32c, chunks, ..RangeBackup::default() };
+        let read = |range: &RangeBackup| store.read::<StoreError>(range, |_, _| Ok(()));
+        read(&range).unwrap();
+        assert!(read(&RangeBackup { bytes: 1000, ..range }).unwrap_err().is_too_large());
     }
 }

@@ -12,10 +12,12 @@
 //! A file that has its name is complete, so an interrupted backup leaves only chunks that the next one uses.
 
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use crate::ahead::AHEAD_BYTES_MAX;
 use crate::chunk::{CHUNKS, ChunkId};
+use crate::compression::{FILE_BYTES_MAX, check_size, pack, unpack};
 use crate::error::{StoreError, at};
 use crate::files::{Claim, Files, Listed, Use};
 use crate::manifest::Manifest;
@@ -24,10 +26,9 @@ use crate::place::Place;
 const FORMAT: &str = "FORMAT";
 const FORMAT_TEXT: &str = "dstore backup 1\n";
 pub(crate) const BACKUPS: &str = "backups";
-/// Zstandard's default: higher levels cost much time and save little.
-pub(crate) const COMPRESSION_LEVEL: i32 = 3;
-/// Maximum uncompressed size of a chunk. Above what [`Cutter`](crate::cut::Cutter) makes of the largest record.
-const CHUNK_BYTES_MAX: u64 = 1 << 30;
+const FORMAT_BYTES_MAX: u64 = 64 << 10;
+/// Maximum size of a manifest: about four million chunks.
+const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 
 /// A place with backups. It can be used from several threads.
 #[derive(Debug)]
@@ -46,7 +47,7 @@ impl Store {
     pub fn open(place: &Place, purpose: Use) -> Result<Store, StoreError> {
         let adds = purpose == Use::Adds;
         let files = place.open(adds)?;
-        match files.read(FORMAT)? {
+        match files.read(FORMAT, FORMAT_BYTES_MAX)? {
             Some(text) if text == FORMAT_TEXT.as_bytes() => {}
             Some(text) => {
                 let found = String::from_utf8_lossy(&text).trim().chars().take(80).collect();
@@ -103,16 +104,33 @@ impl Store {
     pub fn manifest(&self, name: &str) -> Result<Manifest, StoreError> {
         let file = file_of(name);
         // A name is that of a file, not a way to another directory.
-        let text = if name.contains('/') { None } else { self.files.read(&file)? };
+        let text = if name.contains('/') { None } else { self.read_manifest(&file)? };
         let text = text.ok_or_else(|| StoreError::NoBackup { name: name.to_owned(), path: self.files.shown("") })?;
         Manifest::decode(&text).map_err(|why| self.damaged(&file, why))
+    }
+
+    /// Reads a large manifest only as far as the listing gives its size.
+    fn read_manifest(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
+        match self.files.read(name, AHEAD_BYTES_MAX) {
+            Err(error) if error.is_too_large() => {
+                let listed = self.files.list(BACKUPS)?.into_iter().find(|listed| listed.name == name).ok_or(error)?;
+                self.files.read(name, listed.bytes.min(MANIFEST_BYTES_MAX))
+            }
+            content => content,
+        }
+    }
+
+    /// The content of a file that must exist.
+    pub(crate) fn read_file(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
+        let missing = || at("read", &self.files.shown(name))(io::Error::new(ErrorKind::NotFound, "No such file"));
+        self.files.read(name, bytes_max)?.ok_or_else(missing)
     }
 
     /// Stores a backup whose chunks are stored.
     ///
     /// # Errors
     ///
-    /// It cannot be written.
+    /// It cannot be written, or a chunk is missing.
     pub fn add(&self, name: &str, manifest: &Manifest) -> Result<(), StoreError> {
         // Other processes may have written some of the chunks, and not have synced them yet.
         let mut of_chunks = directories(manifest.chunks().map(|id| format!("{CHUNKS}/{}", id.directory())));
@@ -120,9 +138,20 @@ impl Store {
             of_chunks.insert(CHUNKS.to_owned());
         }
         self.files.sync(&of_chunks)?;
+        // A lifecycle rule may have removed a chunk meanwhile, or the service may have lost one.
+        for id in manifest.chunks() {
+            // The listings of some services lag behind.
+            if !self.files.has(&id.file())? {
+                self.get(id)?;
+            }
+        }
+        let (file, text) = (file_of(name), manifest.encode());
+        check_size(text.len() as u64, MANIFEST_BYTES_MAX).map_err(at("write", &self.files.shown(&file)))?;
         self.check_claim()?;
-        self.files.write(&file_of(name), manifest.encode())?;
-        self.files.sync(&directories([BACKUPS, ""]))
+        self.files.write(&file, text)?;
+        self.files.sync(&directories([BACKUPS, ""]))?;
+        self.check_claim()?;
+        self.manifest(name).map(drop)
     }
 
     /// Stores a chunk, unless it is there. Returns its id, and the bytes that were written.
@@ -136,8 +165,7 @@ impl Store {
         if self.files.has(&name)? {
             return Ok((id, 0));
         }
-        let compressed = zstd::bulk::compress(records, COMPRESSION_LEVEL);
-        let compressed = compressed.map_err(at("write", &self.files.shown(&name)))?;
+        let compressed = pack(records).map_err(at("write", &self.files.shown(&name)))?;
         let bytes = compressed.len() as u64;
         self.files.write(&name, compressed)?;
         Ok((id, bytes))
@@ -149,15 +177,16 @@ impl Store {
     ///
     /// The chunk is missing or damaged, or cannot be read.
     pub fn get(&self, id: &ChunkId) -> Result<Vec<u8>, StoreError> {
+        self.get_at_most(id, FILE_BYTES_MAX)
+    }
+
+    /// As [`Store::get`], if neither the file nor the records exceed `bytes_max`.
+    pub(crate) fn get_at_most(&self, id: &ChunkId, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let name = id.file();
-        let compressed = self.files.read(&name)?;
-        let missing = || at("read", &self.files.shown(&name))(io::Error::new(ErrorKind::NotFound, "No such file"));
-        let compressed = compressed.ok_or_else(missing)?;
-        let mut records = Vec::new();
-        let decoder = zstd::Decoder::new(&compressed[..]).map(|decoder| decoder.take(CHUNK_BYTES_MAX));
-        match decoder.and_then(|mut decoder| decoder.read_to_end(&mut records)) {
-            Ok(_) if ChunkId::of(&records) == *id => Ok(records),
+        match unpack(&self.read_file(&name, bytes_max)?, bytes_max) {
+            Ok(records) if ChunkId::of(&records) == *id => Ok(records),
             Ok(_) => Err(self.damaged(&name, "its content does not match its name")),
+            Err(error) if error.kind() == ErrorKind::FileTooLarge => Err(at("read", &self.files.shown(&name))(error)),
             Err(error) => Err(self.damaged(&name, error.to_string())),
         }
     }

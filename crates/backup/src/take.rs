@@ -68,7 +68,7 @@ pub enum Progress<'a> {
     },
     /// The log is archived. Everything that was acknowledged until this time is stored, in milliseconds since the Unix epoch.
     Following(u64),
-    /// A node has failed, and another one is tried.
+    /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
 }
 
@@ -213,7 +213,10 @@ impl<'a> Taker<'a> {
 
     /// Remembers that a node has failed, if it has.
     pub(crate) fn blame<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
-        if result.is_err() {
+        if let Err(error) = &result {
+            if error.is::<StoreError>() {
+                return result;
+            }
             *self.failures.entry(node.to_owned()).or_default() += 1;
         }
         result.with_context(|| format!("the node {node}"))

@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use dstore_backup::{Cluster, Followed, Look, Manifest, Place, Progress, Store, Taken, Use, follow, take};
+use dstore_backup::{Cluster, Followed, Look, Manifest, Place, Progress, Store, StoreError, Taken, Use, follow, take};
 use dstore_storage::date::time;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -21,6 +22,8 @@ use crate::progress::Line;
 
 /// By how much the program lowers its priority.
 const NICENESS: i32 = 10;
+/// With `--follow`, the pause before a failed backup is taken again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct Backup {
@@ -61,7 +64,7 @@ struct Taking {
 /// What can be done with backups.
 #[derive(Subcommand)]
 enum Keep {
-    /// List the backups in a directory or bucket
+    /// List the backups in a directory or bucket, and the times that can be restored
     List {
         /// Directory or s3://BUCKET/PREFIX with backups
         place: Place,
@@ -105,11 +108,22 @@ fn list(store: &Store) -> anyhow::Result<()> {
     if names.is_empty() {
         say("there are no backups yet\n");
     }
-    for name in names {
-        let manifest = store.manifest(&name)?;
-        say(&format!("{name}  {} keys, {}\n", HumanCount(manifest.keys()), HumanBytes(manifest.bytes())));
+    let mut manifests = Vec::new();
+    // The backups before a damaged one are still shown.
+    let read = names.iter().try_for_each(|name| store.manifest(name).map(|manifest| manifests.push(manifest)));
+    let archived = store.archived_until(&manifests);
+    for (at, (name, manifest)) in names.iter().zip(&manifests).enumerate() {
+        let from_ms = manifest.state_ms();
+        let times = match archived.as_ref().map(|until| until[at]) {
+            Ok(until_ms) if until_ms >= from_ms => {
+                format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
+            }
+            Ok(_) => "no log is archived after it".to_owned(),
+            Err(error) => format!("the log is unreadable: {error}"),
+        };
+        say(&format!("{name}  {} keys, {}; {times}\n", HumanCount(manifest.keys()), HumanBytes(manifest.bytes())));
     }
-    Ok(())
+    Ok(read?)
 }
 
 fn verify(store: &Store) -> anyhow::Result<()> {
@@ -141,8 +155,19 @@ impl Taking {
             flag::register_conditional_default(signal, is_taken.clone())?;
             flag::register(signal, is_over.clone())?;
         }
+        let mut is_first = true;
         loop {
-            let manifest = back_up(&place, &cluster)?;
+            let was_first = std::mem::take(&mut is_first);
+            let manifest = match back_up(&place, &cluster) {
+                Err(error)
+                    if self.follow && !is_over.load(Ordering::Relaxed) && may_pass(&error, &place, was_first) =>
+                {
+                    say(&format!("{error:#}: trying again\n"));
+                    std::thread::sleep(RETRY_INTERVAL);
+                    continue;
+                }
+                taken => taken?,
+            };
             match self.keep.map_or(Ok(()), |keep| thin(&place, keep as usize)) {
                 // The log goes on, and the next backup tries again.
                 Err(error) if self.follow => say(&format!("old backups were not removed: {error:#}\n")),
@@ -170,6 +195,16 @@ impl Taking {
                 }
             }
         }
+    }
+}
+
+/// Whether `--follow` waits for the end of this failure. At the first attempt, a refusal is a mistake in the setup.
+fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
+    match error.downcast_ref() {
+        Some(StoreError::Unavailable { .. } | StoreError::Unclaimed { .. }) => true,
+        Some(StoreError::InUse { .. }) => !is_first,
+        Some(StoreError::Io { .. }) => !is_first && matches!(place, Place::Bucket { .. }),
+        _ => false,
     }
 }
 

@@ -15,6 +15,7 @@ use dstore_kv::{Context, Cursors, Direction, Limits, Meter, Mode, View, ViewErro
 use dstore_node::DATABASES;
 use dstore_rdb::{Dialect, FileWriter, Packing, RdbError};
 use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::date::time;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Head, Stamp, key};
 use dstore_storage::{RangeId, Reader};
@@ -72,9 +73,15 @@ impl Export {
         let written = self.write(&store, &choice, (&scratch, &partial));
         let removed = fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()));
         let written = written.and_then(|written| removed.map(|()| written));
-        let (keys, left_out) = written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        let (state_ms, keys, left_out) = written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
         fs::rename(&partial, &self.file).with_context(shown)?;
-        say(&format!("{} of {}: {} keys\n", self.file.display(), choice.name, HumanCount(keys)));
+        say(&format!(
+            "{} of {}: {} keys, as of {} UTC\n",
+            self.file.display(),
+            choice.name,
+            HumanCount(keys),
+            time(state_ms)
+        ));
         if left_out.is_empty() {
             return Ok(ExitCode::SUCCESS);
         }
@@ -83,13 +90,13 @@ impl Export {
         Ok(ExitCode::FAILURE)
     }
 
-    /// Writes the file under another name. Returns the number of keys, and those that have no form in it.
+    /// Writes the file under another name. Returns the time of its state, the number of keys, and those that have no form in it.
     fn write(
         &self,
         store: &dstore_backup::Store,
         choice: &Choice,
         (scratch, partial): (&Path, &Path),
-    ) -> anyhow::Result<(u64, Vec<String>)> {
+    ) -> anyhow::Result<(u64, u64, Vec<String>)> {
         let engine = RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?;
         let mut line = Line::new();
         let dialect = match self.loader {
@@ -104,11 +111,11 @@ impl Export {
             keys: 0,
             left_out: Vec::new(),
         };
-        let mut last = Stamp::ZERO;
+        let (mut last, mut state_ms) = (Stamp::ZERO, 0);
         for range in &choice.manifest.ranges {
             let mut restoring = Restoring::new(store, (&choice.manifest, range), &engine)?;
             restoring.run(choice, &mut line)?;
-            last = last.max(restoring.last);
+            (last, state_ms) = (last.max(restoring.last), state_ms.max(restoring.state_ms()));
         }
         writing.write_functions()?;
         for db in 0..DATABASES {
@@ -118,7 +125,7 @@ impl Export {
         writing.flush()?;
         let Writing { file, keys, left_out, .. } = writing;
         file.into_inner().map_err(|error| error.into_error())?.sync_all()?;
-        Ok((keys, left_out))
+        Ok((state_ms, keys, left_out))
     }
 }
 

@@ -17,7 +17,7 @@ use dstore_node::{Entry, EntryError, LEVEL, decode_level};
 use dstore_storage::date::{parse_time, time};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Spans;
-use dstore_storage::{Engine, EngineError, RangeId, WriteOp};
+use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
@@ -95,20 +95,22 @@ impl Restore {
         dir.set_identity(Identity { node, standing: Standing::Restoring })?;
         let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
         let mut line = Line::new();
-        let mut entries = 0;
+        let (mut entries, mut keys, mut state_ms) = (0, 0, 0);
         for range in &manifest.ranges {
             let mut restoring = Restoring::new(&store, (manifest, range), &engine)?;
             entries += restoring.run(&choice, &mut line)?;
+            (keys, state_ms) = (keys + restoring.keys()?, state_ms.max(restoring.state_ms()));
             write(&engine, &begin_restored(restoring.range, node.0, restoring.last))?;
         }
         engine.flush()?;
         drop((engine, line));
         dir.set_identity(Identity { node, standing: Standing::Member(plan.clone()) })?;
         say(&format!(
-            "{name} is restored: {} keys, {}; then {} log entries.\n\
+            "The state of {} UTC is restored: {} keys, from the backup {name} ({}) and {} log entries.\n\
              It is node {} of the new cluster {}. Start it, without --peers; then let new nodes join it:\n  \
              dstore start --data-dir {} ...\n",
-            HumanCount(manifest.keys()),
+            time(state_ms),
+            HumanCount(keys),
             HumanBytes(manifest.bytes()),
             HumanCount(entries),
             node_text(node),
@@ -157,8 +159,7 @@ impl Source {
             for name in names {
                 let manifest = store.manifest(&name)?;
                 // A restored cluster may have taken a backup here: its data is older than the backup, and follows another history.
-                let has_begun = manifest.began_ms <= until_ms;
-                if has_begun && manifest.ranges.iter().all(|range| Stamp::from_u64(range.stamp).ms() <= until_ms) {
+                if manifest.state_ms() <= until_ms {
                     check_archived(store, &manifest, until_ms)?;
                     return Ok(Choice { name, manifest, until_ms: Some(until_ms) });
                 }
@@ -210,6 +211,7 @@ pub struct Restoring<'a> {
     level_key: Bytes,
     /// The last stamp in the data.
     pub last: Stamp,
+    state_ms: u64,
 }
 
 impl<'a> Restoring<'a> {
@@ -226,7 +228,24 @@ impl<'a> Restoring<'a> {
         let range = RangeId(backup.1.range);
         let spans = backup.1.spans().map_err(|why| anyhow::anyhow!("the backup of range {range} is damaged: {why}"))?;
         let (level_key, last) = (local::level_key(range), Stamp::from_u64(backup.1.stamp));
-        Ok(Restoring { store, backup, engine, range, spans, level_key, last })
+        Ok(Restoring { store, backup, engine, range, spans, level_key, last, state_ms: backup.0.state_ms() })
+    }
+
+    /// The time of the restored state, in milliseconds since the Unix epoch.
+    pub fn state_ms(&self) -> u64 {
+        self.state_ms
+    }
+
+    /// The number of restored keys, in all databases.
+    fn keys(&self) -> Result<u64, EngineError> {
+        let count = |db| {
+            Ok(self
+                .engine
+                .get(&local::count_key(self.range, db))?
+                .and_then(|count| local::decode_count(&count))
+                .unwrap_or(0))
+        };
+        (0..=u8::MAX).map(count).sum()
     }
 
     /// Writes the data. Returns the number of log entries that were replayed.
@@ -245,7 +264,15 @@ impl<'a> Restoring<'a> {
         })?;
         let Some(until_ms) = choice.until_ms else { return Ok(0) };
         let show = &mut |at: Stamp| line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
-        Ok(self.replay(until_ms, show)?)
+        let entries = self.replay(until_ms, show)?;
+        // Files may have been removed since the log was checked.
+        ensure!(
+            until_ms == u64::MAX || self.state_ms == until_ms,
+            "{} UTC is not archived: the log ends at {} UTC",
+            time(until_ms),
+            time(self.state_ms)
+        );
+        Ok(entries)
     }
 
     /// Refuses data that this version cannot read.
@@ -268,12 +295,13 @@ impl<'a> Restoring<'a> {
 
     /// Applies the archived log entries up to a time, as a node applies them. Returns their number.
     fn replay(&mut self, until_ms: u64, show: &mut dyn FnMut(Stamp)) -> Result<u64, Failure> {
-        let (mut entries, mut last) = (0, self.last);
-        self.store.read_log::<Failure>(self.backup, until_ms, |payload| {
+        let (mut entries, mut last, mut seen_ms) = (0, self.last, self.state_ms);
+        let covered_ms = self.store.read_log::<Failure>(self.backup, until_ms, |payload| {
             if payload.is_empty() {
                 return Ok(ControlFlow::Continue(()));
             }
             let Entry { stamp, last_stamp, mut ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
+            seen_ms = seen_ms.max(stamp.ms());
             if stamp.ms() > until_ms {
                 return Ok(ControlFlow::Break(()));
             }
@@ -293,7 +321,7 @@ impl<'a> Restoring<'a> {
             show(stamp);
             Ok(ControlFlow::Continue(()))
         })?;
-        self.last = last;
+        (self.last, self.state_ms) = (last, covered_ms.max(seen_ms).min(until_ms));
         Ok(entries)
     }
 }

@@ -1,57 +1,41 @@
-//! [`Caller`]: sends HTTP requests, again if that may help.
+//! [`Http`]: sends one HTTP request, and reads a bounded answer.
 
-use std::io;
+use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustls::crypto::ring;
-use ureq::http::{HeaderMap, Request, StatusCode};
+use ureq::http::{Request, Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, RequestExt};
+use ureq::{Agent, Proxy, RequestExt, Timeout};
 
+use crate::compression::check_size;
+
+/// Requests that run at the same time.
+pub(super) const REQUESTS: usize = 8;
+/// Maximum size of an answer that is neither a file nor a listing: an error, or credentials.
+pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time without any byte.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time after which a request is not sent again.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Maximum size of an answer, and time for it.
-const ANSWER_BYTES_MAX: u64 = 1 << 30;
+/// Maximum time for a request and its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
+/// The same for the role services. Where there is none, nobody answers.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An answer to a request.
-pub(super) struct Answer {
-    pub(super) status: StatusCode,
-    pub(super) headers: HeaderMap,
-    pub(super) body: Vec<u8>,
-}
-
-impl Answer {
-    pub(super) fn is_success(&self) -> bool {
-        self.status.is_success()
-    }
-
-    /// Whether the same request may succeed later.
-    fn is_passing(&self) -> bool {
-        let late = b"<Code>RequestTimeout</Code>";
-        let is_late = || self.body.windows(late.len()).any(|part| part == late);
-        self.status == StatusCode::BAD_REQUEST && is_late()
-            || self.status.is_server_error()
-            || matches!(self.status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS)
-    }
-}
+pub(super) type Answer = Response<Vec<u8>>;
 
 /// See the [module](self). Can be used from several threads.
-#[derive(Debug)]
-pub(super) struct Caller {
+#[derive(Clone, Debug)]
+pub(super) struct Http {
     agent: Agent,
-    /// Whether the service has answered yet. If not, its address may be wrong.
-    is_reached: AtomicBool,
+    timeout: Duration,
+    uses_proxy: bool,
 }
 
-/// The certificates of the authorities in a file, or of those that this machine trusts.
-fn authorities(file: Option<String>) -> io::Result<RootCerts> {
+/// The CA certificates in a file, or those that this machine trusts.
+fn authorities(file: Option<&str>) -> io::Result<RootCerts> {
     let found = match file {
         Some(path) => rustls_native_certs::load_certs_from_paths(Some(path.as_ref()), None),
         None => rustls_native_certs::load_native_certs(),
@@ -63,47 +47,64 @@ fn authorities(file: Option<String>) -> io::Result<RootCerts> {
     }
 }
 
-impl Caller {
-    /// Trusts the authorities in the file `trusted`; without it, those that this machine trusts.
-    pub(super) fn new(connections: usize, trusted: Option<String>) -> io::Result<Caller> {
+/// The proxy that the environment names for an address. By itself, `ureq` would use `HTTPS_PROXY` for plain HTTP too.
+fn proxy_for(uri: &Uri) -> Option<Proxy> {
+    let proxy = Proxy::try_from_env().filter(|proxy| !proxy.is_no_proxy(uri))?;
+    if uri.scheme_str() == Some("https") {
+        return Some(proxy);
+    }
+    let named = |name| Proxy::new(&std::env::var(name).ok()?).ok();
+    ["ALL_PROXY", "all_proxy", "HTTP_PROXY", "http_proxy"].into_iter().find_map(named)
+}
+
+fn io_error(error: ureq::Error) -> io::Error {
+    match error {
+        ureq::Error::Timeout(Timeout::Resolve | Timeout::Connect) => error.into_io(),
+        ureq::Error::Timeout(_) => io::Error::new(ErrorKind::TimedOut, error),
+        _ if error.to_string().contains("UnknownIssuer") => {
+            io::Error::other(format!("{error} (install the package ca-certificates, or set AWS_CA_BUNDLE)"))
+        }
+        _ => error.into_io(),
+    }
+}
+
+impl Http {
+    /// Trusts the CAs in the file `ca_bundle`; without it, those that this machine trusts.
+    pub(super) fn new(ca_bundle: Option<&str>) -> io::Result<Http> {
         #[expect(deprecated, reason = "it has no post-quantum key exchange; providers that do take minutes to compile")]
         let provider = Arc::new(ring::default_provider());
-        let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider).root_certs(authorities(trusted)?);
+        let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider).root_certs(authorities(ca_bundle)?);
         let agent = Agent::config_builder()
             .tls_config(tls.build())
+            .proxy(None)
             .http_status_as_error(false)
             .max_redirects(0)
-            .max_idle_connections_per_host(connections)
+            .max_idle_connections_per_host(REQUESTS)
             .user_agent(concat!("dstore/", env!("CARGO_PKG_VERSION")))
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_per_read(Some(SILENCE_TIMEOUT))
             .timeout_per_write(Some(SILENCE_TIMEOUT));
-        Ok(Caller { agent: agent.build().new_agent(), is_reached: AtomicBool::new(false) })
+        Ok(Http { agent: agent.build().new_agent(), timeout: ANSWER_TIMEOUT, uses_proxy: true })
     }
 
-    /// Sends a request once, and waits for the whole answer for so long.
-    pub(super) fn call_within(&self, request: Request<&[u8]>, timeout: Duration) -> io::Result<Answer> {
-        let answer = request.with_agent(&self.agent).configure().timeout_global(Some(timeout)).run();
-        let (head, mut body) = answer.map_err(ureq::Error::into_io)?.into_parts();
-        let body = body.with_config().limit(ANSWER_BYTES_MAX).read_to_vec().map_err(ureq::Error::into_io)?;
-        Ok(Answer { status: head.status, headers: head.headers, body })
+    /// A client for the role service of this machine or container. A proxy would see the credentials, or fetch those of its own machine.
+    pub(super) fn for_roles(&self) -> Http {
+        Http { agent: self.agent.clone(), timeout: ROLE_TIMEOUT, uses_proxy: false }
     }
 
-    /// Sends a request, again if the service or the network fails. `make` makes it anew each time, since its date is signed.
-    pub(super) fn call<'a>(&self, mut make: impl FnMut() -> io::Result<Request<&'a [u8]>>) -> io::Result<Answer> {
-        let (until, mut pause) = (Instant::now() + PATIENCE, Duration::from_millis(200));
-        loop {
-            let answer = self.call_within(make()?, ANSWER_TIMEOUT);
-            let is_passing = match &answer {
-                Ok(answer) => answer.is_passing(),
-                Err(_) => self.is_reached.load(Ordering::Relaxed),
-            };
-            self.is_reached.fetch_or(answer.is_ok(), Ordering::Relaxed);
-            if !is_passing || Instant::now() + pause > until {
-                return answer;
-            }
-            thread::sleep(pause);
-            pause *= 2;
-        }
+    /// Sends a request once. A successful answer of more than `bytes_max` is [`ErrorKind::FileTooLarge`]; a long refusal is cut off.
+    pub(super) fn send(&self, request: Request<&[u8]>, bytes_max: u64) -> io::Result<Answer> {
+        let proxy = if self.uses_proxy { proxy_for(request.uri()) } else { None };
+        let request = request.with_agent(&self.agent).configure().proxy(proxy).timeout_global(Some(self.timeout));
+        let (head, body) = request.run().map_err(io_error)?.into_parts();
+        let is_success = head.status.is_success();
+        // An error may come in the place of a small file.
+        let bytes_max = if is_success { bytes_max.max(MESSAGE_BYTES_MAX) } else { MESSAGE_BYTES_MAX };
+        let check = |bytes| if is_success { check_size(bytes, bytes_max) } else { Ok(()) };
+        check(body.content_length().unwrap_or(0))?;
+        let mut bytes = Vec::new();
+        body.into_reader().take(bytes_max + 1).read_to_end(&mut bytes).map_err(|error| io_error(error.into()))?;
+        check(bytes.len() as u64)?;
+        Ok(Response::from_parts(head, bytes))
     }
 }

@@ -2,16 +2,23 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `http` | sends requests, again if that may help |
-//! | `sign` | signs them |
-//! | `credentials` | finds out who signs |
+//! | `remote` | the requests: signed by `reqsign`, checked, and retried by `backon` |
+//! | `xml` | errors and listings |
+//! | `endpoint` | where the bucket is |
+//! | `providers` | where credentials come from |
+//! | `credentials` | when they are renewed |
+//! | `host` | what `reqsign` needs of this machine |
+//! | `http` | sends one request |
 //!
-//! Each request takes a while, so several run at the same time. A file cannot be extended there, so the archived log is written less often, and
-//! each time the whole file.
+//! Each request takes a while, so several run at the same time.
 
 mod credentials;
+mod endpoint;
+mod host;
 mod http;
-mod sign;
+mod providers;
+mod remote;
+mod xml;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
@@ -22,22 +29,11 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use dstore_storage::date::{parse_time, time};
-use roxmltree::{Document, Node};
-use ureq::http::{Request, StatusCode};
-
-use self::credentials::{Credentials, variable};
-use self::http::{Answer, Caller};
-use self::sign::{Signed, encode};
+use self::http::REQUESTS;
+use self::remote::Remote;
 use crate::error::{StoreError, at};
 use crate::files::{Claim, Files, Listed, Use, lock, now_ms, unique};
-use crate::hash::{digits, hash};
 
-/// Requests that run at the same time.
-const REQUESTS: usize = 8;
-/// Maximum size of an answer with a thousand names.
-const LISTING_BYTES_MAX: usize = 4 << 20;
-const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 /// The directory with a file for each process that adds or removes files. It is written again and again while the process runs.
 const CLAIMS: &str = "claims";
 const CLAIM_INTERVAL: Duration = Duration::from_secs(60);
@@ -49,7 +45,7 @@ const CLAIM_MS_MAX: u64 = 10 * 60_000;
 pub(crate) struct Bucket {
     remote: Arc<Remote>,
     running: Arc<Running>,
-    /// The names of all files in some directories, as of the first question, and those written since. Nobody removes any meanwhile.
+    /// The names of all files in some directories, as of the first question after a sync, and those written since.
     known: Mutex<HashMap<String, HashSet<String>>>,
 }
 
@@ -69,188 +65,9 @@ struct State {
     has_failed: bool,
 }
 
-/// Sends requests to the bucket.
-#[derive(Debug)]
-struct Remote {
-    caller: Caller,
-    /// Scheme and host.
-    service: String,
-    host: String,
-    /// The path of the store, encoded; ends with `/`.
-    path: String,
-    /// For listing, which names files from the bucket on.
-    prefix: String,
-    /// The path of the bucket, encoded.
-    bucket_path: String,
-    region: String,
-    /// How messages name the store.
-    shown: String,
-    credentials: Mutex<Option<Credentials>>,
-}
-
-/// A time as requests have it: `YYYYMMDD'T'HHMMSS'Z'`.
-fn compact(ms: u64) -> String {
-    let digits: String = time(ms).chars().filter(char::is_ascii_digit).collect();
-    format!("{}T{}Z", &digits[..8], &digits[8..14])
-}
-
-/// The text of an element's child.
-fn text<'a>(element: Node<'a, '_>, name: &str) -> Option<&'a str> {
-    element.children().find(|child| child.tag_name().name() == name)?.text()
-}
-
-/// The code and the message of a refusal.
-fn refusal(answer: &Answer) -> (String, String) {
-    let body = String::from_utf8_lossy(&answer.body);
-    let document = Document::parse(&body).ok();
-    let part = |name| document.as_ref().and_then(|document| text(document.root_element(), name)).unwrap_or_default();
-    (part("Code").to_owned(), part("Message").to_owned())
-}
-
-impl Remote {
-    fn new(name: &str, prefix: &str) -> io::Result<Remote> {
-        if name.is_empty() {
-            return Err(io::Error::other("the name of a bucket is needed: s3://BUCKET/PREFIX"));
-        }
-        let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
-        let region = region.unwrap_or_else(|| "us-east-1".to_owned());
-        let service = variable("AWS_ENDPOINT_URL_S3").or_else(|| variable("AWS_ENDPOINT_URL"));
-        let (service, bucket_path) = match service {
-            Some(service) => (service.trim_end_matches('/').to_owned(), format!("/{}", encode(name, false))),
-            // Certificates do not cover names with dots.
-            None if name.contains('.') => (format!("https://s3.{region}.amazonaws.com"), format!("/{name}")),
-            None => (format!("https://{name}.s3.{region}.amazonaws.com"), String::new()),
-        };
-        let Some((_, host)) = service.split_once("://") else {
-            return Err(io::Error::other(format!(
-                "AWS_ENDPOINT_URL is no address such as https://s3.example.com: {service}"
-            )));
-        };
-        Ok(Remote {
-            caller: Caller::new(REQUESTS, variable("AWS_CA_BUNDLE"))?,
-            host: host.to_owned(),
-            path: format!("{bucket_path}/{}", encode(prefix, true)),
-            prefix: prefix.to_owned(),
-            bucket_path,
-            region,
-            shown: format!("s3://{name}/{prefix}"),
-            credentials: Mutex::default(),
-            service,
-        })
-    }
-
-    fn shown(&self, name: &str) -> PathBuf {
-        PathBuf::from(format!("{}{name}", self.shown))
-    }
-
-    fn credentials(&self) -> io::Result<Credentials> {
-        let mut found = lock(&self.credentials);
-        match &*found {
-            Some(credentials) if credentials.is_valid_at(now_ms()) => Ok(credentials.clone()),
-            _ => {
-                let new = Credentials::find(&self.caller).map_err(io::Error::other)?;
-                Ok(found.insert(new).clone())
-            }
-        }
-    }
-
-    /// Sends a request. `path` is encoded, `query` too, and in order.
-    fn call(&self, method: &str, path: &str, query: &str, body: &[u8]) -> io::Result<Answer> {
-        let body_sha256 = digits(&hash(body));
-        self.caller.call(|| {
-            let (credentials, date) = (self.credentials()?, compact(now_ms()));
-            let mut headers = vec![
-                ("host", self.host.clone()),
-                ("x-amz-content-sha256", body_sha256.clone()),
-                ("x-amz-date", date.clone()),
-            ];
-            headers.extend(credentials.token.clone().map(|token| ("x-amz-security-token", token)));
-            let signed = Signed { method, path, query, headers: &headers, body_sha256: &body_sha256 };
-            headers.push(("authorization", signed.authorization(&credentials, &self.region, &date)));
-            let question = if query.is_empty() { "" } else { "?" };
-            let request = Request::builder().method(method).uri(format!("{}{path}{question}{query}", self.service));
-            let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, value));
-            request.body(body).map_err(io::Error::other)
-        })
-    }
-
-    /// Sends a request about a file. Returns the answer, or None if there is no such file.
-    fn ask(&self, method: &str, name: &str, body: &[u8]) -> io::Result<Option<Answer>> {
-        let answer = self.call(method, &format!("{}{}", self.path, encode(name, true)), "", body)?;
-        if answer.is_success() {
-            return Ok(Some(answer));
-        }
-        match refusal(&answer) {
-            (code, _) if answer.status == StatusCode::NOT_FOUND && method != "PUT" && code != "NoSuchBucket" => {
-                Ok(None)
-            }
-            refusal => Err(self.failure(&answer, refusal)),
-        }
-    }
-
-    fn failure(&self, answer: &Answer, (code, message): (String, String)) -> io::Error {
-        let region = answer.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
-        let advice = match region {
-            Some(region) if region != self.region => {
-                format!(" (the bucket is in another region: set AWS_REGION={region})")
-            }
-            _ => String::new(),
-        };
-        io::Error::other(format!("{} {code} {message}{advice}", answer.status.as_str()))
-    }
-
-    fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
-        self.ask("PUT", name, bytes).map(drop).map_err(at("write", &self.shown(name)))
-    }
-
-    /// The files whose names begin so, and with `is_flat` the directories instead of the files in them.
-    fn list(&self, beginning: &str, is_flat: bool) -> io::Result<Vec<Listed>> {
-        let (mut found, mut next) = (Vec::new(), String::new());
-        loop {
-            let delimiter = if is_flat { "delimiter=%2F&" } else { "" };
-            let prefix = encode(&format!("{}{beginning}", self.prefix), false);
-            let query = format!("{next}{delimiter}list-type=2&prefix={prefix}");
-            let path = if self.bucket_path.is_empty() { "/" } else { &self.bucket_path };
-            let answer = self.call("GET", path, &query, &[])?;
-            if !answer.is_success() {
-                return Err(self.failure(&answer, refusal(&answer)));
-            }
-            if answer.body.len() > LISTING_BYTES_MAX {
-                return Err(io::Error::other("the service lists more than a thousand files at once"));
-            }
-            let body = String::from_utf8(answer.body).map_err(io::Error::other)?;
-            let document = Document::parse(&body).map_err(io::Error::other)?;
-            for element in document.root_element().children() {
-                let (tag, is_directory) = match element.tag_name().name() {
-                    "Contents" => ("Key", false),
-                    "CommonPrefixes" => ("Prefix", true),
-                    _ => continue,
-                };
-                let name = text(element, tag).and_then(|name| name.strip_prefix(&self.prefix));
-                let name = name.unwrap_or_default().trim_end_matches('/').to_owned();
-                let bytes = text(element, "Size").and_then(|size| size.parse().ok()).unwrap_or(0);
-                let changed_ms = text(element, "LastModified").and_then(parse_time).unwrap_or_else(now_ms);
-                if !name.is_empty() {
-                    found.push(Listed { name, bytes, is_directory, changed_ms });
-                }
-            }
-            match text(document.root_element(), "NextContinuationToken") {
-                Some(token) => next = format!("continuation-token={}&", encode(token, false)),
-                // Whoever removes files must know all that are needed.
-                None if text(document.root_element(), "IsTruncated") == Some("true") => {
-                    return Err(io::Error::other("the service lists only some of the files"));
-                }
-                None => break,
-            }
-        }
-        found.sort();
-        Ok(found)
-    }
-}
-
 impl Bucket {
     pub(crate) fn new(name: &str, prefix: &str) -> io::Result<Bucket> {
-        let remote = Arc::new(Remote::new(name, prefix)?);
+        let remote = Arc::new(Remote::new(name, prefix).map_err(|error| io::Error::other(format!("{error:#}")))?);
         Ok(Bucket { remote, running: Arc::default(), known: Mutex::default() })
     }
 
@@ -294,18 +111,16 @@ impl Files for Bucket {
         self.remote.shown(name)
     }
 
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
-        let answer = self.remote.ask("GET", name, &[]).map_err(at("read", &self.shown(name)))?;
-        Ok(answer.map(|answer| answer.body))
+    fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError> {
+        self.remote.get(name, bytes_max)
     }
 
     fn has(&self, name: &str) -> Result<bool, StoreError> {
         let directory = name.split('/').next().unwrap_or_default();
         let mut known = lock(&self.known);
         if !known.contains_key(directory) {
-            let files =
-                self.remote.list(&format!("{directory}/"), false).map_err(at("read", &self.shown(directory)))?;
-            known.insert(directory.to_owned(), files.into_iter().map(|file| file.name).collect());
+            let files = self.list_below(directory)?.into_iter().filter(|file| file.bytes > 0 && !file.is_cold);
+            known.insert(directory.to_owned(), files.map(|file| file.name).collect());
         }
         Ok(known[directory].contains(name))
     }
@@ -315,28 +130,28 @@ impl Files for Bucket {
             known.insert(name.to_owned());
         }
         let name = name.to_owned();
-        self.start(move |remote| remote.put(&name, &bytes))
+        self.start(move |remote| remote.put(&name, &bytes, &|_| {}))
     }
 
     fn sync(&self, _: &BTreeSet<String>) -> Result<(), StoreError> {
+        lock(&self.known).clear();
         self.running.wait_until_below(1)
     }
 
-    fn extend(&self, name: &str, whole: &[u8], _: usize) -> Result<(), StoreError> {
-        self.remote.put(name, whole)
+    fn append(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
+        self.remote.put(name, bytes, warn)
     }
 
-    fn extend_interval(&self) -> Duration {
-        EXTEND_INTERVAL
+    fn can_grow(&self) -> bool {
+        false
     }
 
     fn list(&self, directory: &str) -> Result<Vec<Listed>, StoreError> {
-        let beginning = if directory.is_empty() { String::new() } else { format!("{directory}/") };
-        self.remote.list(&beginning, true).map_err(at("read", &self.shown(directory)))
+        self.remote.list(directory, true)
     }
 
     fn list_below(&self, directory: &str) -> Result<Vec<Listed>, StoreError> {
-        self.remote.list(&format!("{directory}/"), false).map_err(at("read", &self.shown(directory)))
+        self.remote.list(directory, false)
     }
 
     /// There is nothing: a file exists completely or not at all.
@@ -346,7 +161,7 @@ impl Files for Bucket {
 
     fn remove(&self, name: &str) -> Result<(), StoreError> {
         let name = name.to_owned();
-        self.start(move |remote| remote.ask("DELETE", &name, &[]).map(drop).map_err(at("remove", &remote.shown(&name))))
+        self.start(move |remote| remote.delete(&name))
     }
 
     /// Writes its own claim before it looks at those of others. So of two processes at the same time, at least one sees the other.
@@ -359,7 +174,7 @@ impl Files for Bucket {
         };
         let name = format!("{CLAIMS}/{kind}-{:016x}", unique());
         let claimed = Claimed::new(self.remote.clone(), self.running.clone(), name.clone())?;
-        let claims = self.remote.list(&format!("{CLAIMS}/"), true).map_err(at("read", &self.shown(CLAIMS)))?;
+        let claims = self.list(CLAIMS)?;
         let now_ms = claims.iter().find(|claim| claim.name == name).map_or(0, |claim| claim.changed_ms);
         let conflicts = |claim: &Listed| {
             let is_recent = claim.changed_ms + CLAIM_MS_MAX > now_ms;
@@ -392,19 +207,19 @@ struct Claimed {
 impl Claimed {
     fn new(remote: Arc<Remote>, running: Arc<Running>, name: String) -> Result<Claimed, StoreError> {
         let renewed_ms = Arc::new(AtomicU64::new(now_ms()));
-        remote.put(&name, &[])?;
+        remote.put(&name, &[], &|_| {})?;
         let ((is_over, over), renewed) = (mpsc::channel(), renewed_ms.clone());
         let thread = thread::spawn(move || {
             while over.recv_timeout(CLAIM_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let begun_ms = now_ms();
                 if !is_recent(renewed.load(Ordering::Relaxed)) {
                     renewed.store(u64::MAX, Ordering::Relaxed);
-                } else if remote.put(&name, &[]).is_ok() {
+                } else if remote.put(&name, &[], &|_| {}).is_ok() && is_recent(renewed.load(Ordering::Relaxed)) {
                     renewed.store(begun_ms, Ordering::Relaxed);
                 }
             }
             // What is left is ignored after some minutes.
-            let _ = remote.ask("DELETE", &name, &[]);
+            let _ = remote.delete(&name);
         });
         Ok(Claimed { running, renewed_ms, is_over: Some(is_over), thread: Some(thread) })
     }
@@ -429,15 +244,5 @@ impl Drop for Claimed {
         if let Some(thread) = self.thread.take() {
             let _ = thread.join(); // it does not panic
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_written_without_separators() {
-        assert_eq!(compact(1_795_390_145_123), "20261122T232905Z");
     }
 }

@@ -1,0 +1,48 @@
+//! Frames: the pieces that a file of the archived log consists of.
+//!
+//! ```text
+//!  0        4        8                    16
+//! +--------+--------+--------------------+----------------------------------+
+//! | bytes  | CRC32C | covered until, ms  | entries, compressed by Zstandard |
+//! | of 4.. | of 8.. |                    |                                  |
+//! +--------+--------+--------------------+----------------------------------+
+//! ```
+//!
+//! All numbers are little-endian. Entries are records: the key is the index (u64, big endian), the value the payload of the log entry, empty for
+//! entries without effects.
+
+use std::io;
+
+use crate::compression::{UNPACKED_BYTES_MAX, pack, unpack};
+
+const HEADER_BYTES: usize = 8;
+
+/// A frame. With it, everything is archived that was acknowledged until `covered_ms`.
+pub(super) fn encode(covered_ms: u64, entries: &[u8]) -> io::Result<Vec<u8>> {
+    let (covered, packed) = (covered_ms.to_le_bytes(), pack(entries)?);
+    let length = u32::try_from(4 + covered.len() + packed.len()).expect("`pack` limits the size");
+    let crc = crc32c::crc32c_append(crc32c::crc32c(&covered), &packed);
+    Ok([&length.to_le_bytes()[..], &crc.to_le_bytes(), &covered, &packed].concat())
+}
+
+/// Takes the next frame from a file: the time that it covers, and its entries. None at the end, also if an interruption has left it incomplete.
+pub(super) fn next(file: &mut &[u8]) -> Result<Option<(u64, Vec<u8>)>, String> {
+    let Some((header, body)) = file.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
+    let [bytes, crc] = [0, 4].map(|at| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes")));
+    let incomplete = || if is_whole(body, crc) { Err("a frame has a wrong length".to_owned()) } else { Ok(None) };
+    let Some((frame, rest)) = body.split_at_checked((bytes as usize).saturating_sub(4)) else { return incomplete() };
+    let Some((covered, entries)) = frame.split_first_chunk::<8>() else { return incomplete() };
+    if crc32c::crc32c(frame) != crc {
+        // After a loss of power, the last one may have its length, but not its content.
+        return if rest.is_empty() { incomplete() } else { Err("a frame does not match its checksum".to_owned()) };
+    }
+    *file = rest;
+    let records = unpack(entries, UNPACKED_BYTES_MAX).map_err(|error| error.to_string())?;
+    Ok(Some((u64::from_le_bytes(*covered), records)))
+}
+
+/// Whether a whole frame and more follow a header, whatever length it gives. Compressed data shows by itself where it ends.
+fn is_whole(body: &[u8], crc: u32) -> bool {
+    let packed = body.get(8..).and_then(|packed| zstd::zstd_safe::find_frame_compressed_size(packed).ok());
+    packed.is_some_and(|packed| 8 + packed < body.len() && crc32c::crc32c(&body[..8 + packed]) == crc)
+}

@@ -1,0 +1,219 @@
+//! Reads the archived log: to replay it, to find how far it reaches, to check it, and to remove what no backup needs.
+
+use std::collections::{BTreeMap, HashSet};
+use std::ops::ControlFlow;
+
+use dstore_storage::snapshot::Records;
+
+use super::file::{End, LOG, LogFile, directory};
+use super::frame;
+use crate::ahead::files_in_order;
+use crate::compression::FILE_BYTES_MAX;
+use crate::error::StoreError;
+use crate::files::now_ms;
+use crate::manifest::{Manifest, RangeBackup};
+use crate::store::Store;
+
+/// A process that archives writes at least every few seconds. If it did not for so long, it has ended.
+const ABANDONED_AFTER_MS: u64 = 60 * 60_000;
+
+/// How far the log behind a backup goes.
+struct Reach<'a> {
+    end: End,
+    /// The file behind the first gap, and whether its writer has files before the gap too.
+    gap: Option<(&'a LogFile, bool)>,
+}
+
+fn reach<'a>(files: &'a [LogFile], ends: &[End], index: u64) -> Reach<'a> {
+    let (mut end, mut writers) = (End { last: index, covered_ms: 0 }, HashSet::new());
+    for (file, own) in files.iter().zip(ends).filter(|(_, own)| own.last >= index) {
+        let has_earlier = !writers.insert(file.writer);
+        if file.after > end.last {
+            return Reach { end, gap: Some((file, has_earlier)) };
+        }
+        end = End { last: end.last.max(own.last), covered_ms: end.covered_ms.max(own.covered_ms) };
+    }
+    Reach { end, gap: None }
+}
+
+/// The indexes of the backups, by the directory of their log.
+fn indexes(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for backup in backups {
+        for range in &backup.ranges {
+            found.entry(directory(&backup.cluster, range.range)).or_default().push(range.index);
+        }
+    }
+    found
+}
+
+impl Store {
+    /// Passes the archived log entries that follow a backup to `take`, in order, until it breaks, or everything is there that was acknowledged
+    /// until a date. Returns the date until which everything is archived, in milliseconds; 0 if nothing is.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read, entries are missing between others, or `take` has failed.
+    pub fn read_log<E: From<StoreError>>(
+        &self,
+        (manifest, range): (&Manifest, &RangeBackup),
+        until_ms: u64,
+        mut take: impl FnMut(&[u8]) -> Result<ControlFlow<()>, E>,
+    ) -> Result<u64, E> {
+        let mut files = LogFile::list(self.files(), &directory(&manifest.cluster, range.range))?;
+        files.retain(|file| !file.is_spare(range.index));
+        let mut end = End { last: range.index, covered_ms: 0 };
+        self.each_file(&files, |file, content| {
+            if file.after > end.last {
+                return Err(E::from(self.gap(end, file)));
+            }
+            let flow = self.each_frame(file, &content, |covered_ms, entries| {
+                end.covered_ms = end.covered_ms.max(covered_ms);
+                for (index, payload) in entries {
+                    // Two processes may have archived the same entries.
+                    if index > end.last {
+                        end.last = index;
+                        if take(payload)?.is_break() {
+                            return Ok(ControlFlow::Break(()));
+                        }
+                    }
+                }
+                Ok::<_, E>(if end.covered_ms >= until_ms { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+            })?;
+            Ok(flow.map_continue(drop))
+        })?;
+        Ok(end.covered_ms)
+    }
+
+    /// For each backup, the time until which the log behind it is archived, in milliseconds; 0 if none is. It trusts the names of files, and
+    /// reads at most the last one of each writer.
+    ///
+    /// # Errors
+    ///
+    /// The log cannot be read.
+    pub fn archived_until(&self, backups: &[Manifest]) -> Result<Vec<u64>, StoreError> {
+        let mut until = BTreeMap::new();
+        for (directory, indexes) in indexes(backups) {
+            let files = LogFile::list(self.files(), &directory)?;
+            let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| End { last, covered_ms: 0 })) {
+                Some(end) => Ok(end),
+                None => self.end_of(file, &self.fetch(file, FILE_BYTES_MAX)?),
+            };
+            let ends = files.iter().map(end).collect::<Result<Vec<_>, _>>()?;
+            for index in indexes {
+                until.insert((directory.clone(), index), reach(&files, &ends, index).end.covered_ms);
+            }
+        }
+        let of = |backup: &Manifest| {
+            backup.ranges.iter().map(|range| until[&(directory(&backup.cluster, range.range), range.index)]).min()
+        };
+        Ok(backups.iter().map(|backup| of(backup).unwrap_or(0)).collect())
+    }
+
+    /// Reads all files of the archived logs, and checks that none is missing behind these backups. Returns their number.
+    pub(crate) fn verify_logs(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
+        let (mut indexes, mut count) = (indexes(backups), 0);
+        for directory in self.log_directories()? {
+            let (files, mut ends) = (LogFile::list(self.files(), &directory)?, Vec::new());
+            self.each_file(&files, |file, content| {
+                ends.push(self.end_of(file, &content)?);
+                Ok::<_, StoreError>(ControlFlow::Continue(()))
+            })?;
+            let indexes = indexes.remove(&directory).unwrap_or_default();
+            for index in &indexes {
+                // A gap between two runs is no damage: the second one begins with a backup.
+                if let Reach { end, gap: Some((file, is_within_run)) } = reach(&files, &ends, *index)
+                    && (is_within_run || indexes.iter().all(|index| *index < file.after))
+                {
+                    return Err(self.gap(end, file));
+                }
+            }
+            count += files.len();
+        }
+        Ok(count)
+    }
+
+    /// Removes archived entries that no backup needs.
+    pub(crate) fn thin_log(&self, backups: &[Manifest]) -> Result<(), StoreError> {
+        let mut indexes = indexes(backups);
+        for directory in self.log_directories()? {
+            // The log of a cluster without a backup is not needed.
+            let index = indexes.remove(&directory).into_iter().flatten().min().unwrap_or(u64::MAX);
+            for file in LogFile::list(self.files(), &directory)? {
+                // Only its content tells where the last file of a writer ends.
+                let is_abandoned = (file.end, file.next_after) == (None, None)
+                    && file.listed.changed_ms + ABANDONED_AFTER_MS < now_ms();
+                if file.is_spare(index)
+                    || is_abandoned && self.end_of(&file, &self.fetch(&file, FILE_BYTES_MAX)?)?.last < index
+                {
+                    self.check_claim()?;
+                    self.files().remove(&file.listed.name)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn log_directories(&self) -> Result<Vec<String>, StoreError> {
+        let below = |name: &str| Ok(self.files().list(name)?.into_iter().filter(|listed| listed.is_directory));
+        let mut found = Vec::new();
+        for cluster in below(LOG)? {
+            found.extend(below(&cluster.name)?.map(|range| range.name));
+        }
+        Ok(found)
+    }
+
+    fn gap(&self, End { last, covered_ms }: End, next: &LogFile) -> StoreError {
+        StoreError::NotArchived { last, covered_ms, after: next.after, path: self.files().shown(&next.listed.name) }
+    }
+
+    /// The content of a file. It was listed, so it must exist.
+    fn fetch(&self, file: &LogFile, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
+        let (name, bytes) = (&file.listed.name, file.listed.bytes);
+        let content = self.read_file(name, if file.end.is_some() { bytes.min(bytes_max) } else { bytes_max })?;
+        if (content.len() as u64) < bytes {
+            return Err(self.damaged(name, format!("only {} of its {bytes} bytes were read", content.len())));
+        }
+        Ok(content)
+    }
+
+    fn each_file<E: From<StoreError>>(
+        &self,
+        files: &[LogFile],
+        take: impl FnMut(&LogFile, Vec<u8>) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        files_in_order(files, FILE_BYTES_MAX, |file, bytes_max| self.fetch(file, bytes_max), take)
+    }
+
+    /// Checks the frames of a file, and passes the time and the entries of each to `take`. Returns the file's end, unless `take` breaks.
+    fn each_frame<E: From<StoreError>>(
+        &self,
+        file: &LogFile,
+        mut content: &[u8],
+        mut take: impl FnMut(u64, &mut dyn Iterator<Item = (u64, &[u8])>) -> Result<ControlFlow<()>, E>,
+    ) -> Result<ControlFlow<(), End>, E> {
+        let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
+        let mut end = End { last: file.after, covered_ms: 0 };
+        while let Some((covered_ms, entries)) = frame::next(&mut content).map_err(damaged)? {
+            let first = end.last.saturating_add(1);
+            for (key, _) in Records::parse(&entries).map_err(damaged)? {
+                let next = end.last.checked_add(1).filter(|next| key == next.to_be_bytes());
+                end.last = next.ok_or_else(|| damaged(format!("the entry behind entry {} is missing", end.last)))?;
+            }
+            end.covered_ms = end.covered_ms.max(covered_ms);
+            let payloads = Records::parse(&entries).map_err(damaged)?.map(|(_, payload)| payload);
+            if take(covered_ms, &mut (first..=end.last).zip(payloads))?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        if file.end.is_some_and(|named| named != end) {
+            return Err(damaged("it does not end where its name says".to_owned()));
+        }
+        Ok(ControlFlow::Continue(end))
+    }
+
+    fn end_of(&self, file: &LogFile, content: &[u8]) -> Result<End, StoreError> {
+        let flow = self.each_frame(file, content, |_, _| Ok::<_, StoreError>(ControlFlow::Continue(())))?;
+        Ok(flow.continue_value().expect("nothing breaks"))
+    }
+}

@@ -1,0 +1,83 @@
+//! [`Uploads`]: files of the log that wait for the bucket.
+//!
+//! A thread uploads them in order, and repeats each until it is stored. So the archive never has a gap, and the cluster's log is still read during
+//! an outage. A repeated upload has the same name and bytes, so it does no harm if the first one arrived after all.
+
+use std::sync::mpsc::{self, Sender};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use crate::files::{Files, lock};
+
+/// Pause after the bucket's own retries have failed, or it has refused the file.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How far an archive is stored.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stored {
+    /// Everything is stored that was acknowledged until this time.
+    pub(crate) covered_ms: u64,
+    /// Memory of the files that wait.
+    pub(crate) backlog_bytes: usize,
+    /// Why the first of them is not stored yet.
+    pub(crate) failure: Option<String>,
+    /// How often the bucket's own retries have failed for it.
+    pub(crate) failures: u64,
+}
+
+#[derive(Debug)]
+struct Upload {
+    name: String,
+    content: Vec<u8>,
+    covered_ms: u64,
+}
+
+impl Upload {
+    fn bytes(&self) -> usize {
+        size_of::<Upload>() + self.name.capacity() + self.content.capacity()
+    }
+}
+
+/// See the [module](self). When it is dropped, the thread ends at the next failure or with the last file.
+#[derive(Debug)]
+pub(super) struct Uploads {
+    queue: Sender<Upload>,
+    stored: Arc<Mutex<Stored>>,
+}
+
+impl Uploads {
+    pub(super) fn start(files: Arc<dyn Files>) -> Uploads {
+        let ((queue, waiting), stored) = (mpsc::channel::<Upload>(), Arc::<Mutex<Stored>>::default());
+        let uploads = Uploads { queue, stored: stored.clone() };
+        thread::spawn(move || {
+            let warn = |why| lock(&stored).failure = Some(why);
+            for upload in waiting {
+                while let Err(error) = files.append(&upload.name, &upload.content, &warn) {
+                    if Arc::strong_count(&stored) == 1 {
+                        return;
+                    }
+                    warn(error.to_string());
+                    lock(&stored).failures += 1;
+                    thread::sleep(RETRY_INTERVAL);
+                }
+                let mut stored = lock(&stored);
+                let backlog_bytes = stored.backlog_bytes - upload.bytes();
+                *stored = Stored { covered_ms: upload.covered_ms, backlog_bytes, ..Stored::default() };
+            }
+        });
+        uploads
+    }
+
+    /// Adds a file. The caller bounds the backlog.
+    pub(super) fn push(&self, name: String, mut content: Vec<u8>, covered_ms: u64) {
+        content.shrink_to_fit();
+        let upload = Upload { name, content, covered_ms };
+        lock(&self.stored).backlog_bytes += upload.bytes();
+        self.queue.send(upload).expect("the thread runs as long as the queue exists");
+    }
+
+    pub(super) fn stored(&self) -> Stored {
+        lock(&self.stored).clone()
+    }
+}

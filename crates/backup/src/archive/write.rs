@@ -1,0 +1,94 @@
+//! [`Archive`]: appends to the archived log of a range.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::file::{End, directory, name};
+use super::frame;
+use super::upload::{Stored, Uploads};
+use crate::error::{StoreError, at};
+use crate::files::{Files, unique};
+
+/// A file is followed by another one from this size on.
+const FILE_BYTES: usize = 4 << 20;
+/// A bucket gets a smaller file after this time. Each request costs money.
+const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct Archive {
+    files: Arc<dyn Files>,
+    directory: String,
+    writer: u64,
+    /// The newest file: the index behind which it begins, its size and its end.
+    after: u64,
+    bytes: usize,
+    end: End,
+    /// None in a directory, where each frame is written at once.
+    batch: Option<Batch>,
+}
+
+/// The frames for the next file in a bucket.
+#[derive(Debug)]
+struct Batch {
+    frames: Vec<u8>,
+    due: Instant,
+    uploads: Uploads,
+}
+
+impl Archive {
+    /// The archive of a range behind the entry `after`. Nothing is written yet.
+    pub(crate) fn new(files: Arc<dyn Files>, cluster: &str, range: u64, after: u64) -> Archive {
+        let batch = || Batch { frames: Vec::new(), due: Instant::now(), uploads: Uploads::start(files.clone()) };
+        let (batch, end) = ((!files.can_grow()).then(batch), End { last: after, covered_ms: 0 });
+        Archive { files, directory: directory(cluster, range), writer: unique(), after, bytes: 0, end, batch }
+    }
+
+    /// The last entry that was added.
+    pub(crate) fn last(&self) -> u64 {
+        self.end.last
+    }
+
+    /// The latest time that was added.
+    pub(crate) fn covered_ms(&self) -> u64 {
+        self.end.covered_ms
+    }
+
+    /// Adds the next entries, up to `last`. With them, everything is archived that was acknowledged until `covered_ms`.
+    pub(crate) fn append(&mut self, last: u64, covered_ms: u64, entries: &[u8]) -> Result<(), StoreError> {
+        // The clocks of nodes differ.
+        let covered_ms = covered_ms.max(self.end.covered_ms);
+        let frame = frame::encode(covered_ms, entries).map_err(at("write", &self.files.shown(&self.directory)))?;
+        match &mut self.batch {
+            Some(batch) => batch.frames.extend_from_slice(&frame),
+            None => self.files.append(&name(&self.directory, self.after, self.writer, None), &frame, &|_| {})?,
+        }
+        (self.bytes, self.end) = (self.bytes + frame.len(), End { last, covered_ms });
+        if self.bytes >= FILE_BYTES {
+            self.flush();
+            (self.after, self.bytes) = (last, 0);
+        }
+        Ok(())
+    }
+
+    /// Whether it is time for [`Archive::flush`].
+    pub(crate) fn is_due(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| Instant::now() >= batch.due)
+    }
+
+    /// Begins to upload what was added.
+    pub(crate) fn flush(&mut self) {
+        let Some(batch) = self.batch.as_mut().filter(|batch| !batch.frames.is_empty()) else { return };
+        let name = name(&self.directory, self.after, self.writer, Some(self.end));
+        batch.uploads.push(name, std::mem::take(&mut batch.frames), self.end.covered_ms);
+        batch.due = Instant::now() + UPLOAD_INTERVAL;
+        (self.after, self.bytes) = (self.end.last, 0);
+    }
+
+    pub(crate) fn stored(&self) -> Stored {
+        match &self.batch {
+            Some(batch) => batch.uploads.stored(),
+            None => Stored { covered_ms: self.end.covered_ms, ..Stored::default() },
+        }
+    }
+}

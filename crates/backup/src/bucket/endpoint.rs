@@ -1,0 +1,96 @@
+//! [`Endpoint`]: where a bucket is, by the variables and the profile that Amazon's tools use.
+
+use anyhow::{Context as _, ensure};
+use futures_executor::block_on;
+use percent_encoding::utf8_percent_encode;
+use reqsign_aws_v4::constants::AWS_URI_ENCODE_SET;
+use reqsign_aws_v4::{Profile, SharedConfig};
+use reqsign_core::Context;
+use ureq::http::Uri;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    /// The URL of the bucket, without a slash at its end.
+    pub(super) url: String,
+    pub(super) region: String,
+    /// The file with the CAs to trust.
+    pub(super) ca_bundle: Option<String>,
+}
+
+/// Encodes a segment of a path, or a value in a query.
+pub(super) fn encode(text: &str) -> String {
+    utf8_percent_encode(text, &AWS_URI_ENCODE_SET).to_string()
+}
+
+impl Endpoint {
+    pub(super) fn find(context: &Context, bucket: &str) -> anyhow::Result<Endpoint> {
+        ensure!(!bucket.is_empty(), "the name of a bucket is needed: s3://BUCKET/PREFIX");
+        let profile = block_on(SharedConfig::new().load(context)).context("~/.aws/config or ~/.aws/credentials")?;
+        let (bucket, region) = (encode(bucket), profile.region().unwrap_or("us-east-1").to_owned());
+        let service = context.env_var("AWS_ENDPOINT_URL_S3").or_else(|| context.env_var("AWS_ENDPOINT_URL"));
+        let service = service.or_else(|| of_services(context, &profile));
+        let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+        let url = match service.as_deref().or(profile.endpoint_url()) {
+            Some(service) => {
+                let is_url = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+                ensure!(
+                    service.parse().is_ok_and(is_url) && !service.contains(['?', '#']),
+                    "AWS_ENDPOINT_URL is no address such as https://s3.example.com: {service}"
+                );
+                format!("{}/{bucket}", service.trim_end_matches('/'))
+            }
+            // Certificates do not cover names with dots.
+            None if bucket.contains('.') => format!("https://s3.{region}.{domain}/{bucket}"),
+            None => format!("https://{bucket}.s3.{region}.{domain}"),
+        };
+        let ca_bundle = context.env_var("AWS_CA_BUNDLE").or_else(|| profile.get("ca_bundle").map(str::to_owned));
+        Ok(Endpoint { url, region, ca_bundle })
+    }
+}
+
+/// The `endpoint_url` for S3 in the profile's `[services NAME]`. The library reads that section only for STS.
+fn of_services(context: &Context, profile: &Profile) -> Option<String> {
+    let header = format!("[services {}]", profile.get("services")?);
+    let path = context.env_var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());
+    let text = block_on(context.file_read_as_string(&context.expand_home_dir(&path)?)).ok()?;
+    let section = text.lines().skip_while(|line| *line != header).skip(1).take_while(|line| !line.starts_with('['));
+    let below = section.filter_map(|line| line.split_once('=')).skip_while(|(name, _)| name.trim_end() != "s3").skip(1);
+    let mut nested = below.take_while(|(name, _)| name.starts_with(' '));
+    nested.find(|(name, _)| name.trim() == "endpoint_url").map(|(_, url)| url.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::host::context;
+    use super::*;
+
+    #[test]
+    fn variables_come_before_the_profile() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let config = "\u{feff}[default]\r\n  # mine\r\n  output = json\r\n  region = eu-west-1\r\n\
+                      [profile own]\ns3 =\n  region = nested\nendpoint_url = http://own.example/s3/\n\
+                      [profile each]\nservices = list\nendpoint_url = http://other.example\n\
+                      [services list]\nsts =\n  endpoint_url = http://sts.example\ns3 =\n  endpoint_url = http://s3.example\n";
+        std::fs::write(&file, config).unwrap();
+        let find = |bucket, variables: &[(&str, &str)]| {
+            let variables = [variables, &[("AWS_CONFIG_FILE", file.path().to_str().unwrap())]].concat();
+            let variables = variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+            Endpoint::find(&context(variables.collect()), bucket).map(|found| found.url)
+        };
+        assert_eq!(find("b", &[]).unwrap(), "https://b.s3.eu-west-1.amazonaws.com");
+        assert_eq!(find("a.b", &[("AWS_REGION", "cn-north-1")]).unwrap(), "https://s3.cn-north-1.amazonaws.com.cn/a.b");
+        assert_eq!(find("b", &[("AWS_PROFILE", "own")]).unwrap(), "http://own.example/s3/b");
+        assert_eq!(find("b", &[("AWS_PROFILE", "each")]).unwrap(), "http://s3.example/b");
+        let both = [("AWS_PROFILE", "each"), ("AWS_ENDPOINT_URL", "http://set.example")];
+        assert_eq!(find("b", &both).unwrap(), "http://set.example/b");
+        for wrong in ["s3.example:9000", "ftp://s3.example", "http://s3.example/?x"] {
+            assert!(find("b", &[("AWS_ENDPOINT_URL", wrong)]).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_letter_is_encoded() {
+        assert_eq!(encode("a/b c+ü~"), "a%2Fb%20c%2B%C3%BC~");
+    }
+}

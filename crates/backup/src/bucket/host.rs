@@ -1,0 +1,110 @@
+//! What `reqsign` needs of this machine: variables, files, programs, hashes and HTTP.
+//!
+//! Its traits are asynchronous. These implementations block, so no runtime is needed.
+
+use std::collections::HashMap;
+use std::env;
+use std::fs::File;
+use std::io::Read;
+use std::process::{Command, Stdio};
+
+use bytes::Bytes;
+use hmac::{Hmac, KeyInit, Mac};
+use reqsign_core::crypto::CryptoProvider;
+use reqsign_core::{CommandExecute, CommandOutput, Context, FileRead, HttpSend, Result, StaticEnv};
+use sha1::{Digest, Sha1};
+use sha2::Sha256;
+use ureq::http::{Request, Response};
+
+use super::http::{Http, MESSAGE_BYTES_MAX};
+use crate::hash::hash;
+
+/// So much is read of a file with profiles or a token.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
+#[derive(Debug)]
+struct Host;
+
+/// The variables of this process. An empty one counts as not set.
+pub(super) fn variables() -> HashMap<String, String> {
+    let all = env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    all.map(|(name, value)| (name, value.trim().to_owned())).filter(|(_, value)| !value.is_empty()).collect()
+}
+
+/// A context with these variables. It has no HTTP client yet, since the profile names the CAs for that.
+pub(super) fn context(variables: HashMap<String, String>) -> Context {
+    let env = StaticEnv { home_dir: variables.get("HOME").map(Into::into), envs: variables };
+    Context::new().with_env(env).with_file_read(Host).with_command_execute(Host).with_crypto(Host)
+}
+
+/// Removes a BOM, CRs and comments. In a file of profiles, also stray lines and indentation that nests nothing: the library would join such
+/// lines to their neighbours.
+fn normalize(text: &str) -> String {
+    let mut out = String::new();
+    // The indentation of a line such as `s3 =`, while its nested settings follow.
+    let mut parent = None;
+    let lines = text.trim_start_matches('\u{feff}').lines();
+    let has_profiles = lines.clone().any(|line| line.trim_start().starts_with('['));
+    for line in lines {
+        let (indentation, line) = (line.len() - line.trim_start().len(), line.trim());
+        let is_stray = has_profiles && !line.starts_with('[') && !line.contains('=');
+        if is_stray || line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+        if parent.is_some_and(|parent| indentation > parent) {
+            out.push(' ');
+        } else {
+            parent = matches!(line.split_once('='), Some((_, ""))).then_some(indentation);
+        }
+        out.extend([line, "\n"]);
+    }
+    out
+}
+
+impl FileRead for Host {
+    async fn file_read(&self, path: &str) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(normalize(&String::from_utf8_lossy(&bytes)).into_bytes())
+    }
+}
+
+impl CommandExecute for Host {
+    async fn command_execute(&self, program: &str, arguments: &[&str]) -> Result<CommandOutput> {
+        let mut child = Command::new(program).args(arguments).stdout(Stdio::piped()).spawn()?;
+        let mut stdout = Vec::new();
+        let read = child.stdout.take().expect("it is piped").take(MESSAGE_BYTES_MAX).read_to_end(&mut stdout);
+        let status = child.wait()?.code().unwrap_or(-1);
+        read?;
+        Ok(CommandOutput { status, stdout, stderr: Vec::new() })
+    }
+}
+
+impl CryptoProvider for Host {
+    fn sha1(&self, input: &[u8]) -> Result<[u8; 20]> {
+        Ok(Sha1::digest(input).into())
+    }
+
+    fn sha256(&self, input: &[u8]) -> Result<[u8; 32]> {
+        Ok(hash(input))
+    }
+
+    fn hmac_sha1(&self, key: &[u8], input: &[u8]) -> Result<[u8; 20]> {
+        let mac = Hmac::<Sha1>::new_from_slice(key).expect("keys have any length");
+        Ok(mac.chain_update(input).finalize().into_bytes().into())
+    }
+
+    fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> Result<[u8; 32]> {
+        let mac = Hmac::<Sha256>::new_from_slice(key).expect("keys have any length");
+        Ok(mac.chain_update(input).finalize().into_bytes().into())
+    }
+}
+
+impl HttpSend for Http {
+    async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
+        let (head, body) = request.into_parts();
+        let answer = self.send(Request::from_parts(head, &body[..]), MESSAGE_BYTES_MAX)?;
+        // Tokens and names of roles become parts of the next request.
+        Ok(answer.map(|body| Bytes::copy_from_slice(body.trim_ascii())))
+    }
+}

@@ -1,0 +1,246 @@
+//! [`Remote`]: the four requests to a bucket. Each is signed, checked, and sent again if that may help.
+//!
+//! A status of 200 proves nothing: the body may be an error, or come from something that is no bucket.
+
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use backon::{BlockingRetryable, ExponentialBuilder};
+use futures_executor::block_on;
+use md5::{Digest, Md5};
+use reqsign_aws_v4::RequestSigner;
+use reqsign_core::hash::base64_encode;
+use reqsign_core::time::Timestamp;
+use reqsign_core::{Context, SignRequest};
+use ureq::http::{Method, Request};
+
+use super::credentials::Credentials;
+use super::endpoint::{Endpoint, encode};
+use super::host;
+use super::http::{Answer, Http};
+use super::providers::Providers;
+use super::xml::{Listing, PAGE_BYTES_MAX, Page, Refusal};
+use crate::error::{StoreError, at};
+use crate::files::{Listed, lock};
+use crate::hash::{digits, hash};
+
+/// Time after which a request is not sent again.
+const RETRIES_FOR: Duration = Duration::from_secs(60);
+/// Pauses between attempts. Jitter adds up to as much again.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+const BACKOFF_MAX: Duration = Duration::from_secs(3);
+/// Errors that new credentials may cure.
+const KEY_CODES: [&str; 5] =
+    ["ExpiredToken", "InvalidAccessKeyId", "InvalidToken", "SignatureDoesNotMatch", "TokenRefreshRequired"];
+/// Transient errors that have a status of 4xx.
+const TRANSIENT_CODES: [&str; 5] =
+    ["BadDigest", "IncompleteBody", "OperationAborted", "RequestTimeout", "XAmzContentSHA256Mismatch"];
+
+/// Why an attempt has failed.
+#[derive(Debug)]
+struct Failure {
+    error: io::Error,
+    is_transient: bool,
+}
+
+impl Failure {
+    fn transient(why: &str) -> Failure {
+        Failure { error: io::Error::other(why), is_transient: true }
+    }
+}
+
+/// See the [module](self). Can be used from several threads.
+pub(super) struct Remote {
+    http: Http,
+    endpoint: Endpoint,
+    bucket: String,
+    prefix: String,
+    context: Context,
+    providers: Providers,
+    credentials: Mutex<Credentials>,
+    backoff: ExponentialBuilder,
+    /// Whether the service has answered yet. Until then, a wrong address or key is likelier than an outage, and is reported at once.
+    is_reached: AtomicBool,
+}
+
+/// The context has the variables, and so the secret key.
+impl std::fmt::Debug for Remote {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Remote").field("endpoint", &self.endpoint).finish_non_exhaustive()
+    }
+}
+
+impl Remote {
+    pub(super) fn new(bucket: &str, prefix: &str) -> anyhow::Result<Remote> {
+        let context = host::context(host::variables());
+        let endpoint = Endpoint::find(&context, bucket)?;
+        let http = Http::new(endpoint.ca_bundle.as_deref())?;
+        let attempts = context.env_var("AWS_MAX_ATTEMPTS").map_or(Ok(usize::MAX), |text| text.parse());
+        let retries = attempts.context("AWS_MAX_ATTEMPTS")?.saturating_sub(1);
+        let backoff = ExponentialBuilder::new().with_min_delay(BACKOFF_MIN).with_max_delay(BACKOFF_MAX);
+        Ok(Remote {
+            providers: Providers::new(&context, &http, &endpoint.region),
+            http,
+            endpoint,
+            bucket: bucket.to_owned(),
+            prefix: prefix.to_owned(),
+            context,
+            credentials: Mutex::default(),
+            backoff: backoff.with_jitter().with_max_times(retries),
+            is_reached: AtomicBool::new(false),
+        })
+    }
+
+    /// How messages name a file.
+    pub(super) fn shown(&self, name: &str) -> PathBuf {
+        PathBuf::from(format!("s3://{}/{}{name}", self.bucket, self.prefix))
+    }
+
+    /// The content of a file. None if there is none.
+    pub(super) fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError> {
+        self.retry(("read", name), &|_| {}, || self.get_once(name, bytes_max))
+    }
+
+    fn get_once(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Failure> {
+        Ok(found(self.send(Method::GET, &self.url(name), &[], bytes_max))?.map(Answer::into_body))
+    }
+
+    /// Writes a file. `warn` is told why an attempt is repeated.
+    pub(super) fn put(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
+        self.retry(("write", name), warn, || {
+            let answer = self.send(Method::PUT, &self.url(name), bytes, 0)?;
+            // That is how S3 confirms a file. After any other answer, the file is read back.
+            let is_confirmed = answer.headers().contains_key("etag") && answer.body().is_empty();
+            if is_confirmed || self.get_once(name, bytes.len() as u64)?.as_deref() == Some(bytes) {
+                return Ok(());
+            }
+            Err(Failure::transient("the service has accepted the file, but does not have it"))
+        })
+    }
+
+    pub(super) fn delete(&self, name: &str) -> Result<(), StoreError> {
+        self.retry(("remove", name), &|_| {}, || {
+            // A manifest that stayed would lose its chunks. S3 confirms with 204.
+            let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
+            if found(is_confirmed)? == Some(true) || self.page(name, "")?.lacks(name) {
+                return Ok(());
+            }
+            Err(Failure::transient("the service has kept the file"))
+        })
+    }
+
+    /// The files below a directory. With `is_flat`, its subdirectories stand for the files in them.
+    pub(super) fn list(&self, directory: &str, is_flat: bool) -> Result<Vec<Listed>, StoreError> {
+        let beginning = if directory.is_empty() { String::new() } else { format!("{directory}/") };
+        let delimiter = if is_flat { "delimiter=%2F&" } else { "" };
+        let (mut listing, mut query) = (Listing::default(), delimiter.to_owned());
+        loop {
+            let page = self.retry(("read", directory), &|_| {}, || self.page(&beginning, &query))?;
+            match listing.add(page).map_err(io::Error::other).map_err(at("read", &self.shown(directory)))? {
+                Some(token) => query = format!("continuation-token={}&{delimiter}", encode(&token)),
+                None => return Ok(listing.finish()),
+            }
+        }
+    }
+
+    fn page(&self, beginning: &str, query: &str) -> Result<Page, Failure> {
+        let (url, prefix) = (&self.endpoint.url, encode(&format!("{}{beginning}", self.prefix)));
+        // Where the host names the bucket, the URL has no path yet.
+        let root = if url.matches('/').count() == 2 { "/" } else { "" };
+        let answer =
+            self.send(Method::GET, &format!("{url}{root}?{query}list-type=2&prefix={prefix}"), &[], PAGE_BYTES_MAX)?;
+        Page::parse(answer.body(), &self.prefix, beginning).map_err(Failure::transient)
+    }
+
+    fn url(&self, name: &str) -> String {
+        format!("{}/{}", self.endpoint.url, encode(&format!("{}{name}", self.prefix)).replace("%2F", "/"))
+    }
+
+    fn retry<T>(
+        &self,
+        (verb, name): (&'static str, &str),
+        warn: &dyn Fn(String),
+        attempt: impl FnMut() -> Result<T, Failure>,
+    ) -> Result<T, StoreError> {
+        let (began, path) = (Instant::now(), self.shown(name));
+        let result = attempt
+            .retry(self.backoff)
+            .when(|failure| failure.is_transient && began.elapsed() < RETRIES_FOR)
+            .notify(|failure, _| warn(format!("cannot {verb} {}: {}", path.display(), failure.error)))
+            .call();
+        result.map_err(|Failure { error, is_transient }| {
+            if is_transient {
+                StoreError::Unavailable { verb, path, error }
+            } else {
+                StoreError::Io { verb, path, error }
+            }
+        })
+    }
+
+    /// Sends a request once. A missing file is [`ErrorKind::NotFound`].
+    fn send(&self, method: Method, url: &str, body: &[u8], bytes_max: u64) -> Result<Answer, Failure> {
+        use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, FileTooLarge, TimedOut, UnexpectedEof};
+        let was_reached = self.is_reached.load(Ordering::Relaxed);
+        let request = self.sign(method, url, body).map_err(|error| io::Error::other(format!("{error:#}")));
+        let answer = request.and_then(|request| self.http.send(request, bytes_max)).map_err(|error| {
+            let is_transient = match error.kind() {
+                BrokenPipe | ConnectionAborted | ConnectionReset | TimedOut | UnexpectedEof => true,
+                FileTooLarge => false,
+                _ => was_reached,
+            };
+            // A service that refuses a key may hang up before it has read the body, and then its answer is lost.
+            if matches!(error.kind(), BrokenPipe | ConnectionReset) {
+                lock(&self.credentials).handle_refusal();
+            }
+            Failure { error, is_transient }
+        })?;
+        self.is_reached.store(true, Ordering::Relaxed);
+        match Refusal::parse(answer.body()) {
+            None if answer.status().is_success() => Ok(answer),
+            refusal => Err(self.failure(&answer, refusal.unwrap_or_default(), was_reached)),
+        }
+    }
+
+    fn sign<'a>(&self, method: Method, url: &str, body: &'a [u8]) -> anyhow::Result<Request<&'a [u8]>> {
+        let mut request = Request::builder().uri(url).header("x-amz-content-sha256", digits(&hash(body)));
+        if method == Method::PUT {
+            // Object Lock demands a checksum. More services know this one than `x-amz-checksum-*`.
+            request = request.header("content-md5", base64_encode(&Md5::digest(body)));
+        }
+        let (mut head, body) = request.method(method).body(body)?.into_parts();
+        let credential = lock(&self.credentials).get(Timestamp::now(), || self.providers.find())?;
+        let signer = RequestSigner::new("s3", &self.endpoint.region);
+        block_on(signer.sign_request(&self.context, &mut head, Some(&credential), None))?;
+        Ok(Request::from_parts(head, body))
+    }
+
+    fn failure(&self, answer: &Answer, Refusal { code, message }: Refusal, was_reached: bool) -> Failure {
+        let (status, is_about_key) = (answer.status().as_u16(), KEY_CODES.contains(&&code[..]));
+        if is_about_key || matches!(status, 401 | 403) {
+            lock(&self.credentials).handle_refusal();
+        }
+        let is_transient = matches!(status, 200..300 | 408 | 429 | 500 | 502..)
+            || TRANSIENT_CODES.contains(&&code[..])
+            || is_about_key && was_reached;
+        let advice = match answer.headers().get("x-amz-bucket-region").and_then(|region| region.to_str().ok()) {
+            Some(region) if region != self.endpoint.region => {
+                format!(" (the bucket is in another region: set AWS_REGION={region})")
+            }
+            _ => String::new(),
+        };
+        let kind = if status == 404 && code != "NoSuchBucket" { ErrorKind::NotFound } else { ErrorKind::Other };
+        Failure { error: io::Error::new(kind, format!("{status} {code} {message}{advice}").trim_end()), is_transient }
+    }
+}
+
+/// None if the file is missing.
+fn found<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(failure) if failure.error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

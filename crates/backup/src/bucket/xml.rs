@@ -1,0 +1,168 @@
+//! The documents that a bucket sends: a [`Refusal`], and the pages of a [`Listing`].
+//!
+//! A listing decides what is restored and what is removed. So nothing else may pass for an empty or a shorter one.
+
+use std::collections::HashSet;
+
+use dstore_storage::date::parse_time;
+use roxmltree::{Document, Node, ParsingOptions};
+
+use super::http::MESSAGE_BYTES_MAX;
+use crate::files::{Listed, now_ms};
+use crate::hash::hash;
+
+/// Maximum size of a page, which has up to a thousand names of up to 1 KiB.
+pub(super) const PAGE_BYTES_MAX: u64 = 4 << 20;
+/// Maximum number of elements and texts in a document.
+const NODES_MAX: u32 = 200_000;
+/// Maximum memory of a listing: about four million files.
+const LISTING_BYTES_MAX: usize = 512 << 20;
+/// Maximum number of pages. Some may be empty, where a bucket has many delete markers.
+const PAGES_MAX: usize = 20_000;
+/// So much of a service's text is shown.
+const TEXT_CHARS_MAX: usize = 500;
+
+fn parse(body: &[u8]) -> Option<Document<'_>> {
+    // Amazon sends spaces to keep a connection open while it works.
+    let text = str::from_utf8(body.trim_ascii()).ok()?;
+    Document::parse_with_options(text, ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() }).ok()
+}
+
+/// The text of an element's child.
+fn text<'a>(element: Node<'a, '_>, name: &str) -> Option<&'a str> {
+    element.children().find(|child| child.tag_name().name() == name)?.text()
+}
+
+/// An `<Error>` document. It may come with any status, also with 200.
+#[derive(Debug, Default)]
+pub(super) struct Refusal {
+    pub(super) code: String,
+    pub(super) message: String,
+}
+
+impl Refusal {
+    /// None if the body is something else. No file of a store is XML.
+    pub(super) fn parse(body: &[u8]) -> Option<Refusal> {
+        let document = Some(body).filter(|body| body.len() as u64 <= MESSAGE_BYTES_MAX).and_then(parse)?;
+        let root = Some(document.root_element()).filter(|root| root.tag_name().name() == "Error")?;
+        let part = |name| {
+            text(root, name).unwrap_or_default().chars().filter(|c| !c.is_control()).take(TEXT_CHARS_MAX).collect()
+        };
+        Some(Refusal { code: part("Code"), message: part("Message") })
+    }
+}
+
+/// One answer to `ListObjectsV2`.
+#[derive(Debug)]
+pub(super) struct Page {
+    files: Vec<Listed>,
+    /// The continuation token.
+    next: Option<String>,
+}
+
+impl Page {
+    /// Parses a page of the names that begin with `prefix` and then `beginning`. They lose `prefix`.
+    pub(super) fn parse(body: &[u8], prefix: &str, beginning: &str) -> Result<Page, &'static str> {
+        let document = parse(body).filter(|document| document.root_element().tag_name().name().starts_with("List"));
+        let document = document.ok_or("the answer is no listing")?;
+        let (root, mut files) = (document.root_element(), Vec::new());
+        if root.tag_name().name() == "ListAllMyBucketsResult" {
+            return Err("the service lists buckets, not files");
+        }
+        for element in root.children() {
+            let (tag, is_directory) = match element.tag_name().name() {
+                "Contents" => ("Key", false),
+                "CommonPrefixes" => ("Prefix", true),
+                _ => continue,
+            };
+            let name = text(element, tag).and_then(|name| name.strip_prefix(prefix));
+            let name = name.filter(|name| name.starts_with(beginning)).ok_or("the service lists other files")?;
+            // Consoles and copying tools make empty objects that stand for folders.
+            if name.is_empty() || !is_directory && name.ends_with('/') {
+                continue;
+            }
+            files.push(Listed {
+                name: name.trim_end_matches('/').to_owned(),
+                bytes: text(element, "Size").and_then(|size| size.parse().ok()).unwrap_or(0),
+                is_directory,
+                is_cold: matches!(text(element, "StorageClass"), Some("GLACIER" | "DEEP_ARCHIVE")),
+                changed_ms: text(element, "LastModified").and_then(parse_time).unwrap_or_else(now_ms),
+            });
+        }
+        let next = text(root, "NextContinuationToken").map(str::to_owned);
+        if next.is_none() && text(root, "IsTruncated") == Some("true") {
+            return Err("the service lists only some of the files");
+        }
+        Ok(Page { files, next })
+    }
+
+    pub(super) fn lacks(&self, name: &str) -> bool {
+        self.files.iter().all(|file| file.name != name)
+    }
+}
+
+/// The pages so far.
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    files: Vec<Listed>,
+    bytes: usize,
+    /// Hashes of the tokens, and of the first file of each page. One that repeats shows a loop.
+    tokens: HashSet<[u8; 32]>,
+    firsts: HashSet<[u8; 32]>,
+}
+
+impl Listing {
+    /// Adds a page. Returns the token for the next one, if there is one.
+    pub(super) fn add(&mut self, page: Page) -> Result<Option<String>, &'static str> {
+        let first = page.files.iter().find(|file| !file.is_directory);
+        let repeats = first.is_some_and(|file| !self.firsts.insert(hash(file.name.as_bytes())))
+            || page.next.as_ref().is_some_and(|token| !self.tokens.insert(hash(token.as_bytes())));
+        if repeats || self.tokens.len() > PAGES_MAX {
+            return Err("the service's listing does not end");
+        }
+        self.bytes += page.files.iter().map(|file| size_of::<Listed>() + file.name.len()).sum::<usize>();
+        if self.bytes > LISTING_BYTES_MAX {
+            return Err("the service lists more files than fit into 512 MiB");
+        }
+        self.files.extend(page.files);
+        Ok(page.next)
+    }
+
+    /// All files, in order.
+    pub(super) fn finish(mut self) -> Vec<Listed> {
+        self.files.sort_unstable();
+        self.files
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn page(content: &str) -> Result<Page, &'static str> {
+        Page::parse(format!("<ListBucketResult>{content}</ListBucketResult>").as_bytes(), "p/", "log/")
+    }
+
+    #[test]
+    fn only_a_whole_listing_of_the_right_files_is_one() {
+        for body in ["", "<html/>", "<Error/>", "<ListAllMyBucketsResult/>", "<ListBucketResult><Contents>"] {
+            assert!(Page::parse(body.as_bytes(), "", "").is_err(), "{body}");
+        }
+        for content in ["<IsTruncated>true</IsTruncated>", "<Contents/>", "<Contents><Key>p/FORMAT</Key></Contents>"] {
+            assert!(page(content).is_err(), "{content}");
+        }
+        let files =
+            page("<Contents><Key>p/log/</Key></Contents><Contents><Key>p/log/a</Key></Contents>").unwrap().files;
+        assert_eq!(files.iter().map(|file| &file.name).collect::<Vec<_>>(), ["log/a"]);
+    }
+
+    #[test]
+    fn a_listing_is_bounded() {
+        let mut listing = Listing::default();
+        let refused =
+            (0..).find(|token: &usize| listing.add(Page { files: Vec::new(), next: Some(token.to_string()) }).is_err());
+        assert_eq!(refused, Some(PAGES_MAX));
+        let mut full = Listing { bytes: LISTING_BYTES_MAX, ..Listing::default() };
+        assert!(full.add(page("<Contents><Key>p/log/a</Key></Contents>").unwrap()).is_err());
+    }
+}

@@ -1,0 +1,52 @@
+//! Zstandard, with bounds on what is unpacked.
+
+use std::io::{self, Read};
+
+/// Zstandard's default: higher levels cost much time and save little.
+const LEVEL: i32 = 3;
+/// The decoder may keep 8 MiB of history. That level needs 2.
+const WINDOW_LOG_MAX: u32 = 23;
+/// Maximum size of a chunk, or of the entries of a frame. No log entry is larger.
+pub(crate) const UNPACKED_BYTES_MAX: u64 = 1 << 30;
+/// Maximum size of a file: as much that does not compress, behind a few MiB of other frames.
+pub(crate) const FILE_BYTES_MAX: u64 = UNPACKED_BYTES_MAX + (16 << 20);
+
+/// Compresses bytes. Refuses what could not be read again.
+pub(crate) fn pack(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    check_size(bytes.len() as u64, UNPACKED_BYTES_MAX)?;
+    zstd::bulk::compress(bytes, LEVEL)
+}
+
+pub(crate) fn unpack(packed: &[u8], bytes_max: u64) -> io::Result<Vec<u8>> {
+    check_size(zstd::zstd_safe::get_frame_content_size(packed).ok().flatten().unwrap_or(0), bytes_max)?;
+    let mut decoder = zstd::Decoder::with_buffer(packed)?;
+    decoder.window_log_max(WINDOW_LOG_MAX)?;
+    read_at_most(decoder, bytes_max)
+}
+
+/// Reads to the end. More than `bytes_max` is [`io::ErrorKind::FileTooLarge`].
+pub(crate) fn read_at_most(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    check_size(bytes.len() as u64, bytes_max).map(|()| bytes)
+}
+
+pub(crate) fn check_size(bytes: u64, bytes_max: u64) -> io::Result<()> {
+    if bytes > bytes_max {
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it has more than {bytes_max} bytes")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_more_is_unpacked_than_allowed() {
+        let packed = pack(&[0; 1000]).unwrap();
+        assert_eq!(unpack(&packed, 1000).unwrap(), [0; 1000]);
+        assert_eq!(unpack(&packed, 999).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        assert_eq!(unpack(&packed.repeat(1000), 5000).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+    }
+}
