@@ -248,6 +248,12 @@ impl Cluster {
         member.dstore = member.dstore.clone().flags(flags);
     }
 
+    /// Lets one node run another build of the program, from its next start on.
+    pub fn use_program(&mut self, node: usize, program: &Path) {
+        let member = &mut self.members[node];
+        member.dstore = member.dstore.clone().program(program);
+    }
+
     /// Adds a node that will join through the node `via`, without starting it. Returns its number. Works only on loopback.
     pub fn prepare_to_join(&mut self, via: usize) -> usize {
         let [address, peer] = free_ports(2)[..] else { panic!("two ports were asked for") };

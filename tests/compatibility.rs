@@ -1,0 +1,54 @@
+//! This build reads what every release stored, and offers what it offered. The docs name only what it offers.
+//!
+//! The checks are in `compatibility/`, because `scripts/record-release` runs the same code on a release. Its records are in `releases/`.
+
+#![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
+
+use std::path::Path;
+use std::process::Command;
+
+use dstore_testkit::process::{dstore_program, run};
+use dstore_testkit::scratch::Scratch;
+
+const HERE: &str = env!("CARGO_MANIFEST_DIR");
+
+fn check(name: &str, directory: &Path) {
+    let scratch = Scratch::new("compatibility");
+    let mut python = Command::new("python3");
+    python.arg(Path::new(HERE).join("compatibility/main.py")).arg(name);
+    run(python.arg(dstore_program()).arg(scratch.path()).arg(directory), b"");
+}
+
+fn check_every_release(name: &str) {
+    let entries = std::fs::read_dir(Path::new(HERE).join("releases")).unwrap();
+    let releases: Vec<_> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
+    assert!(!releases.is_empty(), "no release is recorded");
+    for release in releases {
+        check(name, &release);
+    }
+}
+
+#[test]
+fn the_data_directory_of_a_released_node_opens_whole() {
+    check_every_release("node");
+}
+
+#[test]
+fn the_data_directories_of_a_released_cluster_open_whole() {
+    check_every_release("cluster");
+}
+
+#[test]
+fn the_backups_and_the_archived_log_of_a_release_are_restored_whole() {
+    check_every_release("backup");
+}
+
+#[test]
+fn everything_that_a_release_offered_is_still_there() {
+    check_every_release("interface");
+}
+
+#[test]
+fn the_docs_name_only_flags_settings_and_metrics_that_exist() {
+    check("docs", &Path::new(HERE).join(".."));
+}

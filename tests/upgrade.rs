@@ -1,0 +1,149 @@
+//! Three nodes of the last release are upgraded one by one, under load. `make test-upgrade` runs this, with the release's program in
+//! `DSTORE_OLD_BIN`.
+//!
+//! In every mix of versions, each node leads once. So old nodes apply what new ones log and forward to them, and the other way round.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking, as tests do
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use dstore_e2e::connect;
+use dstore_e2e::recorder::Recorder;
+use dstore_e2e::retrier::Retriers;
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::process::{Dstore, SMALL, Server, dstore_program, run, run_to_end, until};
+use dstore_testkit::seed::seed;
+use redis::{Connection, cmd};
+
+/// Members that one round adds to each collection. They start in their head records, and outgrow them.
+const ROUND: usize = 10;
+
+/// Adds a member to a collection of each type, and a key.
+const ADD: &str = "local n, name = ARGV[1], 'member number ' .. ARGV[1]
+    redis.call('hset', 'hash', name, n) redis.call('rpush', 'list', n) redis.call('sadd', 'set', name)
+    redis.call('zadd', 'zset', n, n) redis.call('xadd', 'stream', n .. '-1', 'name', name)
+    redis.call('set', 'key:' .. redis.sha1hex(n), n, 'ex', 86400)";
+
+/// A connection to a database that the loads do not use.
+fn connect_apart(address: SocketAddr) -> Connection {
+    let mut connection = connect(address);
+    cmd("SELECT").arg(1).exec(&mut connection).unwrap();
+    connection
+}
+
+/// Data of every type, which grows during the upgrade.
+#[derive(Default)]
+struct Collections {
+    members: usize,
+}
+
+impl Collections {
+    fn grow(&mut self, address: SocketAddr) {
+        let mut connection = connect_apart(address);
+        for _ in 0..ROUND {
+            cmd("EVAL").arg(ADD).arg(0).arg(self.members).exec(&mut connection).unwrap();
+            self.members += 1;
+        }
+    }
+
+    fn assert_whole(&self, addresses: &[SocketAddr]) {
+        let mut connections: Vec<Connection> = addresses.iter().copied().map(connect_apart).collect();
+        let numbers: Vec<usize> = (0..self.members).collect();
+        for connection in &mut connections {
+            for (command, key) in [("LRANGE", "list"), ("ZRANGE", "zset")] {
+                assert_eq!(cmd(command).arg(key).arg(0).arg(-1).query::<Vec<usize>>(connection).unwrap(), numbers);
+            }
+            for words in [&["HVALS", "hash"][..], &["SMEMBERS", "set"], &["XRANGE", "stream", "-", "+"]] {
+                let members: Vec<redis::Value> = cmd(words[0]).arg(&words[1..]).query(connection).unwrap();
+                assert_eq!(members.len(), self.members, "{words:?}");
+            }
+        }
+        // Each step of the scan goes to another node, as behind a load balancer.
+        let (mut cursor, mut keys) = (0_u64, BTreeSet::new());
+        for step in 0.. {
+            assert!(step < 10 * self.members, "the scan does not end");
+            let connection = &mut connections[step % addresses.len()];
+            let found: Vec<String>;
+            (cursor, found) = cmd("SCAN").arg(cursor).arg("MATCH").arg("key:*").query(connection).unwrap();
+            keys.extend(found);
+            if cursor == 0 {
+                break;
+            }
+        }
+        assert_eq!(keys.len(), self.members, "the scan missed keys");
+    }
+}
+
+/// Makes `node` the leader, with the command of `program`.
+fn lead(cluster: &Cluster, node: usize, program: &Path) {
+    let mut transfer = Command::new(program);
+    transfer.args(["cluster", "transfer-leader", "--to", &cluster.id(node), "--peer", &cluster.peer(node).to_string()]);
+    transfer.arg("--cluster-secret-file").arg(cluster.scratch().path().join("secret"));
+    until("leadership is transferred", || {
+        (cluster.leader() == node || run_to_end(&mut transfer, b"").status.success()).then_some(())
+    });
+}
+
+/// Starts `backup --follow`, and waits until it archives the log.
+fn follow(cluster: &Cluster, program: &Path, backup: &Path) -> Server {
+    let nodes: Vec<String> = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
+    let mut command = Command::new(program);
+    command.arg("backup").arg(backup).args(["--follow", "--connect", &nodes.join(",")]);
+    let archives = |line: &str| line.contains("archiving").then(|| cluster.address(0));
+    Server::start(command, cluster.scratch(), "backup.stderr", archives).unwrap()
+}
+
+#[test]
+#[ignore = "needs the last release: `make test-upgrade`"]
+fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
+    let old = PathBuf::from(std::env::var_os("DSTORE_OLD_BIN").expect("DSTORE_OLD_BIN names the release's program"));
+    let new = dstore_program();
+    let mut cluster = Plan::new("upgrade").flags(&SMALL).program(&old).start();
+    let (nodes, addresses) = (cluster.living(), cluster.addresses(cluster.nodes()));
+    let backup = cluster.scratch().path().join("backup");
+    let archiver = follow(&cluster, &old, &backup);
+    let mut collections = Collections::default();
+    collections.grow(addresses[0]);
+    let retriers = Retriers::start(&cluster, 3, 100, seed());
+    let recorder = Recorder::start(&cluster, 1, seed());
+
+    // The first node goes back once: that works until the last one is upgraded.
+    for (node, program) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
+        assert_eq!(cluster.stop(node), Some(0), "{}", cluster.stderr(node));
+        retriers.wait_for(50);
+        cluster.use_program(node, program);
+        cluster.restart(node);
+        cluster.wait_caught_up(node);
+        print!("node {node} runs {}", run(Command::new(program).arg("--version"), b""));
+        for (leader, tool) in cluster.nodes().zip([&old, &new, &old]) {
+            run(Command::new(tool).args(["cluster", "status", "--node", &addresses[node].to_string(), "--wait"]), b"");
+            lead(&cluster, leader, tool);
+            recorder.wait_for_writes(&nodes, 20);
+            addresses.iter().for_each(|address| collections.grow(*address));
+            collections.assert_whole(&addresses);
+        }
+        cluster.check();
+    }
+
+    let verdict = recorder.finish(&cluster);
+    let outcome = retriers.finish(&cluster);
+    println!("history: {verdict}\nclients that retry once: {outcome}");
+    verdict.assert_clean();
+    outcome.assert_no_errors();
+
+    // The release's backup program has archived the whole upgrade.
+    assert_eq!(archiver.stop().code(), Some(0), "see backup.stderr");
+    let restored = cluster.scratch().path().join("restored");
+    run(Command::new(&new).arg("restore").arg(&backup).arg("--data-dir").arg(&restored), b"");
+    let restored = Dstore::on(&restored).start(cluster.scratch()).unwrap();
+    collections.assert_whole(&[restored.address()]);
+
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.wait_all_equal();
+    collections.assert_whole(&addresses);
+    print!("{}", cluster.check());
+}
