@@ -10,14 +10,20 @@ export CARGO_TARGET_DIR ?= $(CURDIR)/target
 endif
 
 BUILD_PACKAGES := g++ libclang-dev
-TEST_PACKAGES := git redis-server redis-tools python3 python3-venv iproute2 nftables chromium
+CHECK_PACKAGES := git redis-server redis-tools python3 python3-venv
+TEST_PACKAGES := $(CHECK_PACKAGES) iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
+.PHONY: lint check e2e test-upgrade check-packages
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
+	@echo "make fmt                  format Rust and Python"
+	@echo "make check                format, lints and the quick tests; make lint leaves the tests out"
+	@echo "make e2e TEST=name        build the server and run one end-to-end test"
 	@echo "make test                 format, lints, docs, and all tests"
+	@echo "make test-upgrade [OLD=PROGRAM]   upgrade three nodes of the last release one by one, under load"
 	@echo "make audit                known holes, licences and sources of the dependencies"
 	@echo "make fuzz [MINUTES=m] [TARGET=t]   look for inputs that break something, 5 minutes for each kind by default"
 	@echo "make test-power-loss      lose power 20 times in a row under write load"
@@ -57,6 +63,9 @@ packages:
 	@scripts/need $(BUILD_PACKAGES)
 	@scripts/rocksdb
 
+check-packages: packages
+	@scripts/need $(CHECK_PACKAGES)
+
 test-packages: packages
 	@scripts/need --index $(TEST_PACKAGES)
 
@@ -87,12 +96,32 @@ test-alerts:
 
 fmt:
 	cargo fmt --all
+	scripts/lint --fix
 
-test: test-packages
+# The format comes first: it needs nothing installed. Clippy also compiles `tests/releases`, which guards the libraries' public items.
+lint:
 	cargo fmt --all --check
+	@$(MAKE) --no-print-directory check-packages
+	scripts/lint
 	scripts/audit --offline
 	cargo clippy --locked --workspace --all-targets -- -D warnings
-	@scripts/tests
+
+check: lint
+	@scripts/count-skipped scripts/some-tests quick
+
+test: lint
+	@$(MAKE) --no-print-directory test-packages
+	@scripts/count-skipped scripts/tests
+
+# TEST is the name of a test in `tests/`, or a part of it. ARGS are flags of the test program, such as --nocapture.
+e2e: check-packages
+	@scripts/count-skipped scripts/some-tests e2e "$(TEST)" $(ARGS)
+
+# OLD is the program to upgrade from. Without it, the last release is built from git's history, once.
+LAST_RELEASE := ebbe970b
+test-upgrade: check-packages
+	@old=$$($(if $(OLD),realpath -e $(OLD),scripts/build-release $(LAST_RELEASE))) && \
+		DSTORE_OLD_BIN=$$old scripts/some-tests e2e upgrade:: --ignored --nocapture
 
 audit:
 	@scripts/audit

@@ -25,6 +25,7 @@ use dstore_testkit::namespaces::{Cut, Network};
 use dstore_testkit::powerloss::{Choose, Seeded, Style};
 use dstore_testkit::process::{Dstore, Refused, SMALL, run};
 use dstore_testkit::seed::{number, seed};
+use dstore_testkit::skipped::skipped;
 
 /// A small ballast: a power cut compares every file with its journal.
 const BALLAST: [&str; 2] = ["--ballast-bytes", "2MiB"];
@@ -157,7 +158,7 @@ fn a_leader_that_stood_still_for_ten_seconds_serves_nothing_stale() {
 fn a_leader_whose_packets_are_dropped_serves_nothing_stale() {
     let network = match Network::new(3) {
         Ok(network) => Arc::new(network),
-        Err(why) => return println!("SKIPPED, this machine or user cannot make network namespaces: {why}"),
+        Err(why) => return skipped(&format!("this machine or user cannot make network namespaces: {why}")),
     };
     let cluster = plan("cut").in_network(network.clone()).start();
     for cut in [Cut::Peers, Cut::Everybody] {

@@ -19,6 +19,7 @@ use dstore_testkit::powerloss::Fault;
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
+use dstore_testkit::skipped::skipped;
 use dstore_testkit::small_disk::SmallDisk;
 
 /// Marks for a disk of [`DISK_BYTES`].
@@ -125,7 +126,7 @@ fn a_full_disk_of_a_follower_and_then_of_the_leader_stops_nobody() {
     let mounted = cluster.nodes().map(|node| SmallDisk::mount(cluster.data(node), DISK_BYTES)).collect();
     let disks: Vec<SmallDisk> = match mounted {
         Ok(disks) => disks,
-        Err(why) => return println!("SKIPPED, this machine or user cannot mount: {why}"),
+        Err(why) => return skipped(&format!("this machine or user cannot mount: {why}")),
     };
     cluster.start_all();
     let recorder = Recorder::start(&cluster, 2, seed());
@@ -169,7 +170,7 @@ fn full_disks_of_all_nodes_refuse_growth_and_take_deletes() {
     let mounted = cluster.nodes().map(|node| SmallDisk::mount(cluster.data(node), DISK_BYTES)).collect();
     let disks: Vec<SmallDisk> = match mounted {
         Ok(disks) => disks,
-        Err(why) => return println!("SKIPPED, this machine or user cannot mount: {why}"),
+        Err(why) => return skipped(&format!("this machine or user cannot mount: {why}")),
     };
     cluster.start_all();
     assert_eq!(ask(&cluster, 0, &["SET", "k", "v"]), Reply::Simple("OK".to_owned()));
@@ -201,7 +202,7 @@ fn a_node_alone_that_runs_out_of_room_refuses_growth_and_can_be_emptied() {
     let data = scratch.directory("data");
     let disk = match SmallDisk::mount(&data, DISK_BYTES) {
         Ok(disk) => disk,
-        Err(why) => return println!("SKIPPED, this machine or user cannot mount: {why}"),
+        Err(why) => return skipped(&format!("this machine or user cannot mount: {why}")),
     };
     let server = Dstore::on(&data).flags(&SMALL).flags(&MARKS).start(&scratch).unwrap();
     let mut client = Client::connect(server.address(), PATIENCE).unwrap();

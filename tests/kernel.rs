@@ -9,6 +9,7 @@ use std::time::Instant;
 use dstore_e2e::connect;
 use dstore_testkit::process::{self, Dstore, PATIENCE, Server};
 use dstore_testkit::scratch::Scratch;
+use dstore_testkit::skipped::skipped;
 
 /// The number of `SCHED_FIFO`.
 const REALTIME: &str = "1";
@@ -48,13 +49,13 @@ fn only_the_writer_of_the_log_gets_realtime_priority_and_only_where_that_is_allo
     stays_ordinary(&["taskset", "--cpu-list", first], &[], "there is only one processor");
     stays_ordinary(&["env"], &["--realtime-writer", "false"], "realtime_writer is turned off");
     if std::thread::available_parallelism().unwrap().get() == 1 {
-        return eprintln!("real-time priority is not tested: there is only one processor");
+        return skipped("real-time priority needs two processors");
     }
     stays_ordinary(&["prlimit", "--rttime=200000"], &[], "real-time threads have a time limit");
     stays_ordinary(&["chrt", "--batch", "0"], &[], "the process was started with a scheduling policy of its own");
     if !Command::new("chrt").args(["--fifo", "1", "true"]).output().unwrap().status.success() {
         stays_ordinary(&["env"], &[], "real-time priority is not allowed here");
-        return eprintln!("real-time priority is not tested: this process may not use it");
+        return skipped("this process may not use real-time priority");
     }
     let (threads, logged) = priorities(&["env"], &[]);
     assert_eq!(threads, ["log-writer"], "{logged}");

@@ -15,6 +15,7 @@ use dstore_e2e::connect;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::python;
 use dstore_testkit::scratch::target_directory;
+use dstore_testkit::skipped::skipped;
 
 const IOREDIS: &str = "ioredis@5.4.1";
 const HIREDIS: &[&str] = &["libhiredis-dev"];
@@ -138,7 +139,7 @@ fn clients_of_five_languages_talk_to_a_follower() {
                 assert!(printed.contains("smoke passed"), "{language}: {printed}");
                 passed.push(language);
             }
-            Err(why) => println!("{language} is left out: {why}"),
+            Err(why) => skipped(&format!("{language} is left out: {why}")),
         }
     }
     println!("passed at a follower: {}", passed.join(", "));

@@ -17,6 +17,7 @@ use dstore_testkit::process::{PATIENCE, start_redis};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
+use dstore_testkit::skipped::skipped;
 
 /// Users in an ordinary test run, and requests for each.
 const USERS: u64 = 200;
@@ -124,7 +125,7 @@ fn shown(reply: &Reply) -> String {
 fn users_have_the_rights_that_redis_gives_them() {
     let version = Command::new("redis-server").arg("--version").output();
     if !version.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains("v=7.0.")) {
-        println!("skipped: redis-server 7.0 is not installed");
+        skipped("redis-server 7.0 is not installed");
         return;
     }
     let scratch = Scratch::new("acl");

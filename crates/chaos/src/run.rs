@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use dstore_testkit::namespaces::Network;
 use dstore_testkit::powerloss::Style;
 use dstore_testkit::process::dstore_program;
+use dstore_testkit::skipped::skipped;
 use dstore_testkit::small_disk::SmallDisk;
 
 use crate::crew::Crew;
@@ -79,11 +80,14 @@ pub(crate) fn tell(line: &str) {
 
 /// Creates a network, if that is possible here.
 pub(crate) fn network(nodes: usize, loopback: bool) -> Option<Arc<Network>> {
-    let made = if loopback { Err("loopback was asked for".to_owned()) } else { Network::new(nodes) };
-    match made {
+    if loopback {
+        tell("on loopback, without faults of the network");
+        return None;
+    }
+    match Network::new(nodes) {
         Ok(network) => Some(Arc::new(network)),
         Err(why) => {
-            tell(&format!("no network namespaces ({why}): on loopback, without faults of the network"));
+            skipped(&format!("no network namespaces ({why}): on loopback, without faults of the network"));
             None
         }
     }
@@ -95,7 +99,7 @@ fn may_mount(directory: &Directory) -> bool {
     match tried.and_then(|()| SmallDisk::mount(&at, 1 << 20)) {
         Ok(_taken_away_again) => true,
         Err(why) => {
-            tell(&format!("nothing may be mounted ({why}): without full disks"));
+            skipped(&format!("nothing may be mounted ({why}): without full disks"));
             false
         }
     }

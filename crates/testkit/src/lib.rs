@@ -11,6 +11,7 @@
 //! - [`small_disk`]: a filesystem that a test can fill.
 //! - [`allocations`]: counts allocations.
 //! - [`seed`]: the seed of random tests.
+//! - [`skipped`]: notes a test that cannot run on this machine.
 //! - [`python`]: an interpreter with the packages that tests need.
 //!
 //! Read [`powerloss::PowerLoss`] and [`process::Server`] first. Functions here panic when the host lacks something or a
@@ -32,5 +33,6 @@ pub mod python;
 pub mod requests;
 pub mod scratch;
 pub mod seed;
+pub mod skipped;
 pub mod small_disk;
 pub mod streams;

@@ -307,12 +307,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::skipped::skipped;
 
     #[test]
     fn packets_are_dropped_when_told_and_not_otherwise() {
         let network = match Network::new(2) {
             Ok(network) => network,
-            Err(why) => return println!("skipped: {why}"),
+            Err(why) => return skipped(&format!("this machine or user cannot make network namespaces: {why}")),
         };
         // A refused connection shows that packets pass.
         let node = SocketAddr::new(network.address(0), 7_000);
@@ -344,7 +345,7 @@ mod tests {
     fn only_networks_whose_owner_is_gone_are_swept() {
         let network = match Network::new(0) {
             Ok(network) => network,
-            Err(why) => return println!("skipped: {why}"),
+            Err(why) => return skipped(&format!("this machine or user cannot make network namespaces: {why}")),
         };
         // No process has an id this high.
         let orphan = "dstore-4194999-0-hub";

@@ -180,7 +180,11 @@ mod tests {
     fn bytes_go_through_a_proxy_are_late_when_told_and_stop_with_the_packets() {
         let network = match Network::new(2) {
             Ok(network) => Arc::new(network),
-            Err(why) => return println!("skipped: {why}"),
+            Err(why) => {
+                return dstore_testkit::skipped::skipped(&format!(
+                    "this machine or user cannot make network namespaces: {why}"
+                ));
+            }
         };
         let target = SocketAddr::new(network.address(1), 7_100);
         let listener = network.within_node(1, || TcpListener::bind(target).unwrap()).unwrap();

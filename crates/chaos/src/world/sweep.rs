@@ -93,6 +93,8 @@ fn mounts_below(path: &Path) -> Vec<PathBuf> {
 mod tests {
     use dstore_testkit::small_disk::SmallDisk;
 
+    use dstore_testkit::skipped::skipped;
+
     use super::*;
 
     #[test]
@@ -106,7 +108,7 @@ mod tests {
         std::fs::write(killed.join(RUNNING), "").unwrap();
         match SmallDisk::mount(&killed.join("node0"), 1 << 20) {
             Ok(disk) => std::mem::forget(disk), // as in a killed process
-            Err(why) => println!("without a mount: {why}"),
+            Err(why) => skipped(&format!("this machine or user cannot mount: {why}")),
         }
         let ours = Directory::make("test", 3).unwrap();
         sweep();

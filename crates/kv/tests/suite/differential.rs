@@ -11,6 +11,7 @@
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, resolve};
 use dstore_testkit::requests::{Generator, KEYS};
+use dstore_testkit::skipped::skipped;
 
 use crate::redis::{Answer, RedisClient, RedisServer, answer_of};
 use crate::support::{Store, setting, words};
@@ -32,10 +33,9 @@ struct Pair {
 
 impl Pair {
     /// None if there is no `redis-server` here.
-    #[allow(clippy::print_stdout, reason = "a test that is skipped says so")]
     fn start() -> Option<(RedisServer, Pair)> {
         let server = RedisServer::start()
-            .inspect_err(|reason| println!("skipped, there is no redis-server to compare with: {reason}"))
+            .inspect_err(|reason| skipped(&format!("there is no redis-server to compare with: {reason}")))
             .ok()?;
         let mut pair = Pair { redis: server.connect(), ours: Store::new(0), version: ProtocolVersion::Resp2 };
         pair.ours.limits.value_bytes_max = 1 << 20;

@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use dstore_net::*;
+use dstore_testkit::skipped::skipped;
 use socket2::{Domain, Socket, Type};
 
 mod namespace;
@@ -162,7 +163,7 @@ fn ipv6_and_unix_sockets_serve_and_connect() {
     if TcpListener::bind(("::1", 0)).is_ok() {
         addresses.push(Address::Tcp("[::1]:0".parse().unwrap()));
     } else {
-        println!("skipped in part: no IPv6 here");
+        skipped("this machine has no IPv6");
     }
     for address in addresses {
         let (server, bound) = LoopThread::spawn("server", LoopConfig::default(), move |net| {

@@ -8,6 +8,7 @@ use dstore_net::sys::os::OsPoller;
 use dstore_net::sys::sim::Call;
 use dstore_net::sys::{Poller, SOCKETS_AT_ONCE_MAX, SocketKey};
 use dstore_net::*;
+use dstore_testkit::skipped::skipped;
 
 use crate::harness::*;
 
@@ -120,7 +121,7 @@ fn real_sockets_behave_alike_with_io_uring_and_without() {
     for wants_ring in [false, true] {
         let mut poller = OsPoller::new().unwrap();
         if wants_ring && let Err(error) = poller.use_io_uring() {
-            return eprintln!("io_uring is not tested: {error}");
+            return skipped(&format!("io_uring cannot be used: {error}"));
         }
         let [(talks, mut talker), (silent, _stays), (ended, ender), (reset, resetter)] =
             [0, 1, 2, 3].map(|token| pair(&mut poller, token));

@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits};
+use dstore_testkit::skipped::skipped;
 
 /// A `redis-server` of our own on a Unix socket, stopped when dropped.
 pub(crate) struct Redis {
@@ -22,12 +23,12 @@ impl Redis {
         let version = match Command::new("redis-server").arg("--version").output() {
             Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
             Err(error) => {
-                println!("skipped: redis-server cannot be run: {error}");
+                skipped(&format!("redis-server cannot be run: {error}"));
                 return None;
             }
         };
         if !version.contains("v=7.0.") {
-            println!("skipped: this compares with Redis 7.0, installed is {version}");
+            skipped(&format!("this compares with Redis 7.0, installed is {version}"));
             return None;
         }
         static COUNT: AtomicU32 = AtomicU32::new(0);

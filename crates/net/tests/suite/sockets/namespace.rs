@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use dstore_net::*;
+use dstore_testkit::skipped::skipped;
 
 use super::{Client, LONG, Raw, client_loop, fate_of_connect};
 
@@ -22,7 +23,7 @@ fn in_namespace(setup: &str, inside: &str) {
         output.is_ok_and(|output| output.status.success())
     };
     let Some(way) = WAYS.iter().find(permitted) else {
-        println!("skipped: no network namespace with this set-up is permitted here ({setup:?})");
+        skipped(&format!("no network namespace with this set-up is permitted here ({setup:?})"));
         return;
     };
     let program = std::env::current_exe().unwrap();
