@@ -799,7 +799,7 @@ const _: () = { fn f(this: &dstore_resp::CommandId) { match this {
     dstore_resp::CommandId::XInfoHelp => { }
     dstore_resp::CommandId::XInfoStream => { }
     _ => {} } } };
-const _: () = { fn f() { let _: [dstore_resp::CommandId; 363] = <dstore_resp::CommandId>::ALL; } };
+const _: () = { fn f() { let _: [dstore_resp::CommandId; dstore_resp::COMMAND_COUNT] = <dstore_resp::CommandId>::ALL; } };
 const _: () = { fn f(this: dstore_resp::CommandId) -> impl std::clone::Clone + std::cmp::Eq + std::cmp::Ord + std::cmp::PartialEq + std::cmp::PartialOrd + std::fmt::Debug + std::hash::Hash + std::marker::Copy + std::marker::Send + std::marker::Sync + std::marker::Unpin + std::panic::RefUnwindSafe + std::panic::UnwindSafe { this } };
 const _: () = { fn f(this: &dstore_resp::CommandSpec) { match this {
     dstore_resp::CommandSpec { id, full_name, arity, flags, own_categories, keys, traits, answerer, group, since, complexity, summary, deprecated, arguments, tips, parent } => { let _: *const dstore_resp::CommandId = id; let _: *const &'static str = full_name; let _: *const i8 = arity; let _: *const dstore_resp::CommandFlags = flags; let _: *const dstore_resp::Categories = own_categories; let _: *const [dstore_resp::KeyPositions; 3] = keys; let _: *const dstore_resp::Traits = traits; let _: *const dstore_resp::Answerer = answerer; let _: *const dstore_resp::Group = group; let _: *const &'static str = since; let _: *const &'static str = complexity; let _: *const &'static str = summary; let _: *const std::option::Option<(&'static str, &'static str)> = deprecated; let _: *const &'static str = arguments; let _: *const &'static [&'static str] = tips; let _: *const std::option::Option<dstore_resp::CommandId> = parent; } } } };
