@@ -7,7 +7,8 @@ import interface
 HOST = "127.0.77.3"
 FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
 # Flags and names of other programs that pages mention without the program.
-FOREIGN = {"--cacert", "--cert", "--key", "--network", "--ulimit", "idle_timeout", "reconnect_attempts"}
+FOREIGN = {"--cacert", "--cert", "--key", "--network", "--ulimit"}
+FOREIGN |= {"idle_timeout", "reconnect_attempts", "total_system_memory"}
 # What a flag, a metric or a setting looks like among the names of code.
 OURS = re.compile(r"^--|^dstore_|_(max|ms|bytes|file|listen)$")
 

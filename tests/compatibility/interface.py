@@ -50,8 +50,9 @@ def command_line(program, path=""):
 
 
 def accepts(program, item):
-    """Whether the program takes this flag or subcommand, which may be a hidden alias. `--help` keeps it from running."""
-    done = program.attempt(item.partition(" dstore")[2].removesuffix(" VALUE"), "--help")
+    """Whether the program takes this flag or subcommand, which may be a hidden alias. It only prints help."""
+    kind, _, line = item.removesuffix(" VALUE").partition(" dstore")
+    done = program.attempt(f"help {line}" if kind == "subcommand" else f"{line} --help")
     return "a value is required" in done.stderr if item.endswith(" VALUE") else done.returncode == 0
 
 
