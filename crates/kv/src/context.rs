@@ -83,6 +83,8 @@ pub struct Limits {
     pub has_users: bool,
     /// The same for members of sorted sets that are counted late.
     pub has_late_counts: bool,
+    /// The same for SCAN cursors of 53 bits.
+    pub has_short_cursors: bool,
     /// Whether the measured time of scripts counts. Off in simulations, which must repeat exactly.
     pub measures_scripts: bool,
     /// The cluster-wide settings.
@@ -142,6 +144,7 @@ impl Default for Limits {
             script_memory_bytes_max: 64 << 20,
             has_users: true,
             has_late_counts: true,
+            has_short_cursors: true,
             measures_scripts: true,
             shared: Shared::default(),
             shows_calls: false,

@@ -11,6 +11,7 @@ use crate::context::Limits;
 use crate::copies::Copies;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
+use crate::position::CursorForm;
 use crate::stop::Stop;
 use crate::walk::walk;
 use crate::{errors, glob, position};
@@ -122,7 +123,13 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         None => evaluation.context.cursors.position(db, cursor).map(|position| position.to_vec()),
     };
     let start = start.map_or(span.start.clone(), |start| start.max(span.start));
-    let mut batch = Batch { options: &options, room: ReplyRoom::new(evaluation), found: Vec::new(), last: Vec::new() };
+    let mut batch = Batch {
+        options: &options,
+        room: ReplyRoom::new(evaluation),
+        found: Vec::new(),
+        last: Vec::new(),
+        visited: 0,
+    };
     let count = options.count.min(evaluation.context.limits.scan_count_max);
     let next = match batch.fill(evaluation, start..span.end.clone(), count, b"")? {
         None => {
@@ -141,24 +148,27 @@ fn next_cursor(
     evaluation: &mut Evaluation<'_>,
     batch: &mut Batch<'_>,
     cursor: u64,
-    next: Vec<u8>,
+    mut next: Vec<u8>,
     end: Vec<u8>,
 ) -> Result<u64, Stop> {
     let db = evaluation.context.db;
-    let anchor = position::encode(evaluation.view, db, &next)?;
-    if !batch.last.starts_with(&anchor.prefix) {
-        return Ok(anchor.cursor);
-    }
-    let start = key::encode(db, &next).to_vec();
-    match batch.fill(evaluation, start..end, EXTRA_KEYS_MAX, &anchor.prefix)? {
-        None => {
+    let form = CursorForm::of(evaluation.context.limits);
+    let visited_max = batch.visited + EXTRA_KEYS_MAX;
+    loop {
+        let anchor = form.encode(evaluation.view, db, &batch.last, &next)?;
+        if !batch.last.starts_with(&anchor.prefix) {
+            return Ok(anchor.cursor);
+        }
+        let start = key::encode(db, &next);
+        if batch.visited == visited_max {
+            return Ok(evaluation.context.cursors.advance(form, db, cursor, start));
+        }
+        let span = start.to_vec()..end.clone();
+        let Some(after) = batch.fill(evaluation, span, visited_max - batch.visited, &anchor.prefix)? else {
             evaluation.context.cursors.finish(cursor);
-            Ok(0)
-        }
-        Some(next) if next.starts_with(&anchor.prefix) => {
-            Ok(evaluation.context.cursors.advance(db, cursor, key::encode(db, &next)))
-        }
-        Some(next) => Ok(position::encode(evaluation.view, db, &next)?.cursor),
+            return Ok(0);
+        };
+        next = after;
     }
 }
 
@@ -169,6 +179,8 @@ struct Batch<'a> {
     found: Vec<Reply>,
     /// The last visited key.
     last: Vec<u8>,
+    /// Number of visited keys.
+    visited: u64,
 }
 
 impl Batch<'_> {
@@ -197,6 +209,7 @@ impl Batch<'_> {
             self.last = entry.user_key;
             Ok(ControlFlow::Continue(()))
         })?;
+        self.visited += looked_at;
         Ok(next)
     }
 }

@@ -5,10 +5,12 @@
 //! level 2    streams, scripts and functions
 //! level 3    users
 //! level 4    members of sorted sets that are counted late
+//! level 5    SCAN cursors of 53 bits; the record of replicas that differ
 //! ```
 
 use bytes::Bytes;
-use dstore_storage::WriteOp;
+use dstore_storage::layout::local;
+use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
 pub const LEVEL: u32 = 5;
@@ -27,6 +29,17 @@ pub(crate) const LATE_COUNTS: u32 = 4;
 
 /// The level that adds PUBLISH within a block, and fences between the messages of gateway and leader.
 pub const ORDERED_MESSAGES: u32 = 5;
+
+/// The level that adds SCAN cursors of 53 bits.
+pub(crate) const SHORT_CURSORS: u32 = 5;
+
+/// The level that adds the record of replicas that differ.
+pub(crate) const SUSPECTS: u32 = 5;
+
+/// The level of a range, as far as it is applied.
+pub(crate) fn applied(range: RangeId, engine: &impl Reader) -> Result<u32, EngineError> {
+    Ok(engine.get(&local::level_key(range))?.map_or(0, |stored| decode_level(&stored)))
+}
 
 /// Encodes a level record.
 pub fn encode_level(key: Bytes, level: u32) -> WriteOp {

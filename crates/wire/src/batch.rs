@@ -144,10 +144,14 @@ impl Work {
         }
     }
 
-    /// The cursors of its SCAN commands.
+    /// The cursors of its SCAN commands, and the numbers that its scripts may pass to SCAN.
     pub fn cursors(&self) -> Vec<u64> {
-        let scans = self.commands().iter().filter(|command| command.spec.id == CommandId::Scan);
-        scans.filter_map(|scan| std::str::from_utf8(scan.args.get(1)?).ok()?.parse().ok()).collect()
+        let arguments = self.commands().iter().filter_map(|command| match command.spec.id {
+            CommandId::Scan => command.args.get(1..2),
+            _ => command.args.get(3..).filter(|_| command.spec.group == Group::Scripting),
+        });
+        let short = arguments.flatten().filter(|argument| argument.len() <= u64::MAX.ilog10() as usize + 1);
+        short.filter_map(|argument| std::str::from_utf8(argument).ok()?.parse().ok()).collect()
     }
 
     /// Total size of its arguments.

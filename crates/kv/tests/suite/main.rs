@@ -7,6 +7,7 @@
 
 mod block;
 mod collections;
+mod cursors;
 mod differential;
 mod differential_collections;
 mod differential_streams;

@@ -27,6 +27,7 @@ use crate::crowd::Crowd;
 use crate::error::{HandOverError, NodeError};
 use crate::eviction::Eviction;
 use crate::installation::Installation;
+use crate::level;
 use crate::load::Load;
 use crate::output::{Event, Output};
 use crate::range_log::{RangeLog, entry_id, position, write_ops};
@@ -68,6 +69,7 @@ impl<E: Engine> Range<E> {
             && let Some(shared) = replica.take_settings(&Shared::default(), &engine)?
         {
             limits.commands.shared = shared;
+            limits.commands.has_short_cursors = level::applied(range, &engine)? >= level::SHORT_CURSORS;
         }
         Ok(Range {
             me,

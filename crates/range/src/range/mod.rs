@@ -223,6 +223,8 @@ impl<E: Engine> Range<E> {
             && let Some(shared) = self.replica.take_settings(&self.limits.commands.shared, &self.engine)?
         {
             self.limits.commands.shared = shared;
+            // Followers hand out cursors too, with `follower_reads`.
+            self.limits.commands.has_short_cursors |= level::applied(self.id(), &self.engine)? >= level::SHORT_CURSORS;
         }
         self.watch_size();
         self.release(now.mono);
@@ -415,6 +417,7 @@ impl<E: Engine> Range<E> {
         let before = std::mem::replace(&mut self.limits.commands, limits.clone());
         let Limits { has_collections, has_streams, has_users, has_late_counts, shared, is_full, growth, .. } = before;
         let now = &mut self.limits.commands;
+        now.has_short_cursors = before.has_short_cursors;
         (now.has_collections, now.has_streams, now.has_users) = (has_collections, has_streams, has_users);
         (now.has_late_counts, now.shared, now.is_full, now.growth) = (has_late_counts, shared, is_full, growth);
     }
@@ -438,6 +441,7 @@ impl<E: Engine> Range<E> {
         self.limits.commands.has_streams = level >= level::STREAMS;
         self.limits.commands.has_users = level >= level::USERS;
         self.limits.commands.has_late_counts = level >= level::LATE_COUNTS;
+        self.limits.commands.has_short_cursors = level >= level::SHORT_CURSORS;
         Ok(())
     }
 

@@ -81,7 +81,9 @@ impl Replica {
             for op in &logged.ops {
                 match op {
                     WriteOp::DeleteRange { .. } => run.removes_ranges = true,
-                    WriteOp::Put { key, .. } => run.changes_settings |= library::is_setting(key),
+                    WriteOp::Put { key, .. } => {
+                        run.changes_settings |= library::is_setting(key) || local::is_level(key)
+                    }
                     WriteOp::Delete { .. } => {}
                 }
             }

@@ -60,6 +60,9 @@ impl Scan {
             };
         }
         self.cursor = String::from_utf8_lossy(cursor).into_owned();
+        if !self.cursor.parse::<u64>().is_ok_and(|cursor| cursor >> f64::MANTISSA_DIGITS == 0) {
+            return Err(format!("a double cannot hold the cursor {}", self.cursor));
+        }
         if self.cursor != BEGINNING {
             return Ok(false);
         }
@@ -111,6 +114,7 @@ mod tests {
         assert!(scan.clone().take_in(&answer("0", &["k0"])).unwrap_err().contains("without k1"));
         assert!(scan.clone().take_in(&answer("7", &["k01"])).unwrap_err().contains("which nobody made"));
         assert!(scan.clone().take_in(&answer("7", &["x"])).unwrap_err().contains("which nobody made"));
+        assert!(scan.clone().take_in(&answer("9007199254740993", &[])).unwrap_err().contains("a double"));
         assert!(scan.take_in(&Reply::Null).unwrap_err().contains("SCAN answered with"));
     }
 }

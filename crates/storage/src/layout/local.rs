@@ -11,6 +11,7 @@
 //! field 0x07 | node (u64)                           this node was removed, and is never a member again; the value is
 //!                                                   empty
 //! field 0x08                                        which forms of records the range may hold (the node's format)
+//! field 0x09                                        the nodes whose replicas were found to differ (u64 each)
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -34,6 +35,7 @@ const FIELD_REQUEST: u8 = 0x05;
 const FIELD_CHECK: u8 = 0x06;
 const FIELD_REMOVED: u8 = 0x07;
 const FIELD_LEVEL: u8 = 0x08;
+const FIELD_SUSPECTS: u8 = 0x09;
 
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
@@ -64,6 +66,17 @@ pub fn check_key(range: RangeId) -> Bytes {
 /// The key of the range's level, which determines the record formats it may contain.
 pub fn level_key(range: RangeId) -> Bytes {
     Bytes::from(prefix(range, FIELD_LEVEL))
+}
+
+/// Whether this is the key of a range's level.
+#[inline]
+pub fn is_level(key: &[u8]) -> bool {
+    key.len() == PREFIX_BYTES && key[0] == tag::RANGE_LOCAL && key[PREFIX_BYTES - 1] == FIELD_LEVEL
+}
+
+/// The key of the nodes whose replicas were found to differ.
+pub fn suspects_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_SUSPECTS))
 }
 
 /// The key that records the removal of a node.

@@ -1,0 +1,65 @@
+//! SCAN cursors that encode their position, so that any node can continue the scan.
+//!
+//! A cursor is a number, while a position is a key and therefore longer. But a scan may resume slightly *before* the
+//! point where it stopped, and most of a key is shared with its neighbours. So a cursor encodes a path through the
+//! keys, from the first byte on (`path.rs`). There are two forms, and both are always accepted:
+//!
+//! | form | bits | handed out |
+//! |---|---|---|
+//! | `short.rs` | 53, so that a double holds it | from feature level 5 on |
+//! | `long.rs` | 63 | below that level: an older node would misread a short cursor, and skip keys |
+
+mod long;
+mod path;
+mod short;
+
+pub(crate) use self::path::Anchor;
+use crate::context::Limits;
+use crate::error::ViewError;
+use crate::view::View;
+
+/// The range that has all keys of clients.
+const USER_RANGE: u32 = 1;
+
+/// The form of the cursors that are handed out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CursorForm {
+    /// Up to 63 bits, which nodes of every version understand.
+    Long,
+    /// Up to 53 bits.
+    Short,
+}
+
+impl CursorForm {
+    pub(crate) fn of(limits: &Limits) -> CursorForm {
+        if limits.has_short_cursors { CursorForm::Short } else { CursorForm::Long }
+    }
+
+    /// A cursor for a prefix of `next`, the key after `last`. The prefix tells the two apart if the cursor has room.
+    pub(crate) fn encode(self, view: &dyn View, db: u8, last: &[u8], next: &[u8]) -> Result<Anchor, ViewError> {
+        match self {
+            CursorForm::Long => long::encode(view, db, next),
+            CursorForm::Short => {
+                let needed = (path::common_len(last, next) + 1).min(next.len());
+                short::encode(view, db, USER_RANGE, &next[..needed])
+            }
+        }
+    }
+
+    /// A cursor that names an entry of the node's table, made of a random number.
+    pub(crate) fn stored(self, random: u64) -> u64 {
+        match self {
+            CursorForm::Long => long::stored(random),
+            CursorForm::Short => short::stored(USER_RANGE, random),
+        }
+    }
+}
+
+/// The prefix that a cursor encodes; none if it has no path through this range.
+pub(crate) fn decode(view: &dyn View, db: u8, cursor: u64) -> Result<Option<Vec<u8>>, ViewError> {
+    let steps = match short::is_short(cursor) {
+        true => short::parse(cursor).filter(|parsed| parsed.range == USER_RANGE).and_then(|parsed| parsed.path),
+        false => long::parse(cursor),
+    };
+    steps.map(|steps| path::follow(view, db, &steps)).transpose()
+}
