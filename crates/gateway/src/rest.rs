@@ -12,15 +12,16 @@ use crate::topics::Topic;
 pub(crate) enum Rest {
     /// DEBUG SLEEP, until this time.
     Sleep(Time),
-    /// WAIT for this many replicas, at most until this time.
+    /// WAIT or WAITAOF for this many replicas, at most until this time.
     Wait {
+        command: CommandId,
         replicas: u64,
         until: Time,
         /// The last log entry of each range when everything before the WAIT was answered.
         target: Option<Vec<(RangeId, u64)>>,
     },
     /// CLIENT UNBLOCK has ended a WAIT.
-    Ended { with_error: bool },
+    Ended { command: CommandId, with_error: bool },
     /// The first held request is a pub/sub command: everything before it must be answered first, and this turn must
     /// have time for it.
     Turn,

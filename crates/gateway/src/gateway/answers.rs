@@ -53,7 +53,7 @@ impl Gateway {
             CommandId::ReadOnly | CommandId::ReadWrite | CommandId::Asking => Reply::OK,
             CommandId::Time => time(at.now),
             CommandId::Lolwut => lolwut(args, self.facts.version),
-            CommandId::Wait => self.wait_in_block(at, args),
+            CommandId::Wait | CommandId::WaitAof => self.wait_in_block(at, spec.id, args),
             CommandId::Debug => Reply::error("ERR DEBUG is not supported inside a transaction"),
             _ => answer_command(spec.id, args)
                 .unwrap_or_else(|| Reply::error(format!("ERR {} is not supported", spec.full_name))),

@@ -220,8 +220,8 @@ impl Gateway {
             return Ok(false);
         };
         let id = found.id;
-        if matches!(found.rest, Some(Rest::Wait { .. })) {
-            self.begin_rest(id, Rest::Ended { with_error }, at.now.mono);
+        if let Some(Rest::Wait { command, .. }) = found.rest {
+            self.begin_rest(id, Rest::Ended { command, with_error }, at.now.mono);
             return Ok(true);
         }
         let waits = found.waits_in_line();

@@ -195,7 +195,7 @@ impl Gateway {
                 self.hang_up(id);
                 return;
             }
-            CommandId::Wait => self.wait(at, id, &command.args),
+            CommandId::Wait | CommandId::WaitAof => self.wait(at, id, command.spec.id, &command.args),
             CommandId::Multi => Some(self.multi(id)),
             CommandId::Discard => Some(self.discard(id)),
             CommandId::Reset => {

@@ -66,14 +66,14 @@ impl Gateway {
         None
     }
 
-    /// WAIT replicas timeout. `None`: the client waits.
-    pub(super) fn wait(&mut self, at: At<'_>, id: SessionId, args: &[Bytes]) -> Option<Reply> {
-        let (replicas, timeout) = match wait_arguments(args) {
+    /// WAIT replicas timeout, and WAITAOF local replicas timeout. `None`: the client waits.
+    pub(super) fn wait(&mut self, at: At<'_>, id: SessionId, command: CommandId, args: &[Bytes]) -> Option<Reply> {
+        let (replicas, timeout) = match wait_arguments(command, args) {
             Ok(arguments) => arguments,
             Err(refusal) => return Some(refusal),
         };
         let until = if timeout.is_zero() { Time::FAR_FUTURE } else { at.now.mono + timeout };
-        self.go_on_waiting(at, id, (replicas, until), None)
+        self.go_on_waiting(at, id, (command, replicas, until), None)
     }
 
     /// The reply to a WAIT if it is over. Else the client rests, and is looked at again soon.
@@ -81,7 +81,7 @@ impl Gateway {
         &mut self,
         at: At<'_>,
         id: SessionId,
-        (replicas, until): (u64, Time),
+        (command, replicas, until): (CommandId, u64, Time),
         target: Option<Vec<(RangeId, u64)>>,
     ) -> Option<Reply> {
         let session = self.sessions.get(id)?;
@@ -93,16 +93,16 @@ impl Gateway {
         let ends = target.is_some() && (reached >= replicas || !leads);
         if !ends && until > at.now.mono {
             let wake = (at.now.mono + WAIT_INTERVAL).min(until);
-            self.begin_rest(id, Rest::Wait { replicas, until, target }, wake);
+            self.begin_rest(id, Rest::Wait { command, replicas, until, target }, wake);
             return None;
         }
-        Some(Reply::Integer(reached.max(self.replicas_of_a_majority(at)).cast_signed()))
+        Some(wait_reply(command, reached.max(self.replicas_of_a_majority(at))))
     }
 
     /// WAIT inside a transaction, where it cannot wait.
-    pub(super) fn wait_in_block(&self, at: At<'_>, args: &[Bytes]) -> Reply {
-        match wait_arguments(args) {
-            Ok(_) => Reply::Integer(self.replicas_of_a_majority(at).cast_signed()),
+    pub(super) fn wait_in_block(&self, at: At<'_>, command: CommandId, args: &[Bytes]) -> Reply {
+        match wait_arguments(command, args) {
+            Ok(_) => wait_reply(command, self.replicas_of_a_majority(at)),
             Err(refusal) => refusal,
         }
     }
@@ -183,10 +183,10 @@ impl Gateway {
                 return self.after_outcomes(at, id);
             }
             Some(Rest::Sleep(_)) => Reply::OK,
-            Some(Rest::Ended { with_error: true }) => Reply::error(UNBLOCKED),
-            Some(Rest::Ended { with_error: false }) => Reply::Integer(self.replicas_of_a_majority(at).cast_signed()),
-            Some(Rest::Wait { replicas, until, target }) => {
-                match self.go_on_waiting(at, id, (replicas, until), target) {
+            Some(Rest::Ended { with_error: true, .. }) => Reply::error(UNBLOCKED),
+            Some(Rest::Ended { command, with_error: false }) => wait_reply(command, self.replicas_of_a_majority(at)),
+            Some(Rest::Wait { command, replicas, until, target }) => {
+                match self.go_on_waiting(at, id, (command, replicas, until), target) {
                     Some(reply) => reply,
                     None => return,
                 }
@@ -229,9 +229,22 @@ impl Gateway {
 }
 
 /// Parses the number of replicas and the timeout.
-fn wait_arguments(args: &[Bytes]) -> Result<(u64, Duration), Reply> {
-    let replicas = parse_i64(&args[1]).ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
-    Ok((u64::try_from(replicas).unwrap_or(0), timeout(&args[2])?))
+fn wait_arguments(command: CommandId, args: &[Bytes]) -> Result<(u64, Duration), Reply> {
+    let first = parse_i64(&args[1]).ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
+    if command == CommandId::Wait {
+        return Ok((u64::try_from(first).unwrap_or(0), timeout(&args[2])?));
+    }
+    if !(0..=1).contains(&first) {
+        return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
+    }
+    let replicas = parse_i64(&args[2]).and_then(|replicas| u64::try_from(replicas).ok());
+    Ok((replicas.ok_or_else(|| Reply::error("ERR value is out of range, must be positive"))?, timeout(&args[3])?))
+}
+
+/// An acknowledged write is on the disks of a majority. WAITAOF counts one of these as the local one, and the others as replicas.
+fn wait_reply(command: CommandId, replicas: u64) -> Reply {
+    let replicas = Reply::Integer(replicas.cast_signed());
+    if command == CommandId::Wait { replicas } else { Reply::Array(vec![Reply::Integer(1), replicas]) }
 }
 
 /// Parses milliseconds as WAIT and CLIENT PAUSE take them.

@@ -11,7 +11,6 @@ pub fn instead(name: &[u8]) -> Option<&'static str> {
         b"save" | b"bgsave" | b"bgrewriteaof" | b"lastsave" => {
             "every answered write is already on the disks of a majority; there is nothing to save"
         }
-        b"waitaof" => "every answered write is already on the disks of a majority; WAIT waits for more nodes",
         b"replicaof" | b"slaveof" | b"psync" | b"sync" | b"replconf" | b"failover" | b"restore-asking" => {
             "replication is the cluster's own, by Raft; see INFO raft for the members and who leads"
         }

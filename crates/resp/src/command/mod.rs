@@ -30,6 +30,8 @@ mod resolve;
 #[macro_use]
 mod row;
 #[macro_use]
+mod added;
+#[macro_use]
 mod streams;
 #[macro_use]
 mod scripts;

@@ -3,7 +3,7 @@
 /// Builds the command table from the given rows and these.
 macro_rules! with_streams {
     ($($rows:tt)*) => {
-        commands! {
+        with_added! {
             $($rows)*
 
             XAdd "xadd" -5 [WRITE DENYOOM FAST] @[STREAM]
