@@ -57,3 +57,19 @@ tests:
             exp_annotations:
               summary: "one in a hundred writes takes more than 0.25 s"
               description: "Look at the syncs and the processor time of the leader, and at SLOWLOG."
+
+  - name: a replica differs until its node is removed
+    interval: 1m
+    input_series:
+      - { series: 'dstore_replicas_differing{job="dstore", instance="a", range="1"}', values: "0 1 1 0" }
+      - { series: 'dstore_replicas_differing{job="dstore", instance="b", range="1"}', values: "0 1 1 0" }
+    alert_rule_test:
+      - { eval_time: 30s, alertname: DstoreReplicasDiffer, exp_alerts: [] }
+      - eval_time: 2m
+        alertname: DstoreReplicasDiffer
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dstore, range: "1" }
+            exp_annotations:
+              summary: "replicas of range 1 hold different data"
+              description: "A disk, a machine or DSTORE has changed data unnoticed. The console and `dstore cluster check` name the node."
+      - { eval_time: 4m, alertname: DstoreReplicasDiffer, exp_alerts: [] }

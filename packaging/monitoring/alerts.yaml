@@ -26,6 +26,13 @@ groups:
           summary: "no node answers"
           description: "Either all are down, or Prometheus does not reach them."
 
+      - alert: DstoreReplicasDiffer
+        expr: max by (job, range) (dstore_replicas_differing) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "replicas of range {{ $labels.range }} hold different data"
+          description: "A disk, a machine or DSTORE has changed data unnoticed. The console and `dstore cluster check` name the node."
+
       - alert: DstoreNotReady
         expr: dstore_ready == 0
         for: 1m

@@ -73,6 +73,8 @@ pub struct RangeStatus {
     pub matched: Vec<(u64, u64)>,
     /// On the leader: the last comparison of replicas.
     pub check: Option<CheckStatus>,
+    /// The members whose replicas were found to differ.
+    pub suspects: Vec<u64>,
 }
 
 /// A member of the cluster.

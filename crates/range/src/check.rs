@@ -34,6 +34,22 @@ impl CheckStatus {
         self.sums.iter().filter(|(_, sum)| Some(key(sum)) != most).map(|(node, _)| *node).collect()
     }
 
+    /// The nodes whose replicas cannot be trusted after this check, given those from `before` it. A suspect is cleared only by a
+    /// checksum that agrees with a majority of the answers. Without such a majority, any replica may be the wrong one.
+    pub(crate) fn suspects(&self, mut before: BTreeSet<u64>) -> BTreeSet<u64> {
+        if !self.finished || (self.sums.len() < 2 && !self.missing.is_empty()) {
+            return before;
+        }
+        let differing = self.differing();
+        if 2 * differing.len() >= self.sums.len() {
+            before.extend(self.sums.keys());
+        } else {
+            before.retain(|node| !self.sums.contains_key(node));
+            before.extend(differing);
+        }
+        before
+    }
+
     /// Describes the result for people.
     pub fn describe(&self, range: RangeId) -> String {
         let sums: Vec<String> = self.sums.iter().map(|(node, sum)| format!("node {node:016x} has {sum}")).collect();
@@ -57,6 +73,16 @@ mod tests {
             finished: true,
             begun: Time::default(),
         }
+    }
+
+    #[test]
+    fn a_suspect_stays_one_until_it_agrees_with_a_majority() {
+        let after = |check: CheckStatus| Vec::from_iter(check.suspects([3].into()));
+        assert_eq!(after(check(&[(1, 7), (2, 8), (3, 7)])), [2]);
+        assert_eq!(after(check(&[(1, 7), (2, 7)])), [3], "it has not answered");
+        assert_eq!(after(check(&[(1, 7), (3, 8)])), [1, 3], "either may be wrong");
+        assert_eq!(after(CheckStatus { missing: [1, 2].into(), ..check(&[(3, 8)]) }), [3], "nothing was compared");
+        assert_eq!(after(CheckStatus { finished: false, ..check(&[(1, 7), (3, 7)]) }), [3]);
     }
 
     #[test]

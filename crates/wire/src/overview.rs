@@ -97,6 +97,9 @@ pub struct RangeOverview {
     /// The last applied entry.
     #[prost(uint64, tag = "6")]
     pub applied: u64,
+    /// The members whose replicas were found to differ.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub suspects: Vec<u64>,
 }
 
 /// A member of the cluster, as a node knows it.

@@ -333,6 +333,7 @@ impl<E: Engine> Governor<E> {
             self.backups.end_silent(now.mono);
             for range in self.ranges.ids() {
                 if let Some(here) = self.ranges.get_mut(range).filter(|here| here.serving().is_some()) {
+                    here.store_suspects(now, self.level)?;
                     here.maybe_check(now)?;
                     here.forget_earlier_starts(now)?;
                 }

@@ -1,8 +1,8 @@
 //! The status of a node, for operators.
 
 use dstore_raft::Role;
-use dstore_range::{RangeCounts, SYSTEM_RANGE};
-use dstore_storage::{Engine, PowerHistogram, RangeId};
+use dstore_range::{Range, RangeCounts, SYSTEM_RANGE};
+use dstore_storage::{Engine, PowerHistogram};
 use dstore_wire::DATABASES;
 use dstore_wire::messages::NodeRecord;
 
@@ -39,7 +39,7 @@ impl<E: Engine> Governor<E> {
         Ok(NodeStatus {
             cluster: self.identity.cluster,
             node: self.identity.node.0,
-            ranges: self.ranges.ids().into_iter().filter_map(|range| self.range_status(range)).collect(),
+            ranges: self.ranges.iter().map(Self::range_status).collect::<Result<_, _>>()?,
             members,
             removed,
             requests_held: 0,
@@ -77,11 +77,10 @@ impl<E: Engine> Governor<E> {
         }
     }
 
-    fn range_status(&self, range: RangeId) -> Option<RangeStatus> {
-        let here = self.ranges.get(range)?;
+    fn range_status(here: &Range<E>) -> Result<RangeStatus, NodeError> {
         let status = here.status();
-        Some(RangeStatus {
-            range,
+        Ok(RangeStatus {
+            range: here.id(),
             role: match status.role {
                 Role::Leader => "leader",
                 Role::Follower => "follower",
@@ -97,6 +96,7 @@ impl<E: Engine> Governor<E> {
             begin: status.base.index.0,
             matched: status.peers.iter().map(|peer| (peer.id.0, peer.matched.0)).collect(),
             check: here.check_status().cloned(),
+            suspects: here.suspects()?.into_iter().collect(),
         })
     }
 }

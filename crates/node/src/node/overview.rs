@@ -85,8 +85,17 @@ fn highest(mut keys: Vec<KeyFigure>) -> Vec<KeyFigure> {
 }
 
 fn range(range: &RangeStatus) -> RangeOverview {
+    let suspects = range.suspects.clone();
     let RangeStatus { range, role, term, leader, commit, applied, .. } = *range;
-    RangeOverview { range: range.0, role: role.to_owned(), term, leader: leader.unwrap_or(0), commit, applied }
+    RangeOverview {
+        range: range.0,
+        role: role.to_owned(),
+        term,
+        leader: leader.unwrap_or(0),
+        commit,
+        applied,
+        suspects,
+    }
 }
 
 fn member(member: MemberStatus) -> MemberOverview {

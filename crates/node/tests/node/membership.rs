@@ -440,6 +440,26 @@ fn replicas_that_differ_are_found_and_named() {
 }
 
 #[test]
+fn every_node_reports_a_replica_that_differs_until_it_agrees_or_is_removed() {
+    let report = |cluster: &Cluster, nodes: &[u64], suspects: &[u64]| {
+        nodes.iter().all(|id| cluster.machines[id].node.status().unwrap().user_range().unwrap().suspects == suspects)
+    };
+    let mut cluster = of_three();
+    // The second flip of the bit repairs the first.
+    for suspects in [&[3][..], &[], &[3]] {
+        cluster.damage(3);
+        cluster.check(USER_RANGE);
+        cluster.until("all nodes know the result", |cluster| report(cluster, &[1, 2, 3], suspects));
+    }
+    assert_eq!(cluster.leader(USER_RANGE), Some(1));
+    cluster.restart(1, "one:1", true);
+    cluster.pass(500);
+    assert!(report(&cluster, &[1, 2, 3], &[3]), "the result outlives the leader that found it");
+    assert_eq!(cluster.remove(3, false).error, "");
+    cluster.until("nobody is suspect", |cluster| report(cluster, &[1, 2], &[]));
+}
+
+#[test]
 fn a_check_does_not_wait_for_one_that_is_away() {
     let mut cluster = of_three();
     let leader = cluster.leader(USER_RANGE).unwrap();

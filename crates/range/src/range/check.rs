@@ -4,12 +4,13 @@
 //!  leader: an entry that changes nothing but the range's check record ──> log ──> every replica
 //!  replica: applies it, and at once freezes the data ──> Output::Checksum ... handle_checksum ──> SUM to the leader
 //!  leader: all have answered, or some do not ──> CheckStatus, an error in the log if they differ
+//!  leader: stores the suspects in the range, so that every node reports them, also after elections and restarts
 //! ```
 //!
 //! Replicas apply the same entries in the same order, so at one position their data is identical, byte for byte. If it
 //! is not, a disk, a machine or this program has failed, and an operator must investigate.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +24,7 @@ use prost::Message as _;
 use super::Range;
 use crate::check::CheckStatus;
 use crate::error::NodeError;
+use crate::level;
 use crate::output::Output;
 
 /// A check ends after this time even if replicas have not answered.
@@ -75,6 +77,42 @@ impl<E: Engine> Range<E> {
             self.begin_check(now);
         }
         Ok(())
+    }
+
+    /// The members whose replicas were found to differ, and have not agreed with the others since.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn suspects(&self) -> Result<BTreeSet<u64>, NodeError> {
+        let mut suspects = self.stored_suspects()?;
+        if let Some(check) = &self.check {
+            suspects = check.suspects(suspects);
+        }
+        suspects.retain(|node| self.members().is_member(dstore_raft::NodeId(*node)));
+        Ok(suspects)
+    }
+
+    /// On the leader: stores the suspects if they have changed, and if the cluster's level allows it.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn store_suspects(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
+        if cluster_level < level::SUSPECTS || self.check.is_none() || self.serving().is_none() {
+            return Ok(());
+        }
+        let suspects = self.suspects()?;
+        if suspects != self.stored_suspects()? {
+            let value = suspects.into_iter().flat_map(u64::to_be_bytes).collect();
+            self.put(now, WriteOp::Put { key: local::suspects_key(self.id()), value });
+        }
+        Ok(())
+    }
+
+    fn stored_suspects(&self) -> Result<BTreeSet<u64>, NodeError> {
+        let stored = self.get(&local::suspects_key(self.id()))?.unwrap_or_default();
+        Ok(stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
     }
 
     /// Requests the checksums of the data that was frozen at checks.

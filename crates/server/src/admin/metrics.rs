@@ -115,6 +115,8 @@ fn raft(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     each("raft_last_index", "Last entry of the log", |range| range.last)?;
     each("raft_durable_index", "Last entry of the log that is on the disk", |range| range.durable)?;
     each("raft_begin_index", "Entry after which the log begins", |range| range.log_begin)?;
+    let help = "Replicas of the range that were found to differ";
+    each("replicas_differing", help, |range| range.replicas_differing.len() as u64)?;
     let peers = snapshot.members.iter().map(|member| {
         let labels = [("node", &*member.node), ("address", &*member.peer_address)];
         (labels, u64::from(member.connected))
@@ -196,6 +198,14 @@ impl Page<'_> {
 mod tests {
     use super::super::snapshot::sample;
     use super::*;
+
+    #[test]
+    fn replicas_that_differ_are_counted_for_their_range() {
+        let mut snapshot = sample();
+        snapshot.ranges[1].replicas_differing.push("0000000000000003".to_owned());
+        let expected = "dstore_replicas_differing{range=\"0\"} 0\ndstore_replicas_differing{range=\"1\"} 1\n";
+        assert!(encode(&snapshot).contains(expected));
+    }
 
     #[test]
     fn a_page_names_types_and_units() {

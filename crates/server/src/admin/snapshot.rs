@@ -117,6 +117,8 @@ pub struct RangeSnapshot {
     pub durable: u64,
     /// The entry before the first one of the log.
     pub log_begin: u64,
+    /// The ids of the members whose replicas were found to differ.
+    pub replicas_differing: Vec<String>,
 }
 
 /// A node of the cluster, as this node knows it.
@@ -261,6 +263,7 @@ fn range(range: &RangeStatus) -> RangeSnapshot {
         last: range.last,
         durable: range.durable,
         log_begin: range.begin,
+        replicas_differing: range.suspects.iter().map(|node| node_text(NodeId(*node))).collect(),
     }
 }
 
@@ -278,6 +281,7 @@ pub(super) fn sample() -> Snapshot {
         last: 5001,
         durable: 5000,
         log_begin: 10,
+        replicas_differing: Vec::new(),
     };
     let member = |node: u64| MemberSnapshot {
         node: format!("{node:016x}"),

@@ -101,6 +101,9 @@ fn range_local(bytes: &[u8]) -> Option<String> {
     if bytes == local::members_key(id) {
         return Some(format!("members of range {id}"));
     }
+    if bytes == local::suspects_key(id) {
+        return Some(format!("replicas that differ in range {id}"));
+    }
     let db = bytes.last()?;
     if bytes == local::count_key(id, *db) {
         return Some(format!("key count of db{db} in range {id}"));

@@ -43,6 +43,7 @@ pub fn surveyed() -> Surveyed {
             leader: 1,
             commit: 90,
             applied: 89 + node % 2,
+            suspects: Vec::new(),
         };
         let key = |name: &'static str, figure| KeyFigure { db: 0, name: Bytes::from_static(name.as_bytes()), figure };
         Overview {
@@ -118,6 +119,19 @@ fn a_page_tells_of_all_nodes_and_shows_the_keys_that_its_user_may_read() {
     assert_eq!(page["slow"][0]["key"], HIDDEN_KEY);
     let later = Request { query: "after=1000".to_owned(), ..request };
     assert_eq!(json(&console.show(now, &later, SOMEBODY))["points"], serde_json::json!([]));
+}
+
+#[test]
+fn replicas_that_differ_are_one_urgent_warning_and_a_lost_node_is_removed_before_another_joins() {
+    let mut surveyed = surveyed();
+    surveyed.nodes.values_mut().flatten().for_each(|overview| overview.ranges[1].suspects = vec![2]);
+    let (mut console, now) = console(surveyed);
+    let request = session(&mut console, now, ann());
+    let page = json(&console.show(now, &request, SOMEBODY));
+    let [differ, lost] = &page["warnings"].as_array().unwrap()[..] else { panic!("{page}") };
+    assert_eq!(differ["what"], "Replicas of range 1 differ. Suspect nodes: 0000000000000002.");
+    assert_eq!(differ["is_urgent"], true);
+    assert!(lost["advice"].as_str().unwrap().ends_with("remove 00000000`, and then let a new node join."), "{lost}");
 }
 
 const HIDDEN_KEY: &str = "(hidden from you)";

@@ -1,5 +1,7 @@
 //! What is wrong with a cluster, in words, and what to do about it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use dstore_node::Overview;
 use serde::Serialize;
 
@@ -35,6 +37,7 @@ pub(super) fn warnings(status: &ClusterStatus, nodes: &[(String, &Overview)]) ->
             "Start the nodes that do not answer, or repair the network between them. Nothing is lost.",
         ));
     }
+    all.extend(of_replicas(nodes));
     all.extend(silent(status));
     nodes.iter().for_each(|(name, overview)| all.extend(of_node(name, overview)));
     all.extend(of_members(status));
@@ -57,11 +60,25 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
     let silent = status.nodes.iter().filter(|node| node.info.is_none());
     silent.map(|node| {
         let advice = format!(
-            "Start it again: it catches up by itself. If its disk is lost, let a new node join, and remove this one with \
-             `dstore cluster remove {}`.",
+            "Start it again: it catches up by itself. If its disk is lost, remove it with `dstore cluster remove {}`, \
+             and then let a new node join.",
             &node.node[..8]
         );
         urgent(format!("Node {} does not answer.", name_of(node)), advice)
+    })
+}
+
+/// One warning for each range whose replicas differ, however many nodes report it.
+fn of_replicas(nodes: &[(String, &Overview)]) -> impl Iterator<Item = Warning> {
+    let mut ranges: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
+    for range in nodes.iter().flat_map(|(_, overview)| &overview.ranges).filter(|range| !range.suspects.is_empty()) {
+        ranges.entry(range.range).or_default().extend(&range.suspects);
+    }
+    ranges.into_iter().map(|(range, suspects)| {
+        let names: Vec<String> = suspects.iter().map(|node| format!("{node:016x}")).collect();
+        let advice = "Run `dstore cluster check` while all nodes are up. If a majority agrees, remove each node that differs from it, \
+                      keep its directory, and then let a new node join. If not, copy all directories before you change anything.";
+        urgent(format!("Replicas of range {range} differ. Suspect nodes: {}.", names.join(", ")), advice)
     })
 }
 
