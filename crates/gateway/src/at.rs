@@ -27,8 +27,8 @@ pub trait Surroundings {
     /// The error reply for a command that a range on this node must not run because disks are full.
     fn refuses(&self, range: RangeId, command: &CommandSpec) -> Option<String>;
 
-    /// The members of the cluster, this node included.
-    fn neighbours(&self) -> Vec<Neighbour>;
+    /// The members of the cluster, this node included, for a client of the first port or of a port with TLS beside it.
+    fn neighbours(&self, on_tls_port: bool) -> Vec<Neighbour>;
 
     /// The cluster-wide settings, as this node knows them.
     fn shared(&self) -> Shared;
@@ -51,7 +51,7 @@ pub trait Surroundings {
 pub struct Neighbour {
     /// Its id.
     pub node: u64,
-    /// Its address for clients, `ip:port`; empty until it has announced it.
+    /// Its address for clients, `host:port`; empty until it has announced it. This node's own may be that of all interfaces.
     pub client_address: String,
     /// Whether it leads the first range with user keys.
     pub leads: bool,
@@ -72,6 +72,8 @@ pub struct Replication {
 pub struct Figures<'a> {
     /// The node's facts.
     pub facts: &'a Facts,
+    /// Whether the client that asks has come to a port with TLS beside a plain one.
+    pub on_tls_port: bool,
     /// CONFIG's `slowlog-log-slower-than`.
     pub slow_log_slower_us: i64,
     /// Clients connected.

@@ -23,6 +23,8 @@ pub struct Facts {
     pub clients_max: usize,
     /// The address that clients connect to, `ip:port`; empty until it is known.
     pub client_address: String,
+    /// The listener with TLS, if there is a plain one too.
+    pub tls_beside_plain: Option<SocketAddr>,
     /// The password of the user `default`, until the cluster stores that user.
     pub password: Option<Bytes>,
     /// Random and secret: passwords of ACL GENPASS are derived from it. Must differ at every start.

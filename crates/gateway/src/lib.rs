@@ -42,6 +42,7 @@ mod message_order;
 mod output;
 mod rest;
 mod routes;
+mod sentinel;
 mod session;
 mod settings;
 mod slot;

@@ -28,7 +28,7 @@ impl Surroundings for Alone {
         None
     }
 
-    fn neighbours(&self) -> Vec<Neighbour> {
+    fn neighbours(&self, _: bool) -> Vec<Neighbour> {
         vec![Neighbour { node: 7, client_address: "10.0.0.1:6379".to_owned(), leads: true }]
     }
 

@@ -66,7 +66,7 @@ pub use host::{Host, LogUse, Usage};
 pub use node::Node;
 pub use output::Output;
 pub use parts::NodeParts;
-pub use roster::Member;
+pub use roster::{Announced, Member};
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};
 
 /// The method number of Raft messages, for tools that watch the traffic between nodes.

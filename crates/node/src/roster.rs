@@ -4,6 +4,7 @@
 //! later start is newer than a record from an earlier start. A removed node stays removed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use dstore_rpc::{NodeId, PublicKey};
@@ -21,6 +22,15 @@ pub struct Member {
     pub moved: bool,
 }
 
+/// The addresses that clients are told for this node, each `host:port`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Announced {
+    /// For the first listener; empty if that is the listener's own address.
+    pub address: String,
+    /// A listener with TLS beside a plain one, and the address for its clients.
+    pub tls: Option<(SocketAddr, String)>,
+}
+
 /// All nodes that this node knows. Only members are added, see `governor/door.rs`.
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
@@ -35,6 +45,8 @@ pub(crate) struct Roster {
     pub(crate) read_at: Option<LogIndex>,
     /// The pass shared by members: from the system range, or else the one this node was started with.
     pub(crate) pass: Bytes,
+    /// What this node announces.
+    pub(crate) announced: Announced,
 }
 
 impl Roster {

@@ -141,7 +141,7 @@ fn open_poller(config: &Config) -> anyhow::Result<OsPoller> {
 const PLAIN: &str = "tcp";
 const WITH_TLS: &str = "tls";
 
-/// The addresses to listen on for clients. The first one is what other nodes tell clients.
+/// The addresses to listen on for clients. The plain one comes first.
 fn listeners(config: &Config) -> Vec<(&'static str, SocketAddr)> {
     let with_tls = config.tls.as_ref().and_then(|tls| tls.listen);
     let both = [(PLAIN, config.listen), (WITH_TLS, with_tls)];
@@ -425,6 +425,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Fa
         ],
         clients_max: config.clients_max,
         client_address: String::new(),
+        tls_beside_plain: None,
         password: config.requirepass.as_ref().map(|password| Bytes::from(password.reveal().to_owned())),
         secret: random::bytes()?,
     })
@@ -443,7 +444,10 @@ fn open_client_ports(
             .with_context(|| format!("cannot listen on {address}"))?;
         Ok((name, local.unwrap_or(address)))
     };
-    listeners(config).into_iter().map(open).collect()
+    let open = listeners(config).into_iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
+    let bound = |wanted| open.iter().find(|(name, _)| *name == wanted).map(|(_, address)| *address);
+    event_loop.app().announce(config.announce.of(bound(PLAIN), bound(WITH_TLS)));
+    Ok(open)
 }
 
 /// SIGINT and SIGTERM stop the node in an orderly way; a second signal stops it at once.

@@ -386,15 +386,32 @@ pub struct NodeRecord {
     /// The node's public key, by which others know it; empty if it is not known yet. Once it is written, it never changes.
     #[prost(bytes = "bytes", tag = "9")]
     pub key: bytes::Bytes,
+    /// The address that clients are told instead of `client_address`, if not empty.
+    #[prost(string, tag = "10")]
+    pub announced: String,
+    /// The address that clients with TLS are told; empty unless the node has a plain port too.
+    #[prost(string, tag = "11")]
+    pub announced_tls: String,
 }
 
 impl NodeRecord {
+    /// The address that a client is told. `on_tls_port`: it has come to a port with TLS beside a plain one.
+    pub fn address_for_client(&self, on_tls_port: bool) -> &str {
+        match (&*self.announced, &*self.announced_tls) {
+            (_, tls) if on_tls_port && !tls.is_empty() => tls,
+            ("", _) => &self.client_address,
+            (announced, _) => announced,
+        }
+    }
+
     /// Whether the record is valid.
     pub fn is_sound(&self) -> bool {
         let is_short = |text: &str| text.len() <= ADDRESS_BYTES_MAX && !text.contains(char::is_control);
         self.node != 0
             && self.proof.is_empty()
             && (self.key.is_empty() || self.public_key().is_some())
+            && is_short(&self.announced)
+            && is_short(&self.announced_tls)
             && [&self.peer_address, &self.client_address, &self.version].into_iter().all(|text| is_short(text))
     }
 

@@ -51,7 +51,7 @@ pub fn listen_for_peers<P: Platform>(event_loop: &mut EventLoop<Driver<P>>, addr
 
 /// Listens for clients, with TLS if `tls` is given. Returns the local address if it is a TCP port.
 ///
-/// A node can have several such listeners, which share the places for clients. The first one is what other nodes tell clients of.
+/// A node can have several such listeners, which share the places for clients. The first one is the node's address for clients.
 ///
 /// # Errors
 ///

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dstore_net::{ConnectionConfig, ConnectionId, ListenerId, Mailbox, Net, TimerId};
-use dstore_node::{Node, Now, SessionId};
+use dstore_node::{Announced, Node, Now, SessionId};
 use dstore_rpc::NodeId;
 use dstore_rpc::driver::Rpc;
 use dstore_storage::Log;
@@ -185,6 +185,11 @@ impl<P: Platform> Driver<P> {
     pub fn set_local_address(&mut self, address: SocketAddr) {
         self.rpc.set_answer_to_others(ports::clients_belong_to(address.port()));
         self.node.set_client_address(address);
+    }
+
+    /// Sets the names and ports that clients are told for this node.
+    pub fn announce(&mut self, announced: Announced) {
+        self.node.announce(announced);
     }
 
     /// The core, read-only.

@@ -45,7 +45,7 @@ impl Gateway {
             }
             CommandId::Acl => self.acl(at, id, spec.id, args),
             CommandId::Monitor => self.monitor(id),
-            CommandId::Info | CommandId::Memory => at.node.describe(at.now, spec.id, args, &self.figures()),
+            CommandId::Info | CommandId::Memory => at.node.describe(at.now, spec.id, args, &self.figures(id)),
             CommandId::Cluster => self.cluster(at, id, spec.id, args),
             CommandId::Sentinel => self.sentinel(at, id, spec.id, args),
             CommandId::Role => self.role(at, id),

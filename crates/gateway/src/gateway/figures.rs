@@ -1,6 +1,7 @@
 //! What INFO and MEMORY tell about clients.
 
 use dstore_resp::CommandSpec;
+use dstore_wire::SessionId;
 
 use super::state::Gateway;
 use crate::at::Figures;
@@ -8,9 +9,10 @@ use crate::calls::Row;
 
 impl Gateway {
     /// Figures about clients for INFO and MEMORY.
-    pub(super) fn figures(&self) -> Figures<'_> {
+    pub(super) fn figures(&self, id: SessionId) -> Figures<'_> {
         Figures {
             facts: &self.facts,
+            on_tls_port: self.is_on_tls_port(id),
             slow_log_slower_us: self.settings.slow_log_slower_us,
             clients: self.sessions.len(),
             blocked: self.sessions.iter().filter(|session| session.is_blocked()).count(),

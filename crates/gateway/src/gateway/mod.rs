@@ -117,6 +117,7 @@ impl Gateway {
         }
         if at.now.mono >= self.next_expiry {
             self.check_deadlines(at);
+            self.publish_sentinel_events(at);
         }
         self.wake(at);
     }

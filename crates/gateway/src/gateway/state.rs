@@ -22,6 +22,7 @@ use crate::latency::Latency;
 use crate::output::Output;
 use crate::rest::Pause;
 use crate::routes::Routes;
+use crate::sentinel::Sentinel;
 use crate::session::Sessions;
 use crate::settings::Settings;
 use crate::slowlog::SlowLog;
@@ -100,6 +101,7 @@ pub struct Gateway {
     pub(super) monitors: Vec<SessionId>,
     /// Subscriptions.
     pub(super) channels: Channels,
+    pub(super) sentinel: Sentinel,
     /// Keys tracked for client-side caches.
     pub(super) tracked: Tracked,
     pub(super) guesses: Guesses,
@@ -165,6 +167,7 @@ impl Gateway {
             latency: Latency::default(),
             monitors: Vec::new(),
             channels: Channels::default(),
+            sentinel: Sentinel::default(),
             tracked: Tracked::default(),
             guesses: Guesses::default(),
             pause: None,
@@ -216,6 +219,11 @@ impl Gateway {
                 *value = address.port().to_string();
             }
         }
+    }
+
+    /// Sets the address of the listener with TLS beside a plain one, once it is known.
+    pub fn set_tls_listener(&mut self, address: Option<std::net::SocketAddr>) {
+        self.facts.tls_beside_plain = address;
     }
 
     /// Plants a bug for the simulator to find.

@@ -4,18 +4,20 @@
 //! each node is reported with a share of the hash slots, although it serves all of them. SENTINEL reports the leader as
 //! the primary, since it is closest to the data; any other node would work too.
 
+use std::net::SocketAddr;
+
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply, help};
 use dstore_wire::SessionId;
 
 use super::state::Gateway;
-use crate::at::At;
+use crate::at::{At, Neighbour};
+use crate::output::Output;
+use crate::sentinel::{Event, Instance, PRIMARY};
+use crate::topics::{Kind, Topic, as_sent, matching};
 
 /// Number of hash slots in a Redis Cluster.
 const SLOTS: usize = 16384;
-
-/// The usual name of a primary in Sentinel.
-const PRIMARY: &str = "mymaster";
 
 /// A node's address for clients.
 struct Place {
@@ -56,27 +58,76 @@ fn shares(nodes: usize) -> impl Iterator<Item = (usize, usize)> {
 }
 
 impl Gateway {
+    /// The address at which a client has reached this node.
+    fn local_address(&self, id: SessionId) -> &str {
+        self.sessions.get(id).map_or("", |session| &session.address.local)
+    }
+
+    /// Whether a client has come to a port with TLS beside a plain one. It is then told such ports of all nodes.
+    pub(super) fn is_on_tls_port(&self, id: SessionId) -> bool {
+        let both = self.facts.tls_beside_plain.zip(self.local_address(id).parse::<SocketAddr>().ok());
+        both.is_some_and(|(tls, local)| tls == local || (tls.ip().is_unspecified() && tls.port() == local.port()))
+    }
+
+    fn is_up(&self, node: u64) -> bool {
+        node == self.identity.node.0 || self.channels.peers.get(&node).is_some_and(|peer| peer.is_linked)
+    }
+
+    /// The host and the port that a client is told for a node with this address.
+    fn host_and_port(&self, id: SessionId, node: u64, address: &str) -> Option<(String, u16)> {
+        let is_vague = address.is_empty() || address.parse::<SocketAddr>().is_ok_and(|all| all.ip().is_unspecified());
+        let address = if is_vague && node == self.identity.node.0 { self.local_address(id) } else { address };
+        let (host, port) = address.rsplit_once(':')?;
+        Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+    }
+
     /// The live nodes that this one knows, ordered by id, including itself.
     fn places(&self, at: At<'_>, id: SessionId) -> Vec<Place> {
-        let me = self.identity.node.0;
-        let local = self.sessions.get(id).map_or("", |session| session.address.local.as_str());
-        let is_up = |node: u64| node == me || self.channels.peers.get(&node).is_some_and(|peer| peer.is_linked);
-        let mut places = Vec::new();
-        for neighbour in at.node.neighbours().into_iter().filter(|neighbour| is_up(neighbour.node)) {
-            let is_me = neighbour.node == me;
-            // The client has reached this node at this address.
-            let address = if is_me && !local.is_empty() { local } else { &neighbour.client_address };
-            let Some((host, port)) = address.rsplit_once(':') else { continue };
-            places.push(Place {
-                id: format!("{:040x}", neighbour.node),
-                host: host.trim_matches(['[', ']']).to_owned(),
-                port: port.parse().unwrap_or_default(),
-                leads: neighbour.leads,
-                is_me,
-            });
-        }
+        let place = |Neighbour { node, client_address, leads }| {
+            let (host, port) = self.host_and_port(id, node, &client_address).filter(|_| self.is_up(node))?;
+            Some(Place { id: format!("{node:040x}"), host, port, leads, is_me: node == self.identity.node.0 })
+        };
+        let mut places: Vec<Place> =
+            at.node.neighbours(self.is_on_tls_port(id)).into_iter().filter_map(place).collect();
         places.sort_by(|a, b| a.id.cmp(&b.id));
         places
+    }
+
+    /// Tells this node's subscribers what has changed in the cluster, as a Sentinel does. Every node does so for its own clients.
+    pub(super) fn publish_sentinel_events(&mut self, at: At<'_>) {
+        let both = at.node.neighbours(false).into_iter().zip(at.node.neighbours(true));
+        let instances = both.filter(|(plain, _)| !plain.client_address.is_empty()).map(|(plain, tls)| Instance {
+            node: plain.node,
+            is_up: self.is_up(plain.node),
+            leads: plain.leads,
+            addresses: [plain.client_address, tls.client_address],
+        });
+        let instances = instances.collect();
+        for event in self.sentinel.observe(instances) {
+            self.publish_event(&event);
+        }
+    }
+
+    /// Sends an event to each subscriber, with the addresses that are right for it.
+    fn publish_event(&mut self, event: &Event) {
+        let exact = Topic { kind: Kind::Channel, name: event.channel().into() };
+        let (listeners, mut subscribing) = (&self.channels.listeners, Vec::new());
+        for (topic, clients) in listeners.get_key_value(&exact).into_iter().chain(matching(listeners, &exact)) {
+            for (&id, &is_confirmed) in clients {
+                if !is_confirmed {
+                    subscribing.extend(Some(id).filter(|_| *topic == exact));
+                    continue;
+                }
+                let Some(session) = self.sessions.get(id).filter(|session| !session.closing) else { continue };
+                let port = usize::from(self.is_on_tls_port(id));
+                let place = |instance: &Instance| self.host_and_port(id, instance.node, &instance.addresses[port]);
+                let Some(payload) = event.payload(place) else { continue };
+                let reply = Reply::Encoded(as_sent(topic, &exact.name, &payload.into(), session.resp));
+                self.outputs.push_back(Output::Reply { session: id, reply, version: session.resp });
+            }
+        }
+        // These cannot be told yet, and may know only the old leader. They connect and ask again.
+        subscribing.into_iter().for_each(|id| self.close_at_once(id));
     }
 
     /// CLUSTER
@@ -104,13 +155,19 @@ impl Gateway {
     }
 
     /// SENTINEL
-    pub(super) fn sentinel(&self, at: At<'_>, id: SessionId, command: CommandId, args: &[Bytes]) -> Reply {
+    pub(super) fn sentinel(&mut self, at: At<'_>, id: SessionId, command: CommandId, args: &[Bytes]) -> Reply {
         let places = self.places(at, id);
         let Some(primary) = places.iter().find(|place| place.leads).or(places.iter().find(|place| place.is_me)) else {
             return Reply::error("ERR this node does not know yet where clients reach it");
         };
         let others = places.len() - 1;
         let name = args.get(2).map_or(PRIMARY.into(), |name| String::from_utf8_lossy(name));
+        if matches!(
+            command,
+            CommandId::SentinelGetMasterAddrByName | CommandId::SentinelMaster | CommandId::SentinelMasters
+        ) {
+            self.sentinel.note_answer(&name, (!primary.leads).then_some(self.identity.node.0));
+        }
         let but = |left_out: fn(&Place) -> bool| {
             let rest = places.iter().filter(move |place| !left_out(place));
             Reply::Array(rest.map(|place| described(&place.id, "slave", place, others)).collect())

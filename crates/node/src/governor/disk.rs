@@ -302,8 +302,8 @@ impl<E: Engine> Governor<E> {
 
     fn describe_short(&self, nodes: &[u64]) -> String {
         let name = |node: &u64| {
-            let own = (*node == self.identity.node.0).then_some(&self.client_address);
-            match own.or_else(|| self.roster.get(*node).map(|record| &record.client_address)) {
+            let own = (*node == self.identity.node.0).then(|| self.own_record());
+            match own.as_ref().or_else(|| self.roster.get(*node)).map(|record| record.address_for_client(false)) {
                 Some(address) if !address.is_empty() => format!("{node:016x} ({address})"),
                 _ => format!("{node:016x}"),
             }

@@ -87,14 +87,18 @@ impl<E: Engine> Surroundings for Governor<E> {
         self.ranges.get(range)?.refuses(command)
     }
 
-    fn neighbours(&self) -> Vec<Neighbour> {
+    fn neighbours(&self, on_tls_port: bool) -> Vec<Neighbour> {
         let keys = self.ranges.iter().find(|here| here.id() != SYSTEM_RANGE);
         let leader = keys.and_then(|here| here.leader()).map(|(leader, _)| leader.0);
         let members = self.roster.all().filter(|record| !record.is_removed());
-        let neighbour = |record: &NodeRecord| Neighbour {
-            node: record.node,
-            client_address: reachable(&record.client_address, &record.peer_address),
-            leads: leader == Some(record.node),
+        let own = self.own_record();
+        let neighbour = |record: &NodeRecord| {
+            let record = if record.node == own.node { &own } else { record };
+            // For this node, the address that a client has reached is better than that for peers, unless that is a name.
+            let is_useful = record.node != own.node || has_public_name(&own.peer_address);
+            let peer_address = if is_useful { &*record.peer_address } else { "" };
+            let client_address = reachable(record.address_for_client(on_tls_port), peer_address);
+            Neighbour { node: record.node, client_address, leads: leader == Some(record.node) }
         };
         members.map(neighbour).collect()
     }
@@ -128,6 +132,11 @@ impl<E: Engine> Surroundings for Governor<E> {
     fn orders_messages(&self) -> bool {
         self.level >= ORDERED_MESSAGES
     }
+}
+
+/// Whether the host of an address is a name that other machines may know.
+fn has_public_name(address: &str) -> bool {
+    address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
 }
 
 /// The address to reach a node at. A node that listens on all addresses is reached at the host of its peer address.
@@ -165,7 +174,12 @@ impl<E: Engine> Governor<E> {
     }
 
     fn report<'a>(&self, now: Now, clients: &'a Figures<'a>) -> Result<Report<'a>, NodeError> {
-        let status = self.status()?;
+        let mut status = self.status()?;
+        for member in status.members.iter_mut().filter(|_| clients.on_tls_port) {
+            if let Some(record) = self.roster.get(member.node) {
+                member.client_address = record.address_for_client(true).to_owned();
+            }
+        }
         let engine = self.engine.stats();
         Ok(Report {
             clients,
@@ -187,7 +201,7 @@ impl<E: Engine> Governor<E> {
             shared: Surroundings::shared(self),
             expires: self.expires(now)?,
             scripts: [self.count(Table::Scripts)?, self.count(Table::Functions)?],
-            others: Surroundings::neighbours(self)
+            others: Surroundings::neighbours(self, clients.on_tls_port)
                 .into_iter()
                 .filter(|other| self.news.linked.contains(&other.node))
                 .collect(),
@@ -492,6 +506,7 @@ fn replication_lines(report: &Report<'_>) -> Vec<String> {
         vec!["# Replication".to_owned(), "role:master".to_owned(), format!("connected_slaves:{}", report.others.len())];
     for (at, other) in report.others.iter().enumerate() {
         let (host, port) = other.client_address.rsplit_once(':').unwrap_or_default();
+        let host = host.trim_matches(['[', ']']);
         lines.push(format!("slave{at}:ip={host},port={port},state=online,offset={offset},lag=0"));
     }
     lines.extend([

@@ -33,14 +33,15 @@ impl<E: Engine> Governor<E> {
 
 /// Whether a name is the start of a node's id or one of its addresses.
 fn is_named(record: &NodeRecord, name: &str) -> bool {
-    let NodeRecord { node, peer_address, client_address, .. } = record;
+    let NodeRecord { node, peer_address, client_address, announced, announced_tls, .. } = record;
     if !name.contains(':') {
         return !name.is_empty() && format!("{node:016x}").starts_with(name);
     }
     // A node that listens on all addresses is known to clients by the host of its peer address.
     let everywhere = client_address.strip_prefix("0.0.0.0:").or(client_address.strip_prefix("[::]:"));
     let reached = everywhere.and_then(|port| Some(format!("{}:{port}", peer_address.rsplit_once(':')?.0)));
-    name == peer_address || name == client_address || reached.is_some_and(|reached| name == reached)
+    [peer_address, client_address, announced, announced_tls].into_iter().any(|address| name == address)
+        || reached.is_some_and(|reached| name == reached)
 }
 
 #[cfg(test)]
@@ -58,6 +59,8 @@ mod tests {
         let fits = |name: &str| is_named(&record("10.0.0.1:6379"), name);
         assert!(["4", "4be1", "4be1c97d0a6f3328", "10.0.0.1:7379", "10.0.0.1:6379"].into_iter().all(fits));
         assert!(!["", "be1", "10.0.0.1", "10.0.0.1:1", "10.0.0.2:6379"].into_iter().any(fits));
+        let named = NodeRecord { announced: "n1:7000".to_owned(), ..record("10.0.0.1:6379") };
+        assert!(is_named(&named, "n1:7000") && is_named(&named, "10.0.0.1:6379"));
         assert!(is_named(&record("0.0.0.0:6379"), "10.0.0.1:6379"));
         assert!(is_named(&record("[::]:6379"), "10.0.0.1:6379"));
     }

@@ -17,13 +17,19 @@ use super::Governor;
 use crate::NodeError;
 use crate::node::Node;
 use crate::output::{Output, token_of};
-use crate::roster::{Member, Roster};
+use crate::roster::{Announced, Member, Roster};
 use crate::whereabouts::logged_records;
 
 /// A leader greets a member that was silent for longer.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
 
 impl<E: Engine> Node<E> {
+    /// Sets the addresses that clients are told, once the listeners are open.
+    pub fn announce(&mut self, announced: Announced) {
+        self.gateway.set_tls_listener(announced.tls.as_ref().map(|(listener, _)| *listener));
+        self.governor.roster.announced = announced;
+    }
+
     /// Whether this node knows the key of another: from then on, nobody else can speak in that node's name.
     pub fn knows_key(&self, node: NodeId) -> bool {
         self.governor.knows_key(node)
@@ -73,6 +79,8 @@ impl<E: Engine> Governor<E> {
             incarnation: self.identity.incarnation.0,
             peer_address: self.peer_address.clone(),
             client_address: self.client_address.clone(),
+            announced: self.roster.announced.address.clone(),
+            announced_tls: self.roster.announced.tls.as_ref().map(|(_, address)| address.clone()).unwrap_or_default(),
             version: self.version.to_owned(),
             level: LEVEL,
             key: Bytes::copy_from_slice(&self.key.0),

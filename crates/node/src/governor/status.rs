@@ -69,7 +69,7 @@ impl<E: Engine> Governor<E> {
         MemberStatus {
             node: record.node,
             peer_address: record.peer_address.clone(),
-            client_address: record.client_address.clone(),
+            client_address: record.address_for_client(false).to_owned(),
             version: record.version.clone(),
             part,
             is_receiving_snapshot: keys.is_some_and(|here| self.sends_snapshot_to(here.id(), record.node)),

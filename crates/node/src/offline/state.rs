@@ -136,6 +136,8 @@ impl From<NodeRecord> for NodeInfo {
             proof: _,
             level: _,
             key: _,
+            announced: _,
+            announced_tls: _,
         } = record;
         let removed_at_ms = (removed_at_ms != 0).then_some(removed_at_ms);
         NodeInfo { node, incarnation, peer_address, client_address, version, removed_at_ms }

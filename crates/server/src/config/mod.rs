@@ -3,6 +3,7 @@
 //! Flags take precedence over the file, the file over the defaults. Unknown keys and invalid values are errors that
 //! name their location, since a silently ignored setting is worse than a node that does not start.
 
+mod announce;
 mod cluster;
 mod level;
 mod listen;
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 
+use self::announce::AnnounceConfig;
 pub use self::cluster::ClusterConfig;
 pub use self::level::LogLevel;
 pub use self::password::Password;
@@ -36,6 +38,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The address for Redis clients without TLS; none if there is only one with TLS.
     pub listen: Option<SocketAddr>,
+    /// The names and ports that clients are told.
+    pub announce: AnnounceConfig,
     /// TLS towards clients.
     pub tls: Option<TlsConfig>,
     /// The log level.
@@ -83,6 +87,7 @@ impl Settings {
     pub fn resolve(self) -> anyhow::Result<Config> {
         let cluster = ClusterConfig::resolve(&self)?;
         let tls = TlsConfig::resolve(&self)?;
+        let announce = AnnounceConfig::resolve(&self)?;
         let tls_listen = tls.as_ref().and_then(|tls| tls.listen);
         // A plain port beside the one with TLS would be a surprise.
         let usual = || tls_listen.is_none().then(|| SocketAddr::from(([127, 0, 0, 1], 6379)).into());
@@ -101,6 +106,7 @@ impl Settings {
         let config = Config {
             data_dir,
             listen,
+            announce,
             tls,
             log_level: self.log_level.unwrap_or(LogLevel::Info),
             memory_bytes_max,
@@ -142,7 +148,7 @@ impl Settings {
 }
 
 impl Config {
-    /// The address that other nodes tell clients: the plain one if there is one.
+    /// The first address for clients: the plain one if there is one.
     pub fn client_address(&self) -> Option<SocketAddr> {
         self.listen.or(self.tls.as_ref().and_then(|tls| tls.listen))
     }

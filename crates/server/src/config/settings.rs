@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use serde::Deserialize;
 
+use super::announce::AnnouncedAddress;
 use super::level::LogLevel;
 use super::listen::ListenAddress;
 use super::password::Password;
@@ -33,6 +34,10 @@ pub struct Settings {
     /// Address for Redis clients; port 0 selects a free port. [default: 127.0.0.1:6379, or none with tls-listen]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<ListenAddress>,
+
+    /// Name or address, and port, that clients are told for this node; needed behind mapped ports. [default: those in listen]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub announce: Option<AnnouncedAddress>,
 
     /// Log level: error, warn, info, debug or trace. [default: info]
     #[arg(long, value_name = "LEVEL")]
@@ -147,6 +152,10 @@ pub struct Settings {
     #[arg(long, value_name = "HOST:PORT", help_heading = TLS)]
     pub tls_listen: Option<ListenAddress>,
 
+    /// Name or address, and port, that clients with TLS are told for this node. [default: from announce, or those in tls-listen]
+    #[arg(long, value_name = "HOST[:PORT]", help_heading = TLS)]
+    pub tls_announce: Option<AnnouncedAddress>,
+
     /// File with the node's certificate, and those of intermediate authorities, in PEM format. A new file is noticed
     /// within seconds. `dstore cert` makes certificates.
     #[arg(long, value_name = "FILE", help_heading = TLS)]
@@ -230,6 +239,7 @@ impl Settings {
         Settings {
             data_dir: self.data_dir.or(fallback.data_dir),
             listen: self.listen.or(fallback.listen),
+            announce: self.announce.or(fallback.announce),
             log_level: self.log_level.or(fallback.log_level),
             memory_bytes_max: self.memory_bytes_max.or(fallback.memory_bytes_max),
             clients_max: self.clients_max.or(fallback.clients_max),
@@ -257,6 +267,7 @@ impl Settings {
             snapshot_bytes_per_second: self.snapshot_bytes_per_second.or(fallback.snapshot_bytes_per_second),
             admin_listen: self.admin_listen.or(fallback.admin_listen),
             tls_listen: self.tls_listen.or(fallback.tls_listen),
+            tls_announce: self.tls_announce.or(fallback.tls_announce),
             tls_cert_file: self.tls_cert_file.or(fallback.tls_cert_file),
             tls_key_file: self.tls_key_file.or(fallback.tls_key_file),
             tls_ca_cert_file: self.tls_ca_cert_file.or(fallback.tls_ca_cert_file),
