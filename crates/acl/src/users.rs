@@ -53,6 +53,7 @@ impl Users {
     /// Redis's description of everything that is wrong, without `ERR`.
     pub fn parse(text: &[u8]) -> Result<Users, String> {
         let (mut users, mut errors) = (Users::default(), String::new());
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         for (line, number) in text.split(|byte| *byte == b'\n').zip(1..) {
             let words: Vec<Bytes> = line
                 .trim_ascii()
@@ -62,6 +63,7 @@ impl Users {
                 .collect();
             let (name, modifiers) = match &words[..] {
                 [] => continue,
+                [first, ..] if first.starts_with(b"#") => continue,
                 [keyword, name, modifiers @ ..] if keyword == "user" => (name, modifiers),
                 _ => {
                     errors += &format!("{FILE}:{number} should start with user keyword followed by the username. ");

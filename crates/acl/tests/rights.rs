@@ -218,6 +218,8 @@ fn an_acl_file_is_read_or_all_its_mistakes_are_told() {
             "user default on nopass ~* &* +@all"
         ]
     );
+    let commented = Users::parse("\u{feff}# the shop\r\n #user bob on >old\r\nuser alice on\r\n".as_bytes()).unwrap();
+    assert!(commented.get(b"alice").is_some() && commented.get(b"bob").is_none());
     let broken = b"usr x\nuser a +nope nope nope\nuser a on\nuser b (+get\n";
     assert_eq!(
         Users::parse(broken).unwrap_err(),

@@ -7,7 +7,7 @@ use dstore_node::{Host, LogUse, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
-use crate::memory;
+use crate::{memory, secrets};
 
 /// This process.
 pub struct Process {
@@ -44,7 +44,7 @@ impl Host for Process {
     }
 
     fn secrets(&self) -> Vec<Bytes> {
-        self.secrets.get().iter().map(|secret| Bytes::copy_from_slice(secret.reveal())).collect()
+        secrets::to_tell(&self.secrets.get())
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn a_process_knows_its_memory() {
         let log = Arc::new(dstore_storage::MemoryLog::new());
-        let usage = Process::new(log, 0, crate::secrets::draw().unwrap()).read().unwrap();
+        let usage = Process::new(log, 0, secrets::draw().unwrap()).read().unwrap();
         assert!(usage.resident_bytes > 64 << 10, "{usage:?}");
     }
 }

@@ -43,6 +43,7 @@ mod reclaim;
 mod restart;
 mod restore;
 mod run;
+mod secret_text;
 mod secrets;
 mod space;
 mod tls;

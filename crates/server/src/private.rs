@@ -8,6 +8,8 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use rustix::fs::Mode;
 
+use crate::secret_text::{self, without_bom};
+
 /// A larger file is not a secret but was given by mistake.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 
@@ -16,12 +18,44 @@ pub fn keep_to_ourselves() {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
 }
 
-/// Reads a file that only its owner may read. `what` describes it in errors. Surrounding white space is removed.
+/// Reads a file with one password or token: its only line besides comments and blank lines.
+///
+/// # Errors
+///
+/// As [`read_private`]; or it is not clear what in the file is meant.
+pub fn read_secret(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
+    let (bytes, shown) = (read_private(path, what)?, path.display());
+    let Some(lines) = secret_text::lines(&bytes) else { return Ok(bytes.trim_ascii().to_vec()) };
+    match &lines[..] {
+        [] if bytes.trim_ascii().is_empty() => Ok(Vec::new()),
+        [] => bail!("{shown} has only comments, and no {what}"),
+        [line] if line.text.split_whitespace().any(|word| word == "#") => {
+            bail!("{shown} line {}: a comment follows the {what}; move it to a line of its own", line.number)
+        }
+        [line] => Ok(line.text.clone().into_bytes()),
+        [first, second, ..] => bail!(
+            "{shown}: line {} or line {} may be the {what}; remove the other one, or begin it with #",
+            first.number,
+            second.number
+        ),
+    }
+}
+
+/// Reads a private key in the PEM format, which ignores text around the key.
+///
+/// # Errors
+///
+/// As [`read_private`].
+pub fn read_key(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
+    Ok(without_bom(&read_private(path, what)?).trim_ascii().to_vec())
+}
+
+/// Reads a file that only its owner may read. `what` describes it in errors.
 ///
 /// # Errors
 ///
 /// It cannot be read, is too large, or other users can read or change it.
-pub fn read_secret(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
+pub fn read_private(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
     let shown = path.display();
     let file = File::open(path).with_context(|| format!("cannot read the {what} {shown}"))?;
     check_private(&file, path, what)?;
@@ -32,7 +66,7 @@ pub fn read_secret(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
     if bytes.len() as u64 > SECRET_BYTES_MAX {
         bail!("{shown} is too long for a {what}: {SECRET_BYTES_MAX} bytes at most");
     }
-    Ok(bytes.trim_ascii().to_vec())
+    Ok(bytes)
 }
 
 /// Checks that only its owner can read or change an open file.

@@ -1,6 +1,6 @@
 //! The cluster's secrets, in a file that the node reads again when it changes.
 //!
-//! Each line is a secret. A node accepts all of them, and begins with the first when it connects to others. So the secret of a running cluster
+//! Each line that is no comment is a secret. A node accepts all of them, and begins with the first when it connects to others. So the secret of a running cluster
 //! can be changed: give every node the new secret with the old one below it, then remove the old one.
 
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use dstore_rpc::{Secret, Secrets};
 
 use crate::data_dir::write_beside;
+use crate::secret_text::{self, Line};
 use crate::{private, random};
 
 /// Interval at which the file is read again.
@@ -42,25 +43,48 @@ pub fn read(path: &Path) -> anyhow::Result<Secrets> {
 }
 
 fn read_all(path: &Path) -> anyhow::Result<Vec<Secret>> {
-    let bytes =
-        private::read_secret(path, "cluster secret").map_err(|error| match error.downcast_ref::<std::io::Error>() {
+    let bytes = private::read_private(path, "cluster secret").map_err(|error| {
+        match error.downcast_ref::<std::io::Error>() {
             Some(_) => {
                 error.context(format!("cannot read the cluster secret {}; {HOW_TO_MAKE_A_SECRET}", path.display()))
             }
             None => error,
-        })?;
+        }
+    })?;
+    parse(&bytes).with_context(|| format!("{} holds no secret; {HOW_TO_MAKE_A_SECRET}", path.display()))
+}
+
+fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Secret>> {
+    let whole = bytes.trim_ascii();
     // Random bytes that were not encoded as text are one secret, whatever line feeds they contain.
-    let is_text = bytes.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
-    let lines: Vec<&[u8]> = match is_text {
-        true => bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty()).collect(),
-        false => vec![&bytes],
-    };
-    if lines.len() > SECRETS_MAX {
-        bail!("{} has {} lines: each is a secret, and {SECRETS_MAX} are the most", path.display(), lines.len());
+    let Some(lines) = secret_text::lines(bytes) else { return Ok(vec![Secret::new(whole)?]) };
+    if lines.is_empty() {
+        bail!("it is empty, or has only comments");
     }
-    let empty = if lines.is_empty() { vec![&[][..]] } else { lines };
-    let secrets = empty.into_iter().map(Secret::new).collect::<Result<_, _>>();
-    secrets.with_context(|| format!("{} holds no secret; {HOW_TO_MAKE_A_SECRET}", path.display()))
+    if lines.len() > SECRETS_MAX {
+        bail!("it has {} lines: each is a secret, and {SECRETS_MAX} are the most", lines.len());
+    }
+    let secret =
+        |line: &Line| Secret::new(line.before_comment().as_bytes()).with_context(|| format!("line {}", line.number));
+    let mut secrets: Vec<Secret> = lines.iter().map(secret).collect::<Result<_, _>>()?;
+    // Versions below feature level 5 take a whole line for the secret, or the whole file if that is not plain ASCII. Such a text is
+    // accepted too, so that a cluster can be upgraded node by node. It contains a secret, so it is no easier to guess.
+    let is_plain = whole.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
+    let former = if is_plain { lines.iter().map(|line| line.text.as_bytes()).collect() } else { vec![whole] };
+    for former in former.into_iter().flat_map(Secret::new) {
+        if !secrets.contains(&former) {
+            secrets.push(former);
+        }
+    }
+    Ok(secrets)
+}
+
+/// What an invited node is told, to be stored line by line. A text that yields other secrets when it is read stands for them.
+pub fn to_tell(secrets: &[Secret]) -> Vec<Bytes> {
+    let yields =
+        |text: &Secret, secret: &Secret| text != secret && parse(text.reveal()).is_ok_and(|all| all.contains(secret));
+    let needed = secrets.iter().filter(|secret| !secrets.iter().any(|text| yields(text, secret)));
+    needed.map(|secret| Bytes::copy_from_slice(secret.reveal())).collect()
 }
 
 /// Stores the secrets that this node was told, so that [`read`] finds them.
@@ -82,6 +106,9 @@ pub fn write(path: &Path, secrets: &[Bytes]) -> anyhow::Result<()> {
 ///
 /// No thread could be started.
 pub fn follow(path: PathBuf, secrets: Secrets) -> anyhow::Result<()> {
+    if let Some(warning) = stray_line_in(&path) {
+        tracing::warn!("{warning}");
+    }
     let mut follower = Follower { path, secrets, error: String::new() };
     let work = move || {
         loop {
@@ -95,6 +122,17 @@ pub fn follow(path: PathBuf, secrets: Secrets) -> anyhow::Result<()> {
     };
     let thread = std::thread::Builder::new().name("secrets".to_owned()).spawn(work);
     thread.map(drop).context("cannot start the thread that follows the secrets")
+}
+
+/// A warning if one of several secrets has spaces. Only the operator knows whether it is a passphrase or a note.
+fn stray_line_in(path: &Path) -> Option<String> {
+    let lines = secret_text::lines(&private::read_private(path, "cluster secret").ok()?)?;
+    let words = lines.iter().find(|line| lines.len() > 1 && line.before_comment().contains(' '))?;
+    Some(format!(
+        "{} line {} is accepted as a cluster secret; if it is a note, begin it with #",
+        path.display(),
+        words.number
+    ))
 }
 
 struct Follower {
@@ -115,6 +153,9 @@ impl Follower {
                 }
                 let line = format!("the cluster secret has changed: {} accepted from now on", now.len());
                 self.secrets.replace(now);
+                if let Some(warning) = stray_line_in(&self.path) {
+                    tracing::warn!("{warning}");
+                }
                 Some(Ok(line))
             }
             Err(error) => {
@@ -146,6 +187,31 @@ mod tests {
 
     fn secret(text: impl AsRef<[u8]>) -> Secret {
         Secret::new(text.as_ref()).unwrap()
+    }
+
+    #[test]
+    fn a_comment_is_no_secret() {
+        let (_scratch, path) = file(format!("# DSTORE cluster secret\r\n{OLD}\r\n#{NEW}\r\n"));
+        assert_eq!((read_all(&path).unwrap(), stray_line_in(&path)), (vec![secret(OLD)], None));
+        for text in ["# DSTORE cluster secret", "\u{feff}# DSTORE cluster secret", "short # DSTORE cluster secret"] {
+            assert!(parse(text.as_bytes()).is_err(), "{text}");
+        }
+        let (_scratch, path) = file(format!("{OLD}\nDSTORE cluster secret"));
+        assert!(stray_line_in(&path).unwrap().contains("line 2 is accepted"));
+    }
+
+    #[test]
+    fn nodes_of_earlier_versions_with_the_same_file_are_accepted_also_by_an_invited_node() {
+        let texts = [format!("\u{feff}{OLD}"), format!("# für alle\n{OLD}"), format!("{OLD} # since May")];
+        let wide = format!("\u{feff}{OLD}\r\n");
+        let wide = [u16::to_le_bytes, u16::to_be_bytes].map(|order| wide.encode_utf16().flat_map(order).collect());
+        for text in texts.map(String::into_bytes).into_iter().chain(wide) {
+            let (_scratch, path) = file(&text);
+            let secrets = read_all(&path).unwrap();
+            assert_eq!(secrets, [secret(OLD), secret(text.trim_ascii())]);
+            write(&path, &to_tell(&secrets)).unwrap();
+            assert_eq!(read_all(&path).unwrap(), secrets);
+        }
     }
 
     #[test]

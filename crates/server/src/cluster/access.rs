@@ -53,7 +53,7 @@ impl LoginArgs {
 
 /// Opens connections, with TLS if it is given.
 pub fn dialer(tls: Option<TlsClient>) -> Dial {
-    let credentials = Credentials { password: None, tls };
+    let credentials = Credentials { tls, ..Credentials::default() };
     Arc::new(move |address, timeout| credentials.connect(address, timeout))
 }
 
@@ -62,6 +62,8 @@ pub fn dialer(tls: Option<TlsClient>) -> Dial {
 pub struct Credentials {
     /// The password for clients.
     pub password: Option<String>,
+    /// The password's whole file, if it has more than the password. Nodes below feature level 5 take that for the password.
+    pub former_password: Option<String>,
     /// TLS, if nodes are to be reached with it.
     pub tls: Option<TlsClient>,
 }

@@ -11,7 +11,7 @@ use super::access::Credentials;
 use super::administer::{NodeName, Operator};
 use super::status::{ClusterStatus, Verdict};
 use crate::console::say;
-use crate::private::read_secret;
+use crate::private::{read_private, read_secret};
 use crate::tls::client::TlsArgs;
 
 /// The default addresses of a node and of a demo.
@@ -201,7 +201,10 @@ fn password_in(path: &Path) -> anyhow::Result<String> {
 impl Status {
     fn run(self) -> anyhow::Result<ExitCode> {
         let password = self.password_file.as_deref().map(password_in).transpose()?;
-        let credentials = Credentials { password, tls: self.tls.client()? };
+        let whole = self.password_file.as_deref().map(|file| read_private(file, "password")).transpose()?;
+        let whole = whole.and_then(|whole| String::from_utf8(whole.trim_ascii().to_vec()).ok());
+        let former_password = whole.filter(|whole| Some(whole) != password.as_ref());
+        let credentials = Credentials { password, former_password, tls: self.tls.client()? };
         let until = Instant::now() + Duration::from_secs(self.wait.unwrap_or(0));
         let status = loop {
             match self.gather(&credentials) {

@@ -73,7 +73,10 @@ impl NodeInfo {
     pub fn ask(address: &str, credentials: &Credentials, timeout: Duration) -> anyhow::Result<NodeInfo> {
         let mut client = credentials.connect(address, timeout)?;
         if let Some(password) = &credentials.password {
-            client.call(&["AUTH", password])?;
+            client.call(&["AUTH", password]).or_else(|error| match &credentials.former_password {
+                Some(former) if error.to_string().starts_with("WRONGPASS") => client.call(&["AUTH", former]),
+                _ => Err(error),
+            })?;
         }
         let answers = client.call_text(&["INFO", "server"]).and_then(|server| {
             let raft = client.call_text(&["INFO", "raft"])?;

@@ -181,7 +181,7 @@ pub struct Settings {
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 
-    /// File with the password for clients, readable only by its owner. Surrounding white space is ignored.
+    /// File with the password for clients, readable only by its owner. Comment lines and surrounding white space are ignored.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
 

@@ -169,7 +169,7 @@ impl Layout {
     pub(super) fn credentials(&self) -> anyhow::Result<Credentials> {
         let tls_ca_cert_file = self.certificates.as_ref().map(|dir| dir.join("ca.crt"));
         let tls = TlsArgs { tls_ca_cert_file, ..TlsArgs::default() }.client()?;
-        Ok(Credentials { password: None, tls })
+        Ok(Credentials { tls, ..Credentials::default() })
     }
 
     /// Whether the data is kept when the demo ends.

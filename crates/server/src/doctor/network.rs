@@ -49,8 +49,10 @@ pub(super) fn ask_peers(config: &Config) -> Peers {
     let own = own_peer_address(config);
     let named = config.cluster.peers.iter().chain(&config.cluster.join);
     let others: BTreeSet<&PeerAddress> = named.filter(|peer| Some(*peer) != own.as_ref()).collect();
-    let credentials =
-        Credentials { password: config.requirepass.as_ref().map(|password| password.reveal().to_owned()), tls: None };
+    let credentials = Credentials {
+        password: config.requirepass.as_ref().map(|password| password.reveal().to_owned()),
+        ..Credentials::default()
+    };
     let (tell, answers) = channel();
     for address in &others {
         let (address, credentials, tell) = (address.to_string(), credentials.clone(), tell.clone());

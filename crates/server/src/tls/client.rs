@@ -14,7 +14,7 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::files::{certificates, private_key, read, roots};
 use super::provider::provider;
-use crate::private::read_secret;
+use crate::private::read_key;
 
 /// The arguments of a tool that connects to nodes with TLS.
 #[derive(Args, Clone, Debug, Default)]
@@ -49,7 +49,7 @@ impl TlsArgs {
         let config = match (&self.tls_cert_file, &self.tls_key_file) {
             (Some(certificate), Some(key)) => {
                 let chain = certificates(&read(certificate)?, certificate)?;
-                let private = private_key(&read_secret(key, "TLS key")?, key)?;
+                let private = private_key(&read_key(key, "TLS key")?, key)?;
                 builder.with_client_auth_cert(chain, private).with_context(|| {
                     format!("the certificate {} with the key {}", certificate.display(), key.display())
                 })?

@@ -13,7 +13,8 @@ use rustls::{Error, InconsistentKeys, RootCertStore, ServerConfig};
 use super::provider::provider;
 use super::validity;
 use crate::config::{AuthClients, TlsFiles};
-use crate::private::read_secret;
+use crate::private::read_key;
+use crate::secret_text::without_bom;
 
 /// The contents of the files.
 pub(super) struct Material {
@@ -38,7 +39,7 @@ impl Material {
     pub(super) fn read(files: &TlsFiles) -> anyhow::Result<Material> {
         Ok(Material {
             certificate: read(&files.certificate)?,
-            key: read_secret(&files.key, "TLS key")?,
+            key: read_key(&files.key, "TLS key")?,
             authority: files.authority.as_deref().map(read).transpose()?.unwrap_or_default(),
         })
     }
@@ -93,7 +94,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 /// The certificates in a file, at least one.
 pub(super) fn certificates(pem: &[u8], path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let shown = path.display();
-    let found = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
+    let found = CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<Vec<_>, _>>();
     let found = found.with_context(|| format!("{shown} is not valid PEM"))?;
     if found.is_empty() {
         bail!("{shown} has no certificate: it must have the PEM format, with a line -----BEGIN CERTIFICATE-----");

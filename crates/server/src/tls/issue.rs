@@ -16,7 +16,7 @@ use rcgen::{
 
 use super::watch::date;
 use crate::clock;
-use crate::private::read_secret;
+use crate::private::read_key;
 
 /// Clients need a new copy of the authority's certificate when it expires, so it lasts long.
 const AUTHORITY_DAYS: u64 = 3650;
@@ -102,7 +102,7 @@ fn leaf(name: &str, names: &[String]) -> anyhow::Result<CertificateParams> {
 fn authority(dir: &Path) -> anyhow::Result<(Issuer<'static, KeyPair>, bool)> {
     let (certificate, key_file) = (dir.join("ca.crt"), dir.join("ca.key"));
     let (key, is_new) = if key_file.exists() {
-        let pem = String::from_utf8(read_secret(&key_file, "key of the authority")?);
+        let pem = String::from_utf8(read_key(&key_file, "key of the authority")?);
         let key = pem.ok().and_then(|pem| KeyPair::from_pem(&pem).ok());
         (key.with_context(|| format!("{} is no key: remove it for a new authority", key_file.display()))?, false)
     } else if certificate.exists() {
