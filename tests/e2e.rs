@@ -22,6 +22,8 @@ mod languages;
 mod membership;
 mod messages;
 mod power_loss;
+mod secrets;
+mod stock;
 mod tls;
 mod tools;
 mod upgrade;

@@ -12,7 +12,7 @@
 //! - [`allocations`]: counts allocations.
 //! - [`seed`]: the seed of random tests.
 //! - [`skipped`]: notes a test that cannot run on this machine.
-//! - [`python`]: an interpreter with the packages that tests need.
+//! - [`python`], [`npm`]: interpreters with the packages that tests need.
 //!
 //! Read [`powerloss::PowerLoss`] and [`process::Server`] first. Functions here panic when the host lacks something or a
 //! process misbehaves, so that the test fails with a message that says what is missing.
@@ -26,6 +26,7 @@ pub mod client;
 pub mod cluster;
 pub mod collections;
 pub mod namespaces;
+pub mod npm;
 pub mod ports;
 pub mod powerloss;
 pub mod process;

@@ -44,7 +44,7 @@ fn program_of(package: &str, program: &str, requirements: &Path) -> PathBuf {
 }
 
 /// Lock for the installation called `name`. Tests in other processes wait until it is dropped.
-fn lock(name: &str) -> File {
+pub(crate) fn lock(name: &str) -> File {
     std::fs::create_dir_all(target_directory()).expect("the target directory can be written");
     let lock = File::create(target_directory().join(name).with_extension("lock"))
         .expect("the target directory can be written");

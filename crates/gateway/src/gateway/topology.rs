@@ -156,6 +156,8 @@ impl Gateway {
 
     /// SENTINEL
     pub(super) fn sentinel(&mut self, at: At<'_>, id: SessionId, command: CommandId, args: &[Bytes]) -> Reply {
+        // The next event must start from what this client is told.
+        self.publish_sentinel_events(at);
         let places = self.places(at, id);
         let Some(primary) = places.iter().find(|place| place.leads).or(places.iter().find(|place| place.is_me)) else {
             return Reply::error("ERR this node does not know yet where clients reach it");

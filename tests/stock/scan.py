@@ -1,0 +1,21 @@
+"""Full scans by redis-py, and by a script that makes a number of its cursor. Argument: the port."""
+
+import hashlib
+import sys
+
+import redis
+
+client = redis.Redis("127.0.0.1", int(sys.argv[1]), decode_responses=True, socket_timeout=60)
+sessions = [f"sess:{hashlib.md5(str(n).encode()).hexdigest()}" for n in range(1000)]
+# A key branches off at each byte of the prefix, so the node has to store the positions.
+comb = ["P" * n + "z" for n in range(20)] + ["P" * 20 + str(n) for n in range(5000)]
+for names, count in [(sessions, 10), (comb, 1500)]:
+    client.flushall()
+    client.mset(dict.fromkeys(names, 1))
+    assert sorted(client.scan_iter()) == sorted(names)
+    cursor, found = 0, []
+    while cursor != "0":
+        cursor, page = client.eval("return redis.call('scan', tonumber(ARGV[1]), 'count', ARGV[2])", 0, cursor, count)
+        found += page
+        assert len(found) < 10 * len(names), "the scan does not end"
+    assert sorted(found) == sorted(names), f"{len(set(found))} of {len(names)} keys"
