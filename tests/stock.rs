@@ -117,8 +117,8 @@ fn every_command_tells_the_announced_names_and_ports() {
     }
 }
 
-/// A CA, and a certificate for the name `localhost` alone with its key. The last two begin with a byte order mark.
-fn certificates(scratch: &Scratch) -> [String; 3] {
+/// A CA, and a certificate for the name `localhost` alone with its key. The last two begin with `mark`.
+fn certificates(scratch: &Scratch, mark: &str) -> [String; 3] {
     let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "CA of a test");
@@ -127,20 +127,16 @@ fn certificates(scratch: &Scratch) -> [String; 3] {
     let mut node = CertificateParams::new(["localhost".to_owned()]).unwrap();
     node.use_authority_key_identifier_extension = true;
     let pem = node.signed_by(&key, &Issuer::new(ca, ca_key)).unwrap().pem();
-    [
-        ("ca.crt", ca_pem),
-        ("node.crt", format!("\u{feff}{pem}")),
-        ("node.key", format!("\u{feff}{}", key.serialize_pem())),
-    ]
-    .map(|(name, text)| write_secret(scratch, name, &text).display().to_string())
+    [("ca.crt", ca_pem), ("node.crt", format!("{mark}{pem}")), ("node.key", format!("{mark}{}", key.serialize_pem()))]
+        .map(|(name, text)| write_secret(scratch, name, &text).display().to_string())
 }
 
 #[test]
 fn clients_that_verify_certificates_are_sent_to_names() {
     let scratch = Scratch::new("names");
-    let [ca, certificate, key] = certificates(&scratch);
     let secret = write_secret(&scratch, "secret", "a secret for the nodes of one test").display().to_string();
-    for plain in [&[][..], &["--listen", "127.0.0.1:0"]] {
+    for (plain, mark) in [(&[][..], ""), (&["--listen", "127.0.0.1:0"], "\u{feff}")] {
+        let [ca, certificate, key] = certificates(&scratch, mark);
         let ports = free_ports(6);
         let (name, peer) = (
             |node: usize| format!("localhost:{}", ports[node]),
