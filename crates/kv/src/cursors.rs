@@ -9,15 +9,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::position::CursorForm;
-
 /// State that a node lends to evaluation: the positions of SCAN cursors, and random numbers for RANDOMKEY.
 pub trait CursorTable {
     /// Where to continue a scan of this database, if the cursor is known.
     fn position(&self, db: u8, cursor: u64) -> Option<Bytes>;
 
     /// Creates a cursor for a scan that continues at `position`; `cursor` is its previous one, or 0.
-    fn advance(&mut self, form: CursorForm, db: u8, cursor: u64, position: Bytes) -> u64;
+    /// `form` makes a cursor of a random number.
+    fn advance(&mut self, form: fn(u64) -> u64, db: u8, cursor: u64, position: Bytes) -> u64;
 
     /// The scan with this cursor has ended.
     fn finish(&mut self, cursor: u64);
@@ -130,10 +129,10 @@ impl Cursors {
         self.entries.is_empty()
     }
 
-    fn next_cursor(&mut self, form: CursorForm) -> u64 {
+    fn next_cursor(&mut self, form: fn(u64) -> u64) -> u64 {
         loop {
             self.issued = self.issued.wrapping_add(1);
-            let cursor = form.stored(scramble(self.seed, self.issued));
+            let cursor = form(scramble(self.seed, self.issued));
             if !self.entries.contains_key(&cursor) {
                 return cursor;
             }
@@ -164,7 +163,7 @@ impl CursorTable for Cursors {
         self.entries.get(&cursor).filter(|entry| entry.db == db).map(|entry| entry.position.clone())
     }
 
-    fn advance(&mut self, form: CursorForm, db: u8, cursor: u64, position: Bytes) -> u64 {
+    fn advance(&mut self, form: fn(u64) -> u64, db: u8, cursor: u64, position: Bytes) -> u64 {
         // The client has used this cursor, so the previous one is no longer needed.
         if let Some(entry) = self.entries.get_mut(&cursor) {
             let previous = std::mem::take(&mut entry.previous);
@@ -201,8 +200,11 @@ fn scramble(seed: u64, counter: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::CursorForm::Short;
     use super::*;
+
+    fn form(random: u64) -> u64 {
+        random >> 11
+    }
 
     fn at(key: &'static str) -> Bytes {
         Bytes::from_static(key.as_bytes())
@@ -211,22 +213,22 @@ mod tests {
     #[test]
     fn a_twin_goes_the_same_way() {
         let mut table = Cursors::new(7);
-        let first = table.advance(Short, 0, 0, Bytes::from("a"));
-        let other = table.advance(Short, 1, 0, Bytes::from("b"));
+        let first = table.advance(form, 0, 0, Bytes::from("a"));
+        let other = table.advance(form, 1, 0, Bytes::from("b"));
         let mut twin = table.twin(&[first, 99]);
         assert_eq!((twin.position(0, first), twin.position(1, other)), (Some(Bytes::from("a")), None));
         assert_eq!(twin.draw(), table.draw());
-        assert_eq!(twin.advance(Short, 0, first, Bytes::from("c")), table.advance(Short, 0, first, Bytes::from("c")));
+        assert_eq!(twin.advance(form, 0, first, Bytes::from("c")), table.advance(form, 0, first, Bytes::from("c")));
     }
 
     #[test]
     fn a_cursor_of_a_branch_is_known_once_that_has_joined() {
         let mut table = Cursors::new(7);
-        let first = table.advance(Short, 0, 0, at("a"));
+        let first = table.advance(form, 0, 0, at("a"));
         let mut branch = table.branch(&[first]);
         assert_eq!(branch.position(0, first), Some(at("a")));
-        let meanwhile = table.advance(Short, 0, 0, at("m"));
-        let next = branch.advance(Short, 0, first, at("b"));
+        let meanwhile = table.advance(form, 0, 0, at("m"));
+        let next = branch.advance(form, 0, first, at("b"));
         table.join(branch);
         let positions = [first, meanwhile, next].map(|cursor| table.position(0, cursor));
         assert_eq!(positions, ["a", "m", "b"].map(|key| Some(at(key))));
@@ -238,7 +240,7 @@ mod tests {
         let mut cursors = Cursors::with_bounds(1, 8, 1_000);
         let mut cursor = 0;
         for _ in 0..1_000 {
-            let next = cursors.advance(Short, 0, cursor, at("k"));
+            let next = cursors.advance(form, 0, cursor, at("k"));
             assert!(next != 0 && next != cursor && next < 1 << 53);
             assert!(cursor == 0 || cursors.position(0, cursor).is_some(), "the one before may be asked again");
             assert!(cursors.len() <= 2 && cursors.oldest.len() <= 16);
@@ -251,28 +253,28 @@ mod tests {
     #[test]
     fn beyond_the_bound_the_oldest_is_forgotten() {
         let mut cursors = Cursors::with_bounds(1, 3, 1_000);
-        let abandoned: Vec<u64> = (0..5).map(|_| cursors.advance(Short, 0, 0, at("k"))).collect();
+        let abandoned: Vec<u64> = (0..5).map(|_| cursors.advance(form, 0, 0, at("k"))).collect();
         let known: Vec<bool> = abandoned.iter().map(|cursor| cursors.position(0, *cursor).is_some()).collect();
         assert_eq!(known, [false, false, true, true, true]);
         assert_eq!((cursors.len(), cursors.bytes), (3, 3));
 
         let mut cursors = Cursors::with_bounds(1, 100, 10);
         for _ in 0..5 {
-            cursors.advance(Short, 0, 0, at("four"));
+            cursors.advance(form, 0, 0, at("four"));
         }
         assert_eq!((cursors.len(), cursors.bytes), (2, 8));
-        let long = cursors.advance(Short, 0, 0, at("longer than all"));
+        let long = cursors.advance(form, 0, 0, at("longer than all"));
         assert_eq!((cursors.len(), cursors.position(0, long)), (1, Some(at("longer than all"))));
     }
 
     #[test]
     fn a_cursor_is_good_for_its_own_database_and_table() {
         let mut cursors = Cursors::new(1);
-        let cursor = cursors.advance(Short, 3, 0, at("k"));
+        let cursor = cursors.advance(form, 3, 0, at("k"));
         assert_eq!(cursors.position(3, cursor), Some(at("k")));
         assert_eq!(cursors.position(4, cursor), None);
         assert_eq!(cursors.position(3, 0), None);
         let mut after_restart = Cursors::new(2);
-        assert_ne!(after_restart.advance(Short, 3, 0, at("k")), cursor);
+        assert_ne!(after_restart.advance(form, 3, 0, at("k")), cursor);
     }
 }

@@ -161,7 +161,7 @@ fn next_cursor(
         }
         let start = key::encode(db, &next);
         if batch.visited == visited_max {
-            return Ok(evaluation.context.cursors.advance(form, db, cursor, start));
+            return Ok(evaluation.context.cursors.advance(form.stored(), db, cursor, start));
         }
         let span = start.to_vec()..end.clone();
         let Some(after) = batch.fill(evaluation, span, visited_max - batch.visited, &anchor.prefix)? else {

@@ -23,7 +23,7 @@ const USER_RANGE: u32 = 1;
 
 /// The form of the cursors that are handed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CursorForm {
+pub(crate) enum CursorForm {
     /// Up to 63 bits, which nodes of every version understand.
     Long,
     /// Up to 53 bits.
@@ -46,11 +46,11 @@ impl CursorForm {
         }
     }
 
-    /// A cursor that names an entry of the node's table, made of a random number.
-    pub(crate) fn stored(self, random: u64) -> u64 {
+    /// How a random number becomes a cursor that names an entry of the node's table.
+    pub(crate) fn stored(self) -> fn(u64) -> u64 {
         match self {
-            CursorForm::Long => long::stored(random),
-            CursorForm::Short => short::stored(USER_RANGE, random),
+            CursorForm::Long => long::stored,
+            CursorForm::Short => |random| short::stored(USER_RANGE, random),
         }
     }
 }

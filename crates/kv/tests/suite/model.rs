@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dstore_kv::{CursorForm, CursorTable, Cursors, Mode, next_deadline, sweep};
+use dstore_kv::{CursorTable, Cursors, Mode, next_deadline, sweep};
 use dstore_resp::{Reply, glob_matches, resolve};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::{Stamp, chunk, key};
@@ -622,7 +622,7 @@ fn a_scan_finds_every_key_that_stays_whatever_else_happens() {
             if random.one_in(6) {
                 // Other scans, abandoned at once, push this one out of the table.
                 for _ in 0..3 {
-                    store.cursors.advance(CursorForm::Short, 0, 0, Bytes::from("x"));
+                    store.cursors.advance(|random| random, 0, 0, Bytes::from("x"));
                 }
             }
         }
