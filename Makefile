@@ -68,6 +68,7 @@ check-packages: packages
 
 test-packages: packages
 	@scripts/need --index $(TEST_PACKAGES)
+	@command -v npm >/dev/null || scripts/need nodejs npm
 
 # What `scripts/profile` has recorded, if it was with this version of Rust.
 PROFILE := $(wildcard $(CURDIR)/packaging/profile/rustc-$(word 2,$(shell rustc --version 2>/dev/null)).profdata)
