@@ -123,13 +123,8 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         None => evaluation.context.cursors.position(db, cursor).map(|position| position.to_vec()),
     };
     let start = start.map_or(span.start.clone(), |start| start.max(span.start));
-    let mut batch = Batch {
-        options: &options,
-        room: ReplyRoom::new(evaluation),
-        found: Vec::new(),
-        last: Vec::new(),
-        visited: 0,
-    };
+    let mut batch =
+        Batch { options: &options, room: ReplyRoom::new(evaluation), found: Vec::new(), last: Vec::new(), visited: 0 };
     let count = options.count.min(evaluation.context.limits.scan_count_max);
     let next = match batch.fill(evaluation, start..span.end.clone(), count, b"")? {
         None => {
