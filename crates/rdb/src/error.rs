@@ -54,6 +54,9 @@ pub enum RdbError {
 pub struct ModuleName([u8; 9]);
 
 impl ModuleName {
+    /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
+    pub(crate) const ARRAY: ModuleName = ModuleName(*b"array    ");
+
     /// Nine characters of six bits stand above ten bits of version.
     pub(crate) fn from_id(id: u64) -> ModuleName {
         const CHARS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -64,7 +67,7 @@ impl ModuleName {
 
 impl fmt::Display for ModuleName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&String::from_utf8_lossy(&self.0))
+        f.write_str(&String::from_utf8_lossy(self.0.trim_ascii_end()))
     }
 }
 

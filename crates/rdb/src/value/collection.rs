@@ -39,8 +39,9 @@ pub(super) struct CollectionReader {
     layout: Layout,
     /// Elements or packed parts that are still to be read; none before their number is.
     left: Option<u64>,
-    /// Of a hash's fields that expire.
+    /// Of a hash's fields that expire. 1 in types that lack it, so that a distance is the deadline itself.
     earliest_ms: u64,
+    has_earliest: bool,
     /// The packed part whose elements are being given.
     node: ListpackBuf,
     at: Position,
@@ -68,13 +69,23 @@ impl CollectionReader {
             18 => Layout::Nodes(Packed::Listpack),
             20 => Layout::Node(Form::Member, Packed::Listpack),
             22 if is_valkey => Layout::Plain(Form::FieldAndDeadline),
+            22 if version >= 12 => Layout::Plain(Form::DeadlineAndField),
+            23 if version >= 12 && !is_valkey => Layout::Node(Form::FieldAndDeadline, Packed::Listpack),
             24 if !is_valkey => Layout::Plain(Form::DeadlineAndField),
             25 if !is_valkey => Layout::Node(Form::FieldAndDeadline, Packed::Listpack),
             _ => return None,
         };
         let node = ListpackBuf::new();
         let at = node.as_listpack().end();
-        Some(CollectionReader { layout, left: None, earliest_ms: 0, node, at, scratch: Default::default() })
+        Some(CollectionReader {
+            layout,
+            left: None,
+            earliest_ms: 1,
+            has_earliest: matches!(number, 24 | 25),
+            node,
+            at,
+            scratch: Default::default(),
+        })
     }
 
     pub(super) fn kind(&self) -> Kind {
@@ -128,7 +139,7 @@ impl CollectionReader {
     /// Reads what stands before the first element. Gives the number of elements or packed parts.
     fn begin(&mut self, input: &mut Input<'_>) -> Result<u64, Stop> {
         let mut ahead = *input;
-        if matches!(self.layout, Layout::Plain(Form::DeadlineAndField) | Layout::Node(Form::FieldAndDeadline, _)) {
+        if self.has_earliest {
             let earliest = i64::from_le_bytes(ahead.array()?);
             self.earliest_ms = u64::try_from(earliest).map_err(|_| BAD_DEADLINE)?;
         }

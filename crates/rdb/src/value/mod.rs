@@ -26,11 +26,14 @@
 //! 22    n | (string | string | deadline i64 LE, -1: none) ...     hash           Valkey from 9.0
 //! 24    earliest deadline i64 LE | n | (0, or 1 + deadline - earliest | string | string) ...      hash    Redis from 7.4
 //! 25    earliest deadline i64 LE | listpack of field, value, deadline or 0                        hash    Redis from 7.4
+//! 22, 23: as 24 and 25, without the earliest deadline             hash           release candidates of Redis 7.4
+//! 28    see `array.rs`                                            array, passed over like a module's value
 //!  7    module id | parts                                         of a module, passed over
 //! ```
 //!
 //! `n` is a length. Packed parts stand as strings do, so they may be compressed. Deadlines are milliseconds since the Unix epoch.
 
+mod array;
 mod collection;
 mod element;
 mod node;
@@ -39,6 +42,7 @@ mod stream_id;
 mod stream_node;
 mod write;
 
+use self::array::ArrayReader;
 use self::collection::CollectionReader;
 pub(crate) use self::element::VALKEY_VERSION_MIN;
 pub use self::element::{Element, Kind};
@@ -72,6 +76,7 @@ enum State {
     Collection(CollectionReader),
     Stream(StreamReader),
     Module(ModuleReader),
+    Array(ArrayReader),
 }
 
 impl ValueReader {
@@ -80,6 +85,7 @@ impl ValueReader {
         let (kind, state) = match number {
             0 => (Kind::String, State::String { is_read: false, scratch: Vec::new() }),
             7 => (Kind::Module, State::Module(ModuleReader::default())),
+            28 if (14..VALKEY_VERSION_MIN).contains(&version) => (Kind::Module, State::Array(ArrayReader::default())),
             15 | 19 | 21 => (Kind::Stream, State::Stream(StreamReader::new(number))),
             26 | 27 if version < VALKEY_VERSION_MIN => (Kind::Stream, State::Stream(StreamReader::new(number))),
             _ => match CollectionReader::new(number, version) {
@@ -106,6 +112,7 @@ impl ValueReader {
             }
             State::Collection(reader) => reader.poll(input),
             State::Stream(reader) => Ok(reader.poll(input)?.map(Element::Stream)),
+            State::Array(reader) => Ok(reader.poll(input)?.map(Element::Module)),
             State::Module(reader) => Ok(reader.poll(input)?.map(Element::Module)),
         }
     }
