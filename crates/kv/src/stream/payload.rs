@@ -71,7 +71,7 @@ impl<'a> Restoring<'a> {
                 self.stream.totals = Totals { entries, added, last_id, first_id, deleted_id };
             }
             StreamPart::Group { name, last_id, read, .. } => {
-                self.end_group()?;
+                self.end_group(evaluation)?;
                 let name = Bytes::copy_from_slice(&name.text());
                 if self.stream.group(&name)?.is_some() {
                     return Ok(false);
@@ -114,19 +114,23 @@ impl<'a> Restoring<'a> {
         }
     }
 
-    /// Ends a group. Drops pending entries that no consumer claims.
-    fn end_group(&mut self) -> Result<(), Stop> {
+    /// Ends a group. Pending entries without a consumer (XNACK) go to the consumer with the empty name, as XPENDING shows them in Redis.
+    fn end_group(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         self.end_consumer();
-        self.pending.clear();
-        match self.group.take() {
-            Some(group) => group.put(self.stream.of_groups()),
-            None => Ok(()),
+        let Some(mut group) = self.group.take() else { return Ok(()) };
+        if !self.pending.is_empty() {
+            let mut consumer = self.stream.consumer(evaluation, &mut group, &Bytes::new())?;
+            for (id, delivered) in std::mem::take(&mut self.pending) {
+                group.deliver(self.stream.of_groups(), &mut consumer, id, None, delivered)?;
+            }
+            group.put_consumer(self.stream.of_groups(), &consumer);
         }
+        group.put(self.stream.of_groups())
     }
 
     /// Stores the stream.
     pub(crate) fn end(mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
-        self.end_group()?;
+        self.end_group(evaluation)?;
         self.stream.store(evaluation)
     }
 }
