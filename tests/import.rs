@@ -3,6 +3,11 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was compared is printed
 
+mod deadlines;
+mod files;
+mod sources;
+mod switch;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -10,50 +15,175 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, channel};
 use std::thread;
+use std::time::Instant;
 
 use dstore_e2e::writes::write;
-use dstore_testkit::client::Client;
+use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{PATIENCE, Signal, dstore_program, run, send, start_redis, start_redis_like};
-use dstore_testkit::python::{interpreter, valkey_server};
+use dstore_testkit::process::{
+    PATIENCE, Server, Signal, dstore_program, run, send, start_redis, start_redis_like, until,
+};
+use dstore_testkit::python::{interpreter, redis8_server, valkey_server};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
 
-/// A running `dstore import`.
+/// A running `dstore import`. Dropping it kills it.
 struct Import {
     process: Child,
-    lines: BufReader<std::process::ChildStdout>,
+    lines: Receiver<String>,
+    /// The lines that were read so far.
+    output: String,
+    errors: PathBuf,
 }
 
 impl Import {
     fn start(source: &str, cluster: &Cluster, scratch: &Scratch) -> Import {
+        Import::start_with(&[source], Stdio::null(), cluster, scratch)
+    }
+
+    fn start_with(args: &[&str], input: Stdio, cluster: &Cluster, scratch: &Scratch) -> Import {
         let nodes: Vec<String> = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
         let mut command = Command::new(dstore_program());
-        command.args(["import", source, "--to", &nodes.join(",")]).arg("--work-dir").arg(scratch.path());
-        let errors = File::create(scratch.path().join("import.stderr")).unwrap();
-        let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(errors).spawn().unwrap();
-        let lines = BufReader::new(process.stdout.take().unwrap());
-        Import { process, lines }
+        command.arg("import").args(args).args(["--to", &nodes.join(",")]).arg("--work-dir").arg(scratch.path());
+        let errors = scratch.path().join("import.stderr");
+        let mut process =
+            command.stdin(input).stdout(Stdio::piped()).stderr(File::create(&errors).unwrap()).spawn().unwrap();
+        let (output, (sender, lines)) = (BufReader::new(process.stdout.take().unwrap()), channel());
+        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line + "\n")));
+        Import { process, lines, output: String::new(), errors }
     }
 
     /// Reads lines until one begins so.
     fn wait_for(&mut self, beginning: &str) -> String {
-        let mut all = String::new();
-        loop {
-            let mut line = String::new();
-            assert!(self.lines.read_line(&mut line).unwrap() > 0, "no line `{beginning}`, but:\n{all}");
+        let since = Instant::now();
+        while let Ok(line) = self.lines.recv_timeout(PATIENCE.saturating_sub(since.elapsed())) {
+            self.output.push_str(&line);
             if line.starts_with(beginning) {
                 return line;
             }
-            all.push_str(&line);
         }
+        panic!("no line `{beginning}`, but:\n{}{}", self.output, std::fs::read_to_string(&self.errors).unwrap())
+    }
+
+    fn signal(&self, signal: Signal) {
+        send(signal, self.process.id());
     }
 
     fn go_on(&self) {
-        send(Signal::USR1, self.process.id());
+        self.signal(Signal::USR1);
     }
+
+    /// Waits until it ends with this exit code, or by a signal. Returns all that it has printed.
+    fn ends_with(mut self, code: Option<i32>) -> String {
+        let status = until("the import ends", || self.process.try_wait().unwrap());
+        self.output.extend(self.lines.iter());
+        let output = self.output.clone() + &std::fs::read_to_string(&self.errors).unwrap();
+        assert_eq!(status.code(), code, "{output}");
+        output
+    }
+
+    /// Takes the two last steps, which must succeed.
+    fn switch(mut self) -> String {
+        self.go_on();
+        self.wait_for("ready");
+        self.go_on();
+        self.ends_with(Some(0))
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// Redis 8.8, and a cluster of one node.
+struct Pair {
+    redis: Server,
+    cluster: Cluster,
+    scratch: Scratch,
+}
+
+impl Pair {
+    fn new(name: &str, redis_flags: &[&str], node_flags: &[&str]) -> Pair {
+        let scratch = Scratch::new(&format!("import-{name}"));
+        let redis = start_redis8(&scratch, "source", redis_flags);
+        Pair { redis, cluster: Plan::new(&format!("import-{name}-nodes")).nodes(1).flags(node_flags).start(), scratch }
+    }
+
+    fn import(&self, args: &[&str]) -> Import {
+        Import::start_with(args, Stdio::null(), &self.cluster, &self.scratch)
+    }
+
+    fn url(&self) -> String {
+        format!("redis://{}", self.redis.address())
+    }
+
+    /// Starts an import, and waits until its first comparison is over.
+    fn follow(&self) -> Import {
+        self.source("SET anything 1");
+        let mut import = self.import(&[&self.url()]);
+        import.wait_for("comparing");
+        import.wait_for("following");
+        import
+    }
+
+    /// Waits until the cluster has all writes so far.
+    fn wait_applied(&self) {
+        let count = self.source("INCR applied");
+        until("the import has caught up", || (self.node("GET applied") == count).then_some(()));
+    }
+
+    fn source(&self, commands: &str) -> String {
+        call(self.redis.address(), commands)
+    }
+
+    fn node(&self, commands: &str) -> String {
+        call(self.cluster.address(0), commands)
+    }
+
+    /// The path of a file of the source.
+    fn file(&self, name: &str) -> String {
+        self.scratch.path().join("source").join(name).display().to_string()
+    }
+
+    /// Compares both sides with a program that shares no code with the import.
+    fn compare(&self) -> String {
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("import/compare_exactly.py");
+        let ports = [self.redis.port(), self.cluster.address(0).port().to_string()];
+        run(Command::new(interpreter(&requirements())).arg(script).args(ports), b"")
+    }
+}
+
+fn start_redis8(scratch: &Scratch, name: &str, flags: &[&str]) -> Server {
+    let flags = [&["--save", "", "--repl-diskless-sync-delay", "0"], flags].concat();
+    start_redis_like(&redis8_server(&requirements()), scratch, &scratch.directory(name), &flags)
+}
+
+/// Sends commands, separated by semicolons. Returns the words of all replies.
+fn call(address: SocketAddr, commands: &str) -> String {
+    fn text(reply: Reply) -> String {
+        match reply {
+            Reply::Simple(text) => text,
+            Reply::Error(error) => panic!("{error}"),
+            Reply::Integer(number) => number.to_string(),
+            Reply::Bulk(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            Reply::Null => "nil".to_owned(),
+            Reply::Array(items) => items.into_iter().map(text).collect::<Vec<_>>().join(" "),
+        }
+    }
+    let mut client = Client::connect(address, PATIENCE).unwrap();
+    let send = |command: &str| client.call(&command.trim().split(' ').map(str::as_bytes).collect::<Vec<_>>()).unwrap();
+    text(Reply::Array(commands.split(';').map(send).collect()))
+}
+
+#[track_caller]
+fn assert_has(output: &str, text: &str) {
+    assert!(output.contains(text), "no `{text}` in:\n{output}");
 }
 
 fn requirements() -> PathBuf {
@@ -128,7 +258,7 @@ fn a_valkey_is_followed_and_left() {
 }
 
 #[test]
-fn a_continued_import_is_not_ready_if_the_cluster_was_changed_meanwhile() {
+fn a_continued_import_repairs_what_was_changed_unless_applications_may_have_moved() {
     let scratch = Scratch::new("import-changed");
     let redis = start_redis(&scratch, scratch.path(), &["--save", "", "--repl-diskless-sync-delay", "0"]);
     let cluster = Plan::new("import-changed-nodes").nodes(1).start();
@@ -144,9 +274,19 @@ fn a_continued_import_is_not_ready_if_the_cluster_was_changed_meanwhile() {
     let mut import = Import::start(&source, &cluster, &scratch);
     import.wait_for("continuing");
     import.go_on();
+    import.wait_for("repaired: key in database 0: another value");
+    import.wait_for("ready");
+    assert_eq!(call(cluster.address(0), "GET key"), "of the source");
+    drop(import);
+    set(cluster.address(0), b"of an application").unwrap();
+
+    let mut import = Import::start(&source, &cluster, &scratch);
+    import.wait_for("continuing");
+    import.go_on();
     import.wait_for("not ready: 1 keys differ");
     import.go_on();
     import.wait_for("keep the source");
+    assert_eq!(call(cluster.address(0), "GET key"), "of an application");
     assert!(!import.process.wait().unwrap().success());
 }
 

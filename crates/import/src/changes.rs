@@ -1,10 +1,13 @@
-//! [`Changes`]: finds transactions in the stream of commands that a source sends to its replicas.
+//! [`Changes`]: finds transactions in the stream of commands that a source sends to its replicas, or writes to its append-only file.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use bytes::{Buf, Bytes, BytesMut};
-use dstore_resp::{Decoded, Limits, RequestDecoder};
+use dstore_resp::{Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder};
 
-use crate::target::Command;
+use crate::command::{Command, number, shown};
+
+/// A transaction is divided when it takes this much memory.
+const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 
 /// Commands that the source executed together.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,15 +28,30 @@ pub(crate) struct Changes {
     database: u64,
     /// The commands since MULTI.
     transaction: Option<Vec<Command>>,
+    transaction_bytes: usize,
+    /// Whether the decoder holds the start of a command.
+    is_in_command: bool,
 }
 
 impl Changes {
-    /// Begins at this offset, with this database selected.
-    pub(crate) fn new(offset: u64, database: u64) -> Changes {
-        // A source sends whatever it has accepted itself.
-        let limits = Limits { bulk_bytes_max: 1 << 30, request_bytes_max: 2 << 30 };
+    /// Begins at this offset, with this database selected. A longer argument than `string_bytes_max` is an error.
+    pub(crate) fn new(offset: u64, database: u64, string_bytes_max: usize) -> Changes {
+        let limits = Limits { bulk_bytes_max: string_bytes_max, request_bytes_max: 2 * string_bytes_max };
         let decoder = RequestDecoder::new(limits);
-        Changes { decoder, input: BytesMut::new(), offset, database, transaction: None }
+        Changes {
+            decoder,
+            input: BytesMut::new(),
+            offset,
+            database,
+            transaction: None,
+            transaction_bytes: 0,
+            is_in_command: false,
+        }
+    }
+
+    /// Whether the bytes so far end within a command or a transaction.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.is_in_command || self.transaction.is_some() || self.input.first() == Some(&b'*')
     }
 
     /// Adds received bytes.
@@ -53,18 +71,46 @@ impl Changes {
     /// The bytes are not commands.
     pub(crate) fn next(&mut self) -> anyhow::Result<Option<Change>> {
         loop {
-            let decoded = self.decoder.decode(&self.input).context("the source sends something other than commands")?;
+            if !self.is_in_command && !self.find_command()? {
+                return Ok(None);
+            }
+            let decoded = match self.decoder.decode(&self.input) {
+                Err(ProtocolError::InvalidBulkLength | ProtocolError::RequestTooBig) => bail!(
+                    "the command at byte {} is damaged, or longer than the --value-bytes-max of the cluster's nodes allows",
+                    self.offset
+                ),
+                decoded => decoded.with_context(|| format!("the command at byte {} is damaged", self.offset))?,
+            };
             let (args, length) = match decoded {
                 Decoded::Message(args, length) => (args, length),
                 Decoded::Skip(length) => {
+                    self.is_in_command = true;
                     self.advance(length);
                     continue;
                 }
                 Decoded::Incomplete { .. } => return Ok(None),
             };
             self.advance(length);
-            if let Some(commands) = self.take(args) {
+            self.is_in_command = false;
+            if let Some(commands) = self.take(args)? {
                 return Ok(Some(Change { commands, end: self.offset, database: self.database }));
+            }
+        }
+    }
+
+    /// Skips empty lines, and annotations such as `#TS:1700000000`. Whether a command begins then.
+    fn find_command(&mut self) -> anyhow::Result<bool> {
+        loop {
+            match self.input.first() {
+                None => return Ok(false),
+                Some(b'*') => return Ok(true),
+                Some(b'\r' | b'\n') => self.advance(1),
+                Some(b'#') => match self.input.iter().position(|byte| *byte == b'\n') {
+                    Some(at) => self.advance(at),
+                    None if self.input.len() <= LINE_BYTES_MAX => return Ok(false),
+                    None => bail!("the annotation at byte {} has no end", self.offset),
+                },
+                Some(_) => bail!("there is no command at byte {}, but `{}`", self.offset, shown(&self.input[..1])),
             }
         }
     }
@@ -75,17 +121,19 @@ impl Changes {
     }
 
     /// Adds a command. Returns the commands of the change that it completes.
-    fn take(&mut self, args: Vec<Bytes>) -> Option<Vec<Command>> {
+    fn take(&mut self, args: Vec<Bytes>) -> anyhow::Result<Option<Vec<Command>>> {
         let name = args.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
-        match &name[..] {
+        Ok(match &name[..] {
             b"PING" | b"REPLCONF" => None,
             b"SELECT" => {
-                let number = args.get(1).and_then(|number| str::from_utf8(number).ok()?.parse().ok());
-                self.database = number.unwrap_or(self.database);
+                self.database = args.get(1).and_then(|text| number(text)).context("a SELECT names no database")?;
                 None
             }
             b"MULTI" => {
-                self.transaction = Some(Vec::new());
+                if self.transaction.replace(Vec::new()).is_some() {
+                    bail!("the transaction before byte {} has no EXEC", self.offset);
+                }
+                self.transaction_bytes = 0;
                 None
             }
             b"EXEC" => self.transaction.take().filter(|commands| !commands.is_empty()),
@@ -93,13 +141,17 @@ impl Changes {
                 let command = Command { database: self.database, args };
                 match &mut self.transaction {
                     Some(commands) => {
+                        self.transaction_bytes += command.bytes();
                         commands.push(command);
-                        None
+                        (self.transaction_bytes >= TRANSACTION_BYTES_MAX).then(|| {
+                            self.transaction_bytes = 0;
+                            std::mem::take(commands)
+                        })
                     }
                     None => Some(vec![command]),
                 }
             }
-        }
+        })
     }
 }
 
@@ -122,7 +174,7 @@ mod tests {
             })
             .collect();
         for size in [1, 7, stream.len()] {
-            let mut changes = Changes::new(100, 0);
+            let mut changes = Changes::new(100, 0, 1 << 20);
             let mut found = Vec::new();
             for piece in stream.chunks(size) {
                 changes.feed(piece);
@@ -144,8 +196,23 @@ mod tests {
 
     #[test]
     fn anything_else_is_an_error() {
-        let mut changes = Changes::new(0, 0);
-        changes.feed(b"*1\r\n+OK\r\n");
-        assert!(changes.next().is_err());
+        let endless = [b'#'; LINE_BYTES_MAX + 1];
+        for bytes in
+            [&b"*1\r\n+OK\r\n"[..], b"FLUSHALL\r\n", b"*1\r\n$1048577\r\n", b"*1\r\n$6\r\nSELECT\r\n", &endless]
+        {
+            let mut changes = Changes::new(0, 0, 1 << 20);
+            changes.feed(bytes);
+            assert!(changes.next().is_err());
+        }
+    }
+
+    #[test]
+    fn a_transaction_without_an_end_is_divided() {
+        let (mut changes, mut command) = (Changes::new(0, 0, 1 << 20), Vec::new());
+        encode_request(&[&b"SET"[..], b"k", &vec![0; 1 << 20]], &mut command);
+        changes.feed(b"# it's a comment\r\n*1\r\n$5\r\nMULTI\r\n");
+        (0..9).for_each(|_| changes.feed(&command));
+        assert_eq!(changes.next().unwrap().unwrap().commands.len(), 8);
+        assert!(changes.next().unwrap().is_none() && changes.is_cut());
     }
 }

@@ -9,9 +9,13 @@ use anyhow::{Context, bail};
 use bytes::{Buf, BytesMut};
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits, encode_request};
 
+use crate::command::number;
+
 /// Maximum size of a reply. A DUMP of a large collection has hundreds of megabytes.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 const READ_BYTES: usize = 64 << 10;
+/// The error when the server ends a connection.
+pub(crate) const CLOSED: &str = "the connection was closed";
 
 /// Who logs in.
 #[derive(Clone, Default)]
@@ -207,21 +211,60 @@ impl Client {
                     return Ok(reply);
                 }
                 Decoded::Skip(length) => self.input.advance(length),
-                Decoded::Incomplete { .. } => {
-                    let old = self.input.len();
-                    self.input.resize(old + READ_BYTES, 0);
-                    let read = self.stream.read(&mut self.input[old..]);
-                    self.input.truncate(old + read.as_ref().map_or(0, |count| *count));
-                    match read {
-                        Ok(0) => bail!("the connection was closed"),
-                        Ok(_) => {}
-                        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                            bail!("no reply in time")
-                        }
-                        Err(error) => return Err(error).context("no reply"),
-                    }
-                }
+                Decoded::Incomplete { .. } => self.receive()?,
             }
+        }
+    }
+
+    /// Lowers the limit for the size of a reply. Nothing may be pending.
+    pub(crate) fn limit_replies(&mut self, reply_bytes_max: usize) {
+        self.decoder = ReplyDecoder::new(ReplyLimits { reply_bytes_max });
+    }
+
+    /// Like [`Client::reply`], but a string of any length is passed to `take` in pieces. Returns any other reply.
+    pub(crate) fn reply_in_pieces(
+        &mut self,
+        take: &mut dyn FnMut(&[u8]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Option<Reply>> {
+        self.send()?;
+        let line_bytes = loop {
+            match self.input.iter().position(|byte| *byte == b'\n') {
+                Some(at) => break at + 1,
+                None if self.input.len() > READ_BYTES => return self.reply().map(Some),
+                None => self.receive()?,
+            }
+        };
+        let length = self.input[..line_bytes].trim_ascii_end().strip_prefix(b"$").and_then(number::<usize>);
+        let Some(mut left) = length else { return self.reply().map(Some) };
+        self.input.advance(line_bytes);
+        loop {
+            let count = left.min(self.input.len());
+            if count > 0 {
+                take(&self.input[..count])?;
+            }
+            self.input.advance(count);
+            left -= count;
+            // Only the end of the line follows the string.
+            if self.input.len() >= 2 {
+                self.input.advance(2);
+                return Ok(None);
+            }
+            self.receive()?;
+        }
+    }
+
+    fn receive(&mut self) -> anyhow::Result<()> {
+        let old = self.input.len();
+        self.input.resize(old + READ_BYTES, 0);
+        let read = self.stream.read(&mut self.input[old..]);
+        self.input.truncate(old + read.as_ref().map_or(0, |count| *count));
+        match read {
+            Ok(0) => bail!(CLOSED),
+            Ok(_) => Ok(()),
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                bail!("no reply in time")
+            }
+            Err(error) => Err(error).context("no reply"),
         }
     }
 }
@@ -264,6 +307,19 @@ mod tests {
     fn a_signal_does_not_end_a_connection() {
         let mut client = Client::over(Interrupted(vec![b"NG\r\n", b"", b"+PO", b""]));
         assert_eq!(client.call_text(&["PING"]).unwrap(), "PONG");
+    }
+
+    #[test]
+    fn a_string_is_passed_on_in_pieces() {
+        let mut client = Client::over(Interrupted(vec![b"\n$-1\r\n", b"lo\r", b"\r\nhel", b"$5"]));
+        let mut pieces = Vec::new();
+        let mut take = |piece: &[u8]| {
+            pieces.push(piece.to_vec());
+            Ok(())
+        };
+        assert_eq!(client.reply_in_pieces(&mut take).unwrap(), None);
+        assert_eq!(client.reply_in_pieces(&mut take).unwrap(), Some(Reply::Null));
+        assert_eq!(pieces, [&b"hel"[..], b"lo"]);
     }
 
     /// A server that accepts one connection and sends `answer` in pieces, whatever it receives.

@@ -1,277 +1,223 @@
-//! Compares a source and the cluster, key by key.
+//! [`Sides`]: reads keys from the source and from the cluster, and says how they differ.
 //!
-//! Both encode values in ways of their own, so encoded values are taken apart, and their elements compared. Clients may write meanwhile:
-//! keys that differ are looked at again later ([`look_again`]).
+//! Both encode values in ways of their own, so values are taken apart as they arrive, and their digests compared. The sides are read at
+//! two moments: whatever has expired after both reads counts as absent on both.
 
-use std::collections::hash_map::DefaultHasher;
-use std::hash::{Hash, Hasher};
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::ops::Range;
 
-use anyhow::{Context, bail};
 use bytes::Bytes;
-use dstore_rdb::{Element, Kind, PayloadReader, StreamPart};
+use dstore_rdb::{Event, FileReader, Kind, RdbError};
 use dstore_resp::Reply;
 
+use crate::applier::MARK;
 use crate::client::Client;
-use crate::difference::Difference;
-use crate::progress::{Operator, Progress};
+use crate::command::Key;
+use crate::connection::{Connection, integer, unexpected};
+use crate::deadlines::{real, storable};
+use crate::digest::Digest;
+use crate::pages::Pages;
 use crate::source::Server;
-use crate::target::{MARK, Target};
+use crate::survey::{cluster_time_ms, local_time_ms, source_time_ms};
+use crate::target::{PATIENCE, Target};
 
-/// Keys that are compared at once.
-const BATCH_KEYS: usize = 100;
-/// Difference in the time of expiry that is none: it is read at two moments.
-const TTL_TOLERANCE_MS: i64 = 2_000;
+/// Deadlines that are computed from PTTL count as equal within this time.
+const TTL_TOLERANCE_MS: u64 = 2_000;
 
-/// Connections to both sides, and what was found.
-pub(crate) struct Comparison {
-    source: Client,
-    cluster: Client,
-    /// Keys that differed when they were last looked at.
-    different: Vec<Difference>,
+/// Connections to both sides.
+pub(crate) struct Sides {
+    pub(crate) source: Connection,
+    pub(crate) cluster: Connection,
+    /// Whether the source knows and allows PEXPIRETIME.
+    has_exact_deadlines: bool,
+    string_bytes_max: usize,
 }
 
-/// What is known of a value: equal for equal values.
-#[derive(PartialEq)]
-struct Digest {
-    kind: Kind,
-    elements: u64,
-    /// Of strings, lists and streams: depends on the order.
-    sequence: u64,
-    /// Of the others: does not.
-    sum: u64,
+/// A key that is not the same on both sides.
+pub(crate) struct Difference {
+    pub(crate) key: Key,
+    pub(crate) what: &'static str,
+    /// The type at the source; none if it lacks the key.
+    pub(crate) kind: Option<Kind>,
 }
 
-impl Comparison {
-    fn new(server: &Server, target: &Target) -> anyhow::Result<Comparison> {
-        Ok(Comparison { source: server.connect()?, cluster: target.connect()?, different: Vec::new() })
+/// A value of the source in a file.
+pub(crate) struct Fetched {
+    /// The place of its DUMP payload; empty if the source lacks the key.
+    pub(crate) span: Range<u64>,
+    pub(crate) deadline_ms: Option<i64>,
+}
+
+/// A key on one side.
+struct Seen {
+    digest: Digest,
+    deadline_ms: Option<i64>,
+    /// The error that DUMP was answered with.
+    refusal: Option<Reply>,
+}
+
+impl std::fmt::Display for Difference {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.key, self.what)
+    }
+}
+
+impl Sides {
+    pub(crate) fn new(server: &Server, target: &Target, string_bytes_max: usize) -> anyhow::Result<Sides> {
+        // A wrong address or password is no reason to wait.
+        server.connect()?.call(&["PING"]).map_err(|error| error.context(format!("the source {}", server.address)))?;
+        let mut source = Connection::to_source(server, PATIENCE);
+        let has_exact_deadlines = source.ask(&["PEXPIRETIME", MARK])?.is_some();
+        Ok(Sides { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
     }
 
-    /// Looks at every key of both ends.
-    fn look_at_all(&mut self, operator: &mut dyn Operator) -> anyhow::Result<()> {
-        let databases = databases(&mut self.source)?;
-        let keys_total = databases.iter().map(|(_, keys)| keys).sum();
-        let mut keys = 0;
-        for (database, _) in &databases {
-            self.select(*database)?;
-            let mut cursor = Bytes::from_static(b"0");
-            loop {
-                let found = scan(&mut self.source, &mut cursor)?;
-                keys += found.len() as u64;
-                self.look_at(*database, &found)?;
-                operator.show(&Progress::Comparing { keys, keys_total });
-                if *cursor == b"0"[..] {
-                    break;
-                }
+    /// Compares some keys. With `allows_postponed`, a postponed deadline is equal to the real one.
+    pub(crate) fn compare(
+        &mut self,
+        database: u64,
+        names: &[Bytes],
+        allows_postponed: bool,
+    ) -> anyhow::Result<Vec<Difference>> {
+        let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
+        let theirs = self.source.run(database, |client| {
+            let seen = look(client, names, is_exact, (now_ms, storable), limit)?;
+            match seen.iter().find_map(|seen| seen.refusal.as_ref()) {
+                Some(refusal) => Err(unexpected(refusal)),
+                None => Ok(seen),
             }
+        })?;
+        let deadline: fn(i64) -> i64 = if allows_postponed { |ms| real(ms).unwrap_or(ms) } else { |ms| ms };
+        let mut ours = self.cluster.run(database, |client| look(client, names, true, (now_ms, deadline), limit))?;
+        let key = |name: &Bytes| Key { database, name: name.clone() };
+        for (name, seen) in names.iter().zip(&mut ours).filter(|(_, seen)| seen.refusal.is_some()) {
+            Pages::new(&mut self.cluster, &key(name)).digest(&mut seen.digest)?;
         }
-        for (database, _) in self::databases(&mut self.cluster)? {
-            self.select(database)?;
-            let mut cursor = Bytes::from_static(b"0");
-            loop {
-                let mut found = scan(&mut self.cluster, &mut cursor)?;
-                found.retain(|key| database != 0 || *key != MARK.as_bytes());
-                found.iter().for_each(|key| self.source.put(&[&b"EXISTS"[..], key]));
-                let mut alone = Vec::new();
-                for key in found {
-                    if self.source.reply()? == Reply::Integer(0) {
-                        alone.push(key);
-                    }
-                }
-                // It may have been deleted at both ends meanwhile.
-                self.look_at(database, &alone)?;
-                if *cursor == b"0"[..] {
-                    break;
-                }
-            }
+        let tolerance_ms = if is_exact { 0 } else { TTL_TOLERANCE_MS };
+        let differences_at = |time_ms| -> Vec<Difference> {
+            let difference = |(name, (theirs, ours)): (&Bytes, (&Seen, &Seen))| {
+                Some(Difference {
+                    what: theirs.differs(ours, time_ms, tolerance_ms)?,
+                    key: key(name),
+                    kind: theirs.kind_at(time_ms),
+                })
+            };
+            names.iter().zip(theirs.iter().zip(&ours)).filter_map(difference).collect()
+        };
+        if differences_at(0).is_empty() {
+            return Ok(Vec::new());
         }
-        self.different.sort();
-        self.different.dedup();
-        Ok(())
+        let source_ms = self.source.run(database, source_time_ms)?;
+        Ok(differences_at(source_ms.max(self.cluster.run(database, cluster_time_ms)?)))
     }
 
-    fn select(&mut self, database: u64) -> anyhow::Result<()> {
-        let command = ["SELECT".to_owned(), database.to_string()];
-        self.source.call(&command).context("the source")?;
-        self.cluster.call(&command).with_context(|| format!("the cluster has no database {database}"))?;
-        Ok(())
-    }
-
-    fn look_at(&mut self, database: u64, keys: &[Bytes]) -> anyhow::Result<()> {
-        for keys in keys.chunks(BATCH_KEYS) {
-            for client in [&mut self.source, &mut self.cluster] {
-                for key in keys {
-                    client.put(&[&b"DUMP"[..], key]);
-                    client.put(&[&b"PTTL"[..], key]);
+    /// Writes the values of the source into `file`.
+    pub(crate) fn fetch(&mut self, database: u64, names: &[Bytes], mut file: &File) -> anyhow::Result<Vec<Fetched>> {
+        self.source.run(database, |client| {
+            file.rewind()?;
+            let deadlines = ask_values(client, names, self.has_exact_deadlines)?;
+            let fetch = |deadline_ms| {
+                let start = file.stream_position()?;
+                match client.reply_in_pieces(&mut |piece| Ok(file.write_all(piece)?))? {
+                    None | Some(Reply::Null) => Ok(Fetched { span: start..file.stream_position()?, deadline_ms }),
+                    Some(other) => Err(unexpected(&other)),
                 }
+            };
+            deadlines.into_iter().map(fetch).collect()
+        })
+    }
+}
+
+impl Seen {
+    fn kind_at(&self, time_ms: i64) -> Option<Kind> {
+        self.digest.kind_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
+    }
+
+    /// How the cluster's key differs from this one.
+    fn differs(&self, ours: &Seen, time_ms: i64, tolerance_ms: u64) -> Option<&'static str> {
+        let has_same_deadline = match (self.deadline_ms, ours.deadline_ms) {
+            (Some(theirs), Some(ours)) => theirs.abs_diff(ours) <= tolerance_ms,
+            (theirs, ours) => theirs == ours,
+        };
+        match (self.kind_at(time_ms), ours.kind_at(time_ms)) {
+            (None, None) => None,
+            (Some(Kind::Module), _) => Some("the cluster has no values of its type"),
+            (Some(_), None) => Some("missing in the cluster"),
+            (None, Some(_)) => Some("only in the cluster"),
+            (one, other) if one != other || self.digest.content_at(time_ms) != ours.digest.content_at(time_ms) => {
+                Some("another value")
             }
-            for key in keys {
-                let theirs = look(&mut self.source).context("the source")?;
-                let ours = look(&mut self.cluster).context("the cluster")?;
-                let what = match (&theirs, &ours) {
-                    (None, None) => continue,
-                    (Some(_), None) => "missing in the cluster",
-                    (None, Some(_)) => "only in the cluster",
-                    (Some((theirs, _)), Some((ours, _))) if theirs != ours => "another value",
-                    (Some((_, theirs)), Some((_, ours))) => {
-                        if (*theirs < 0) == (*ours < 0) && (theirs - ours).abs() <= TTL_TOLERANCE_MS {
-                            continue;
-                        }
-                        "another time of expiry"
-                    }
-                };
-                self.different.push(Difference { database, key: key.clone(), what });
-            }
+            _ => (!has_same_deadline).then_some("another time of expiry"),
         }
-        Ok(())
     }
 }
 
-/// Compares all keys. Clients may write meanwhile, so the differences have to be looked at [again](look_again) when nobody does.
-pub(crate) fn compare(
-    server: &Server,
-    target: &Target,
-    operator: &mut dyn Operator,
-) -> anyhow::Result<Vec<Difference>> {
-    let mut comparison = Comparison::new(server, target)?;
-    comparison.look_at_all(operator)?;
-    Ok(comparison.different)
+/// An RDB version in which a server's payload of this type can be read. The payload names its version only at its end.
+pub(crate) fn version_for(type_number: u8) -> u16 {
+    // Valkey's hash with deadlines has a number that no release of Redis writes.
+    if type_number == 22 { 80 } else { 14 }
 }
 
-/// Looks at keys that were different once more. Returns those that still are.
-pub(crate) fn look_again(
-    server: &Server,
-    target: &Target,
-    different: &[Difference],
-) -> anyhow::Result<Vec<Difference>> {
-    let mut comparison = Comparison::new(server, target)?;
-    for difference in different {
-        comparison.select(difference.database)?;
-        comparison.look_at(difference.database, std::slice::from_ref(&difference.key))?;
+/// Asks for the deadlines and values of keys. Returns the deadlines; the replies to DUMP are still to be read.
+fn ask_values(client: &mut Client, names: &[Bytes], is_exact: bool) -> anyhow::Result<Vec<Option<i64>>> {
+    let (command, from_ms) = if is_exact { ("PEXPIRETIME", 0) } else { ("PTTL", source_time_ms(client)?) };
+    for command in [command, "DUMP"] {
+        names.iter().for_each(|name| client.put(&[command.as_bytes(), name]));
     }
-    Ok(comparison.different)
+    let deadline = |ms: i64| (ms >= 0).then(|| ms.saturating_add(from_ms));
+    names.iter().map(|_| integer(&client.reply()?).map(deadline)).collect()
 }
 
-/// The databases that have keys, and how many.
-pub(crate) fn databases(client: &mut Client) -> anyhow::Result<Vec<(u64, u64)>> {
-    let info = client.call_text(&["INFO", "keyspace"])?;
-    let line = |line: &str| {
-        let (database, about) = line.trim().strip_prefix("db")?.split_once(":keys=")?;
-        let keys = about.split(',').next()?;
-        Some((database.parse().ok()?, keys.parse().ok()?))
+fn look(
+    client: &mut Client,
+    names: &[Bytes],
+    is_exact: bool,
+    (now_ms, deadline): (i64, fn(i64) -> i64),
+    string_bytes_max: usize,
+) -> anyhow::Result<Vec<Seen>> {
+    let mut seen = Vec::new();
+    for deadline_ms in ask_values(client, names, is_exact)? {
+        let (mut digest, mut reader, mut is_over) = (Digest::new(now_ms, deadline), None, false);
+        let other = client.reply_in_pieces(&mut |piece| {
+            is_over = is_over || add_piece(&mut digest, &mut reader, piece, string_bytes_max)?;
+            Ok(())
+        })?;
+        if other.is_none() && !is_over {
+            return Err(RdbError::Cut.into());
+        }
+        seen.push(Seen {
+            digest,
+            deadline_ms: deadline_ms.map(deadline),
+            refusal: other.filter(|reply| *reply != Reply::Null),
+        });
+    }
+    Ok(seen)
+}
+
+/// Adds the next bytes of a payload to its digest. Whether the value is over.
+fn add_piece(
+    digest: &mut Digest,
+    reader: &mut Option<FileReader>,
+    piece: &[u8],
+    string_bytes_max: usize,
+) -> Result<bool, RdbError> {
+    let reader = match reader {
+        Some(reader) => {
+            reader.feed(piece);
+            reader
+        }
+        None => match FileReader::of_value(version_for(piece[0]), piece, string_bytes_max) {
+            Ok(new) => reader.insert(new),
+            Err(_) => {
+                digest.set_foreign();
+                return Ok(true);
+            }
+        },
     };
-    Ok(info.lines().filter_map(line).collect())
-}
-
-/// The next keys of the selected database.
-fn scan(client: &mut Client, cursor: &mut Bytes) -> anyhow::Result<Vec<Bytes>> {
-    let Reply::Array(reply) = client.call(&[&b"SCAN"[..], cursor, b"COUNT", b"1000"])? else {
-        bail!("SCAN was answered in an unknown form")
-    };
-    let [Reply::Bulk(next), Reply::Array(keys)] = &reply[..] else { bail!("SCAN was answered in an unknown form") };
-    *cursor = next.clone();
-    let key = |reply: &Reply| if let Reply::Bulk(key) = reply { Some(key.clone()) } else { None };
-    Ok(keys.iter().filter_map(key).collect())
-}
-
-/// Reads the replies to DUMP and PTTL. None if there is no such key.
-fn look(client: &mut Client) -> anyhow::Result<Option<(Digest, i64)>> {
-    let (value, ttl) = (client.reply()?, client.reply()?);
-    match (value, ttl) {
-        (Reply::Null, _) => Ok(None),
-        (Reply::Bulk(payload), Reply::Integer(ttl)) => Ok(Some((digest(&payload)?, ttl))),
-        (Reply::Error(text), _) | (_, Reply::Error(text)) => bail!("{}", String::from_utf8_lossy(&text)),
-        _ => bail!("DUMP was answered in an unknown form"),
-    }
-}
-
-fn digest(payload: &[u8]) -> anyhow::Result<Digest> {
-    let mut reader = PayloadReader::new(payload, payload.len().max(1 << 30))?;
-    let mut digest = Digest { kind: reader.kind(), elements: 0, sequence: 0, sum: 0 };
-    while let Some(element) = reader.next()? {
-        match element {
-            Element::String(text) | Element::Item(text) => digest.add_next(&*text.text()),
-            Element::Member(member) => digest.add_any(&*member.text()),
-            Element::Scored { member, score } => digest.add_any(&(&*member.text(), score.to_bits())),
-            Element::Field { name, value, deadline_ms } => {
-                digest.add_any(&(&*name.text(), &*value.text(), deadline_ms));
-            }
-            Element::Stream(part) => digest.add_stream(part),
-            Element::Module(_) => bail!("a value of a module cannot be compared"),
+    loop {
+        match reader.next()? {
+            Some(Event::Element(element)) => digest.add(element),
+            event => return Ok(event.is_some()),
         }
-    }
-    Ok(digest)
-}
-
-impl Digest {
-    /// Adds an element whose place matters.
-    fn add_next(&mut self, element: &(impl Hash + ?Sized)) {
-        self.elements += 1;
-        self.sequence = hash(&(self.sequence, hash(element)));
-    }
-
-    /// Adds an element whose place does not matter.
-    fn add_any(&mut self, element: &(impl Hash + ?Sized)) {
-        self.elements += 1;
-        self.sum = self.sum.wrapping_add(hash(element));
-    }
-
-    fn add_stream(&mut self, part: StreamPart<'_>) {
-        let id = |id: dstore_rdb::StreamId| id.to_bytes();
-        match part {
-            StreamPart::Node(node) => {
-                for entry in node.entries() {
-                    self.add_next(&id(entry.id));
-                    for (name, value) in entry.fields {
-                        self.add_next(&*name.text());
-                        self.add_next(&*value.text());
-                    }
-                }
-            }
-            StreamPart::Totals { entries, last_id, added, groups, .. } => {
-                self.add_next(&(entries, id(last_id), added, groups));
-            }
-            StreamPart::Group { name, last_id, pending, .. } => {
-                self.add_any(&(&*name.text(), id(last_id), pending));
-            }
-            StreamPart::Pending { id: entry, deliveries, .. } => self.add_any(&(id(entry), deliveries)),
-            // A source does not tell its replicas of every consumer that has got nothing.
-            StreamPart::Consumers(_) | StreamPart::Consumer { pending: 0, .. } => {}
-            StreamPart::Consumer { name, pending, .. } => self.add_any(&(&*name.text(), pending)),
-            StreamPart::Owned(entry) => self.add_any(&id(entry)),
-        }
-    }
-}
-
-fn hash(value: &(impl Hash + ?Sized)) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
-}
-
-#[cfg(test)]
-mod tests {
-    use dstore_rdb::{Dialect, Packing, Shape, ValueWriter, seal_payload};
-
-    use super::*;
-
-    fn dump(kind: Kind, elements: &[Element<'_>], packing: Packing) -> Vec<u8> {
-        let mut out = Vec::new();
-        let shape = Shape::new(kind, elements.len() as u64);
-        let mut writer = ValueWriter::new(shape, Dialect::Common, packing, &mut out).unwrap();
-        elements.iter().for_each(|element| writer.push(*element, &mut out));
-        let version = writer.finish(&mut out);
-        seal_payload(&mut out, version);
-        out
-    }
-
-    #[test]
-    fn the_order_counts_only_where_there_is_one() {
-        let items = [Element::Item("a".into()), Element::Item("b".into())];
-        let members = [Element::Member("a".into()), Element::Member("b".into())];
-        let of = |kind, elements: [Element<'_>; 2]| digest(&dump(kind, &elements, Packing::default())).unwrap();
-        assert!(of(Kind::List, items) != of(Kind::List, [items[1], items[0]]));
-        assert!(of(Kind::Set, members) == of(Kind::Set, [members[1], members[0]]));
-        assert!(of(Kind::Set, members) != of(Kind::List, items));
-        assert!(of(Kind::Set, members) != of(Kind::Set, [members[0], Element::Member("c".into())]));
     }
 }

@@ -1,64 +1,157 @@
-//! Applies the changes of a source as they come, until the applications have moved to the cluster.
+//! [`Follower`]: applies the changes of a source as they come, and knows which keys they write.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use dstore_resp::{CommandFlags, resolve};
-
+use crate::applier::{Applier, BATCH_BYTES};
 use crate::changes::{Change, Changes};
-use crate::client::Client;
-use crate::progress::{Following, Operator, Progress};
-use crate::source::{Link, Server};
-use crate::target::{Applier, Command, Refused, refusal};
+use crate::command::{Command, Key};
+use crate::deadlines::Deadlines;
+use crate::key_set::KeySet;
+use crate::progress::Following;
+use crate::snapshot::READ_BYTES;
+use crate::source::{Link, Position};
+use crate::survey::SENTINEL_CHANNEL;
+use crate::translate::translate;
 
-/// Commands after which a transaction ends. A transaction of the source is never divided.
+/// Commands after which a transaction ends, once the source's transaction does.
 const BATCH_COMMANDS: usize = 256;
-const BATCH_BYTES: usize = 1 << 20;
-const READ_BYTES: usize = 256 << 10;
 /// Time between two looks at what the operator wants.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// The source holds writes back for this time, and is told so again before it is over: if this program dies, the source serves again.
-const HOLD: Duration = Duration::from_secs(20);
+pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// The cluster is close behind the source if no more than this has to be applied: then a comparison finds few differences.
+const CLOSE_BYTES: u64 = 64 << 10;
+/// A Sentinel publishes every two seconds.
+const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
+
+/// How far a copy has come, as the mark stores it: `history offset database [switched]`.
+pub(crate) struct Checkpoint {
+    pub(crate) position: Position,
+    pub(crate) database: u64,
+    /// Whether applications may have moved to the cluster. Then its keys may be newer than the source's.
+    pub(crate) is_switched: bool,
+}
+
+impl Checkpoint {
+    pub(crate) fn parse(state: &str) -> Option<Checkpoint> {
+        let mut words = state.split(' ');
+        let position = Position { history: words.next()?.to_owned(), offset: words.next()?.parse().ok()? };
+        Some(Checkpoint { position, database: words.next()?.parse().ok()?, is_switched: words.next().is_some() })
+    }
+
+    fn text(&self) -> String {
+        let Checkpoint { position: Position { history, offset }, database, is_switched } = self;
+        format!("{history} {offset} {database}{}", if *is_switched { " switched" } else { "" })
+    }
+}
+
+/// The keys that have to be compared: they were written, or they differed, after their last comparison.
+pub(crate) struct Unverified {
+    pub(crate) keys: KeySet,
+    /// Whether that may be any key.
+    pub(crate) is_all: bool,
+}
 
 /// A copy that has everything up to some offset.
 pub(crate) struct Follower<'a> {
-    pub(crate) link: Link,
-    pub(crate) changes: Changes,
-    pub(crate) applier: &'a mut Applier,
-    pub(crate) applied: u64,
-    pub(crate) refused: Vec<Refused>,
+    link: Link,
+    changes: Changes,
+    checkpoint: Checkpoint,
+    applier: &'a mut Applier,
+    deadlines: &'a Deadlines,
+    applied: u64,
+    /// None until the switch begins.
+    unverified: Option<Unverified>,
+    /// A command removes the keys that it writes.
+    unwritten: BTreeSet<Key>,
+    sentinel_heard_at: Option<Instant>,
 }
 
-/// The writes that a source holds back.
-pub(crate) struct Hold {
-    source: Client,
-    since: Instant,
-    renewed: Instant,
-}
-
-impl Follower<'_> {
-    /// Applies what has come. Waits a short time if nothing has.
-    pub(crate) fn step(&mut self) -> anyhow::Result<()> {
-        if self.link.stream.wait(LOOK_INTERVAL)? {
-            let mut chunk = vec![0; READ_BYTES];
-            let count = self.link.stream.read(&mut chunk)?;
-            self.changes.feed(&chunk[..count]);
-        }
-        self.apply()
+impl<'a> Follower<'a> {
+    /// Begins at a checkpoint, and stores it. `received` are bytes after it that were already read from the link.
+    pub(crate) fn new(
+        link: Link,
+        checkpoint: Checkpoint,
+        received: &[u8],
+        applier: &'a mut Applier,
+        deadlines: &'a Deadlines,
+    ) -> anyhow::Result<Follower<'a>> {
+        applier.apply(Vec::new(), Some(&checkpoint.text()))?;
+        let mut changes = Changes::new(checkpoint.position.offset, checkpoint.database, applier.string_bytes_max());
+        changes.feed(received);
+        Ok(Follower {
+            link,
+            changes,
+            checkpoint,
+            applier,
+            deadlines,
+            applied: 0,
+            unverified: None,
+            unwritten: BTreeSet::new(),
+            sentinel_heard_at: None,
+        })
     }
 
-    /// Applies all complete changes.
-    pub(crate) fn apply(&mut self) -> anyhow::Result<()> {
-        let mut batch: Vec<Change> = Vec::new();
-        let (mut commands, mut bytes) = (0, 0);
-        while let Some(change) = self.changes.next()? {
-            commands += change.commands.len();
-            bytes += change.commands.iter().flat_map(|command| &command.args).map(|arg| arg.len()).sum::<usize>();
-            batch.push(change);
-            if commands >= BATCH_COMMANDS || bytes >= BATCH_BYTES {
+    pub(crate) fn applier(&mut self) -> &mut Applier {
+        self.applier
+    }
+
+    pub(crate) fn progress(&self) -> Following {
+        Following {
+            changes: self.applied,
+            bytes_behind: self.link.stream.waiting(),
+            refused: self.applier.report().refused().count,
+        }
+    }
+
+    pub(crate) fn is_close(&self) -> bool {
+        self.link.stream.waiting() <= CLOSE_BYTES
+    }
+
+    /// The id of the history that is followed.
+    pub(crate) fn history(&self) -> String {
+        self.link.history()
+    }
+
+    pub(crate) fn hears_sentinel(&self) -> bool {
+        self.sentinel_heard_at.is_some_and(|at| at.elapsed() < SENTINEL_SILENCE)
+    }
+
+    pub(crate) fn is_switched(&self) -> bool {
+        self.checkpoint.is_switched
+    }
+
+    /// Stores that applications may move to the cluster.
+    pub(crate) fn set_switched(&mut self) -> anyhow::Result<()> {
+        self.checkpoint.is_switched = true;
+        self.applier.apply(Vec::new(), Some(&self.checkpoint.text()))
+    }
+
+    /// From now on, adds every written key to `unverified`.
+    pub(crate) fn track(&mut self, unverified: Unverified) {
+        self.unverified = Some(unverified);
+    }
+
+    pub(crate) fn unverified(&mut self) -> Option<&mut Unverified> {
+        self.unverified.as_mut()
+    }
+
+    /// Applies a part of what has come. Waits for `patience` if nothing has.
+    pub(crate) fn step(&mut self, patience: Duration) -> anyhow::Result<()> {
+        self.receive(patience)?;
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some(change) = self.next_change()? {
+            self.applied += 1;
+            (self.checkpoint.position.offset, self.checkpoint.database) = (change.end, change.database);
+            for command in change.commands {
+                self.note_written(&command)?;
+                let command = translate(command, self.deadlines, self.applier);
+                bytes += command.as_ref().map_or(0, Command::bytes);
+                batch.extend(command);
+            }
+            if batch.len() >= BATCH_COMMANDS || bytes >= BATCH_BYTES {
                 self.execute(std::mem::take(&mut batch))?;
-                (commands, bytes) = (0, 0);
+                bytes = 0;
             }
         }
         if !batch.is_empty() {
@@ -68,79 +161,71 @@ impl Follower<'_> {
         Ok(())
     }
 
-    fn execute(&mut self, batch: Vec<Change>) -> anyhow::Result<()> {
-        let Some(last) = batch.last() else { return Ok(()) };
-        let mark = mark(&self.link.history(), last.end, last.database);
-        let end = last.end;
-        self.applied += batch.len() as u64;
-        let commands = batch.into_iter().flat_map(|change| change.commands);
-        // A source has no say in who may use the cluster, or how it is set up.
-        let is_about_server =
-            |command: &Command| resolve(&command.args).is_ok_and(|spec| spec.flags.has(CommandFlags::ADMIN));
-        let (ignored, commands): (Vec<_>, Vec<_>) = commands.partition(is_about_server);
-        self.refused.extend(ignored.iter().map(|command| refusal(command, b"it is about the server, and not copied")));
-        self.refused.extend(self.applier.apply(&commands, &mark)?);
-        self.link.applied(end);
-        Ok(())
-    }
-
-    /// Shows the state to the operator. Whether the operator wants to go on to the next step.
-    pub(crate) fn ask(&self, operator: &mut dyn Operator) -> bool {
-        let (changes, bytes_behind) = (self.applied, self.link.stream.waiting());
-        operator.show(&Progress::Following(Following { changes, bytes_behind }));
-        operator.wants_next_step()
-    }
-
-    /// Makes the source hold back writes, and applies everything that it has accepted before.
-    pub(crate) fn hold(&mut self, server: &Server) -> anyhow::Result<Hold> {
-        let now = Instant::now();
-        let mut hold = Hold { source: server.connect()?, since: now, renewed: now };
-        hold.renew().context(
-            "the source cannot hold back writes (Redis 6.2 or later can): stop its clients, then end this program",
-        )?;
-        let info = hold.source.call_text(&["INFO", "replication"])?;
-        let offset = info.lines().find_map(|line| line.trim().strip_prefix("master_repl_offset:")?.parse::<u64>().ok());
-        let offset = offset.context("the source does not say how much it has sent")?;
+    /// Applies everything up to `offset`. Returns those of `keys` that were not written on the way.
+    pub(crate) fn catch_up(&mut self, offset: u64, keys: BTreeSet<Key>) -> anyhow::Result<BTreeSet<Key>> {
+        self.unwritten = keys;
         while self.changes.offset() < offset {
-            self.step()?;
-            hold.keep()?;
+            self.step(LOOK_INTERVAL)?;
         }
-        Ok(hold)
-    }
-}
-
-impl Hold {
-    /// Holds writes back for longer if it is time.
-    pub(crate) fn keep(&mut self) -> anyhow::Result<()> {
-        if self.renewed.elapsed() >= HOLD / 4 { self.renew() } else { Ok(()) }
+        Ok(std::mem::take(&mut self.unwritten))
     }
 
-    /// Disconnects the clients whose writes are held back. Otherwise the source would accept these when it goes on, and the cluster has them not.
-    pub(crate) fn end(&mut self) -> anyhow::Result<()> {
-        self.source.call(&["CLIENT", "KILL", "TYPE", "normal"]).map(drop)
+    /// Reads what has come, and at least up to `offset`, without applying it. Returns the first write.
+    pub(crate) fn find_write(&mut self, offset: u64) -> anyhow::Result<Option<Command>> {
+        while self.changes.offset() < offset || self.link.stream.waiting() > 0 {
+            self.receive(LOOK_INTERVAL)?;
+            if let Some(change) = self.next_change()? {
+                return Ok(change.commands.into_iter().next());
+            }
+        }
+        Ok(None)
     }
 
-    /// Time since writes are held back.
-    pub(crate) fn age(&self) -> Duration {
-        self.since.elapsed()
-    }
-
-    fn renew(&mut self) -> anyhow::Result<()> {
-        self.renewed = Instant::now();
-        self.source.call(&["CLIENT", "PAUSE", &HOLD.as_millis().to_string(), "WRITE"])?;
+    fn receive(&mut self, patience: Duration) -> anyhow::Result<()> {
+        self.applier.report().check_interrupt()?;
+        if self.link.stream.wait(patience)? {
+            let mut chunk = vec![0; self.link.stream.waiting().min(READ_BYTES as u64) as usize];
+            let count = self.link.stream.read(&mut chunk)?;
+            self.changes.feed(&chunk[..count]);
+        }
         Ok(())
     }
-}
 
-/// The mark of a copy that has everything up to an offset.
-pub(crate) fn mark(history: &str, offset: u64, database: u64) -> String {
-    format!("{history} {offset} {database}")
-}
+    /// The next change that is not a message between Sentinels.
+    fn next_change(&mut self) -> anyhow::Result<Option<Change>> {
+        while let Some(change) = self.changes.next()? {
+            match &change.commands[..] {
+                [command]
+                    if command.is(&["PUBLISH"]) && command.args.get(1).is_some_and(|name| name == SENTINEL_CHANNEL) =>
+                {
+                    self.sentinel_heard_at = Some(Instant::now());
+                }
+                _ => return Ok(Some(change)),
+            }
+        }
+        Ok(None)
+    }
 
-/// Reads such a mark: history, offset, database.
-pub(crate) fn read_mark(mark: &[u8]) -> anyhow::Result<(String, u64, u64)> {
-    let text = String::from_utf8_lossy(mark);
-    let words: Vec<&str> = text.split(' ').collect();
-    let [history, offset, database] = words[..] else { bail!("an import has left the mark `{text}`") };
-    Ok((history.to_owned(), offset.parse()?, database.parse()?))
+    fn note_written(&mut self, command: &Command) -> anyhow::Result<()> {
+        if self.unverified.is_none() && self.unwritten.is_empty() {
+            return Ok(());
+        }
+        let keys = command.written_keys();
+        match &keys {
+            Some(keys) => keys.iter().for_each(|key| _ = self.unwritten.remove(key)),
+            None => self.unwritten.clear(),
+        }
+        if let Some(unverified) = &mut self.unverified {
+            unverified.is_all |= keys.is_none();
+            keys.into_iter().flatten().try_for_each(|key| unverified.keys.insert(key))?;
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
+        self.checkpoint.position.history = self.link.history();
+        self.applier.apply(batch, Some(&self.checkpoint.text()))?;
+        self.link.applied(self.checkpoint.position.offset);
+        Ok(())
+    }
 }

@@ -11,16 +11,17 @@ use anyhow::{Context, anyhow};
 use dstore_resp::Reply;
 
 use crate::client::Client;
-use crate::target::{Command, Databases, Refused, Target, is_final, refusal};
+use crate::command::Command;
+use crate::report::Report;
+use crate::target::{Databases, PATIENCE, RETRY_INTERVAL, Target, is_final};
 
 /// Maximum number and size of the commands that a connection sends at once.
 const BATCH_KEYS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
 /// Commands that wait for a connection. More would only cost memory.
 const QUEUE: usize = 32;
-/// Time for which a cluster may refuse keys before the import gives up.
-const PATIENCE: Duration = Duration::from_secs(300);
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum size of a command, so that the queue is bounded in bytes.
+pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 /// A node works on a command for no longer than this after its connection was lost.
 const SETTLED: Duration = Duration::from_secs(15);
 
@@ -28,14 +29,14 @@ const SETTLED: Duration = Duration::from_secs(15);
 pub(crate) struct Loader {
     target: Target,
     databases: Databases,
-    queue: SyncSender<Command>,
+    /// None once the workers are told to end.
+    queue: Option<SyncSender<Command>>,
     workers: Vec<JoinHandle<anyhow::Result<()>>>,
     shared: Arc<Shared>,
 }
 
-#[derive(Default)]
 struct Shared {
-    refused: Mutex<Vec<Refused>>,
+    report: Report,
     /// When a connection was last lost with commands on their way.
     lost_at: Mutex<Option<Instant>>,
 }
@@ -50,10 +51,10 @@ struct Worker {
 
 impl Loader {
     /// Opens the connections.
-    pub(crate) fn new(target: &Target, connections: usize) -> anyhow::Result<Loader> {
+    pub(crate) fn new(target: &Target, connections: usize, report: &Report) -> anyhow::Result<Loader> {
         let (queue, commands) = sync_channel(QUEUE);
         let commands = Arc::new(Mutex::new(commands));
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(Shared { report: report.clone(), lost_at: Mutex::default() });
         let mut workers = Vec::new();
         for _ in 0..connections {
             let worker =
@@ -62,22 +63,22 @@ impl Loader {
             let thread = std::thread::Builder::new().name("load".to_owned()).spawn(move || worker.run(&commands))?;
             workers.push(thread);
         }
-        Ok(Loader { target: target.clone(), databases: Databases::default(), queue, workers, shared })
+        Ok(Loader { target: target.clone(), databases: Databases::default(), queue: Some(queue), workers, shared })
     }
 
     /// Hands over a command that may be executed more than once.
     pub(crate) fn put(&mut self, command: Command) -> anyhow::Result<()> {
         self.databases.check(&self.target, &command)?;
-        if self.queue.send(command).is_err() {
+        if self.queue.as_ref().is_none_or(|queue| queue.send(command).is_err()) {
             return Err(self.failure());
         }
         Ok(())
     }
 
-    /// Waits until all commands are executed. Returns what the cluster refused.
-    pub(crate) fn finish(self) -> anyhow::Result<Vec<Refused>> {
-        drop(self.queue);
-        for worker in self.workers {
+    /// Waits until all commands are executed.
+    pub(crate) fn finish(mut self) -> anyhow::Result<()> {
+        self.queue = None;
+        while let Some(worker) = self.workers.pop() {
             worker.join().map_err(|_| anyhow!("a thread has panicked"))??;
         }
         // A command of a lost connection may still be on its way. It must not come after the changes that follow.
@@ -85,7 +86,7 @@ impl Loader {
         if let Some(lost_at) = lost_at {
             std::thread::sleep(SETTLED.saturating_sub(lost_at.elapsed()));
         }
-        Ok(std::mem::take(&mut *self.shared.refused.lock().unwrap_or_else(PoisonError::into_inner)))
+        Ok(())
     }
 
     /// Why no worker takes commands any more.
@@ -98,6 +99,14 @@ impl Loader {
             }
         }
         anyhow!("the connections to the cluster have ended")
+    }
+}
+
+/// No key may arrive after a failed load has restored the deadlines.
+impl Drop for Loader {
+    fn drop(&mut self) {
+        self.queue = None;
+        self.workers.drain(..).for_each(|worker| drop(worker.join()));
     }
 }
 
@@ -114,6 +123,7 @@ impl Worker {
                 if Instant::now() >= until {
                     return Err(error).context("the cluster accepts no keys");
                 }
+                self.shared.report.retry(&error);
                 std::thread::sleep(RETRY_INTERVAL);
                 self.client = self.target.connect()?;
                 self.database = 0;
@@ -134,17 +144,19 @@ impl Worker {
         for command in batch {
             if command.database != self.database {
                 if let Reply::Error(text) = self.client.reply()? {
-                    refused.push(refusal(command, &text));
+                    return Err(anyhow!("{}", String::from_utf8_lossy(&text)));
                 }
                 self.database = command.database;
             }
             match self.client.reply()? {
-                Reply::Error(text) if is_final(&text) => refused.push(refusal(command, &text)),
+                Reply::Error(text) if is_final(&text) => refused.push((command, text)),
                 Reply::Error(text) => return Err(anyhow!("{}", String::from_utf8_lossy(&text))),
                 _ => {}
             }
         }
-        self.shared.refused.lock().unwrap_or_else(PoisonError::into_inner).extend(refused);
+        for (command, text) in refused {
+            self.shared.report.refuse(command, &String::from_utf8_lossy(&text));
+        }
         Ok(())
     }
 }
@@ -152,11 +164,10 @@ impl Worker {
 /// Waits for a command and takes those that are there already, up to a limit. Empty when nothing will come any more.
 fn next_batch(queue: &Receiver<Command>) -> Vec<Command> {
     let mut batch: Vec<Command> = queue.recv().into_iter().collect();
-    let size = |command: &Command| command.args.iter().map(|arg| arg.len()).sum::<usize>();
-    let mut bytes = batch.iter().map(size).sum::<usize>();
+    let mut bytes = batch.iter().map(Command::bytes).sum::<usize>();
     while !batch.is_empty() && batch.len() < BATCH_KEYS && bytes < BATCH_BYTES {
         let Ok(command) = queue.try_recv() else { break };
-        bytes += size(&command);
+        bytes += command.bytes();
         batch.push(command);
     }
     batch

@@ -1,195 +1,184 @@
 //! Commands that create a large value piece by piece. Small ones are restored at once from their encoded form.
 
-use std::collections::BTreeMap;
+use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_rdb::{Element, ScoreText, StreamId, StreamPart};
+use dstore_rdb::{Dialect, Element, Kind, Packing, ScoreText, Shape, StreamId, StreamPart, ValueWriter, seal_payload};
+
+use crate::command::{Command, Key};
+use crate::records::Records;
+
+/// A command takes no more elements when it has so many arguments or bytes.
+const ARGS_MAX: usize = 1000;
+const BYTES_MAX: usize = 128 << 10;
+
+/// Takes commands.
+pub(crate) type Sink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
 
 /// Turns the elements of one value into commands.
 pub(crate) struct Pieces {
-    key: Bytes,
-    /// The group of consumers that is being read.
-    group: Bytes,
-    /// Its entries that were delivered and not acknowledged: when, and how often.
-    pending: BTreeMap<StreamId, (i64, u64)>,
-    consumer: Bytes,
-    commands: Vec<Vec<Bytes>>,
+    key: Key,
+    /// The command that may take more elements, and their size.
+    open: Command,
+    open_bytes: usize,
+    stream: Option<Stream>,
+}
+
+/// A stream is restored with its groups alone, and then gets its entries. No other command creates a pending entry whose message was
+/// deleted. The groups come last in an RDB, so the entries wait on disk.
+struct Stream {
+    entries: Records,
+    writer: ValueWriter,
+    groups: Vec<u8>,
+    groups_bytes_max: usize,
 }
 
 impl Pieces {
     /// Begins with a command that deletes whatever has the key.
-    pub(crate) fn new(key: &[u8]) -> Pieces {
-        let mut pieces = Pieces {
-            key: Bytes::copy_from_slice(key),
-            group: Bytes::new(),
-            pending: BTreeMap::new(),
-            consumer: Bytes::new(),
-            commands: Vec::new(),
-        };
-        pieces.push(b"DEL", &[]);
-        pieces
-    }
-
-    /// The commands since the last call.
-    pub(crate) fn take(&mut self) -> Vec<Vec<Bytes>> {
-        std::mem::take(&mut self.commands)
-    }
-
-    /// Adds an element.
-    ///
-    /// # Errors
-    ///
-    /// It belongs to a module, which nobody else can read.
-    pub(crate) fn add(&mut self, element: Element<'_>) -> anyhow::Result<()> {
-        match element {
-            Element::String(text) => self.push(b"SET", &[&text.text()]),
-            Element::Item(item) => self.extend(b"RPUSH", &[&item.text()]),
-            Element::Member(member) => self.extend(b"SADD", &[&member.text()]),
-            Element::Scored { member, score } => self.extend(b"ZADD", &[&ScoreText::new(score), &member.text()]),
-            Element::Field { name, value, deadline_ms } => {
-                self.extend(b"HSET", &[&name.text(), &value.text()]);
-                if let Some(deadline_ms) = deadline_ms {
-                    let deadline = deadline_ms.to_string();
-                    self.push(b"HPEXPIREAT", &[deadline.as_bytes(), b"FIELDS", b"1", &name.text()]);
-                }
-            }
-            Element::Stream(part) => self.add_stream(part),
-            Element::Module(name) => bail!("its type belongs to the module {name}"),
+    pub(crate) fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<Pieces> {
+        let mut stream = None;
+        if kind == Kind::Stream {
+            let mut groups = Vec::new();
+            let writer = ValueWriter::new(Shape::new(kind, 0), Dialect::Common, Packing::default(), &mut groups)?;
+            stream = Some(Stream { entries: Records::new(directory)?, writer, groups, groups_bytes_max: bytes_max });
         }
+        Ok(Pieces { key: key.clone(), open: key.command("DEL", &[]), open_bytes: 0, stream })
+    }
+
+    /// Adds an element of a collection.
+    pub(crate) fn add(&mut self, element: Element<'_>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+        match (element, &mut self.stream) {
+            (Element::Item(item), _) => self.extend("RPUSH", &[&item.text()], sink),
+            (Element::Member(member), _) => self.extend("SADD", &[&member.text()], sink),
+            (Element::Scored { member, score }, _) => {
+                self.extend("ZADD", &[&ScoreText::new(score), &member.text()], sink)
+            }
+            (Element::Field { name, value, deadline_ms: None }, _) => {
+                self.extend("HSET", &[&name.text(), &value.text()], sink)
+            }
+            (Element::Field { name, value, deadline_ms: Some(ms) }, _) => self.begin(
+                "HSETEX",
+                &[b"PXAT", ms.to_string().as_bytes(), b"FIELDS", b"1", &name.text(), &value.text()],
+                sink,
+            ),
+            (Element::Stream(part), Some(stream)) => stream.add(&self.key, part),
+            (Element::Stream(_) | Element::String(_) | Element::Module(_), _) => bail!("it is no collection"),
+        }
+    }
+
+    /// Passes on the remaining commands.
+    pub(crate) fn finish(self, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+        sink(self.open)?;
+        let Some(Stream { entries, writer, mut groups, .. }) = self.stream else { return Ok(()) };
+        let version = writer.finish(&mut groups);
+        seal_payload(&mut groups, version);
+        sink(self.key.command("RESTORE", &[b"0", &groups]))?;
+        entries.read()?.try_for_each(|command| sink(command?))
+    }
+
+    fn begin(&mut self, name: &str, args: &[&[u8]], sink: &mut Sink<'_>) -> anyhow::Result<()> {
+        self.open_bytes = args.iter().map(|arg| arg.len()).sum();
+        sink(std::mem::replace(&mut self.open, self.key.command(name, args)))
+    }
+
+    /// Adds arguments to the open command if it has this name and stays short, else begins another one.
+    fn extend(&mut self, name: &str, args: &[&[u8]], sink: &mut Sink<'_>) -> anyhow::Result<()> {
+        self.open_bytes += args.iter().map(|arg| arg.len()).sum::<usize>();
+        if !self.open.is(&[name]) || self.open.args.len() >= ARGS_MAX || self.open_bytes > BYTES_MAX {
+            return self.begin(name, args, sink);
+        }
+        self.open.args.extend(args.iter().map(|arg| Bytes::copy_from_slice(arg)));
         Ok(())
     }
+}
 
-    fn add_stream(&mut self, part: StreamPart<'_>) {
-        match part {
-            StreamPart::Node(node) => {
-                for entry in node.entries() {
-                    let mut args = vec![Bytes::from_static(b"XADD"), self.key.clone(), entry.id.to_string().into()];
-                    for (name, value) in entry.fields {
-                        args.extend([Bytes::copy_from_slice(&name.text()), Bytes::copy_from_slice(&value.text())]);
-                    }
-                    self.commands.push(args);
+impl Stream {
+    fn add(&mut self, key: &Key, mut part: StreamPart<'_>) -> anyhow::Result<()> {
+        if let StreamPart::Node(node) = part {
+            for entry in node.entries() {
+                let mut command = key.command("XADD", &[entry.id.to_string().as_bytes()]);
+                for (name, value) in entry.fields {
+                    command.args.extend([name, value].map(|text| Bytes::copy_from_slice(&text.text())));
+                    ensure!(
+                        command.args.len() * size_of::<Bytes>() <= self.groups_bytes_max,
+                        "an entry has too many fields"
+                    );
                 }
+                self.entries.push(&command)?;
             }
-            StreamPart::Totals { entries, last_id, deleted_id, added, .. } => {
-                if entries == 0 {
-                    // An entry that is trimmed at once creates the stream.
-                    let id = last_id.max(StreamId { ms: 0, seq: 1 }).to_string();
-                    self.push(b"XADD", &[b"MAXLEN", b"0", id.as_bytes(), b"-", b"-"]);
-                }
-                let (last, deleted, added) = (last_id.to_string(), deleted_id.to_string(), added.to_string());
-                let about = [last.as_bytes(), b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", deleted.as_bytes()];
-                self.push(b"XSETID", &about);
-            }
-            StreamPart::Group { name, last_id, read, .. } => {
-                self.group = Bytes::copy_from_slice(&name.text());
-                self.pending.clear();
-                let (last, read) = (last_id.to_string(), read.map(|read| read.to_string()));
-                let mut args = vec![self.group.clone(), last.into()];
-                if let Some(read) = read {
-                    args.extend([Bytes::from_static(b"ENTRIESREAD"), read.into()]);
-                }
-                self.subcommand(b"XGROUP", b"CREATE", args);
-            }
-            StreamPart::Pending { id, delivered_ms, deliveries } => {
-                self.pending.insert(id, (delivered_ms, deliveries));
-            }
-            StreamPart::Consumers(_) => {}
-            StreamPart::Consumer { name, .. } => {
-                self.consumer = Bytes::copy_from_slice(&name.text());
-                self.subcommand(b"XGROUP", b"CREATECONSUMER", vec![self.group.clone(), self.consumer.clone()]);
-            }
-            StreamPart::Owned(id) => {
-                let (delivered_ms, deliveries) = self.pending.get(&id).copied().unwrap_or_default();
-                let (id, time, count) = (id.to_string(), delivered_ms.to_string(), deliveries.to_string());
-                let (group, consumer) = (self.group.clone(), self.consumer.clone());
-                let rest: [&[u8]; 9] = [
-                    &group,
-                    &consumer,
-                    b"0",
-                    id.as_bytes(),
-                    b"TIME",
-                    time.as_bytes(),
-                    b"RETRYCOUNT",
-                    count.as_bytes(),
-                    b"FORCE",
-                ];
-                self.push(b"XCLAIM", &rest);
-                if let Some(claim) = self.commands.last_mut() {
-                    claim.push(Bytes::from_static(b"JUSTID"));
-                }
-            }
+            return Ok(());
         }
-    }
-
-    fn push(&mut self, name: &'static [u8], args: &[&[u8]]) {
-        let mut command = vec![Bytes::from_static(name), self.key.clone()];
-        command.extend(args.iter().map(|arg| Bytes::copy_from_slice(arg)));
-        self.commands.push(command);
-    }
-
-    fn subcommand(&mut self, name: &'static [u8], subcommand: &'static [u8], args: Vec<Bytes>) {
-        let mut command = vec![Bytes::from_static(name), Bytes::from_static(subcommand), self.key.clone()];
-        command.extend(args);
-        self.commands.push(command);
-    }
-
-    /// Adds arguments to the last command if it has this name and is short, else begins another one.
-    fn extend(&mut self, name: &'static [u8], args: &[&[u8]]) {
-        const ARGS_MAX: usize = 1000;
-        match self.commands.last_mut().filter(|last| last[0] == name && last.len() < ARGS_MAX) {
-            Some(last) => last.extend(args.iter().map(|arg| Bytes::copy_from_slice(arg))),
-            None => self.push(name, args),
+        if let StreamPart::Totals { last_id, deleted_id, added, groups, .. } = part {
+            let (last, deleted, added) = (last_id.to_string(), deleted_id.to_string(), added.to_string());
+            let about = [last.as_bytes(), b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", deleted.as_bytes()];
+            self.entries.push(&key.command("XSETID", &about))?;
+            let zero = StreamId::default();
+            part = StreamPart::Totals { entries: 0, last_id: zero, first_id: zero, deleted_id: zero, added: 0, groups };
         }
+        self.writer.push(Element::Stream(part), &mut self.groups);
+        ensure!(
+            self.groups.len() <= self.groups_bytes_max,
+            "its groups have too many pending entries: start the cluster's nodes with a larger --value-bytes-max"
+        );
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use dstore_rdb::PayloadReader;
+
     use super::*;
 
-    fn shown(pieces: &mut Pieces) -> Vec<String> {
-        let text = |command: Vec<Bytes>| String::from_utf8(command.join(&b' ')).unwrap();
-        pieces.take().into_iter().map(text).collect()
+    fn commands(kind: Kind, elements: &[Element<'_>]) -> Vec<Command> {
+        let mut commands = Vec::new();
+        let mut sink = |command| {
+            commands.push(command);
+            Ok(())
+        };
+        let mut pieces =
+            Pieces::new(&Key { database: 0, name: "k".into() }, kind, &std::env::temp_dir(), 1 << 20).unwrap();
+        elements.iter().for_each(|element| pieces.add(*element, &mut sink).unwrap());
+        pieces.finish(&mut sink).unwrap();
+        commands
+    }
+
+    fn shown(commands: &[Command]) -> Vec<String> {
+        commands.iter().map(|command| String::from_utf8(command.args.join(&b' ')).unwrap()).collect()
     }
 
     #[test]
     fn elements_share_commands() {
-        let mut pieces = Pieces::new(b"k");
-        for item in ["a", "b"] {
-            pieces.add(Element::Item(item.into())).unwrap();
-        }
-        assert_eq!(shown(&mut pieces), ["DEL k", "RPUSH k a b"]);
-        pieces.add(Element::Scored { member: "m".into(), score: 0.5 }).unwrap();
-        pieces.add(Element::Scored { member: "n".into(), score: f64::INFINITY }).unwrap();
-        assert_eq!(shown(&mut pieces), ["ZADD k 0.5 m inf n"]);
-        pieces.add(Element::Field { name: "f".into(), value: "1".into(), deadline_ms: Some(7) }).unwrap();
-        pieces.add(Element::Field { name: "g".into(), value: "2".into(), deadline_ms: None }).unwrap();
-        assert_eq!(shown(&mut pieces), ["HSET k f 1", "HPEXPIREAT k 7 FIELDS 1 f", "HSET k g 2"]);
+        let items = ["a", "b"].map(|item| Element::Item(item.into()));
+        assert_eq!(shown(&commands(Kind::List, &items)), ["DEL k", "RPUSH k a b"]);
+        let scored =
+            [("m", 0.5), ("n", f64::INFINITY)].map(|(member, score)| Element::Scored { member: member.into(), score });
+        assert_eq!(shown(&commands(Kind::SortedSet, &scored)), ["DEL k", "ZADD k 0.5 m inf n"]);
+        let field =
+            |name: &'static str, deadline_ms| Element::Field { name: name.into(), value: "1".into(), deadline_ms };
+        let fields = [field("f", Some(7)), field("g", None)];
+        assert_eq!(shown(&commands(Kind::Hash, &fields)), ["DEL k", "HSETEX k PXAT 7 FIELDS 1 f 1", "HSET k g 1"]);
+        let long = vec![0; BYTES_MAX];
+        assert_eq!(commands(Kind::List, &[Element::Item(long[..].into()); 3]).len(), 4);
     }
 
     #[test]
     fn groups_keep_what_is_pending() {
         let id = StreamId { ms: 5, seq: 1 };
-        let mut pieces = Pieces::new(b"k");
-        for part in [
+        let parts = [
             StreamPart::Totals { entries: 0, last_id: id, first_id: id, deleted_id: id, added: 9, groups: 1 },
             StreamPart::Group { name: "g".into(), last_id: id, read: Some(3), pending: 1 },
             StreamPart::Pending { id, delivered_ms: 77, deliveries: 2 },
             StreamPart::Consumers(1),
             StreamPart::Consumer { name: "c".into(), seen_ms: 1, active_ms: 1, pending: 1 },
             StreamPart::Owned(id),
-        ] {
-            pieces.add(Element::Stream(part)).unwrap();
-        }
-        let expected = [
-            "DEL k",
-            "XADD k MAXLEN 0 5-1 - -",
-            "XSETID k 5-1 ENTRIESADDED 9 MAXDELETEDID 5-1",
-            "XGROUP CREATE k g 5-1 ENTRIESREAD 3",
-            "XGROUP CREATECONSUMER k g c",
-            "XCLAIM k g c 0 5-1 TIME 77 RETRYCOUNT 2 FORCE JUSTID",
-        ];
-        assert_eq!(shown(&mut pieces), expected);
+        ]
+        .map(Element::Stream);
+        let commands = commands(Kind::Stream, &parts);
+        assert_eq!(shown(&commands[2..]), ["XSETID k 5-1 ENTRIESADDED 9 MAXDELETEDID 5-1"]);
+        let mut restored = PayloadReader::new(&commands[1].args[3], 100).unwrap();
+        restored.next().unwrap();
+        parts[1..].iter().for_each(|part| assert_eq!(restored.next().unwrap(), Some(*part)));
     }
 }

@@ -2,7 +2,20 @@
 
 use std::time::Duration;
 
-use crate::difference::Difference;
+/// Lines that a [`Listing`] keeps.
+const LISTED_MAX: usize = 20;
+
+/// Gets the events of an import at once, from any of its threads.
+pub trait Observer: Send + Sync {
+    /// Prints a line that stays.
+    fn tell(&self, line: &str);
+
+    /// Says whether the cluster may hold postponed deadlines. While it does, the process should end through [`Observer::is_interrupted`].
+    fn set_postponing(&self, is_postponing: bool);
+
+    /// Whether the import should restore deadlines and end with an error.
+    fn is_interrupted(&self) -> bool;
+}
 
 /// The person or program that runs an import.
 pub trait Operator {
@@ -31,17 +44,26 @@ pub enum Progress {
     },
     /// Changes are applied as they come.
     Following(Following),
+    /// Keys and fields get their real deadlines.
+    RestoringDeadlines {
+        /// Keys so far.
+        keys: u64,
+    },
+    /// Applications cannot be moved safely, for this reason. The switch goes on when the reason is gone.
+    Blocked(String),
     /// The source holds back all writes, and the cluster has everything: applications can be pointed to it.
     Ready {
         /// Time for which writes have been held back.
         held: Duration,
+        /// Whether the source may have users that the cluster lacks.
+        lacks_users: bool,
     },
     /// The source holds back all writes, but the cluster does not have the same data.
     Incomplete {
         /// Keys that differ.
-        different: usize,
+        different: u64,
         /// Commands that the cluster refused.
-        refused: usize,
+        refused: u64,
     },
 }
 
@@ -50,7 +72,7 @@ pub enum Progress {
 pub struct Snapshot {
     /// Bytes so far.
     pub bytes: u64,
-    /// Bytes in all.
+    /// Bytes in all; 0 if that is unknown.
     pub bytes_total: u64,
     /// Keys so far.
     pub keys: u64,
@@ -63,6 +85,8 @@ pub struct Following {
     pub changes: u64,
     /// Bytes that have come from the source and are not applied yet.
     pub bytes_behind: u64,
+    /// Commands that the cluster refused so far.
+    pub refused: u64,
 }
 
 /// The result of an import.
@@ -72,10 +96,37 @@ pub struct Summary {
     pub keys: u64,
     /// Changes that were applied afterwards.
     pub changes: u64,
-    /// Commands that the cluster refused.
-    pub refused: Vec<crate::Refused>,
-    /// Keys that differ between source and cluster, if they were compared.
-    pub different: Option<Vec<Difference>>,
+    /// Commands that the cluster refused, unless their keys were repaired.
+    pub refused: Listing,
+    /// Keys that differ between source and cluster.
+    pub different: Listing,
+    /// Whether every key of the source was compared.
+    pub is_compared: bool,
+    /// Whether the cluster has kept keys of its own.
+    pub keeps_keys: bool,
+    /// A line about users of the source that the cluster lacks.
+    pub missing_users: Option<String>,
     /// Whether the source runs, and will accept writes again.
     pub source_goes_on: bool,
+}
+
+/// A count of faults, with a line for each of the first ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// All of them.
+    pub count: u64,
+    /// The first ones.
+    pub lines: Vec<String>,
+}
+
+impl Listing {
+    pub(crate) fn push(&mut self, line: String) {
+        self.append(Listing { count: 1, lines: vec![line] });
+    }
+
+    pub(crate) fn append(&mut self, other: Listing) {
+        self.count += other.count;
+        self.lines.extend(other.lines);
+        self.lines.truncate(LISTED_MAX);
+    }
 }

@@ -1,221 +1,91 @@
 //! Reads an RDB and restores its keys in the cluster.
 
+use std::cell::Cell;
 use std::io::Read;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use bytes::Bytes;
-use dstore_rdb::{Event, FileReader, Kind, seal_payload};
+use dstore_rdb::{Event, FileReader};
 
-use crate::load::Loader;
-use crate::pieces::Pieces;
+use crate::applier::Applier;
+use crate::command::{Command, Key};
+use crate::deadlines::Deadlines;
+use crate::load::{COMMAND_BYTES_MAX, Loader};
+use crate::options::Options;
 use crate::progress::{Operator, Progress, Snapshot};
-use crate::target::{Applier, Command, Refused, Target};
+use crate::value::Value;
 
-/// Size of an encoded collection from which on it is created piece by piece.
-const LARGE_BYTES: usize = 4 << 20;
-/// Arguments after which a transaction with pieces ends, so that none holds others up.
-const TRANSACTION_ARGS: usize = 10_000;
-/// Maximum size of an argument, about: the cluster has a limit of its own, which it enforces.
-const STRING_BYTES_MAX: usize = 512 << 20;
-const READ_BYTES: usize = 256 << 10;
+pub(crate) const READ_BYTES: usize = 256 << 10;
 
 /// The result of a load.
 pub(crate) struct Loaded {
-    pub(crate) refused: Vec<Refused>,
     /// Bytes that were read after the RDB's end.
     pub(crate) rest: Vec<u8>,
-    /// The database that the commands after the RDB begin with.
+    /// The database that a replication link continues with.
     pub(crate) database: u64,
 }
 
-/// A key whose value is being read.
-struct Current {
-    key: Bytes,
-    kind: Kind,
-    deadline_ms: Option<i64>,
-    /// Only for a large collection: the reader of its kept bytes, and its commands.
-    pieces: Option<(FileReader, Pieces)>,
-}
-
-/// Loads everything in `source`, an RDB of `bytes` bytes.
+/// Loads the RDB at the start of `source`, and adds its keys and bytes to `progress`.
 pub(crate) fn load(
-    source: &mut impl Read,
-    bytes: u64,
-    target: &Target,
-    connections: usize,
+    source: &mut dyn Read,
+    progress: &mut Snapshot,
+    options: &Options,
     applier: &mut Applier,
+    deadlines: &Deadlines,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Loaded> {
-    let limit = largest_argument(target)?;
-    let mut loader = Loader::new(target, connections)?;
-    let mut load =
-        Load { loader: &mut loader, applier, limit, version: 0, database: 0, stream_database: 0, transactions: 0 };
-    let mut reader = FileReader::new(STRING_BYTES_MAX);
+    let report = applier.report().clone();
+    let mut loader = Loader::new(&options.target, options.connections, &report)?;
+    let mut reader = FileReader::new(applier.string_bytes_max());
     reader.keep_values();
-    let mut chunk = vec![0; READ_BYTES];
-    let mut progress = Snapshot { bytes_total: bytes, ..Snapshot::default() };
-    let mut current = None;
-    let mut refused = Vec::new();
-    loop {
-        match load.step(&mut reader, &mut current, &mut refused).context("the RDB cannot be read")? {
-            Step::End => break,
-            Step::More => {
-                let count = source.read(&mut chunk)?;
-                if count == 0 {
-                    bail!("the RDB is cut off: its last bytes are missing");
-                }
-                reader.feed(&chunk[..count]);
-                progress.bytes += count as u64;
-                operator.show(&Progress::Loading(progress));
-            }
-            Step::KeyDone => progress.keys += 1,
-            Step::Other => {}
-        }
-    }
-    operator.show(&Progress::Loading(progress));
-    let (rest, database) = (reader.rest().to_vec(), load.stream_database);
-    refused.extend(loader.finish()?);
-    Ok(Loaded { refused, rest, database })
-}
-
-/// The longest argument that the cluster accepts.
-fn largest_argument(target: &Target) -> anyhow::Result<usize> {
-    use dstore_resp::Reply;
-    let reply = target.connect()?.call(&["CONFIG", "GET", "proto-max-bulk-len"])?;
-    let Reply::Array(pair) = reply else { return Ok(STRING_BYTES_MAX) };
-    let limit = match pair.get(1) {
-        Some(Reply::Bulk(text)) => str::from_utf8(text).ok().and_then(|text| text.parse().ok()),
-        _ => None,
+    let (mut chunk, keys) = (vec![0; READ_BYTES], Cell::new(progress.keys));
+    let mut feed = |reader: &mut FileReader| {
+        report.check_interrupt()?;
+        let count = source.read(&mut chunk)?;
+        ensure!(count > 0, "the RDB is cut off: its last bytes are missing");
+        reader.feed(&chunk[..count]);
+        (progress.bytes, progress.keys) = (progress.bytes + count as u64, keys.get());
+        operator.show(&Progress::Loading(*progress));
+        Ok(())
     };
-    Ok(limit.unwrap_or(STRING_BYTES_MAX))
-}
-
-enum Step {
-    /// The reader needs more bytes.
-    More,
-    KeyDone,
-    Other,
-    End,
-}
-
-struct Load<'a> {
-    loader: &'a mut Loader,
-    applier: &'a mut Applier,
-    /// Longest argument that the cluster accepts.
-    limit: usize,
-    /// Of the RDB.
-    version: u16,
-    database: u64,
-    stream_database: u64,
-    /// Transactions so far: each needs a mark of its own.
-    transactions: u64,
-}
-
-impl Load<'_> {
-    fn step(
-        &mut self,
-        reader: &mut FileReader,
-        current: &mut Option<Current>,
-        refused: &mut Vec<Refused>,
-    ) -> anyhow::Result<Step> {
-        let mut is_over = false;
-        match reader.next()? {
-            None => return Ok(Step::More),
-            Some(Event::End) => return Ok(Step::End),
-            Some(Event::Version(version)) => self.version = version,
-            Some(Event::Database(database)) => self.database = database,
+    let (mut version, mut database, mut stream_database) = (0, 0, 0);
+    loop {
+        match reader.next().context("the RDB cannot be read")? {
+            None => feed(&mut reader)?,
+            Some(Event::End) => break,
+            Some(Event::Version(number)) => version = number,
+            Some(Event::Database(number)) => database = number,
             Some(Event::About { name, value }) if name.is(b"repl-stream-db") => {
-                self.stream_database = value.integer().and_then(|number| number.try_into().ok()).unwrap_or(0);
+                stream_database = value.integer().and_then(|number| number.try_into().ok()).unwrap_or(0);
+            }
+            // Before Redis 7, the commands that follow may call these scripts by their hashes.
+            Some(Event::About { name, value }) if name.is(b"lua") => {
+                applier.put(Command::new(0, &[b"SCRIPT", b"LOAD", &value.text()]))?;
             }
             Some(Event::Functions(code)) => {
-                let args = [&b"FUNCTION"[..], b"LOAD", b"REPLACE", &code.text()].map(Bytes::copy_from_slice).to_vec();
-                refused.extend(self.apply(vec![Command { database: 0, args }])?);
+                applier.put(Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", &code.text()]))?
+            }
+            Some(Event::ModuleData(name)) => {
+                report.tell(&format!("not copied: what the module {name} keeps beside the keys"))
             }
             Some(Event::Key { key, kind, deadline_ms }) => {
-                *current = Some(Current { key: Bytes::copy_from_slice(&key.text()), kind, deadline_ms, pieces: None });
-            }
-            Some(Event::ValueEnd) => is_over = true,
-            Some(Event::Element(_) | Event::About { .. } | Event::Sizes { .. } | Event::ModuleData(_)) => {}
-        }
-        let Some(value) = current else { return Ok(Step::Other) };
-        let is_large = value.kind != Kind::String && reader.value_bytes().len() >= LARGE_BYTES;
-        if is_large || value.pieces.is_some() && is_over {
-            refused.extend(self.take_pieces(value, reader)?);
-        }
-        if !is_over {
-            return Ok(Step::Other);
-        }
-        let value = current.take().context("a value without a key")?;
-        match value.pieces {
-            Some(_) => {
-                let deadline_ms = value.deadline_ms.map(|deadline| deadline.to_string());
-                if let Some(deadline_ms) = deadline_ms {
-                    let args = vec![Bytes::from_static(b"PEXPIREAT"), value.key, deadline_ms.into()];
-                    refused.extend(self.apply(vec![Command { database: self.database, args }])?);
+                let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
+                let value = Value { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
+                match value.copy(&mut reader, &mut feed, applier).with_context(|| format!("the key {key}"))? {
+                    Some(command) if command.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
+                        loader.put(command)?
+                    }
+                    Some(command) => applier.put(command)?,
+                    None => {}
                 }
+                keys.set(keys.get() + 1);
             }
-            None => self.restore(value, std::mem::take(reader.value_bytes()))?,
+            Some(Event::Element(_) | Event::ValueEnd | Event::About { .. } | Event::Sizes { .. }) => {}
         }
-        Ok(Step::KeyDone)
+        applier.flush()?;
     }
-
-    /// Hands over a value as a whole.
-    fn restore(&mut self, value: Current, mut payload: Vec<u8>) -> anyhow::Result<()> {
-        seal_payload(&mut payload, self.version);
-        if payload.len() > self.limit {
-            bail!(
-                "the value of {} has {} bytes, and the cluster accepts {}: start its nodes with a larger --value-bytes-max",
-                value.key.escape_ascii(),
-                payload.len(),
-                self.limit
-            );
-        }
-        let deadline_ms = value.deadline_ms.unwrap_or(0).max(0).to_string();
-        let args = vec![
-            Bytes::from_static(b"RESTORE"),
-            value.key,
-            deadline_ms.into(),
-            payload.into(),
-            Bytes::from_static(b"REPLACE"),
-            Bytes::from_static(b"ABSTTL"),
-        ];
-        self.loader.put(Command { database: self.database, args })
-    }
-
-    /// Executes the commands for what has been read of a large collection.
-    fn take_pieces(&mut self, value: &mut Current, reader: &mut FileReader) -> anyhow::Result<Vec<Refused>> {
-        let bytes = std::mem::take(reader.value_bytes());
-        let (elements, pieces) = match &mut value.pieces {
-            Some((elements, pieces)) => {
-                elements.feed(&bytes);
-                (elements, pieces)
-            }
-            None => {
-                let elements = FileReader::of_value(self.version, &bytes, STRING_BYTES_MAX)?;
-                let (elements, pieces) = value.pieces.insert((elements, Pieces::new(&value.key)));
-                (elements, pieces)
-            }
-        };
-        while let Some(Event::Element(element)) = elements.next()? {
-            pieces.add(element).with_context(|| format!("the key {}", value.key.escape_ascii()))?;
-        }
-        let (mut refused, mut commands, mut args_count) = (Vec::new(), Vec::new(), 0);
-        for args in pieces.take() {
-            args_count += args.len();
-            commands.push(Command { database: self.database, args });
-            if args_count >= TRANSACTION_ARGS {
-                refused.extend(self.apply(std::mem::take(&mut commands))?);
-                args_count = 0;
-            }
-        }
-        if !commands.is_empty() {
-            refused.extend(self.apply(commands)?);
-        }
-        Ok(refused)
-    }
-
-    fn apply(&mut self, commands: Vec<Command>) -> anyhow::Result<Vec<Refused>> {
-        self.transactions += 1;
-        self.applier.apply(&commands, &format!("loading {}", self.transactions))
-    }
+    progress.keys = keys.get();
+    operator.show(&Progress::Loading(*progress));
+    loader.finish()?;
+    Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database })
 }

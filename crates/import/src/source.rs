@@ -12,8 +12,9 @@
 //!  | ------------------------------------->  |
 //! ```
 //!
-//! The link does not announce a port, so that Sentinel never takes this program for a replica that could be promoted. It does not offer
-//! `eof` either, so the source announces the length of its RDB.
+//! The link does not announce a port, so that Sentinel never takes this program for a replica that could be promoted. It offers `eof`
+//! only to a source that fails without it, such as one that cannot write to its disk: with `eof`, the length of the RDB is unknown, and a
+//! delimiter follows it.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::path::Path;
@@ -37,6 +38,10 @@ const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time for which a lost link is restored.
 const RECONNECT_MAX: Duration = Duration::from_secs(300);
 const READ_BYTES: usize = 256 << 10;
+/// Maximum size of a reply: a SCAN of the longest keys. Values are read in pieces, and have no limit.
+const REPLY_BYTES_MAX: usize = 64 << 20;
+/// Length of the delimiter after an RDB of unknown length.
+pub(crate) const DELIMITER_BYTES: usize = 40;
 
 /// A Redis or Valkey server.
 #[derive(Clone)]
@@ -85,6 +90,7 @@ impl Server {
     pub fn connect(&self) -> anyhow::Result<Client> {
         let context = || format!("the source {}", self.address);
         let mut client = (self.dial)(&self.address, REPLY_TIMEOUT).with_context(context)?;
+        client.limit_replies(REPLY_BYTES_MAX);
         client.log_in(&self.login).with_context(context)?;
         Ok(client)
     }
@@ -101,10 +107,42 @@ pub(crate) struct Position {
 
 /// What a source sends after a PSYNC.
 pub(crate) enum Begin {
-    /// An RDB of this length, then commands from this position on.
-    Snapshot { bytes: u64, position: Position },
+    /// An RDB, then commands from this position on.
+    Snapshot { end: End, position: Position },
     /// Commands from the position that was asked for. After a failover, the history has a new id.
     Commands { history: Option<String> },
+}
+
+/// Where an RDB ends.
+#[derive(Clone, PartialEq)]
+pub(crate) enum End {
+    /// After so many bytes.
+    After(u64),
+    /// With a delimiter. The source sends nothing after it until it gets an acknowledgement.
+    Delimiter { delimiter: Vec<u8>, last_bytes: Vec<u8> },
+}
+
+impl End {
+    const REACHED: End = End::After(0);
+
+    /// Takes received bytes. Returns how many of them follow the RDB.
+    fn pass(&mut self, bytes: &[u8]) -> u64 {
+        match self {
+            End::After(left) => {
+                let of_snapshot = (*left).min(bytes.len() as u64);
+                *left -= of_snapshot;
+                bytes.len() as u64 - of_snapshot
+            }
+            End::Delimiter { delimiter, last_bytes } => {
+                last_bytes.extend_from_slice(&bytes[bytes.len().saturating_sub(DELIMITER_BYTES)..]);
+                last_bytes.drain(..last_bytes.len().saturating_sub(DELIMITER_BYTES));
+                if last_bytes == delimiter {
+                    *self = End::REACHED;
+                }
+                0
+            }
+        }
+    }
 }
 
 /// A running link.
@@ -131,12 +169,13 @@ impl Link {
     pub(crate) fn open(server: &Server, from: Option<&Position>, directory: &Path) -> anyhow::Result<(Link, Begin)> {
         let queue = spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
         let (writer, stream) = queue?;
-        let (connection, begin) = synchronize(server, from)?;
-        let (position, snapshot_left) = match (&begin, from) {
-            (Begin::Snapshot { bytes, position }, _) => (position.clone(), *bytes),
+        let (connection, begin) =
+            synchronize(server, from, &["psync2"]).or_else(|_| synchronize(server, from, &["psync2", "eof"]))?;
+        let (position, snapshot_end) = match (&begin, from) {
+            (Begin::Snapshot { end, position }, _) => (position.clone(), end.clone()),
             (Begin::Commands { history }, Some(from)) => {
                 let history = history.as_ref().unwrap_or(&from.history).clone();
-                (Position { history, offset: from.offset }, 0)
+                (Position { history, offset: from.offset }, End::REACHED)
             }
             (Begin::Commands { .. }, None) => bail!("the source continues a replication that was not begun"),
         };
@@ -148,7 +187,7 @@ impl Link {
         let receiver = Receiver {
             server: server.clone(),
             connection,
-            snapshot_left,
+            snapshot_end,
             received: position,
             acknowledged_at: Instant::now(),
             shared: shared.clone(),
@@ -182,8 +221,7 @@ impl Drop for Link {
 struct Receiver {
     server: Server,
     connection: BufReader<Box<dyn Stream>>,
-    /// Bytes of the RDB that have not come yet.
-    snapshot_left: u64,
+    snapshot_end: End,
     received: Position,
     acknowledged_at: Instant,
     shared: Arc<Shared>,
@@ -193,7 +231,7 @@ impl Receiver {
     fn run(mut self, mut writer: Writer) {
         let why = loop {
             let Err(lost) = self.receive(&mut writer) else { break "stopped".to_owned() };
-            if self.snapshot_left > 0 || lost.is::<Full>() {
+            if self.snapshot_end != End::REACHED || lost.is::<Full>() {
                 break format!("{lost:#}");
             }
             if let Err(error) = self.reconnect() {
@@ -208,7 +246,7 @@ impl Receiver {
         let mut chunk = vec![0; READ_BYTES];
         self.connection.get_ref().set_read_timeout(READ_TIMEOUT)?;
         while !self.shared.is_over.load(Ordering::Relaxed) {
-            if self.acknowledged_at.elapsed() >= ACK_INTERVAL {
+            if self.acknowledged_at.elapsed() >= ACK_INTERVAL && matches!(self.snapshot_end, End::After(_)) {
                 self.acknowledged_at = Instant::now();
                 let mut ack = Vec::new();
                 encode_request(
@@ -221,9 +259,7 @@ impl Receiver {
                 Ok(0) => bail!("the source has closed the link"),
                 Ok(count) => {
                     writer.write(&chunk[..count]).map_err(Full)?;
-                    let of_snapshot = self.snapshot_left.min(count as u64);
-                    self.snapshot_left -= of_snapshot;
-                    self.received.offset += count as u64 - of_snapshot;
+                    self.received.offset += self.snapshot_end.pass(&chunk[..count]);
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
                 Err(error) => return Err(error).context("the link to the source was lost"),
@@ -235,7 +271,7 @@ impl Receiver {
     fn reconnect(&mut self) -> anyhow::Result<()> {
         let until = Instant::now() + RECONNECT_MAX;
         loop {
-            match synchronize(&self.server, Some(&self.received)) {
+            match synchronize(&self.server, Some(&self.received), &["psync2"]) {
                 Ok((connection, Begin::Commands { history })) => {
                     self.connection = connection;
                     if let Some(history) = history {
@@ -271,12 +307,18 @@ impl std::fmt::Display for Full {
 }
 
 /// Becomes a replica. Afterwards the connection is at the first byte of the RDB or of the commands.
-fn synchronize(server: &Server, from: Option<&Position>) -> anyhow::Result<(BufReader<Box<dyn Stream>>, Begin)> {
+fn synchronize(
+    server: &Server,
+    from: Option<&Position>,
+    capabilities: &[&str],
+) -> anyhow::Result<(BufReader<Box<dyn Stream>>, Begin)> {
     let context = || format!("the source {}", server.address);
     let stream = server.connect()?.into_stream()?;
     let mut connection = BufReader::with_capacity(READ_BYTES, stream);
     // Sources of before Redis 4 do not know these, and answer with an error.
-    ask(&mut connection, &["REPLCONF", "capa", "psync2"]).with_context(context)?;
+    for capability in capabilities {
+        ask(&mut connection, &["REPLCONF", "capa", capability]).with_context(context)?;
+    }
     let answer = match from {
         // PSYNC wants the first byte that is missing.
         Some(from) => ask(&mut connection, &["PSYNC", &from.history, &(from.offset + 1).to_string()]),
@@ -289,13 +331,18 @@ fn synchronize(server: &Server, from: Option<&Position>) -> anyhow::Result<(BufR
             let history = rest.first().map(|history| (*history).to_owned());
             return Ok((connection, Begin::Commands { history }));
         }
-        ["+FULLRESYNC", history, offset] => Position { history: history.to_owned(), offset: offset.parse()? },
+        ["+FULLRESYNC", history, offset] => {
+            Position { history: history.to_owned(), offset: offset.parse::<i64>()?.try_into()? }
+        }
         _ => bail!("the source {} does not allow replicas: {answer}", server.address),
     };
     let announced = line(&mut connection).with_context(context)?;
-    let bytes = announced.strip_prefix('$').and_then(|bytes| bytes.parse().ok());
-    let bytes = bytes.with_context(|| format!("the source announced `{announced}` instead of an RDB"))?;
-    Ok((connection, Begin::Snapshot { bytes, position }))
+    let end = match announced.strip_prefix("$EOF:").filter(|delimiter| delimiter.len() == DELIMITER_BYTES) {
+        Some(delimiter) => Some(End::Delimiter { delimiter: delimiter.into(), last_bytes: Vec::new() }),
+        None => announced.strip_prefix('$').and_then(|bytes| bytes.parse().ok()).map(End::After),
+    };
+    let end = end.with_context(|| format!("the source announced `{announced}` instead of an RDB"))?;
+    Ok((connection, Begin::Snapshot { end, position }))
 }
 
 fn ask(connection: &mut BufReader<Box<dyn Stream>>, args: &[&str]) -> anyhow::Result<String> {

@@ -74,12 +74,12 @@ enum Command {
         command: ClusterCommand,
     },
 
-    /// Copy a running Redis or Valkey, or an .rdb file, into a cluster
+    /// Copy a running Redis or Valkey, an .rdb file or an append-only file into a cluster
     #[command(
-        long_about = "Copy a running Redis or Valkey, or an .rdb file, into a cluster.\n\n\
+        long_about = "Copy a running Redis or Valkey, an .rdb file or an append-only file into a cluster.\n\n\
             A running server is followed: first all keys are copied, then every change, for as long as applications still use it. \
-            When you press Enter, the source holds back writes and the cluster gets the last changes. Point your applications to the \
-            cluster, and press Enter again. If the import is interrupted while it follows, the same command goes on.",
+            When you press Enter, both sides are compared, and then the source holds back writes. At `ready`, point your applications \
+            to the cluster, and press Enter again. If the import is interrupted while it follows, the same command goes on.",
         after_help = "Examples:\n  dstore import redis://cache.example:6379 --to node1:6379,node2:6379\n  \
             dstore import redis://admin@10.0.0.5 --source-password-file source-password\n  dstore import dump.rdb\n\n\
             Without a terminal, the signal SIGUSR1 stands for Enter.\n\

@@ -4,14 +4,16 @@ use std::io::BufRead;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::{Args, ValueEnum};
-use dstore_import::{Existing, MARK, Operator, Options, Progress, Server, Source, Summary, import};
+use dstore_import::{
+    Existing, Listing, MARK, Observer, Operator, Options, Progress, Server, Source, Summary, import, restore_deadlines,
+};
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use signal_hook::consts::SIGUSR1;
+use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 
 use crate::cluster::access::{LoginArgs, dialer};
 use crate::console::say;
@@ -20,13 +22,12 @@ use crate::tls::client::TlsArgs;
 
 /// Interval of progress lines if there is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
-/// Refused commands and different keys that are listed.
-const LISTED_MAX: usize = 20;
 
 #[derive(Args)]
 pub struct Import {
-    /// What to copy: redis://host:port, redis://user@host:port, or the path of an .rdb file
-    source: String,
+    /// What to copy: redis://host:port, redis://user@host:port, an .rdb file, an append-only file or its directory, or - for standard input
+    #[arg(required_unless_present = "restore_deadlines")]
+    source: Option<String>,
 
     /// Nodes of the cluster; the first one that answers is used
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6379")]
@@ -38,6 +39,14 @@ pub struct Import {
     /// For rediss://: connect with TLS, to a source whose certificate is from an authority in this file
     #[arg(long, value_name = "FILE")]
     source_tls_ca_cert_file: Option<PathBuf>,
+
+    /// Certificate for a source that wants one from its clients
+    #[arg(long, value_name = "FILE", requires = "source_tls_key_file", requires = "source_tls_ca_cert_file")]
+    source_tls_cert_file: Option<PathBuf>,
+
+    /// Its key
+    #[arg(long, value_name = "FILE", requires = "source_tls_cert_file")]
+    source_tls_key_file: Option<PathBuf>,
 
     /// File with the source's password
     #[arg(long, value_name = "FILE")]
@@ -55,9 +64,13 @@ pub struct Import {
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
 
-    /// Do not compare both sides before the switch
+    /// Do not compare all keys before the switch
     #[arg(long)]
     no_compare: bool,
+
+    /// Copy nothing: give up an import that was killed, and let the keys that it has copied expire
+    #[arg(long, conflicts_with = "source")]
+    restore_deadlines: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -77,20 +90,34 @@ impl Import {
     ///
     /// It could not begin or go on.
     pub fn run(self) -> anyhow::Result<ExitCode> {
-        let source = if self.source.contains("://") {
-            let mut server = Server::parse(&self.source)?;
+        let Some(source) = self.source else {
+            let mut terminal = Terminal::new(false)?;
+            let events = Arc::new(Events::new(&terminal)?);
+            let restored = restore_deadlines(&self.login.target(self.to)?, &mut terminal, events);
+            terminal.bar.finish_and_clear();
+            restored?;
+            say("all keys and fields have their real deadlines\n");
+            return Ok(ExitCode::SUCCESS);
+        };
+        let source = if source.contains("://") {
+            let mut server = Server::parse(&source)?;
             let password = self.source_password_file.map(|file| read_secret(&file, "source's password"));
             server.login.password = password.transpose()?;
-            let tls = TlsArgs { tls_ca_cert_file: self.source_tls_ca_cert_file, ..TlsArgs::default() }.client()?;
+            let tls = TlsArgs {
+                tls_ca_cert_file: self.source_tls_ca_cert_file,
+                tls_cert_file: self.source_tls_cert_file,
+                tls_key_file: self.source_tls_key_file,
+            }
+            .client()?;
             if server.has_tls != tls.is_some() {
                 bail!("rediss:// and --source-tls-ca-cert-file belong together");
             }
             server.dial = dialer(tls);
             Source::Server(server)
         } else {
-            let path = PathBuf::from(&self.source);
-            if !path.exists() && self.source.contains(':') {
-                bail!("there is no file {0}. For a server, write redis://{0}", self.source);
+            let path = PathBuf::from(&source);
+            if !path.exists() && source.contains(':') {
+                bail!("there is no file {source}. For a server, write redis://{source}");
             }
             Source::File(path)
         };
@@ -106,10 +133,54 @@ impl Import {
             directory: self.work_dir.unwrap_or_else(std::env::temp_dir),
             compares: !self.no_compare,
         };
-        let mut terminal = Terminal::new()?;
-        let summary = import(&options, &mut terminal);
+        let mut terminal = Terminal::new(matches!(options.source, Source::Server(_)))?;
+        let events = Arc::new(Events::new(&terminal)?);
+        let summary = import(&options, &mut terminal, events.clone());
         terminal.bar.finish_and_clear();
+        if summary.is_err() && events.is_interrupted() {
+            signal_hook::low_level::emulate_default_handler(events.signal.load(Ordering::SeqCst).try_into()?)?;
+        }
         Ok(report(&summary?))
+    }
+}
+
+/// Prints lines above the progress. Delays the first SIGINT or SIGTERM while deadlines are postponed.
+struct Events {
+    bar: ProgressBar,
+    ends_at_once: Arc<AtomicBool>,
+    /// The signal that was delayed, or 0.
+    signal: Arc<AtomicUsize>,
+}
+
+impl Events {
+    fn new(terminal: &Terminal) -> anyhow::Result<Events> {
+        let events = Events { bar: terminal.bar.clone(), ends_at_once: Arc::new(true.into()), signal: Arc::default() };
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register_conditional_default(signal, events.ends_at_once.clone())?;
+            signal_hook::flag::register(signal, events.ends_at_once.clone())?;
+            signal_hook::flag::register_usize(signal, events.signal.clone(), signal.try_into()?)?;
+        }
+        Ok(events)
+    }
+}
+
+impl Observer for Events {
+    fn tell(&self, line: &str) {
+        self.bar.suspend(|| say(&format!("{line}\n")));
+    }
+
+    fn set_postponing(&self, is_postponing: bool) {
+        let ended_at_once = self.ends_at_once.swap(!is_postponing || self.is_interrupted(), Ordering::SeqCst);
+        if is_postponing && ended_at_once {
+            self.tell(
+                "deadlines are postponed in the cluster for now. If this program is killed, start it again, or run dstore import \
+                 --restore-deadlines",
+            );
+        }
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.signal.load(Ordering::SeqCst) != 0
     }
 }
 
@@ -124,16 +195,18 @@ struct Terminal {
 }
 
 impl Terminal {
-    fn new() -> anyhow::Result<Terminal> {
+    fn new(reads_keyboard: bool) -> anyhow::Result<Terminal> {
         let next_step = Arc::new(AtomicBool::new(false));
         signal_hook::flag::register(SIGUSR1, next_step.clone())?;
         let entered = next_step.clone();
-        // The thread ends with the process, or when standard input ends.
-        std::thread::Builder::new().name("keyboard".to_owned()).spawn(move || {
-            for _ in std::io::stdin().lock().lines().map_while(Result::ok) {
-                entered.store(true, Ordering::Relaxed);
-            }
-        })?;
+        if reads_keyboard {
+            // The thread ends with the process, or when standard input ends.
+            std::thread::Builder::new().name("keyboard".to_owned()).spawn(move || {
+                for _ in std::io::stdin().lock().lines().map_while(Result::ok) {
+                    entered.store(true, Ordering::Relaxed);
+                }
+            })?;
+        }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}")?);
         Ok(Terminal { bar, next_step, stage: None, began: Instant::now(), told: None })
@@ -175,6 +248,9 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
                  key {MARK} in the cluster, and start it with --existing delete"
             )
         }
+        Progress::Loading(snapshot) if snapshot.bytes_total == 0 => {
+            format!("loading: {} keys, {}", HumanCount(snapshot.keys), HumanBytes(snapshot.bytes))
+        }
         Progress::Loading(snapshot) => {
             let speed = (snapshot.bytes as f64 / since.as_secs_f64().max(0.001)).max(1.0);
             let left = snapshot.bytes_total.saturating_sub(snapshot.bytes);
@@ -185,21 +261,31 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
                 HumanBytes(snapshot.bytes_total),
                 snapshot.bytes * 100 / snapshot.bytes_total.max(1),
                 HumanBytes(speed as u64),
-                HumanDuration(Duration::from_secs_f64(left as f64 / speed)),
+                HumanDuration(Duration::from_secs(((left as f64 / speed) as u32).into())),
             )
         }
         Progress::Comparing { keys, keys_total } => {
             format!("comparing: {} of {} keys", HumanCount(*keys), HumanCount(*keys_total))
         }
         Progress::Following(following) => format!(
-            "following: {} changes, {} behind. When your applications can move, {go_on}",
+            "following: {} changes, {} behind{}. When your applications can move, {go_on}",
             HumanCount(following.changes),
             HumanBytes(following.bytes_behind),
+            if following.refused > 0 {
+                format!(", {} commands refused", HumanCount(following.refused))
+            } else {
+                String::new()
+            },
         ),
-        Progress::Ready { held } => format!(
-            "ready: the source has held back writes for {:.1} s, and the cluster has everything. Point your applications to the cluster, \
+        Progress::RestoringDeadlines { keys } => format!("restoring deadlines: {} keys", HumanCount(*keys)),
+        Progress::Blocked(why) => {
+            format!("not ready: {why}. Do not move your applications yet. To end the import, {go_on}")
+        }
+        Progress::Ready { held, lacks_users } => format!(
+            "ready: the source has held back writes for {:.1} s, and the cluster has {}. Point your applications to the cluster, \
              then {go_on}",
-            held.as_secs_f64()
+            held.as_secs_f64(),
+            if *lacks_users { "all keys, but users are not copied" } else { "everything" }
         ),
         Progress::Incomplete { different, refused } => {
             let counts = [(different, "keys differ"), (refused, "commands were refused")];
@@ -215,28 +301,28 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
 /// Prints the result.
 fn report(summary: &Summary) -> ExitCode {
     say(&format!("{} keys loaded, {} changes applied\n", HumanCount(summary.keys), HumanCount(summary.changes)));
-    let mut is_complete = true;
-    let mut list = |what: &str, lines: Vec<String>| {
-        if lines.is_empty() {
-            return;
+    let list = |what: &str, Listing { count, lines }: &Listing| {
+        if *count > 0 {
+            say(&format!("{count} {what}:\n"));
         }
-        is_complete = false;
-        say(&format!("{} {what}:\n", lines.len()));
-        lines.iter().take(LISTED_MAX).for_each(|line| say(&format!("  {line}\n")));
-        if lines.len() > LISTED_MAX {
-            say(&format!("  and {} more\n", lines.len() - LISTED_MAX));
+        lines.iter().for_each(|line| say(&format!("  {line}\n")));
+        if *count > lines.len() as u64 {
+            say(&format!("  and {} more\n", count - lines.len() as u64));
         }
     };
-    let refused = summary.refused.iter().map(|refused| format!("{}: {}", refused.command, refused.error));
-    list("commands were refused by the cluster", refused.collect());
-    match &summary.different {
-        Some(different) => {
-            list("keys differ", different.iter().map(ToString::to_string).collect());
-            if different.is_empty() {
-                say("every key was compared: both sides are equal\n");
-            }
-        }
-        None => say("the two sides were not compared\n"),
+    list("commands were refused by the cluster", &summary.refused);
+    list("keys differ", &summary.different);
+    let is_complete = summary.refused.count + summary.different.count == 0;
+    if !summary.is_compared {
+        say("the two sides were not compared\n");
+    } else if is_complete {
+        let result = if summary.keeps_keys { "the cluster has all keys of the source" } else { "both sides are equal" };
+        say(&format!(
+            "every key was compared: {result}, apart from what applications have since written to the cluster\n"
+        ));
+    }
+    if let Some(line) = &summary.missing_users {
+        say(&format!("{line}\n"));
     }
     match (summary.source_goes_on, is_complete) {
         (true, true) => {

@@ -16,6 +16,15 @@ pub fn valkey_server(requirements: &Path) -> PathBuf {
     program_of("valkey-server ==9.1.0", "valkey-server", requirements)
 }
 
+/// The path of the Redis 8.8 server, which the first call installs.
+///
+/// # Panics
+///
+/// As [`interpreter`]. The requirements must list `py-rattler`, which installs packages of conda-forge.
+pub fn redis8_server(requirements: &Path) -> PathBuf {
+    program_of("redis-server ==8.8.0", "redis-server", requirements)
+}
+
 /// The path of SeaweedFS, a server that speaks the protocol of Amazon S3. The first call installs it.
 ///
 /// # Panics

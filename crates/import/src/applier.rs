@@ -1,0 +1,294 @@
+//! [`Applier`]: executes each change exactly once.
+//!
+//! When a connection is lost, nobody knows whether the last commands were executed. So each transaction also writes how far the copy has
+//! come into one key ([`MARK`]), and watches that key. Whatever happens, the key tells what was executed. A transaction that is still on
+//! its way through the cluster when it is repeated fails, because the key has changed by then.
+//!
+//! ```text
+//! state #number of the transaction
+//! ```
+
+use std::time::Instant;
+
+use anyhow::{Context, bail, ensure};
+use dstore_resp::Reply;
+
+use crate::client::Client;
+use crate::command::{Command, number};
+use crate::connection::{Connection, string, unexpected};
+use crate::options::Existing;
+use crate::report::Report;
+use crate::target::{Databases, FIRST_PATIENCE, PATIENCE, RETRY_INTERVAL, Target, is_final};
+
+/// The key in database 0 that says how far the copy has come. It is deleted at the end.
+pub const MARK: &str = "dstore:import";
+
+/// The state of a copy that cannot be continued.
+const LOADING: &str = "loading";
+/// Size at which a transaction ends, so that none holds other clients up.
+pub(crate) const BATCH_BYTES: usize = 512 << 10;
+/// The default of the nodes' `value_bytes_max`.
+const VALUE_BYTES_DEFAULT: usize = 64 << 20;
+
+/// Executes transactions, each exactly once, in order. Reports the commands that the cluster refuses.
+pub(crate) struct Applier {
+    target: Target,
+    report: Report,
+    client: Client,
+    /// The value of [`MARK`] after the last transaction, which the connection watches.
+    mark: Option<String>,
+    databases: Databases,
+    value_bytes_max: usize,
+    keeps_keys: bool,
+    /// Whether this import has written the mark, and no other one since.
+    owns_mark: bool,
+    /// Whether another import has changed the mark. No transaction is sent any more.
+    is_overtaken: bool,
+    /// Commands that wait for [`Applier::flush`], and their size.
+    queued: Vec<Command>,
+    queued_bytes: usize,
+}
+
+/// The result of a transaction. Errors come with the position of their command.
+enum Outcome {
+    /// It was executed; some commands may have failed.
+    Executed(Vec<(usize, String)>),
+    /// Nothing was executed, because of these commands.
+    Invalid(Vec<(usize, String)>),
+    /// Nothing was executed: it is refused as a whole, for example for its size.
+    Refused(String),
+}
+
+impl Applier {
+    /// Connects, and reads how far an earlier copy has come.
+    pub(crate) fn new(target: &Target, report: &Report) -> anyhow::Result<Applier> {
+        let mut client = target.connect_within(FIRST_PATIENCE)?;
+        // What follows may delete all keys there.
+        if !client.call_text(&["INFO", "server"])?.contains("dstore_version:") {
+            bail!("{} is no node of dstore: give the cluster's nodes with --to", target.addresses.join(","));
+        }
+        let limit = Connection::to_cluster(target).setting("proto-max-bulk-len")?;
+        Ok(Applier {
+            target: target.clone(),
+            report: report.clone(),
+            mark: watch(&mut client)?,
+            client,
+            databases: Databases::default(),
+            value_bytes_max: limit.and_then(|limit| number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
+            keeps_keys: false,
+            owns_mark: false,
+            is_overtaken: false,
+            queued: Vec::new(),
+            queued_bytes: 0,
+        })
+    }
+
+    pub(crate) fn report(&self) -> &Report {
+        &self.report
+    }
+
+    /// The longest argument that the cluster accepts.
+    pub(crate) fn value_bytes_max(&self) -> usize {
+        self.value_bytes_max
+    }
+
+    /// The longest string that is read from a source. It bounds the memory of an import.
+    pub(crate) fn string_bytes_max(&self) -> usize {
+        self.value_bytes_max.max(VALUE_BYTES_DEFAULT)
+    }
+
+    /// How far the copy has come. None if no import has begun.
+    pub(crate) fn state(&self) -> Option<&str> {
+        self.mark.as_deref()?.split(" #").next()
+    }
+
+    /// Whether the cluster may have keys that are not from the source, and that must stay.
+    pub(crate) fn keeps_keys(&self) -> bool {
+        self.keeps_keys
+    }
+
+    /// Continues an earlier copy.
+    pub(crate) fn resume(&mut self, existing: Existing) {
+        self.keeps_keys = existing == Existing::Keep;
+    }
+
+    /// Begins a copy: checks that the cluster is empty, or deletes what it has.
+    pub(crate) fn begin(&mut self, existing: Existing) -> anyhow::Result<()> {
+        let databases = Connection::to_cluster(&self.target).databases()?;
+        // An import that was interrupted at its very beginning has left nothing but its mark.
+        let has_keys = databases.iter().map(|(_, keys)| keys).sum::<u64>() > u64::from(self.mark.is_some());
+        match existing {
+            Existing::Keep => self.keeps_keys = has_keys,
+            Existing::Delete => {
+                self.client = self.target.connect()?;
+                self.client.call(&["FLUSHALL"])?;
+                self.mark = watch(&mut self.client)?;
+            }
+            Existing::Refuse => ensure!(
+                !has_keys,
+                "the cluster has keys already: choose what happens to them with --existing delete or --existing keep"
+            ),
+        }
+        self.apply(Vec::new(), Some(LOADING))
+    }
+
+    /// Executes a command, at the latest with the next [`Applier::flush`].
+    pub(crate) fn put(&mut self, command: Command) -> anyhow::Result<()> {
+        self.queued_bytes += command.bytes();
+        self.queued.push(command);
+        if self.queued_bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    pub(crate) fn flush(&mut self) -> anyhow::Result<()> {
+        self.queued_bytes = 0;
+        let commands = std::mem::take(&mut self.queued);
+        if commands.is_empty() { Ok(()) } else { self.apply(commands, None) }
+    }
+
+    /// Executes `commands` in one transaction, or in several if they are too large. The last one stores `state`, if there is a new one.
+    pub(crate) fn apply(&mut self, mut commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
+        commands.iter().try_for_each(|command| self.databases.check(&self.target, command))?;
+        // A node would close the connection.
+        let limit = self.value_bytes_max;
+        for command in commands.extract_if(.., |command| command.args.iter().any(|arg| arg.len() > limit)) {
+            let why =
+                format!("the cluster accepts values of {limit} bytes: start its nodes with a larger --value-bytes-max");
+            self.report.refuse(&command, &why);
+        }
+        loop {
+            let invalid = match self.execute(&commands, state)? {
+                Outcome::Executed(errors) => {
+                    errors.iter().for_each(|(at, error)| self.report.refuse(&commands[*at], error));
+                    return Ok(());
+                }
+                Outcome::Invalid(errors) => errors,
+                Outcome::Refused(error) if commands.is_empty() => bail!("the cluster accepts no changes: {error}"),
+                Outcome::Refused(error) if commands.len() == 1 => vec![(0, error)],
+                Outcome::Refused(_) => {
+                    let second_half = commands.split_off(commands.len() / 2);
+                    self.apply(commands, None)?;
+                    return self.apply(second_half, state);
+                }
+            };
+            invalid.iter().for_each(|(at, error)| self.report.refuse(&commands[*at], error));
+            invalid.iter().rev().for_each(|(at, _)| drop(commands.remove(*at)));
+        }
+    }
+
+    /// Sends one transaction until its outcome is known.
+    fn execute(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<Outcome> {
+        ensure!(!self.is_overtaken, "another import writes to the same cluster");
+        let count = self.mark.as_deref().and_then(|mark| mark.split_once(" #")?.1.parse::<u64>().ok());
+        let next = format!("{} #{}", state.or(self.state()).unwrap_or(LOADING), count.unwrap_or(0).wrapping_add(1));
+        let mut failed_at = None;
+        let mut result = attempt(&mut self.client, commands, &next);
+        loop {
+            match result {
+                Ok((outcome, mark)) if mark.as_ref() == Some(&next) => {
+                    (self.mark, self.owns_mark) = (mark, true);
+                    return Ok(outcome.filter(|outcome| matches!(outcome, Outcome::Executed(_))).unwrap_or_else(
+                        || {
+                            self.report.lose_reply();
+                            Outcome::Executed(Vec::new())
+                        },
+                    ));
+                }
+                Ok((outcome, mark)) if mark != self.mark || matches!(outcome, Some(Outcome::Executed(_))) => {
+                    (self.owns_mark, self.is_overtaken) = (false, true);
+                    bail!("another import writes to the same cluster: the key {MARK} has changed")
+                }
+                Ok((Some(outcome), _)) => return Ok(outcome),
+                Ok((None, _)) => result = attempt(&mut self.client, commands, &next),
+                Err(error) => {
+                    if failed_at.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
+                        return Err(error.context("the cluster accepts no changes"));
+                    }
+                    self.report.retry(&error);
+                    std::thread::sleep(RETRY_INTERVAL);
+                    self.client = self.target.connect()?;
+                    result = watch(&mut self.client).map(|mark| (None, mark));
+                }
+            }
+        }
+    }
+
+    /// Tries to delete the mark of a failed copy that cannot be continued.
+    pub(crate) fn abandon(mut self) {
+        if self.owns_mark && self.state() == Some(LOADING) {
+            let _ = self.client.call(&["DEL", MARK]);
+        }
+    }
+
+    /// Deletes the mark: the copy is complete.
+    pub(crate) fn finish(self) -> anyhow::Result<()> {
+        let deleted = Connection::to_cluster(&self.target).run(0, |client| client.call(&["DEL", MARK]));
+        deleted.map(drop).context("the copy is complete, but its mark could not be deleted")
+    }
+}
+
+/// Sends a transaction that sets the mark to `next`. Returns its outcome, or none if WATCH has failed it; and the mark afterwards.
+fn attempt(client: &mut Client, commands: &[Command], next: &str) -> anyhow::Result<(Option<Outcome>, Option<String>)> {
+    // For each queued command, its position among `commands`.
+    let (mut positions, mut database) = (Vec::new(), 0);
+    client.put(&["MULTI"]);
+    for (at, command) in commands.iter().enumerate() {
+        if command.database != database {
+            database = command.database;
+            client.put(&["SELECT", &database.to_string()]);
+            positions.push(None);
+        }
+        client.put(&command.args);
+        positions.push(Some(at));
+    }
+    client.put(&["SELECT", "0"]);
+    client.put(&["SET", MARK, next]);
+    positions.extend([None, None]);
+    client.put(&["EXEC"]);
+    client.put(&["WATCH", MARK]);
+    client.put(&["GET", MARK]);
+
+    let shown = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
+    string(&client.reply()?)?;
+    let (mut invalid, mut refusal) = (Vec::new(), None);
+    for position in &positions {
+        match (client.reply()?, position) {
+            (Reply::Error(text), _) if !is_final(&text) => bail!("{}", shown(&text)),
+            (Reply::Error(text), Some(at)) if !text.starts_with(b"ERR the transaction is too large") => {
+                invalid.push((*at, shown(&text)));
+            }
+            (Reply::Error(text), _) => refusal = Some(shown(&text)),
+            _ => {}
+        }
+    }
+    let outcome = match (client.reply()?, refusal) {
+        (Reply::Array(replies), _) => {
+            let errors = positions.iter().zip(&replies).filter_map(|pair| match pair {
+                (Some(at), Reply::Error(text)) => Some((*at, shown(text))),
+                _ => None,
+            });
+            Some(Outcome::Executed(errors.collect()))
+        }
+        (Reply::Null | Reply::NullArray, _) => None,
+        (Reply::Error(_), Some(refusal)) => Some(Outcome::Refused(refusal)),
+        (Reply::Error(_), _) if !invalid.is_empty() => Some(Outcome::Invalid(invalid)),
+        (Reply::Error(text), _) if is_final(&text) => Some(Outcome::Refused(shown(&text))),
+        (other, _) => return Err(unexpected(&other)),
+    };
+    Ok((outcome, watched(client)?))
+}
+
+/// Reads the mark, and watches it.
+fn watch(client: &mut Client) -> anyhow::Result<Option<String>> {
+    client.put(&["WATCH", MARK]);
+    client.put(&["GET", MARK]);
+    watched(client)
+}
+
+/// Reads the replies to WATCH and GET.
+fn watched(client: &mut Client) -> anyhow::Result<Option<String>> {
+    string(&client.reply()?)?;
+    match client.reply()? {
+        Reply::Null => Ok(None),
+        reply => Ok(Some(String::from_utf8_lossy(&string(&reply)?).into_owned())),
+    }
+}

@@ -1,0 +1,130 @@
+//! [`Command`] and [`Key`], each with its database, and the keys that a command writes.
+
+use std::fmt;
+
+use bytes::Bytes;
+use dstore_resp::{ARG_OVERHEAD_BYTES, CommandSpec, KeyFlags};
+
+/// Bytes of a name that are shown in a message.
+const SHOWN_BYTES_MAX: usize = 100;
+
+/// A command for one of the databases.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Command {
+    pub(crate) database: u64,
+    /// Never empty.
+    pub(crate) args: Vec<Bytes>,
+}
+
+/// A key in one of the databases.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    pub(crate) database: u64,
+    pub(crate) name: Bytes,
+}
+
+impl Command {
+    pub(crate) fn new(database: u64, args: &[&[u8]]) -> Command {
+        Command { database, args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect() }
+    }
+
+    /// Whether it has one of these names.
+    pub(crate) fn is(&self, names: &[&str]) -> bool {
+        is_any(&self.args[0], names)
+    }
+
+    /// The memory that it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum()
+    }
+
+    /// The keys that it may change. None if that can be any key.
+    pub(crate) fn written_keys(&self) -> Option<Vec<Key>> {
+        if self.is(&["SWAPDB", "FLUSHDB", "FLUSHALL", "EVAL", "EVALSHA", "TRIMSLOTS"]) {
+            return None;
+        }
+        let key = |database, name: &Bytes| Key { database, name: name.clone() };
+        let spec = CommandSpec::find(&self.args).filter(|spec| spec.arity_allows(self.args.len()));
+        Some(match (spec, &self.args[1..]) {
+            (_, [name, to]) if self.is(&["MOVE"]) => vec![key(self.database, name), key(number(to)?, name)],
+            (_, [_, name, options @ ..]) if self.is(&["COPY"]) => {
+                vec![key(options.iter().rev().find_map(|option| number(option)).unwrap_or(self.database), name)]
+            }
+            (Some(spec), _) => {
+                let written = spec.key_uses(&self.args).filter(|(_, flags)| !flags.has(KeyFlags::RO));
+                written.map(|(at, _)| key(self.database, &self.args[at])).collect()
+            }
+            // The commands that only newer servers have take one key, as their first argument.
+            (None, args) => args.first().map(|name| key(self.database, name)).into_iter().collect(),
+        })
+    }
+}
+
+impl Key {
+    /// The command `name key args`.
+    pub(crate) fn command(&self, name: &str, args: &[&[u8]]) -> Command {
+        Command::new(self.database, &[&[name.as_bytes(), &self.name], args].concat())
+    }
+}
+
+/// Name and first argument.
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.args.iter().take(2).map(|arg| shown(arg)).collect::<Vec<_>>().join(" "))
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} in database {}", shown(&self.name), self.database)
+    }
+}
+
+/// The start of a name, for a message.
+pub(crate) fn shown(name: &[u8]) -> String {
+    name[..name.len().min(SHOWN_BYTES_MAX)].escape_ascii().to_string()
+}
+
+/// Whether `arg` is one of the words, in any case.
+pub(crate) fn is_any(arg: &[u8], words: &[&str]) -> bool {
+    words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Parses an argument or a reply.
+pub(crate) fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn command(line: &str) -> Command {
+        Command::new(0, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn written_keys_are_found_in_any_database() {
+        for (line, expected) in [
+            ("mset a 1 b 2", "0a 0b"),
+            ("MSETEX 2 a 1 b 2 PXAT 5", "0a 0b"),
+            ("RENAME a b", "0a 0b"),
+            ("MOVE a 3", "0a 3a"),
+            ("COPY a b DB 3 REPLACE", "3b"),
+            ("SUNIONSTORE a b c", "0a"),
+            ("ZUNIONSTORE a 2 b c", "0a"),
+            ("BITOP DIFF a b c", "0a"),
+            ("SORT a STORE b", "0b"),
+            ("GEORADIUS a 0 0 1 km STORE b", "0b"),
+            ("XGROUP SETID a g 0", "0a"),
+            ("HPEXPIREAT a 5 FIELDS 1 f", "0a"),
+            ("ARSET a 0 v", "0a"),
+            ("PUBLISH a b", ""),
+        ] {
+            let keys = command(line).written_keys().unwrap();
+            let keys: Vec<_> = keys.iter().map(|key| format!("{}{}", key.database, shown(&key.name))).collect();
+            assert_eq!(keys.join(" "), expected, "{line}");
+        }
+        assert_eq!(command("swapdb 0 1").written_keys(), None);
+    }
+}

@@ -1,0 +1,181 @@
+//! [`Connection`]: for commands that can be repeated. It is opened again when it is lost. Also parses their replies.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail};
+use bytes::Bytes;
+use dstore_rdb::RdbError;
+use dstore_resp::{Reply, ReplyError};
+
+use crate::client::Client;
+use crate::source::Server;
+use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
+
+const UNKNOWN_FORM: &str = "ERR a reply has an unknown form";
+
+/// A connection to the source or the cluster.
+pub(crate) struct Connection {
+    name: &'static str,
+    open: Box<dyn Fn() -> anyhow::Result<Client> + Send>,
+    patience: Duration,
+    /// With its selected database. No reply is pending.
+    client: Option<(Client, u64)>,
+}
+
+impl Connection {
+    /// Commands are tried for `patience`, and at least twice.
+    pub(crate) fn to_source(server: &Server, patience: Duration) -> Connection {
+        let server = server.clone();
+        Connection { name: "the source", open: Box::new(move || server.connect()), patience, client: None }
+    }
+
+    pub(crate) fn to_cluster(target: &Target) -> Connection {
+        let target = target.clone();
+        let open = Box::new(move || target.connect_within(Duration::ZERO));
+        Connection { name: "the cluster", open, patience: PATIENCE, client: None }
+    }
+
+    /// Runs `dialogue` in a database, again and again until it succeeds or fails for good. It must read all its replies.
+    pub(crate) fn run<T>(
+        &mut self,
+        database: u64,
+        mut dialogue: impl FnMut(&mut Client) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut failed_at: Option<Instant> = None;
+        loop {
+            let attempt = self.take(database).and_then(|mut client| Ok((dialogue(&mut client)?, client)));
+            match attempt {
+                Ok((result, client)) => {
+                    self.client = Some((client, database));
+                    return Ok(result);
+                }
+                Err(error) if is_permanent(&error) || failed_at.is_some_and(|at| at.elapsed() >= self.patience) => {
+                    return Err(error.context(self.name));
+                }
+                Err(_) => failed_at = failed_at.or(Some(Instant::now())),
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+
+    fn take(&mut self, database: u64) -> anyhow::Result<Client> {
+        let (mut client, selected) = match self.client.take() {
+            Some(client) => client,
+            None => ((self.open)()?, 0),
+        };
+        if selected != database {
+            client.call(&["SELECT", &database.to_string()])?;
+        }
+        Ok(client)
+    }
+
+    /// The reply to a command in database 0. None if the server does not know or allow the command.
+    pub(crate) fn ask(&mut self, args: &[&str]) -> anyhow::Result<Option<Reply>> {
+        self.run(0, |client| {
+            client.put(args);
+            match client.reply()? {
+                Reply::Error(text) if is_final(&text) => Ok(None),
+                // A node of a Redis Cluster redirects only commands that it knows and allows.
+                Reply::Error(text) if text.starts_with(b"MOVED ") => Ok(Some(Reply::Null)),
+                reply @ Reply::Error(_) => Err(unexpected(&reply)),
+                reply => Ok(Some(reply)),
+            }
+        })
+    }
+
+    /// A section of INFO.
+    pub(crate) fn info(&mut self, section: &str) -> anyhow::Result<String> {
+        self.run(0, |client| client.call_text(&["INFO", section]))
+    }
+
+    /// A value of CONFIG GET.
+    pub(crate) fn setting(&mut self, name: &str) -> anyhow::Result<Option<Bytes>> {
+        let reply = self.ask(&["CONFIG", "GET", name])?;
+        Ok(reply.and_then(|reply| strings(&reply).ok()?.pop()))
+    }
+
+    /// The databases that have keys, and how many.
+    pub(crate) fn databases(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
+        let line = |line: &str| {
+            let (database, about) = line.trim().strip_prefix("db")?.split_once(":keys=")?;
+            Some((database.parse().ok()?, about.split(',').next()?.parse().ok()?))
+        };
+        Ok(self.info("keyspace")?.lines().filter_map(line).collect())
+    }
+}
+
+/// A walk over the keys of some databases.
+pub(crate) struct Scan {
+    /// The last one is being scanned.
+    databases: Vec<u64>,
+    cursor: Bytes,
+}
+
+impl Scan {
+    pub(crate) fn new(databases: impl IntoIterator<Item = u64>) -> Scan {
+        Scan { databases: databases.into_iter().collect(), cursor: Bytes::from_static(b"0") }
+    }
+
+    /// All databases of a cluster. INFO at a follower may not list the newest ones yet.
+    pub(crate) fn of_cluster() -> Scan {
+        Scan::new(0..16)
+    }
+
+    /// The next keys, and their database.
+    pub(crate) fn next(&mut self, connection: &mut Connection) -> anyhow::Result<Option<(u64, Vec<Bytes>)>> {
+        let Some(&database) = self.databases.last() else { return Ok(None) };
+        let command = [&b"SCAN"[..], &self.cursor, b"COUNT", b"500"];
+        let (cursor, keys) = connection.run(database, |client| page(&client.call(&command)?))?;
+        if cursor == "0" {
+            self.databases.pop();
+        }
+        self.cursor = cursor;
+        Ok(Some((database, keys)))
+    }
+}
+
+/// Whether another attempt would fail in the same way.
+pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
+    error.is::<RdbError>() || error.is::<ReplyError>() || is_final(error.root_cause().to_string().as_bytes())
+}
+
+/// The error for a reply of the wrong type.
+pub(crate) fn unexpected(reply: &Reply) -> anyhow::Error {
+    match reply {
+        Reply::Error(text) => anyhow!("{}", String::from_utf8_lossy(text)),
+        _ => anyhow!(UNKNOWN_FORM),
+    }
+}
+
+pub(crate) fn integer(reply: &Reply) -> anyhow::Result<i64> {
+    if let Reply::Integer(value) = reply { Ok(*value) } else { Err(unexpected(reply)) }
+}
+
+pub(crate) fn string(reply: &Reply) -> anyhow::Result<Bytes> {
+    if let Reply::Bulk(text) | Reply::Status(text) = reply { Ok(text.clone()) } else { Err(unexpected(reply)) }
+}
+
+pub(crate) fn array(reply: &Reply) -> anyhow::Result<&[Reply]> {
+    if let Reply::Array(items) = reply { Ok(items) } else { Err(unexpected(reply)) }
+}
+
+pub(crate) fn strings(reply: &Reply) -> anyhow::Result<Vec<Bytes>> {
+    array(reply)?.iter().map(string).collect()
+}
+
+/// The cursor and the items in a reply to SCAN or its relatives.
+pub(crate) fn page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
+    let [cursor, items] = array(reply)? else { bail!(UNKNOWN_FORM) };
+    Ok((string(cursor)?, strings(items)?))
+}
+
+/// A value in an array of names and values.
+pub(crate) fn named<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a Reply> {
+    let pair = array(reply)?.chunks_exact(2).find(|pair| matches!(&pair[0], Reply::Bulk(found) if found == name));
+    pair.map(|pair| &pair[1]).context(UNKNOWN_FORM)
+}
+
+/// A value in the text of INFO.
+pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(':'))
+}

@@ -1,0 +1,111 @@
+//! [`Deadlines`]: postpones the deadlines of keys and fields, so that only the source decides what has expired.
+//!
+//! The copy lags behind its source. If the cluster expired a key by its own clock, a later EXPIRE or PERSIST of the source would find
+//! nothing. So every deadline is moved by [`SHIFT_MS`], and keys go when the source's DEL arrives, as at a Redis replica. The real deadline
+//! can be computed from the stored one: it moves with a RENAME, and survives an import that is killed. `expiry` moves it back.
+
+use std::cell::Cell;
+
+use dstore_rdb::{Dialect, Element, Kind, Packing, PayloadReader, RdbError, Shape, ValueWriter, seal_payload};
+
+use crate::report::Report;
+
+/// About 212 million years, and far from the round numbers that applications use for "never". Clusters store it: do not change it.
+const SHIFT_MS: i64 = 0x5D57 << 48;
+/// Later deadlines, after the year 10,000, are not postponed. Redis allows none of them for fields.
+const SPAN_MS: i64 = 1 << 48;
+
+/// What may have postponed deadlines in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Postponed {
+    Nothing,
+    Keys,
+    KeysAndFields,
+}
+
+/// Chooses the deadlines that the cluster gets.
+pub(crate) struct Deadlines {
+    report: Report,
+    postpones: Cell<bool>,
+    postponed: Cell<Postponed>,
+}
+
+impl Deadlines {
+    /// Begins without postponing.
+    pub(crate) fn new(report: &Report) -> Deadlines {
+        Deadlines { report: report.clone(), postpones: false.into(), postponed: Postponed::Nothing.into() }
+    }
+
+    pub(crate) fn postpones(&self) -> bool {
+        self.postpones.get()
+    }
+
+    /// Sets whether deadlines are postponed from now on.
+    pub(crate) fn set_postpones(&self, postpones: bool) {
+        self.postpones.set(postpones);
+    }
+
+    pub(crate) fn postponed(&self) -> Postponed {
+        self.postponed.get()
+    }
+
+    pub(crate) fn set_postponed(&self, postponed: Postponed) {
+        if self.postponed.replace(postponed) != postponed {
+            self.report.set_postponing(postponed != Postponed::Nothing);
+        }
+    }
+
+    /// What the cluster gets for the deadline of a key, or for the time until then.
+    pub(crate) fn of_key(&self, ms: i64) -> i64 {
+        self.choose(ms, Postponed::Keys)
+    }
+
+    /// The same for a field of a hash.
+    pub(crate) fn of_field(&self, ms: i64) -> i64 {
+        self.choose(ms, Postponed::KeysAndFields)
+    }
+
+    fn choose(&self, ms: i64, what: Postponed) -> i64 {
+        if !self.postpones() || ms >= SPAN_MS {
+            return storable(ms);
+        }
+        self.set_postponed(self.postponed().max(what));
+        storable(ms) + SHIFT_MS
+    }
+
+    /// A DUMP payload with the deadlines of its fields postponed. None if it needs no change.
+    pub(crate) fn of_payload(&self, payload: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
+        // These are the types of hashes with deadlines.
+        if !self.postpones() || !matches!(payload.first(), Some(22..=25)) {
+            return Ok(None);
+        }
+        // Valkey's form does not store the earliest deadline.
+        let mut shape = Shape { kind: Kind::Hash, len: 0, earliest_deadline_ms: Some(0) };
+        let mut reader = PayloadReader::new(payload, bytes_max)?;
+        while reader.next()?.is_some() {
+            shape.len += 1;
+        }
+        let (mut reader, mut out) = (PayloadReader::new(payload, bytes_max)?, Vec::new());
+        let mut writer = ValueWriter::new(shape, Dialect::Valkey, Packing::default(), &mut out)?;
+        while let Some(Element::Field { name, value, deadline_ms }) = reader.next()? {
+            let deadline_ms = deadline_ms.map(|ms| self.of_field(ms.cast_signed()).cast_unsigned());
+            writer.push(Element::Field { name, value, deadline_ms }, &mut out);
+            if out.len() > bytes_max {
+                return Err(RdbError::TooLong(out.len() as u64));
+            }
+        }
+        let version = writer.finish(&mut out);
+        seal_payload(&mut out, version);
+        Ok(Some(out))
+    }
+}
+
+/// The real deadline, if this one is postponed.
+pub(crate) fn real(stored_ms: i64) -> Option<i64> {
+    stored_ms.checked_sub(SHIFT_MS).filter(|ms| (0..SPAN_MS).contains(ms))
+}
+
+/// The nearest deadline that is positive and does not look postponed.
+pub(crate) fn storable(ms: i64) -> i64 {
+    if real(ms).is_some() { SHIFT_MS + SPAN_MS } else { ms.max(1) }
+}

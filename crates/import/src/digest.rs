@@ -1,0 +1,165 @@
+//! [`Digest`]: a small summary of a value of any size. It is equal for equal values, however they are encoded.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use dstore_rdb::{Element, Kind, StreamPart};
+
+/// Fields that expire within this time of a comparison may be gone on one side only.
+const SOON_MS: i64 = 600_000;
+/// Such fields are summed up in steps of this time, which bounds the size of a digest.
+const STEP_MS: i64 = 100;
+
+/// The summary of the elements so far.
+#[derive(Clone, Debug)]
+pub(crate) struct Digest {
+    /// None without elements.
+    kind: Option<Kind>,
+    /// Of elements whose order matters.
+    sequence: u64,
+    /// Of the others.
+    sum: u64,
+    /// Of fields that expire soon, by the start of their step.
+    expiring: BTreeMap<i64, u64>,
+    /// The same in digests that are compared.
+    now_ms: i64,
+    /// Gives the deadline that counts for a stored one.
+    deadline: fn(i64) -> i64,
+    /// The hashes of the names of the current group and consumer; none for the empty name.
+    group: u64,
+    consumer: Option<u64>,
+}
+
+impl Digest {
+    pub(crate) fn new(now_ms: i64, deadline: fn(i64) -> i64) -> Digest {
+        Digest {
+            kind: None,
+            sequence: 0,
+            sum: 0,
+            expiring: BTreeMap::new(),
+            now_ms,
+            deadline,
+            group: 0,
+            consumer: None,
+        }
+    }
+
+    /// The type of the value. None if there is no value, or nothing is left of it at `time_ms`.
+    pub(crate) fn kind_at(&self, time_ms: i64) -> Option<Kind> {
+        self.kind.filter(|kind| *kind != Kind::Hash || self.content_at(time_ms) != (0, 0))
+    }
+
+    /// The summary without the fields that have expired at `time_ms`.
+    pub(crate) fn content_at(&self, time_ms: i64) -> (u64, u64) {
+        let living = self.expiring.range(time_ms.saturating_add(1)..);
+        (self.sequence, living.fold(self.sum, |sum, (_, step)| sum.wrapping_add(*step)))
+    }
+
+    /// Notes that the value has a type that the cluster lacks.
+    pub(crate) fn set_foreign(&mut self) {
+        self.kind = Some(Kind::Module);
+    }
+
+    pub(crate) fn add(&mut self, element: Element<'_>) {
+        match element {
+            Element::String(text) => self.add_next(Kind::String, &*text.text()),
+            Element::Item(text) => self.add_next(Kind::List, &*text.text()),
+            Element::Member(member) => self.add_any(Kind::Set, &*member.text()),
+            // Some encodings drop the sign of a zero.
+            Element::Scored { member, score } => {
+                self.add_any(Kind::SortedSet, (&*member.text(), (score + 0.0).to_bits()))
+            }
+            Element::Field { name, value, deadline_ms } => {
+                let deadline_ms = deadline_ms.map(|ms| (self.deadline)(ms.cast_signed()));
+                let sum = match deadline_ms.filter(|ms| *ms < self.now_ms + SOON_MS) {
+                    Some(ms) => self.expiring.entry(ms.max(self.now_ms - SOON_MS) / STEP_MS * STEP_MS).or_default(),
+                    None => &mut self.sum,
+                };
+                *sum = sum.wrapping_add(hash((&*name.text(), &*value.text(), deadline_ms)));
+                self.kind = Some(Kind::Hash);
+            }
+            Element::Stream(part) => self.add_stream(part),
+            Element::Module(_) => self.set_foreign(),
+        }
+    }
+
+    /// Adds a field of an entry of a stream.
+    pub(crate) fn add_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
+        self.add_next(Kind::Stream, (id, name, value));
+    }
+
+    /// A source does not tell its replicas all times, counts of read entries, and consumers that have got nothing: they do not count.
+    fn add_stream(&mut self, part: StreamPart<'_>) {
+        match part {
+            StreamPart::Node(node) => {
+                for entry in node.entries() {
+                    for (name, value) in entry.fields {
+                        self.add_entry_field(entry.id.to_bytes(), &name.text(), &value.text());
+                    }
+                }
+            }
+            StreamPart::Totals { last_id, added, .. } => self.add_any(Kind::Stream, (last_id.to_bytes(), added)),
+            StreamPart::Group { name, last_id, .. } => {
+                self.group = hash(&*name.text());
+                self.add_any(Kind::Stream, (self.group, last_id.to_bytes()));
+            }
+            StreamPart::Pending { id, deliveries, .. } => {
+                self.add_any(Kind::Stream, (self.group, id.to_bytes(), deliveries))
+            }
+            StreamPart::Consumers(_) => {}
+            // In the cluster, the empty name stands for no consumer.
+            StreamPart::Consumer { name, .. } => self.consumer = (!name.is(b"")).then(|| hash(&*name.text())),
+            StreamPart::Owned(id) => {
+                if let Some(consumer) = self.consumer {
+                    self.add_any(Kind::Stream, (self.group, consumer, id.to_bytes()));
+                }
+            }
+        }
+    }
+
+    /// Adds an element whose place matters.
+    fn add_next(&mut self, kind: Kind, element: impl Hash) {
+        (self.kind, self.sequence) = (Some(kind), hash((self.sequence, element)));
+    }
+
+    /// Adds an element whose place does not matter.
+    fn add_any(&mut self, kind: Kind, element: impl Hash) {
+        (self.kind, self.sum) = (Some(kind), self.sum.wrapping_add(hash(element)));
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(time_ms: i64, elements: &[Element<'_>]) -> (Option<Kind>, (u64, u64)) {
+        let mut digest = Digest::new(0, |ms| ms);
+        elements.iter().for_each(|element| digest.add(*element));
+        (digest.kind_at(time_ms), digest.content_at(time_ms))
+    }
+
+    #[test]
+    fn the_order_counts_only_where_there_is_one() {
+        let items = [Element::Item("a".into()), Element::Item("b".into())];
+        let members = [Element::Member("a".into()), Element::Member("b".into())];
+        assert_ne!(at(0, &items), at(0, &[items[1], items[0]]));
+        assert_eq!(at(0, &members), at(0, &[members[1], members[0]]));
+        assert_ne!(at(0, &members), at(0, &items));
+        assert_ne!(at(0, &members), at(0, &[members[0], Element::Member("c".into())]));
+    }
+
+    #[test]
+    fn a_field_counts_until_it_expires() {
+        let field = |deadline_ms| Element::Field { name: "f".into(), value: "v".into(), deadline_ms };
+        assert_ne!(at(999, &[field(Some(1000))]), at(999, &[]));
+        assert_ne!(at(999, &[field(Some(1000))]), at(999, &[field(Some(1001))]));
+        assert_eq!(at(1000, &[field(Some(1000))]), at(1000, &[]));
+        assert_ne!(at(1000, &[field(None)]), at(1000, &[]));
+    }
+}

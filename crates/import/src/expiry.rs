@@ -1,0 +1,94 @@
+//! [`Restorer`]: gives the keys and fields in the cluster their real deadlines. See `deadlines`.
+
+use anyhow::ensure;
+use bytes::Bytes;
+
+use crate::applier::Applier;
+use crate::client::Client;
+use crate::command::Key;
+use crate::connection::{Connection, Scan, array, integer, string};
+use crate::deadlines::{Postponed, real};
+use crate::pages::{Pages, ask_deadlines};
+use crate::progress::{Operator, Progress};
+use crate::target::Target;
+
+/// A walk over all keys of the cluster. It can be repeated.
+pub(crate) struct Restorer {
+    cluster: Connection,
+    scan: Scan,
+    postponed: Postponed,
+    keys: u64,
+}
+
+/// Restores all deadlines. No key may be renamed meanwhile.
+pub(crate) fn restore_all(
+    target: &Target,
+    postponed: Postponed,
+    applier: &mut Applier,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<()> {
+    let mut restorer = Restorer::new(target, postponed);
+    while restorer.step(applier, operator)? {}
+    Ok(())
+}
+
+impl Restorer {
+    pub(crate) fn new(target: &Target, postponed: Postponed) -> Restorer {
+        Restorer { cluster: Connection::to_cluster(target), scan: Scan::of_cluster(), postponed, keys: 0 }
+    }
+
+    /// Restores the deadlines of some keys. False if all are done.
+    pub(crate) fn step(&mut self, applier: &mut Applier, operator: &mut dyn Operator) -> anyhow::Result<bool> {
+        if self.postponed == Postponed::Nothing {
+            return Ok(false);
+        }
+        applier.flush()?;
+        operator.show(&Progress::RestoringDeadlines { keys: self.keys });
+        let Some((database, names)) = self.scan.next(&mut self.cluster)? else { return Ok(false) };
+        self.keys += names.len() as u64;
+        let refused = applier.report().refused().count;
+        let has_fields = self.postponed == Postponed::KeysAndFields;
+        let found = self.cluster.run(database, |client| inspect(client, &names, has_fields))?;
+        for (name, (deadline_ms, may_have_fields)) in names.into_iter().zip(found) {
+            let key = Key { database, name };
+            if may_have_fields {
+                self.restore_fields(&key, applier)?;
+            }
+            if let Some(ms) = real(deadline_ms) {
+                applier.put(key.command("PEXPIREAT", &[ms.to_string().as_bytes(), b"XX"]))?;
+            }
+        }
+        applier.flush()?;
+        ensure!(applier.report().refused().count == refused, "the cluster refuses to restore deadlines");
+        Ok(true)
+    }
+
+    fn restore_fields(&mut self, key: &Key, applier: &mut Applier) -> anyhow::Result<()> {
+        let mut pages = Pages::new(&mut self.cluster, key);
+        while let Some(pairs) = pages.scan("HSCAN")? {
+            let deadlines = pages.call(&ask_deadlines(key, &pairs))?;
+            for (pair, deadline_ms) in pairs.chunks(2).zip(array(&deadlines)?) {
+                if let Some(ms) = real(integer(deadline_ms)?) {
+                    applier.put(
+                        key.command("HPEXPIREAT", &[ms.to_string().as_bytes(), b"XX", b"FIELDS", b"1", &pair[0]]),
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// For each key: its deadline, and whether it may be a hash with deadlines.
+fn inspect(client: &mut Client, names: &[Bytes], has_fields: bool) -> anyhow::Result<Vec<(i64, bool)>> {
+    names.iter().for_each(|name| client.put(&[&b"PEXPIRETIME"[..], name]));
+    let mut found =
+        names.iter().map(|_| Ok((integer(&client.reply()?)?, false))).collect::<anyhow::Result<Vec<_>>>()?;
+    if has_fields {
+        names.iter().for_each(|name| client.put(&[&b"TYPE"[..], name]));
+        for (_, is_hash) in &mut found {
+            *is_hash = string(&client.reply()?)? == "hash";
+        }
+    }
+    Ok(found)
+}

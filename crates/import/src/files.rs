@@ -1,0 +1,191 @@
+//! Finds and opens the files that a path stands for.
+//!
+//! From Redis 7 on, an append-only file has several parts, and a manifest lists them. Each part stands for the whole.
+//!
+//! ```text
+//! file appendonly.aof.2.base.rdb seq 2 type b          b: the base, i: later commands, h: outdated
+//! file appendonly.aof.2.incr.aof seq 2 type i
+//! ```
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{Cursor, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use dstore_resp::{Decoded, Limits, RequestDecoder};
+use flate2::read::MultiGzDecoder;
+
+const BOM: &[u8] = b"\xEF\xBB\xBF";
+const GZIP: &[u8] = b"\x1F\x8B";
+/// A manifest has a few lines.
+const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
+/// An open file: an RDB, commands, or an RDB and then commands.
+pub(crate) struct Part {
+    pub(crate) path: PathBuf,
+    pub(crate) content: Box<dyn Read>,
+    /// The length of the content, if it is known.
+    pub(crate) bytes: Option<u64>,
+    pub(crate) has_rdb: bool,
+    pub(crate) may_have_commands: bool,
+}
+
+/// Opens all parts, in order. They stay readable if the server replaces them.
+pub(crate) fn open(path: &Path) -> anyhow::Result<Vec<Part>> {
+    let cannot_read = |path: &Path| format!("cannot read {}", path.display());
+    let paths = find(path).with_context(|| cannot_read(path))?;
+    paths
+        .iter()
+        .map(|part| open_part(part, part != path || paths.len() > 1).with_context(|| cannot_read(part)))
+        .collect()
+}
+
+fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
+    let (mut bytes, mut ends_as_rdb) = (None, false);
+    let mut content: Box<dyn Read> = Box::new(std::io::stdin());
+    if path != Path::new("-") {
+        let file = File::open(path)?;
+        bytes = Some(file.metadata()?).filter(|about| about.is_file()).map(|about| about.len());
+        // An RDB ends with FF and a checksum, and a command with a line break.
+        let mut end = [0; 9];
+        let is_read = bytes.is_some_and(|bytes| file.read_exact_at(&mut end, bytes.saturating_sub(9)).is_ok());
+        ends_as_rdb = is_read && end[0] == 0xFF && end[8] != b'\n';
+        content = Box::new(file);
+    }
+    let mut start = read_up_to(&mut content, 9)?;
+    if start.starts_with(GZIP) {
+        (bytes, ends_as_rdb) = (None, false);
+        content = Box::new(MultiGzDecoder::new(Cursor::new(start).chain(content)));
+        start = read_up_to(&mut content, 9)?;
+    }
+    let start = start.strip_prefix(BOM).unwrap_or(&start).to_vec();
+    let has_rdb = start.starts_with(b"REDIS") || start.starts_with(b"VALKEY");
+    match start.trim_ascii_start().first() {
+        None => ensure!(may_be_empty, "it is empty"),
+        Some(first) => ensure!(has_rdb || b"*#".contains(first), "it is neither an RDB nor an append-only file"),
+    }
+    let may_have_commands = !(has_rdb && ends_as_rdb || start.is_empty());
+    Ok(Part {
+        path: path.to_owned(),
+        content: Box::new(Cursor::new(start).chain(content)),
+        bytes,
+        has_rdb,
+        may_have_commands,
+    })
+}
+
+fn read_up_to(content: impl Read, bytes: u64) -> std::io::Result<Vec<u8>> {
+    let mut start = Vec::new();
+    content.take(bytes).read_to_end(&mut start)?;
+    Ok(start)
+}
+
+fn find(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let is_manifest = |path: &Path| path.extension().is_some_and(|extension| extension == "manifest");
+    if path.is_dir() {
+        let mut manifests = list(path)?;
+        manifests.retain(|path| is_manifest(path) && !name_of(path).starts_with("temp-"));
+        let [manifest] = &manifests[..] else {
+            bail!("it has {} manifests of append-only files: name the file to import", manifests.len())
+        };
+        return read_manifest(manifest);
+    }
+    if is_manifest(path) {
+        return read_manifest(path);
+    }
+    let Some((stem, ..)) = parse_name(path) else { return Ok(vec![path.to_owned()]) };
+    path.metadata()?;
+    let manifest = path.with_file_name(format!("{stem}.manifest"));
+    if manifest.exists() {
+        let parts = read_manifest(&manifest)?;
+        let is_listed = parts.iter().any(|part| parse_name(part) == parse_name(path));
+        ensure!(is_listed, "it is outdated: {} lists other files", manifest.display());
+        return Ok(parts);
+    }
+    let mut parts = list(&path.with_file_name("."))?;
+    parts.retain(|part| parse_name(part).is_some_and(|(other, ..)| other == stem));
+    parts.sort_by(|one, other| parse_name(one).cmp(&parse_name(other)));
+    let names: Vec<_> = parts.iter().filter_map(|part| parse_name(part)).collect();
+    let follows = |pair: &[(&str, bool, u64)]| pair[1].1 && (!pair[0].1 || pair[1].2 - pair[0].2 == 1);
+    let has_start = names.first().is_some_and(|(_, is_increment, sequence)| !is_increment || *sequence == 1);
+    ensure!(
+        has_start && names.windows(2).all(follows),
+        "{} is missing, and the files beside it are not one base with its increments",
+        manifest.display()
+    );
+    Ok(parts)
+}
+
+fn list(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    directory.read_dir()?.map(|entry| Ok(entry?.path())).collect()
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(OsStr::to_str).unwrap_or_default()
+}
+
+/// Reads `stem.sequence.base.rdb` and its relatives: the stem, whether it is an increment, and the sequence number.
+fn parse_name(path: &Path) -> Option<(&str, bool, u64)> {
+    let words: Vec<&str> = name_of(path).trim_end_matches(".gz").rsplitn(4, '.').collect();
+    let ["rdb" | "aof", kind @ ("base" | "incr"), sequence, stem] = words[..] else { return None };
+    Some((stem, kind == "incr", sequence.parse().ok()?))
+}
+
+fn read_manifest(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let text = read_up_to(File::open(path)?, MANIFEST_BYTES_MAX)?;
+    ensure!((text.len() as u64) < MANIFEST_BYTES_MAX, "the manifest is too long");
+    let (mut bases, mut increments) = (Vec::new(), Vec::new());
+    for (at, line) in text.strip_prefix(BOM).unwrap_or(&text).split(|byte| *byte == b'\n').enumerate() {
+        if matches!(line.trim_ascii().first(), None | Some(b'#')) {
+            continue;
+        }
+        // Names are quoted as in an inline command.
+        let words = match RequestDecoder::new(Limits::default()).decode(&[line, b"\n"].concat()) {
+            Ok(Decoded::Message(words, _)) => words,
+            _ => Vec::new(),
+        };
+        let value = |name: &str| words.chunks_exact(2).find(|pair| pair[0] == name).map(|pair| &pair[1][..]);
+        let file =
+            value("file").filter(|name| !name.contains(&b'/')).map(|name| path.with_file_name(OsStr::from_bytes(name)));
+        match (file, value("type")) {
+            (Some(file), Some(b"b")) if bases.is_empty() => bases.push(file),
+            (Some(file), Some(b"i")) => increments.push(file),
+            (Some(_), Some(b"h")) => {}
+            _ => bail!("line {} of the manifest is invalid", at + 1),
+        }
+    }
+    ensure!(bases.len() + increments.len() > 0, "the manifest lists no files");
+    Ok([bases, increments].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_part_stands_for_all_parts_in_order() {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+        let found = |name: &str| {
+            let parts = find(&directory.path().join(name)).map_err(|error| error.to_string())?;
+            Ok::<_, String>(parts.iter().map(|part| name_of(part).to_owned()).collect::<Vec<_>>())
+        };
+        let parts = ["a b.3.base.rdb", "a b.9.incr.aof", "a b.10.incr.aof"];
+        parts.iter().for_each(|part| write(part, ""));
+        parts.iter().for_each(|part| assert_eq!(found(part).unwrap(), parts));
+        write("a b.2.base.rdb", "");
+        assert!(found(parts[0]).unwrap_err().contains("is missing"));
+        write(
+            "a b.manifest",
+            "\u{FEFF}# it's a comment\r\nfile \"a b.9.incr.aof\" seq 9 type i startoffset 0\r\n\r\nfile \"a b.2.base.rdb\" seq 2 type h\n\
+             type b seq 3 file \"a b.3.base.rdb\"\nfile \"a b.10.incr.aof\" seq 10 type i",
+        );
+        ["", "a b.manifest", parts[0], parts[2]].iter().for_each(|name| assert_eq!(found(name).unwrap(), parts));
+        assert!(found("a b.2.base.rdb").unwrap_err().contains("outdated"));
+        write("a b.manifest", "file ../other seq 1 type b\n");
+        assert!(found("").unwrap_err().contains("line 1"));
+    }
+}

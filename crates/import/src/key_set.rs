@@ -1,0 +1,91 @@
+//! [`KeySet`]: any number of keys, in bounded memory.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::command::{Command, Key};
+use crate::records::Records;
+
+/// Keys move to disk when they take this much memory.
+const MEMORY_BYTES_MAX: usize = 16 << 20;
+const KEY_OVERHEAD_BYTES: usize = 96;
+/// Keys that are read from a server at once.
+pub(crate) const BATCH_KEYS: usize = 100;
+
+/// A set of keys. A key that is inserted again after it has moved to disk is there twice.
+pub(crate) struct KeySet {
+    directory: PathBuf,
+    recent: BTreeSet<Key>,
+    recent_bytes: usize,
+    earlier: Records,
+}
+
+impl KeySet {
+    pub(crate) fn new(directory: &Path) -> anyhow::Result<KeySet> {
+        Ok(KeySet {
+            directory: directory.to_owned(),
+            recent: BTreeSet::new(),
+            recent_bytes: 0,
+            earlier: Records::new(directory)?,
+        })
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.earlier.count() + self.recent.len() as u64
+    }
+
+    pub(crate) fn insert(&mut self, key: Key) -> io::Result<()> {
+        let bytes = key.name.len() + KEY_OVERHEAD_BYTES;
+        if self.recent.insert(key) {
+            self.recent_bytes += bytes;
+        }
+        if self.recent_bytes >= MEMORY_BYTES_MAX { self.spill() } else { Ok(()) }
+    }
+
+    fn spill(&mut self) -> io::Result<()> {
+        self.recent_bytes = 0;
+        let mut keys = std::mem::take(&mut self.recent).into_iter();
+        keys.try_for_each(|key| self.earlier.push(&Command { database: key.database, args: vec![key.name] }))
+    }
+
+    /// Empties the set. Returns its keys in batches, each of one database.
+    pub(crate) fn take(&mut self) -> anyhow::Result<impl Iterator<Item = io::Result<(u64, Vec<Bytes>)>> + use<>> {
+        self.spill()?;
+        let mut records = std::mem::replace(&mut self.earlier, Records::new(&self.directory)?).read()?.peekable();
+        Ok(std::iter::from_fn(move || {
+            Some(records.next()?.map(|Command { database, args: mut names }| {
+                while names.len() < BATCH_KEYS
+                    && let Some(Ok(next)) =
+                        records.next_if(|next| next.as_ref().is_ok_and(|next| next.database == database))
+                {
+                    names.extend(next.args);
+                }
+                (database, names)
+            }))
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_beyond_the_memory_come_back_from_disk() {
+        let mut set = KeySet::new(&std::env::temp_dir()).unwrap();
+        let keys: BTreeSet<Key> =
+            (0..500).map(|at| Key { database: at % 3, name: format!("{at:<60000}").into() }).collect();
+        for key in &keys {
+            set.insert(key.clone()).unwrap();
+            assert!(set.recent_bytes < MEMORY_BYTES_MAX);
+        }
+        let batches = set.take().unwrap().map(Result::unwrap);
+        assert!(
+            batches.flat_map(|(database, names)| names.into_iter().map(move |name| Key { database, name })).eq(keys)
+        );
+        assert_eq!(set.count(), 0);
+    }
+}

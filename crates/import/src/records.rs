@@ -1,0 +1,60 @@
+//! [`Records`]: a list of commands in a file without a name.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::path::Path;
+
+use anyhow::Context;
+
+use crate::command::Command;
+
+/// A list that is written once, and then read once.
+pub(crate) struct Records {
+    file: BufWriter<File>,
+    count: u64,
+}
+
+/// A file that is deleted when it is closed.
+pub(crate) fn scratch_file(directory: &Path) -> anyhow::Result<File> {
+    tempfile::tempfile_in(directory).with_context(|| format!("cannot write to {}", directory.display()))
+}
+
+impl Records {
+    pub(crate) fn new(directory: &Path) -> anyhow::Result<Records> {
+        Ok(Records { file: BufWriter::new(scratch_file(directory)?), count: 0 })
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(crate) fn push(&mut self, command: &Command) -> io::Result<()> {
+        self.count += 1;
+        self.file.write_all(&command.database.to_le_bytes())?;
+        self.file.write_all(&(command.args.len() as u64).to_le_bytes())?;
+        command.args.iter().try_for_each(|arg| {
+            self.file.write_all(&(arg.len() as u64).to_le_bytes())?;
+            self.file.write_all(arg)
+        })
+    }
+
+    pub(crate) fn read(self) -> io::Result<impl Iterator<Item = io::Result<Command>>> {
+        let mut file = BufReader::new(self.file.into_inner()?);
+        file.rewind()?;
+        Ok((0..self.count).map(move |_| {
+            let mut command = Command { database: read_number(&mut file)?, args: Vec::new() };
+            for _ in 0..read_number(&mut file)? {
+                let mut arg = vec![0; read_number(&mut file)? as usize];
+                file.read_exact(&mut arg)?;
+                command.args.push(arg.into());
+            }
+            Ok(command)
+        }))
+    }
+}
+
+fn read_number(file: &mut impl Read) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    file.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}

@@ -1,0 +1,98 @@
+//! The import of files: loads an RDB, and replays the commands of an append-only file to their end.
+
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+
+use crate::applier::Applier;
+use crate::changes::Changes;
+use crate::connection::Connection;
+use crate::deadlines::{Deadlines, Postponed};
+use crate::expiry::restore_all;
+use crate::files::{Part, open};
+use crate::options::Options;
+use crate::progress::{Operator, Progress, Snapshot, Summary};
+use crate::snapshot::{READ_BYTES, load};
+use crate::survey::warn_of_eviction;
+use crate::translate::translate;
+
+/// Imports the files that `path` stands for.
+pub(crate) fn import(
+    options: &Options,
+    path: &Path,
+    applier: &mut Applier,
+    deadlines: &Deadlines,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<Summary> {
+    let (parts, report) = (open(path)?, applier.report().clone());
+    let has_commands = parts.iter().any(|part| part.may_have_commands);
+    for newer in ["appendonlydir", "appendonly.aof"].map(|name| path.with_file_name(name)) {
+        if path.extension().is_some_and(|extension| extension == "rdb") && newer.exists() {
+            report.tell(&format!("not copied: {}, which may have later writes than this file", newer.display()));
+        }
+    }
+    warn_of_eviction(&mut Connection::to_cluster(&options.target), &report)?;
+    let was_interrupted = applier.state().is_some();
+    applier.begin(options.existing)?;
+    if was_interrupted && applier.keeps_keys() {
+        deadlines.set_postponed(Postponed::KeysAndFields);
+    }
+    // A later command may extend a deadline that has passed by now.
+    deadlines.set_postpones(has_commands);
+    let bytes_total = parts.iter().map(|part| part.bytes).sum::<Option<u64>>().unwrap_or(0);
+    let (mut progress, mut changes) = (Snapshot { bytes_total, ..Snapshot::default() }, 0);
+    for mut part in parts {
+        if part.path != path {
+            report.tell(&format!("reading {}", part.path.display()));
+        }
+        let replayed = replay(&mut part, &mut progress, options, applier, deadlines, operator);
+        applier.flush()?;
+        changes += replayed.with_context(|| part.path.display().to_string())?;
+    }
+    restore_all(&options.target, deadlines.postponed(), applier, operator)?;
+    Ok(Summary { keys: progress.keys, changes, refused: report.refused(), ..Summary::default() })
+}
+
+/// Imports one file. Returns the number of its changes.
+fn replay(
+    part: &mut Part,
+    progress: &mut Snapshot,
+    options: &Options,
+    applier: &mut Applier,
+    deadlines: &Deadlines,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<u64> {
+    let (start, mut rest) = (progress.bytes, Vec::new());
+    if part.has_rdb {
+        rest = load(&mut part.content, progress, options, applier, deadlines, operator)?.rest;
+    }
+    let mut changes = Changes::new(progress.bytes - start - rest.len() as u64, 0, applier.string_bytes_max());
+    changes.feed(&rest);
+    let (mut chunk, mut count, lost_replies) = (vec![0; READ_BYTES], 0, applier.report().lost_replies());
+    loop {
+        while let Some(change) = changes.next()? {
+            count += 1;
+            for command in change.commands {
+                translate(command, deadlines, applier).map_or(Ok(()), |command| applier.put(command))?;
+            }
+        }
+        applier.report().check_interrupt()?;
+        let read = part.content.read(&mut chunk)?;
+        if read == 0 {
+            break;
+        }
+        changes.feed(&chunk[..read]);
+        progress.bytes += read as u64;
+        operator.show(&Progress::Loading(*progress));
+    }
+    applier.flush()?;
+    ensure!(
+        !changes.is_cut(),
+        "it is cut off within a command or a transaction. The {count} changes before that are applied; redis-check-aof --fix removes the rest"
+    );
+    ensure!(
+        applier.report().lost_replies() == lost_replies,
+        "replies were lost when a node failed, so commands may have been refused unnoticed: import it again"
+    );
+    Ok(count)
+}

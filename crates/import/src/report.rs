@@ -1,0 +1,115 @@
+//! [`Report`]: names what is not copied when it happens, and counts it for the end.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use crate::command::Command;
+use crate::progress::{Listing, Observer};
+
+/// After so many lines of one kind, one is printed in each [`LINE_INTERVAL`].
+const LINES_MAX: u64 = 1000;
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A handle that all threads of an import share.
+#[derive(Clone)]
+pub(crate) struct Report {
+    observer: Arc<dyn Observer>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Refused commands that change only keys. A comparison finds their effect.
+    repairable: Listing,
+    /// The other refused commands.
+    lost: Listing,
+    lost_replies: u64,
+    refusal_lines: Quota,
+    repair_lines: Quota,
+    retry_lines: Quota,
+}
+
+#[derive(Default)]
+struct Quota {
+    count: u64,
+    printed_at: Option<Instant>,
+}
+
+impl Quota {
+    fn tell(&mut self, lines_max: u64, observer: &dyn Observer, line: &str) {
+        self.count += 1;
+        if self.count <= lines_max {
+            observer.tell(line);
+        } else if self.printed_at.is_none_or(|at| at.elapsed() >= LINE_INTERVAL) {
+            self.printed_at = Some(Instant::now());
+            observer.tell(&format!("{line} ({} so far; not all are printed)", self.count));
+        }
+    }
+}
+
+impl Report {
+    pub(crate) fn new(observer: Arc<dyn Observer>) -> Report {
+        Report { observer, state: Arc::default() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn tell(&self, line: &str) {
+        self.observer.tell(line);
+    }
+
+    pub(crate) fn set_postponing(&self, is_postponing: bool) {
+        self.observer.set_postponing(is_postponing);
+    }
+
+    /// Fails if the operator has interrupted the import.
+    pub(crate) fn check_interrupt(&self) -> anyhow::Result<()> {
+        ensure!(!self.observer.is_interrupted(), "the import was interrupted");
+        Ok(())
+    }
+
+    /// Notes a command that was not executed.
+    pub(crate) fn refuse(&self, command: &Command, why: &str) {
+        let (line, mut state) = (format!("{command}: {why}"), self.state());
+        state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
+        // Commands of modules have a dot in their names, and may create more than keys, such as an index.
+        let is_about_keys =
+            !command.args[0].contains(&b'.') && command.written_keys().is_some_and(|keys| !keys.is_empty());
+        if is_about_keys { state.repairable.push(line) } else { state.lost.push(line) }
+    }
+
+    /// Notes a key that was copied again.
+    pub(crate) fn repair(&self, difference: &str) {
+        self.state().repair_lines.tell(LINES_MAX, &*self.observer, &format!("repaired: {difference}"));
+    }
+
+    /// Notes that the cluster takes no commands at the moment.
+    pub(crate) fn retry(&self, error: &anyhow::Error) {
+        self.state().retry_lines.tell(1, &*self.observer, &format!("waiting for the cluster: {error:#}"));
+    }
+
+    /// Notes an executed transaction whose reply was lost. Some of its commands may have failed.
+    pub(crate) fn lose_reply(&self) {
+        self.state().lost_replies += 1;
+    }
+
+    pub(crate) fn lost_replies(&self) -> u64 {
+        self.state().lost_replies
+    }
+
+    /// All refused commands.
+    pub(crate) fn refused(&self) -> Listing {
+        let mut refused = self.lost();
+        refused.append(self.state().repairable.clone());
+        refused
+    }
+
+    /// The refused commands that no repair makes up for.
+    pub(crate) fn lost(&self) -> Listing {
+        self.state().lost.clone()
+    }
+}

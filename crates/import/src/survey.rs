@@ -1,0 +1,154 @@
+//! Questions about both sides besides their keys: roles, clocks, rights, users and functions.
+
+use std::time::SystemTime;
+
+use anyhow::Context;
+
+use crate::applier::MARK;
+use crate::client::Client;
+use crate::command::{Command, number, shown};
+use crate::connection::{Connection, array, field, integer, named, string, strings};
+use crate::report::Report;
+
+/// The channel on which Sentinels find each other, at every server that they watch.
+pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
+/// A pause also holds back a Sentinel's PUBLISH, and the PING behind it.
+pub(crate) const SENTINEL_WATCHES: &str = "Sentinel watches the source, and would promote a replica while writes are held back. \
+    For the switch, stop all Sentinels, or send SENTINEL REMOVE to each";
+/// The cluster's clock may be so far ahead of the source's. Keys expire earlier by that time.
+const CLOCK_LEAD_MS_MAX: i64 = 2_000;
+/// Users that a message names.
+const USERS_SHOWN_MAX: usize = 20;
+
+/// How much a source has sent to its replicas.
+pub(crate) fn offset(source: &mut Connection) -> anyhow::Result<u64> {
+    let offset = field(&source.info("replication")?, "master_repl_offset").and_then(|offset| offset.parse().ok());
+    offset.context("the source does not say how much it has sent")
+}
+
+/// Why applications could write elsewhere while this source holds back writes.
+pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<String>> {
+    let info = source.info("replication")?;
+    if let (Some(host), Some(port)) = (field(&info, "master_host"), field(&info, "master_port")) {
+        return Ok(Some(format!(
+            "the source is a replica, and cannot hold back the writes of its primary. For the switch, end this import and start it with \
+             the primary, {host}:{port}: it continues where it was"
+        )));
+    }
+    let is_watched = match source.ask(&["PUBSUB", "NUMSUB", SENTINEL_CHANNEL])? {
+        Some(reply) => integer(named(&reply, SENTINEL_CHANNEL)?)? > 0,
+        None => {
+            let clients = source.ask(&["CLIENT", "LIST", "TYPE", "pubsub"])?.and_then(|reply| string(&reply).ok());
+            String::from_utf8_lossy(&clients.unwrap_or_default()).contains(" name=sentinel-")
+        }
+    };
+    Ok(is_watched.then(|| SENTINEL_WATCHES.to_owned()))
+}
+
+/// A message if the cluster would expire keys that the source still has.
+pub(crate) fn clock_lead(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
+    // In this order, a delay only makes the lead seem smaller.
+    let lead_ms = cluster.run(0, cluster_time_ms)?.saturating_sub(source.run(0, source_time_ms)?);
+    let message = || {
+        format!(
+            "the cluster's clock is {} s ahead of the source's, so keys would expire early. Set the clocks",
+            lead_ms / 1000
+        )
+    };
+    Ok((lead_ms > CLOCK_LEAD_MS_MAX).then(message))
+}
+
+pub(crate) fn local_time_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
+}
+
+/// INFO needs no further right, unlike TIME. Before Redis 6.2 it lacks the time, and this machine's stands in.
+pub(crate) fn source_time_ms(client: &mut Client) -> anyhow::Result<i64> {
+    let micros =
+        field(&client.call_text(&["INFO", "server"])?, "server_time_usec").and_then(|time| time.parse::<i64>().ok());
+    Ok(micros.map_or_else(local_time_ms, |micros| micros / 1000))
+}
+
+pub(crate) fn cluster_time_ms(client: &mut Client) -> anyhow::Result<i64> {
+    let time = strings(&client.call(&["TIME"])?)?;
+    let part = |at: usize| {
+        time.get(at).and_then(|text| number::<i64>(text)).context("ERR TIME was answered in an unknown form")
+    };
+    Ok(part(0)? * 1000 + part(1)? / 1000)
+}
+
+/// A command that a comparison needs and the source refuses.
+pub(crate) fn missing_right(source: &mut Connection) -> anyhow::Result<Option<&'static str>> {
+    let mut needed = vec![["SCAN", "0"], ["DUMP", MARK], ["PTTL", MARK], ["EXISTS", MARK]];
+    if source.databases()?.iter().any(|(database, _)| *database != 0) {
+        needed.push(["SELECT", "0"]);
+    }
+    for command in needed {
+        if source.ask(&command)?.is_none() {
+            return Ok(Some(command[0]));
+        }
+    }
+    Ok(None)
+}
+
+/// A message if the source has, or may have, users that the cluster lacks.
+pub(crate) fn missing_users(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
+    let Some(theirs) = source.ask(&["ACL", "USERS"])? else {
+        return Ok(Some("not copied: any ACL users of the source, which refuses to list them".to_owned()));
+    };
+    let ours = cluster.ask(&["ACL", "USERS"])?.as_ref().map(strings).transpose()?.unwrap_or_default();
+    let mut missing = strings(&theirs)?;
+    missing.retain(|name| name != "default" && !ours.contains(name));
+    let names = missing.iter().take(USERS_SHOWN_MAX).map(|name| shown(name)).collect::<Vec<_>>().join(", ");
+    let count = missing.len();
+    Ok((count > 0).then(|| {
+        format!("not copied: {count} ACL users of the source ({names}). Create them with ACL SETUSER or KV.LOADUSERS")
+    }))
+}
+
+/// Commands that load the libraries of functions which the cluster lacks.
+pub(crate) fn missing_functions(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Vec<Command>> {
+    let libraries = |side: &mut Connection| match side.ask(&["FUNCTION", "LIST", "WITHCODE"])? {
+        Some(reply) => array(&reply)?.iter().map(|library| string(named(library, "library_code")?)).collect(),
+        None => anyhow::Ok(Vec::new()),
+    };
+    let (theirs, ours) = (libraries(source)?, libraries(cluster)?);
+    let missing = theirs.iter().filter(|code| !ours.contains(code));
+    Ok(missing.map(|code| Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", code])).collect())
+}
+
+/// Names what else the source has that no import copies.
+pub(crate) fn tell_not_copied(
+    source: &mut Connection,
+    cluster: &mut Connection,
+    report: &Report,
+) -> anyhow::Result<()> {
+    let info = source.info("default")?;
+    if field(&info, "cluster_enabled") == Some("1") {
+        report.tell("not copied: the keys of other primaries of this Redis Cluster. Import each with --existing keep");
+    }
+    if field(&info, "number_of_cached_scripts").is_some_and(|count| count != "0") {
+        report.tell("not copied: the cache of scripts. Clients get NOSCRIPT and load them again, as after a restart");
+    }
+    for name in ["notify-keyspace-events", "maxmemory-policy"] {
+        if let Some(value) = source.setting(name)?
+            && cluster.setting(name)?.is_some_and(|ours| ours != value)
+        {
+            report.tell(&format!("not copied: the setting {name}, which is \"{}\" at the source", shown(&value)));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the cluster deletes keys by itself when it is full.
+pub(crate) fn evicts(cluster: &mut Connection) -> anyhow::Result<bool> {
+    Ok(cluster.setting("maxmemory")?.is_some_and(|bytes| bytes != "0")
+        && cluster.setting("maxmemory-policy")?.is_some_and(|policy| policy != "noeviction"))
+}
+
+pub(crate) fn warn_of_eviction(cluster: &mut Connection, report: &Report) -> anyhow::Result<()> {
+    if evicts(cluster)? {
+        report.tell("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0 until the import is over");
+    }
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! Turns a command of the source into the one that the cluster gets.
+
+use bytes::Bytes;
+use dstore_resp::{CommandFlags, Group, resolve};
+
+use crate::applier::Applier;
+use crate::command::{Command, is_any, number};
+use crate::deadlines::Deadlines;
+
+/// The command for the cluster. None, and a report, if there is none.
+pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &Applier) -> Option<Command> {
+    // A source has no say in who may use the cluster, how it is set up, or in the state of the import's connection.
+    let is_about_server = resolve(&command.args).is_ok_and(|spec| {
+        spec.flags.has(CommandFlags::ADMIN) || matches!(spec.group, Group::Connection | Group::Transactions)
+    });
+    let result = if is_about_server {
+        Err("it is about the server, and not copied".to_owned())
+    } else if applier.keeps_keys() && command.is(&["FLUSHALL", "FLUSHDB"]) {
+        Err("it would delete the keys that --existing keep keeps".to_owned())
+    } else {
+        // A malformed command stays as it is, and the cluster refuses it.
+        rewrite(&mut command.args, deadlines);
+        rewrite_payload(&mut command, deadlines, applier.value_bytes_max())
+    };
+    result.inspect_err(|why| applier.report().refuse(&command, why)).ok().map(|()| command)
+}
+
+fn rewrite_payload(command: &mut Command, deadlines: &Deadlines, bytes_max: usize) -> Result<(), String> {
+    if command.is(&["RESTORE"])
+        && let Some(payload) = command.args.get_mut(3)
+        && let Some(postponed) = deadlines.of_payload(payload, bytes_max).map_err(|error| error.to_string())?
+    {
+        *payload = postponed.into();
+    }
+    Ok(())
+}
+
+fn rewrite(args: &mut Vec<Bytes>, deadlines: &Deadlines) -> Option<()> {
+    let (of_key, of_field) = (&|ms| deadlines.of_key(ms), &|ms| deadlines.of_field(ms));
+    match &args[0].to_ascii_uppercase()[..] {
+        b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT" => {
+            // The source passes it on only if its condition has held.
+            args.truncate(3);
+            rewrite_time(args, 0, 2, of_key)
+        }
+        b"SETEX" | b"PSETEX" => rewrite_time(args, 0, 2, of_key),
+        b"SET" => {
+            // The same holds for these conditions.
+            if let Some(at) = (3..args.len() - 1).find(|at| is_any(&args[*at], &["IFEQ", "IFNE", "IFDEQ", "IFDNE"])) {
+                args.drain(at..at + 2);
+            }
+            rewrite_option(args.get_mut(3..)?, of_key)
+        }
+        b"GETEX" => rewrite_option(args.get_mut(2..)?, of_key),
+        b"MSETEX" => {
+            let pairs = number::<u32>(args.get(1)?)? as usize;
+            rewrite_option(args.get_mut(2 + 2 * pairs..)?, of_key)
+        }
+        b"RESTORE" | b"RESTORE-ASKING" => {
+            args[0] = "RESTORE".into();
+            args[2] = of_key(number(args.get(2)?).filter(|ms| *ms > 0)?).to_string().into();
+            Some(())
+        }
+        b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT" => {
+            move_fields_last(args, 1)?;
+            rewrite_time(args, 0, 2, of_field)
+        }
+        name @ (b"HSETEX" | b"HGETEX") => {
+            let fields_at = move_fields_last(args, if name == b"HSETEX" { 2 } else { 1 })?;
+            rewrite_option(&mut args[2..fields_at], of_field)
+        }
+        b"XNACK" => claim_for(args).map(|claim| *args = claim),
+        _ => None,
+    }
+}
+
+/// Passes the time among these options through `choose`.
+fn rewrite_option(options: &mut [Bytes], choose: &dyn Fn(i64) -> i64) -> Option<()> {
+    let at = options.iter().position(|option| is_any(option, &["EX", "PX", "EXAT", "PXAT"]))?;
+    rewrite_time(options, at, at + 1, choose)
+}
+
+/// Passes a time through `choose`, in milliseconds. The word at `unit_at` says its unit.
+fn rewrite_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn Fn(i64) -> i64) -> Option<()> {
+    const IN_MS: [(&str, &str); 7] = [
+        ("EX", "PX"),
+        ("EXAT", "PXAT"),
+        ("SETEX", "PSETEX"),
+        ("EXPIRE", "PEXPIRE"),
+        ("EXPIREAT", "PEXPIREAT"),
+        ("HEXPIRE", "HPEXPIRE"),
+        ("HEXPIREAT", "HPEXPIREAT"),
+    ];
+    let mut time: i64 = number(args.get(time_at)?)?;
+    if let Some((_, in_ms)) = IN_MS.into_iter().find(|(in_seconds, _)| is_any(&args[unit_at], &[in_seconds])) {
+        time = time.checked_mul(1000)?;
+        args[unit_at] = in_ms.into();
+    }
+    args[time_at] = choose(time).to_string().into();
+    Some(())
+}
+
+/// Redis also takes options after `FIELDS n ...`, with `each` arguments for a field. Returns the new position of `FIELDS`.
+fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
+    let at = (2..args.len()).find(|at| is_any(&args[*at], &["FIELDS"]))?;
+    let length = 2 + each * number::<u32>(args.get(at + 1)?)? as usize;
+    let options = args.len().checked_sub(at + length)?;
+    args[at..].rotate_left(length);
+    Some(at + options)
+}
+
+/// `XNACK key group mode IDS n id ... [RETRYCOUNT n] [FORCE]` as a claim by the consumer with the empty name.
+fn claim_for(args: &[Bytes]) -> Option<Vec<Bytes>> {
+    let [_, key, group, mode, word, count, rest @ ..] = args else { return None };
+    let options = rest.get(number::<usize>(count)?..).filter(|_| is_any(word, &["IDS"]))?;
+    let has = |name| options.iter().any(|option| is_any(option, &[name]));
+    let mut claim = vec!["XCLAIM".into(), key.clone(), group.clone(), Bytes::new(), "0".into()];
+    claim.extend(rest.iter().cloned().chain(["TIME", "0", "JUSTID"].map(Bytes::from)));
+    match &mode.to_ascii_uppercase()[..] {
+        _ if has("RETRYCOUNT") => {}
+        b"FAIL" if !has("FORCE") => {}
+        b"FATAL" => claim.extend(["RETRYCOUNT".into(), i64::MAX.to_string().into()]),
+        // The new count of deliveries depends on the old one in a way that no claim can say.
+        _ => return None,
+    }
+    Some(claim)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::command::shown;
+    use crate::command::tests::command;
+    use crate::deadlines::real;
+    use crate::progress::Observer;
+    use crate::report::Report;
+
+    struct Nobody;
+
+    impl Observer for Nobody {
+        fn tell(&self, _: &str) {}
+
+        fn set_postponing(&self, _: bool) {}
+
+        fn is_interrupted(&self) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn every_form_of_a_deadline_is_postponed_and_nothing_else() {
+        let deadlines = Deadlines::new(&Report::new(Arc::new(Nobody)));
+        deadlines.set_postpones(true);
+        // A postponed time is shown with a plus.
+        for (line, expected) in [
+            ("set ex 5", "set ex 5"),
+            ("set k ex nx ex 5", "set k ex nx PX +5000"),
+            ("SET k v IFNE px PXAT 5", "SET k v PXAT +5"),
+            ("SETEX k 5 7", "PSETEX k +5000 7"),
+            ("GETEX k EXAT 5", "GETEX k PXAT +5000"),
+            ("expireat k 5 GT", "PEXPIREAT k +5000"),
+            ("PEXPIREAT k -5", "PEXPIREAT k +1"),
+            ("PEXPIREAT k 9223372036854775807", "PEXPIREAT k 9223372036854775807"),
+            ("msetex 2 px 1 b 2 nx PXAT 5", "msetex 2 px 1 b 2 nx PXAT +5"),
+            ("RESTORE k 0 p", "RESTORE k 0 p"),
+            ("RESTORE-ASKING k 5 p ABSTTL", "RESTORE k +5 p ABSTTL"),
+            ("HPEXPIREAT fields 5 fields 1 f gt", "HPEXPIREAT fields +5 gt fields 1 f"),
+            ("hsetex k fields 1 px 1 PXAT 5", "hsetex k PXAT +5 fields 1 px 1"),
+            ("HSETEX k KEEPTTL FIELDS 1 px 1", "HSETEX k KEEPTTL FIELDS 1 px 1"),
+            ("xnack k g fail ids 1 1-1", "XCLAIM k g  0 1-1 TIME 0 JUSTID"),
+        ] {
+            let mut args = command(line).args;
+            // No cut command panics.
+            (1..args.len()).for_each(|length| _ = rewrite(&mut args[..length].to_vec(), &deadlines));
+            rewrite(&mut args, &deadlines);
+            let word = |arg: &Bytes| number(arg).and_then(real).map_or_else(|| shown(arg), |ms| format!("+{ms}"));
+            assert_eq!(args.iter().map(word).collect::<Vec<_>>().join(" "), expected);
+        }
+        let lookalike = deadlines.of_key(5);
+        assert_eq!(real(deadlines.of_key(lookalike)), None);
+    }
+}

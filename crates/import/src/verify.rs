@@ -1,0 +1,177 @@
+//! [`Round`]: compares keys while the source changes, and repairs those that differ.
+//!
+//! The cluster is never ahead of the source, and nothing is applied while some keys are read on both sides. So:
+//!
+//! - A key that was found equal stays equal until a command writes it. The follower collects such keys for the next round.
+//! - A key really differs if no command writes it up to an offset that was read after its value. Only then is it repaired.
+//!
+//! If the source changes nothing during a round, that round has seen every difference.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use dstore_rdb::{FileReader, Kind};
+
+use crate::applier::MARK;
+use crate::command::Key;
+use crate::compare::{Difference, Fetched, Sides, version_for};
+use crate::connection::{Scan, integer};
+use crate::deadlines::Deadlines;
+use crate::follow::Follower;
+use crate::key_set::{BATCH_KEYS, KeySet};
+use crate::progress::{Listing, Operator, Progress};
+use crate::records::scratch_file;
+use crate::snapshot::READ_BYTES;
+use crate::survey::offset;
+use crate::value::Value;
+
+/// One pass over some keys, or all.
+pub(crate) struct Round<'r, 'a> {
+    pub(crate) sides: &'r mut Sides,
+    pub(crate) follower: &'r mut Follower<'a>,
+    pub(crate) deadlines: &'r Deadlines,
+    pub(crate) directory: &'r Path,
+    pub(crate) operator: &'r mut dyn Operator,
+    /// Keys that were found only in the cluster. Somebody else may have written them, so they are never deleted.
+    pub(crate) extra: &'r mut KeySet,
+    pub(crate) repairs: bool,
+}
+
+impl Round<'_, '_> {
+    /// Compares the unverified keys; all keys before the follower tracks them. Returns those that still differ.
+    pub(crate) fn run(mut self) -> anyhow::Result<Listing> {
+        let mut different = Listing::default();
+        let (mut is_all, mut written) = (true, None);
+        if let Some(unverified) = self.follower.unverified() {
+            is_all = std::mem::take(&mut unverified.is_all);
+            written = Some(unverified.keys.take()?);
+        }
+        for batch in written.into_iter().flatten() {
+            let (database, names) = batch?;
+            different.append(self.check(database, &names)?);
+        }
+        if is_all {
+            different = self.check_all()?;
+            if self.follower.unverified().is_some() && !self.follower.applier().keeps_keys() {
+                self.find_extra()?;
+            }
+        }
+        for batch in self.extra.take()? {
+            let (database, names) = batch?;
+            let differences = self.sides.compare(database, &names, false)?;
+            for difference in differences.into_iter().filter(|difference| difference.kind.is_none()) {
+                different.push(difference.to_string());
+                self.extra.insert(difference.key)?;
+            }
+        }
+        Ok(different)
+    }
+
+    fn check_all(&mut self) -> anyhow::Result<Listing> {
+        let databases = self.sides.source.databases()?;
+        let keys_total = databases.iter().fold(0, |sum: u64, (_, keys)| sum.saturating_add(*keys));
+        let (mut keys, mut different) = (0, Listing::default());
+        let mut scan = Scan::new(databases.iter().map(|(database, _)| *database));
+        while let Some((database, names)) = scan.next(&mut self.sides.source)? {
+            keys += names.len() as u64;
+            self.operator.show(&Progress::Comparing { keys, keys_total });
+            for names in names.chunks(BATCH_KEYS) {
+                different.append(self.check(database, names)?);
+            }
+        }
+        Ok(different)
+    }
+
+    fn find_extra(&mut self) -> anyhow::Result<()> {
+        let mut scan = Scan::of_cluster();
+        while let Some((database, mut names)) = scan.next(&mut self.sides.cluster)? {
+            names.retain(|name| database != 0 || name != MARK);
+            if names.is_empty() {
+                continue;
+            }
+            let counts: Vec<i64> = self.sides.source.run(database, |client| {
+                names.iter().for_each(|name| client.put(&[&b"EXISTS"[..], name]));
+                names.iter().map(|_| integer(&client.reply()?)).collect()
+            })?;
+            for (name, _) in names.into_iter().zip(counts).filter(|(_, count)| *count == 0) {
+                self.extra.insert(Key { database, name })?;
+            }
+            self.follower.step(Duration::ZERO)?;
+        }
+        Ok(())
+    }
+
+    /// Compares and repairs keys that the source has or has written. Those that still differ stay unverified.
+    fn check(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Listing> {
+        self.follower.step(Duration::ZERO)?;
+        let mut differences = self.sides.compare(database, names, self.deadlines.postpones())?;
+        // A repair waits until the cluster has caught up.
+        if !differences.is_empty() && self.repairs && self.follower.is_close() {
+            let copied = self.repair(database, &differences)?;
+            let remaining = self.sides.compare(database, &copied, self.deadlines.postpones())?;
+            for was in differences.extract_if(.., |was| copied.contains(&was.key.name)) {
+                if remaining.iter().all(|difference| difference.key != was.key) {
+                    self.follower.applier().report().repair(&was.to_string());
+                }
+            }
+            differences.extend(remaining);
+        }
+        let mut different = Listing::default();
+        for difference in differences {
+            different.push(difference.to_string());
+            if let Some(unverified) = self.follower.unverified() {
+                unverified.keys.insert(difference.key)?;
+            }
+        }
+        Ok(different)
+    }
+
+    /// Copies keys again, unless the source writes them meanwhile. Returns the names of those that were copied.
+    fn repair(&mut self, database: u64, differences: &[Difference]) -> anyhow::Result<Vec<Bytes>> {
+        let mut wanted: Vec<&Difference> =
+            differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();
+        let keys: BTreeSet<Key> = wanted.iter().map(|difference| difference.key.clone()).collect();
+        // Most differences are changes on their way.
+        let keys = self.follower.catch_up(offset(&mut self.sides.source)?, keys)?;
+        wanted.retain(|difference| keys.contains(&difference.key));
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
+        let file = scratch_file(self.directory)?;
+        let fetched = self.sides.fetch(database, &names, &file)?;
+        let keys = self.follower.catch_up(offset(&mut self.sides.source)?, keys)?;
+        for (difference, fetched) in wanted.into_iter().zip(fetched).filter(|(found, _)| keys.contains(&found.key)) {
+            self.copy(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
+        }
+        self.follower.applier().flush()?;
+        Ok(keys.into_iter().map(|key| key.name).collect())
+    }
+
+    fn copy(&mut self, difference: &Difference, fetched: Fetched, file: &File) -> anyhow::Result<()> {
+        let (key, applier, Fetched { mut span, deadline_ms }) = (&difference.key, self.follower.applier(), fetched);
+        let Some(kind) = difference.kind.filter(|_| !span.is_empty()) else {
+            return applier.put(key.command("DEL", &[]));
+        };
+        let mut read = |bytes_max: usize| {
+            ensure!(!span.is_empty(), "its value is cut off");
+            let mut chunk = vec![0; (span.end - span.start).min(bytes_max as u64) as usize];
+            file.read_exact_at(&mut chunk, span.start)?;
+            span.start += chunk.len() as u64;
+            Ok(chunk)
+        };
+        let type_number = read(1)?;
+        let version = version_for(type_number[0]);
+        let mut reader = FileReader::of_value(version, &type_number, applier.string_bytes_max())?;
+        *reader.value_bytes() = type_number;
+        let value = Value { key, deadline_ms, version, kind, deadlines: self.deadlines, directory: self.directory };
+        let restore =
+            value.copy(&mut reader, &mut |reader| read(READ_BYTES).map(|chunk| reader.feed(&chunk)), applier)?;
+        restore.map_or(Ok(()), |command| applier.put(command))
+    }
+}

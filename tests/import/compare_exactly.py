@@ -1,0 +1,76 @@
+"""Compares two local servers with ordinary commands, deadlines to the millisecond: compare_exactly.py PORT PORT
+
+Keys and fields may expire meanwhile. Those whose deadline has passed after both sides were read count as absent.
+"""
+
+import collections
+import sys
+import time
+
+import redis
+
+
+def stream(client, key):
+    about = client.xinfo_stream(key)
+    groups = {}
+    for group in client.xinfo_groups(key):
+        pending = client.xpending_range(key, group["name"], "-", "+", 100_000)
+        entries = [(entry["message_id"], entry["consumer"], entry["times_delivered"]) for entry in pending]
+        groups[group["name"]] = (group["last-delivered-id"], entries)
+    return about["last-generated-id"], about["entries-added"], client.xrange(key), groups
+
+
+def fields(client, key):
+    values = client.hgetall(key)
+    deadlines = client.hpexpiretime(key, *values) if values else []
+    return {name: (value, deadline) for (name, value), deadline in zip(values.items(), deadlines, strict=True)}
+
+
+READERS = {
+    b"none": lambda _client, _key: None,
+    b"string": lambda client, key: client.get(key),
+    b"list": lambda client, key: client.lrange(key, 0, -1),
+    b"set": lambda client, key: set(client.smembers(key)),
+    b"zset": lambda client, key: client.zrange(key, 0, -1, withscores=True),
+    b"hash": fields,
+    b"stream": stream,
+}
+
+
+def read(client, key):
+    deadline, kind = client.pexpiretime(key), client.type(key)
+    try:
+        return kind, deadline, READERS[kind](client, key)
+    except redis.ResponseError:
+        if client.exists(key):
+            raise
+        return b"none", -2, None
+
+
+def living(kind, deadline, value, now):
+    if kind == b"hash":
+        value = {name: field for name, field in value.items() if field[1] == -1 or field[1] > now} or None
+    return (kind, deadline, value) if value is not None and (deadline == -1 or deadline > now) else None
+
+
+def main():
+    counts = collections.Counter()
+    for database in range(2):
+        clients = [redis.Redis(host="127.0.0.1", port=int(port), db=database, socket_timeout=120) for port in sys.argv[1:]]
+        keys = set().union(*(client.keys() for client in clients)) - {b"dstore:import"}
+        # The keys that expire first are compared first.
+        for key in sorted(keys, key=lambda key, source=clients[0]: source.pexpiretime(key) % 2**64):
+            sides = [read(client, key) for client in clients]
+            now = time.time() * 1000 + 1
+            one, other = (living(*side, now) for side in sides)
+            if one != other:
+                counts["different"] += 1
+                print(f"database {database}, {key!r}:\n  {one!s:.500}\n  {other!s:.500}")
+            elif one:
+                counts[one[0].decode()] += 1
+                counts["about to expire"] += 0 < one[1] < now + 5000
+    print(", ".join(f"{kind} {count}" for kind, count in sorted(counts.items())))
+    sys.exit(1 if counts["different"] or not counts else 0)
+
+
+main()

@@ -1,0 +1,130 @@
+//! Files: append-only ones in every form, dumps of Redis 8.8, and damaged ones.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use dstore_testkit::process::{run, until};
+
+use super::{Import, Pair, assert_has};
+
+fn import(pair: &Pair, name: &str, code: i32) -> String {
+    pair.import(&[&pair.file(name), "--existing", "delete"]).ends_with(Some(code))
+}
+
+#[test]
+fn append_only_files_are_replayed_to_their_end() {
+    let pair =
+        Pair::new("aof", &["--appendonly", "yes", "--appendfsync", "always", "--aof-timestamp-enabled", "yes"], &[]);
+    let rewrite = || {
+        pair.source("BGREWRITEAOF");
+        until("the file is rewritten", || {
+            pair.source("INFO persistence").contains("aof_rewrite_in_progress:0").then_some(())
+        });
+    };
+    pair.source(
+        "SET balance old; XADD x 1-1 f v; XADD x 2-1 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >",
+    );
+    rewrite();
+    pair.source(
+        "SET balance new; SET later 1; XNACK x g FAIL IDS 1 1-1; XNACK x g FATAL IDS 1 2-1; SELECT 1; MULTI; SET session v PX 100; \
+         HSETEX h PX 100 FIELDS 2 a 1 b 2; SET gone 1 PX 100; INCR gone; EXPIRE session 3600; HPERSIST h FIELDS 1 a; EXEC",
+    );
+    until("the first deadlines have passed", || (pair.source("SELECT 1; GET gone") == "OK nil").then_some(()));
+    let parts = ["base.rdb", "incr.aof"].map(|part| format!("appendonlydir/appendonly.aof.2.{part}"));
+    let whole = parts.each_ref().map(|part| fs::read(pair.file(part)).unwrap()).concat();
+    fs::write(pair.file("whole.aof"), &whole).unwrap();
+    run(Command::new("gzip").args(["--keep", &pair.file("whole.aof")]), b"");
+    let check =
+        || assert_eq!(pair.node("MGET balance later; SELECT 1; MGET session gone; HGETALL h"), "new 1 OK v nil a 1");
+    for name in ["whole.aof", "whole.aof.gz", &parts[0], "appendonlydir"] {
+        import(&pair, name, 0);
+        check();
+    }
+    let input = File::open(pair.file("whole.aof")).unwrap().into();
+    Import::start_with(&["-", "--existing", "delete"], input, &pair.cluster, &pair.scratch).ends_with(Some(0));
+    pair.compare();
+    for end in ["*3\r\n$3\r\nSET\r\n", "*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$7\r\nsession\r\n"] {
+        fs::write(pair.file("cut.aof"), [&whole, end.as_bytes()].concat()).unwrap();
+        assert_has(&import(&pair, "cut.aof", 1), "cut off");
+        check();
+    }
+    pair.compare();
+    pair.source("CONFIG SET aof-use-rdb-preamble no");
+    rewrite();
+    import(&pair, "appendonlydir", 0);
+    pair.compare();
+}
+
+#[test]
+fn a_deadline_in_the_preamble_is_renewed_by_a_command() {
+    let pair = Pair::new("preamble", &[], &[]);
+    // A string, and hashes of the types 22 and 23: all expire at 5 ms.
+    let rdb: &[u8] = b"REDIS0012\xFE\0\xFC\x05\0\0\0\0\0\0\0\0\x01k\x01v\x16\x01h\x02\x05\x01f\x01v\x05\x01g\x01v\
+        \x17\x01p\x0F\x0F\0\0\0\x03\0\x81f\x02\x81v\x02\x05\x01\xFF\xFF\0\0\0\0\0\0\0\0";
+    let mut file = rdb.to_vec();
+    for command in ["PERSIST k", "HPERSIST h FIELDS 1 f", "HPERSIST p FIELDS 1 f"] {
+        dstore_testkit::client::pack(&mut file, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    }
+    for (content, expected) in [(&file[..], "v v nil v"), (rdb, "nil nil nil nil")] {
+        fs::write(pair.file("file"), content).unwrap();
+        import(&pair, "file", 0);
+        assert_eq!(pair.node("GET k; HMGET h f g; HGET p f"), expected);
+    }
+}
+
+#[test]
+fn an_entry_that_was_handed_back_stays_pending() {
+    let pair = Pair::new("nack", &[], &[]);
+    pair.source("XADD x 1-1 f v; XADD x 2-1 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XNACK x g FAIL IDS 1 1-1; SAVE");
+    import(&pair, "dump.rdb", 0);
+    assert!(pair.node("XPENDING x g").starts_with("2 1-1 2-1"));
+    pair.compare();
+    assert_eq!(pair.node("XAUTOCLAIM x g other 3600000 0 JUSTID"), "0-0 1-1 ");
+}
+
+#[test]
+fn values_of_other_types_are_named_and_skipped() {
+    let pair = Pair::new("types", &[], &[]);
+    pair.source("ARSET array 100000 short 12 1.5 a-much-longer-string; ARINSERT ring a -5; VADD vectors VALUES 2 1 2 e; SELECT 1; SET k v; SAVE");
+    let output = import(&pair, "dump.rdb", 1);
+    for (key, kind) in [("array", "array"), ("ring", "array"), ("vectors", "vectorset")] {
+        assert_has(&output, &format!("{key}: the cluster has no values of the type {kind}\n"));
+    }
+    assert_eq!(pair.node("DBSIZE; SELECT 1; GET k"), "0 OK v");
+}
+
+#[test]
+fn hostile_lengths_are_refused_before_their_bytes_come() {
+    let pair = Pair::new("hostile", &[], &[]);
+    for (start, error) in [
+        (&b"REDIS0011\0\x01k\x80\x1F\0\0\0"[..], "--value-bytes-max"),
+        (b"REDIS0011\0\x01k\xC3\x10\x80\x1F\0\0\0", "--value-bytes-max"),
+        (b"REDIS0011\0\x81\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF", "longer than allowed"),
+        (b"*2\r\n$3\r\nDEL\r\n$500000000\r\n", "--value-bytes-max"),
+        (b"<html>Not found</html>", "neither an RDB nor"),
+    ] {
+        let mut import = Import::start_with(&["-"], Stdio::piped(), &pair.cluster, &pair.scratch);
+        import.process.stdin.as_mut().unwrap().write_all(start).unwrap();
+        assert_has(&import.ends_with(Some(1)), error);
+        assert_eq!(pair.node("DBSIZE"), "0");
+    }
+}
+
+#[test]
+fn a_huge_value_passes_through_in_little_memory() {
+    let pair = Pair::new("huge", &[], &[]);
+    let mut import = Import::start_with(&["-"], Stdio::piped(), &pair.cluster, &pair.scratch);
+    let mut input = import.process.stdin.take().unwrap();
+    // An array of 200 strings of 1 MiB.
+    input.write_all(b"REDIS0014\x1C\x01k\x40\xC8\0").unwrap();
+    let element = [&b"\0\0\x80\0\x10\0\0"[..], &vec![0; 1 << 20]].concat();
+    (0..200).for_each(|_| input.write_all(&element).unwrap());
+    let status = fs::read_to_string(format!("/proc/{}/status", import.process.id())).unwrap();
+    let peak_kib: u64 = status.split("VmHWM:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap();
+    assert!(peak_kib < 100 << 10, "{peak_kib} KiB");
+    input.write_all(b"\0\x01a\x01v\xFF\0\0\0\0\0\0\0\0").unwrap();
+    drop(input);
+    import.ends_with(Some(1));
+    assert_eq!(pair.node("GET a"), "v");
+}
