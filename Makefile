@@ -31,6 +31,7 @@ help:
 	@echo "make test-redis-suite     Redis's own test suite on a node and on a real Redis, and what passes there alone"
 	@echo "make test-applications [APPLICATIONS=\"bullmq rq\"]   real applications on three nodes, while the leader is killed"
 	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
+	@echo "make test-import          20 live imports from Redis 8.8 under load, stopped now and then, and compared"
 	@echo "make test-failover        kill the leader 20 times and pause it 5 times, and print the gaps"
 	@echo "make test-membership      nodes that come and go, a snapshot of 1 GB under load, 50 power cuts during snapshots"
 	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
@@ -186,6 +187,10 @@ test-replies: test-packages build
 		cargo test $(CARGO_FLAGS) -p dstore-e2e --test alone -- --nocapture the_largest_replies || exit; done
 
 .PHONY: test-replies
+
+.PHONY: test-import
+test-import: test-packages build
+	DSTORE_SEED=$(SEED_OF_TESTS) IMPORT_SEEDS=20 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture a_random_load_with_short_deadlines
 
 test-failover: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) CLUSTER_KILLS=20 CLUSTER_PAUSES=5 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- \

@@ -56,7 +56,9 @@ def living(kind, deadline, value, now):
 def main():
     counts = collections.Counter()
     for database in range(2):
-        clients = [redis.Redis(host="127.0.0.1", port=int(port), db=database, socket_timeout=120) for port in sys.argv[1:]]
+        clients = [
+            redis.Redis(host="127.0.0.1", port=int(port), db=database, socket_timeout=120) for port in sys.argv[1:]
+        ]
         keys = set().union(*(client.keys() for client in clients)) - {b"dstore:import"}
         # The keys that expire first are compared first.
         for key in sorted(keys, key=lambda key, source=clients[0]: source.pexpiretime(key) % 2**64):
