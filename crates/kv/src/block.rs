@@ -11,15 +11,17 @@
 //! A block is itself a [`View`]: the view below with its changes on top. Dropping a block discards its changes.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Head, key, tag};
+use dstore_storage::layout::{Head, key};
 
 use crate::change::{Change, Changes, Databases};
 use crate::context::{Context, Mode, Outcome};
+use crate::covered::Covered;
 use crate::error::ViewError;
 use crate::events::Message;
 use crate::layer::{Bounds, Layer, scan_through};
@@ -28,10 +30,14 @@ use crate::view::{View, Visitor};
 /// A view with the changes of several commands on top, which take effect together or not at all.
 pub struct Block<'a> {
     below: &'a dyn View,
-    /// One merged change per record, by key. Its old value is that of the view below.
+    /// One merged change per written record, by key. Its old value is that of the view below.
     records: BTreeMap<Bytes, Change>,
+    /// The same for removed records, which scans need not pass. No key is in both.
+    removed: BTreeMap<Bytes, Change>,
+    /// Where the view below is not read.
+    covered: Covered,
     databases: Databases,
-    /// Total size of keys and records in `records`.
+    /// Total size of keys and records in `records` and `removed`.
     bytes: usize,
     versions_used: u64,
     needs_time: bool,
@@ -41,8 +47,18 @@ pub struct Block<'a> {
 impl<'a> Block<'a> {
     /// Starts without changes.
     pub fn new(below: &'a dyn View) -> Block<'a> {
-        let (records, databases) = (BTreeMap::new(), Databases::default());
-        Block { below, records, databases, bytes: 0, versions_used: 0, needs_time: false, messages: Vec::new() }
+        let (records, removed, covered, databases) = Default::default();
+        Block {
+            below,
+            records,
+            removed,
+            covered,
+            databases,
+            bytes: 0,
+            versions_used: 0,
+            needs_time: false,
+            messages: Vec::new(),
+        }
     }
 
     /// The context for the next command of the block.
@@ -82,7 +98,15 @@ impl<'a> Block<'a> {
     /// Merges everything into one outcome with this reply, as if a single command had done it.
     pub fn into_outcome(self, reply: Reply) -> Outcome {
         let mut changes: Changes = self.databases.emptied().collect();
-        changes.extend(self.records.into_values());
+        changes.reserve(self.records.len() + self.removed.len());
+        let mut removed = self.removed.into_iter().peekable();
+        for (key, change) in self.records {
+            while let Some((_, earlier)) = removed.next_if(|(other, _)| *other < key) {
+                changes.push(earlier);
+            }
+            changes.push(change);
+        }
+        changes.extend(removed.map(|(_, change)| change));
         Outcome {
             reply,
             changes,
@@ -105,47 +129,58 @@ impl<'a> Block<'a> {
             }
             Change::Key { key, record, was: replaced } => {
                 self.databases.count(key[1], replaced.is_some(), record.is_some());
-                let was = match self.records.get(&key) {
-                    Some(Change::Key { was, .. }) => *was,
-                    _ => replaced,
-                };
-                self.forget_orphans(&key, replaced, record.as_deref());
-                if was.is_none() && record.is_none() {
-                    self.remove(&key);
-                } else {
-                    self.insert(key.clone(), Change::Key { key, record, was });
-                }
+                self.change_generation(&key, replaced, record.as_deref());
+                self.insert(key.clone(), Change::Key { key, record, was: replaced });
             }
         }
     }
 
     /// Drops changes to sub-records of a replaced head, unless the new head keeps them. For a generation that the block
     /// itself started this is their only removal; others are left to the sweep.
-    fn forget_orphans(&mut self, key: &[u8], replaced: Option<Head>, record: Option<&[u8]>) {
-        let Some(orphans) = replaced.and_then(|head| head.sub_records()) else { return };
-        let kept = record.and_then(|record| Head::decode(record).ok()).and_then(|head| head.sub_records());
-        if kept != Some(orphans) {
+    fn change_generation(&mut self, key: &[u8], replaced: Option<Head>, record: Option<&[u8]>) {
+        let head = record.and_then(|record| Head::decode(record).ok());
+        let [old, new] = [replaced, head].map(|head| head.and_then(|head| head.sub_records()));
+        if old == new {
+            return;
+        }
+        if let Some(orphans) = old {
             self.forget(orphans.span(key));
         }
-    }
-
-    fn insert(&mut self, key: Bytes, change: Change) {
-        self.bytes += change.bytes_len();
-        if let Some(replaced) = self.records.insert(key, change) {
-            self.bytes -= replaced.bytes_len();
+        // A generation that starts now has no records below.
+        if let Some(new) = new.filter(|_| head.is_some_and(|head| head.generation == Some(head.version))) {
+            let span = new.span(key);
+            self.covered.add(&span.start..&span.end);
         }
     }
 
-    fn remove(&mut self, key: &[u8]) {
-        if let Some(removed) = self.records.remove(key) {
-            self.bytes -= removed.bytes_len();
+    /// Adds a change in place of an earlier one of the same record.
+    fn insert(&mut self, key: Bytes, mut change: Change) {
+        let (own, other) = match change.record() {
+            Some(_) => (&mut self.records, &mut self.removed),
+            None => (&mut self.removed, &mut self.records),
+        };
+        let moved = other.remove(&key);
+        let place = own.entry(key);
+        let earlier = if let Entry::Occupied(place) = &place { Some(place.get()) } else { moved.as_ref() };
+        self.bytes -= earlier.map_or(0, Change::bytes_len);
+        if let (Change::Key { was, .. }, Some(Change::Key { was: first, .. })) = (&mut change, earlier) {
+            *was = *first;
+        }
+        // A key that the block has created and removed leaves no change.
+        if !matches!(change, Change::Key { record: None, was: None, .. }) {
+            self.bytes += change.bytes_len();
+            place.insert_entry(change);
         }
     }
 
+    /// Drops the changes in a span, and hides the records below it.
     fn forget(&mut self, span: Range<Vec<u8>>) {
+        self.covered.add(&span.start..&span.end);
         let span = Bytes::from(span.start)..Bytes::from(span.end);
-        let forgotten = self.records.extract_if(span, |_, _| true);
-        self.bytes -= forgotten.map(|(_, change)| change.bytes_len()).sum::<usize>();
+        for changes in [&mut self.records, &mut self.removed] {
+            let forgotten = changes.extract_if(span.clone(), |_, _| true);
+            self.bytes -= forgotten.map(|(_, change)| change.bytes_len()).sum::<usize>();
+        }
     }
 }
 
@@ -153,13 +188,16 @@ impl View for Block<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.records.get(key) {
             Some(change) => Ok(change.record().cloned()),
-            None if self.hides(key) => Ok(None),
+            None if self.removed.contains_key(key) || self.covered.contains(key) => Ok(None),
             None => self.below.get(key),
         }
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        scan_through(self, span.clone(), direction, visit, |visit| self.below.scan(span, direction, visit))
+        let is_removed = |key: &[u8]| self.removed.contains_key(key);
+        scan_through(self, span.clone(), direction, visit, |visit| {
+            self.covered.scan(self.below, is_removed, span, direction, visit)
+        })
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
@@ -177,7 +215,8 @@ impl Layer for Block<'_> {
         Some((key, change.record()))
     }
 
-    fn hides(&self, key: &[u8]) -> bool {
-        matches!(key, [tag::USER, db, ..] if self.databases.is_emptied(*db))
+    fn hides(&self, _: &[u8]) -> bool {
+        // The scan below has left them out already.
+        false
     }
 }

@@ -9,8 +9,7 @@
 //!
 //! Invariants:
 //!
-//! 1. The outcome depends only on the arguments: no clock, no randomness, no global state. (A script that runs too long is ended by the
-//!    clock, and each thread keeps an interpreter.)
+//! 1. The outcome depends only on the arguments: no clock, no randomness, no global state. (Each thread keeps compiled scripts, as a cache.)
 //! 2. An error reply changes nothing.
 //! 3. If the view fails, the result is an `Err` and never an invented reply: the node stops.
 //! 4. Every written key gets its own version, above all earlier versions (see [`Mode::Write`]).
@@ -38,6 +37,7 @@ mod collection;
 mod context;
 mod copies;
 mod counters;
+mod covered;
 mod cursors;
 mod draft;
 mod dump;

@@ -14,6 +14,7 @@ mod differential_streams;
 mod events;
 mod failures;
 mod golden;
+mod loops;
 mod meter;
 mod model;
 mod redis;
