@@ -22,6 +22,7 @@ mod languages;
 mod membership;
 mod messages;
 mod power_loss;
+mod script_results;
 mod secrets;
 mod stock;
 mod tls;

@@ -85,7 +85,7 @@ pub struct Limits {
     pub has_late_counts: bool,
     /// The same for SCAN cursors of 53 bits.
     pub has_short_cursors: bool,
-    /// Whether the measured time of scripts counts. Off in simulations, which must repeat exactly.
+    /// Whether a script with slow commands leaves the loop sooner. Off in simulations, which must repeat exactly.
     pub measures_scripts: bool,
     /// The cluster-wide settings.
     pub shared: Shared,

@@ -9,7 +9,8 @@
 //!
 //! Invariants:
 //!
-//! 1. The outcome depends only on the arguments: no clock, no randomness, no global state. (Each thread keeps compiled scripts, as a cache.)
+//! 1. The outcome depends only on the arguments: no clock, no randomness, no global state. (Each thread caches compiled scripts, and the
+//!    clock may send a slow script to another thread.)
 //! 2. An error reply changes nothing.
 //! 3. If the view fails, the result is an `Err` and never an invented reply: the node stops.
 //! 4. Every written key gets its own version, above all earlier versions (see [`Mode::Write`]).

@@ -113,6 +113,12 @@ impl<'a> Meter<'a> {
         self.spend(cost)
     }
 
+    /// Counts measured time. It uses up a fixed limit, such as that of the loop, but `goes_on` is not told of it.
+    pub(crate) fn count_delay(&self, ns: u64) -> Result<(), ViewError> {
+        self.spent_on_own.set(self.spent_on_own.get().saturating_add(ns));
+        self.spend(ns)
+    }
+
     /// Counts bytes that were read or produced.
     #[inline]
     pub(crate) fn spend(&self, bytes: u64) -> Result<(), ViewError> {

@@ -24,7 +24,7 @@ impl Host for Trivial {
 }
 
 fn main() {
-    let runs = std::env::args().nth(1).map_or(300_000, |text| text.parse().expect("a number of runs"));
+    let runs = std::env::args().nth(1).map_or(300_000u64, |text| text.parse().expect("a number of runs"));
     let mut interpreter = Interpreter::new(Limits::default());
     let mut host = Trivial(Bytes::from_static(b"17"));
     let given = [&b"user:1000:balance"[..], b"user:1000:log", b"25"].map(Bytes::from_static);
@@ -40,8 +40,8 @@ fn main() {
         let script = Script { sha: name, source: source.as_bytes() };
         let runs = if name.starts_with("1000") { runs / 100 } else { runs };
         let began = Instant::now();
-        for seed in 0..runs {
-            interpreter.run(script, seed, (&given[..2], &given[2..]), &mut host).expect("nothing ends it");
+        for _ in 0..runs {
+            interpreter.run(script, (&given[..2], &given[2..]), &mut host).expect("nothing ends it");
         }
         println!("{name}: {} ns", began.elapsed().as_nanos() / u128::from(runs));
     }

@@ -4,27 +4,34 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use dstore_lua::{End, Stage};
 use dstore_resp::Reply;
 use mlua::chunk::ChunkMode;
-use mlua::{IntoLua, Lua, LuaOptions, StdLib, Table, Value};
+use mlua::{IntoLua, Lua, Table, Value};
 
 use crate::header::{Flags, Header, LibraryHeader};
-use crate::host::{Halt, Host, lend};
+use crate::host::{Halt, Host, lend, report_compiling, report_running};
 use crate::natives::Natives;
+use crate::prelude;
 use crate::refusal::Refusal;
 use crate::reply::Answer;
-use crate::state::State;
-use crate::watch::watch;
-use crate::{prelude, source};
+use crate::source::SOURCE_BYTES_MAX;
+use crate::state::{Registered, State};
 
 /// Maximum bytes of source whose compiled code is kept.
 const COMPILED_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum number of compiled scripts that are kept. Each has a place on a stack of the Lua bindings, which has room for 8,000 values.
+/// Maximum number of compiled scripts that are kept.
 const COMPILED_MAX: usize = 2000;
 
 /// When scripts leave behind more memory than this, it is collected at once.
 const LITTER_BYTES_MAX: usize = 8 << 20;
+
+/// The work of starting a script, however short it is.
+const START_NS: u64 = 2000;
+
+/// The work of creating an interpreter.
+const WORLD_NS: u64 = 500_000;
 
 /// Limits of scripts, and the version they see.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,13 +79,14 @@ pub struct Function {
 }
 
 /// Compiled code of a script or library. Its source is not parsed again.
-#[derive(Clone)]
-struct Code<T> {
-    compiled: T,
+struct Code {
+    chunk: mlua::Function,
+    /// For another interpreter, if this one runs out of memory.
+    source: Bytes,
     /// The header, for a script.
     header: Header,
-    /// Number of the last line that is not blank.
-    last_line: usize,
+    /// The functions of a library, by name, while its variables are as its code has left them.
+    functions: Option<Table>,
 }
 
 /// Bytes that are converted to a Lua string.
@@ -91,25 +99,36 @@ impl IntoLua for Text<'_> {
 }
 
 /// Compiled code, by the SHA-1 of its source.
-struct Compiled<T> {
-    by_sha: BTreeMap<String, Code<T>>,
+#[derive(Default)]
+struct Compiled {
+    by_sha: BTreeMap<String, Code>,
     source_bytes: usize,
 }
 
-impl<T: Clone> Compiled<T> {
-    fn new() -> Compiled<T> {
-        Compiled { by_sha: BTreeMap::new(), source_bytes: 0 }
-    }
-
-    fn keep(&mut self, script: Script<'_>, header: Header, compiled: T) -> Code<T> {
+impl Compiled {
+    fn keep(&mut self, script: Script<'_>, header: Header, chunk: mlua::Function) {
         if self.source_bytes + script.source.len() > COMPILED_BYTES_MAX || self.by_sha.len() >= COMPILED_MAX {
             // Happens rarely; needed code is compiled again.
-            *self = Compiled::new();
+            *self = Compiled::default();
         }
         self.source_bytes += script.source.len();
-        let code = Code { compiled, header, last_line: last_line(script.source) };
-        self.by_sha.insert(script.sha.to_string(), code.clone());
-        code
+        let code = Code { chunk, source: Bytes::copy_from_slice(script.source), header, functions: None };
+        self.by_sha.insert(script.sha.to_string(), code);
+    }
+
+    fn set_functions(&mut self, sha: &str, functions: Option<Table>) {
+        if let Some(code) = self.by_sha.get_mut(sha) {
+            code.functions = functions;
+        }
+    }
+}
+
+/// Why an operation has no result: the error for the client.
+struct Failure(Reply);
+
+impl From<mlua::Error> for Failure {
+    fn from(error: mlua::Error) -> Failure {
+        Failure(Reply::error(format!("ERR Error running script: {}", text_of(&error))))
     }
 }
 
@@ -123,39 +142,33 @@ pub struct Interpreter {
 struct World {
     lua: Lua,
     state: Rc<State>,
-    environment: Table,
     environment_of_functions: Table,
     /// Resets the state left by the last run.
     begin: mlua::Function,
     run: mlua::Function,
     load_library: mlua::Function,
     run_function: mlua::Function,
-    scripts: Compiled<mlua::Function>,
-    libraries: Compiled<Table>,
+    scripts: Compiled,
+    libraries: Compiled,
     /// Memory use above which garbage is collected.
     tidy_bytes_max: usize,
 }
 
 impl World {
     fn new(limits: &Limits) -> mlua::Result<World> {
-        // These libraries are not loaded: files, packages, debugger, JIT compiler, and calls into C (FFI).
-        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::BIT;
-        let lua = Lua::new_with(libraries, LuaOptions::default())?;
-        let state = Rc::new(State::new(limits.memory_bytes_max));
+        let (lua, tools) = dstore_lua::open()?;
+        let state = Rc::new(State { bytes_max: limits.memory_bytes_max, ..State::default() });
         let natives = Natives { lua: &lua, state: &state, table: lua.create_table()? };
         let [major, minor, patch] = limits.version;
         let number = u32::from(major) << 16 | u32::from(minor) << 8 | u32::from(patch);
         prelude::give(&natives, (&format!("{major}.{minor}.{patch}"), number))?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude").set_mode(ChunkMode::Text);
-        let (environment, environment_of_functions, begin, run, load_library, run_function) =
-            prelude.call(natives.table)?;
-        watch(&lua, &state)?;
-        lua.set_memory_limit(limits.memory_bytes_max)?;
-        let (scripts, libraries) = (Compiled::new(), Compiled::new());
+        let (environment_of_functions, begin, run, load_library, run_function) =
+            prelude.call((natives.table, tools))?;
+        let (scripts, libraries) = Default::default();
         Ok(World {
             lua,
             state,
-            environment,
             environment_of_functions,
             begin,
             run,
@@ -167,31 +180,55 @@ impl World {
         })
     }
 
-    /// Compiles code. Errors call it `name`.
-    fn compile(&self, code: &[u8], name: &str, environment: &Table) -> Result<mlua::Function, String> {
-        source::check(code).map_err(|why| format!("{name}:{why}"))?;
+    /// Compiles code, before anything runs. Errors call it `name`.
+    fn compile(&self, code: &[u8], name: &str, environment: Table) -> Result<mlua::Function, String> {
+        if code.len() > SOURCE_BYTES_MAX {
+            return Err(format!("{name}:1: code is longer than {SOURCE_BYTES_MAX} bytes"));
+        }
+        dstore_lua::begin(self.state.bytes_max, report_compiling);
         let chunk = self.lua.load(code).set_name(format!("@{name}")).set_mode(ChunkMode::Text);
-        chunk.set_environment(environment.clone()).into_function().map_err(|error| text_of(&error))
+        let chunk = chunk.set_environment(environment).into_function().map_err(|error| text_of(&error))?;
+        dstore_lua::report();
+        if dstore_lua::ended().is_some() {
+            return Err("the script was ended".to_string());
+        }
+        dstore_lua::begin(self.state.bytes_max, report_running);
+        Ok(chunk)
     }
 
     /// The compiled code of a script.
-    fn script(&mut self, script: Script<'_>) -> Result<Code<mlua::Function>, Reply> {
-        if let Some(compiled) = self.scripts.by_sha.get(script.sha) {
-            return Ok(compiled.clone());
+    fn script(&mut self, script: Script<'_>) -> Result<(mlua::Function, Header), Failure> {
+        if let Some(code) = self.scripts.by_sha.get(script.sha) {
+            return Ok((code.chunk.clone(), code.header));
         }
-        let header = Header::of(script.source)?;
-        let function = self
-            .compile(&script.source[header.code_at..], "user_script", &self.environment)
-            .map_err(|why| Reply::error(format!("ERR Error compiling script (new function): {why}")))?;
-        Ok(self.scripts.keep(script, header, function))
+        let header = Header::of(script.source).map_err(Failure)?;
+        let chunk = self
+            .compile(&script.source[header.code_at..], "user_script", self.lua.globals())
+            .map_err(|why| Failure(Reply::error(format!("ERR Error compiling script (new function): {why}"))))?;
+        self.scripts.keep(script, header, chunk.clone());
+        Ok((chunk, header))
+    }
+
+    /// The compiled code of a library.
+    fn library(&mut self, library: Script<'_>) -> Result<mlua::Function, Failure> {
+        if let Some(code) = self.libraries.by_sha.get(library.sha) {
+            return Ok(code.chunk.clone());
+        }
+        let header = LibraryHeader::of(library.source).map_err(Failure)?;
+        let chunk = self
+            .compile(&library.source[header.code_at..], "user_function", self.environment_of_functions.clone())
+            .map_err(|why| Failure(Reply::error(format!("ERR Error compiling function: {why}"))))?;
+        self.libraries.keep(library, Header::default(), chunk.clone());
+        Ok(chunk)
     }
 
     /// Creates the tables KEYS and ARGV.
     fn strings(&self, keys: &[Bytes], args: &[Bytes]) -> mlua::Result<(Table, Table)> {
         const VALUE_BYTES: usize = 64;
-        let bytes = keys.iter().chain(args).map(|text| VALUE_BYTES + text.len()).sum();
+        self.state.spend(START_NS)?;
+        self.state.reserve(&self.lua, keys.iter().chain(args).map(|text| VALUE_BYTES + text.len()).sum())?;
         let array = |texts: &[Bytes]| self.lua.create_sequence_from(texts.iter().map(Text));
-        self.state.make(&self.lua, bytes, || Ok((array(keys)?, array(args)?)))
+        Ok((array(keys)?, array(args)?))
     }
 
     /// Collects the garbage of earlier scripts if there is much. Returns false if too much memory remains in use.
@@ -199,103 +236,83 @@ impl World {
         if self.lua.used_memory() <= self.tidy_bytes_max {
             return true;
         }
+        dstore_lua::begin(self.state.bytes_max, report_running);
         let is_collected = self.begin.call::<()>(()).is_ok() && self.lua.gc_collect().is_ok();
         self.tidy_bytes_max = self.lua.used_memory() + LITTER_BYTES_MAX;
         is_collected && self.lua.used_memory() <= self.state.bytes_max / 2
     }
 
     /// Converts the result of a run to a reply. `name` is the script or function, for errors.
-    fn answer(&self, name: &str, ended: mlua::Result<(bool, Value)>) -> mlua::Result<Reply> {
-        match ended? {
-            (true, value) => match self.state.make(&self.lua, 0, || Ok(Answer::new(&self.state).value(&value, 0)))? {
-                Ok(reply) => Ok(reply),
-                Err(Refusal::Text(why)) => Ok(Reply::error(format!("{why} script: {name}"))),
-                Err(Refusal::Lua(error)) => Err(error),
-            },
-            (false, Value::Table(error)) => Ok(Reply::Error(error_line(&error, Some(name))?)),
-            (false, Value::Error(error)) => Err(*error),
-            (false, _) => Err(mlua::Error::MemoryError("not enough memory".to_string())),
+    fn answer(&self, name: &str, (is_done, value): (bool, Value)) -> Result<Reply, Failure> {
+        if !is_done {
+            let line = error_line(&value, Some(name));
+            self.state.spend(line.len() as u64)?;
+            return Ok(Reply::Error(line));
+        }
+        match Answer::new(&self.state).value(&value, 0) {
+            Ok(reply) => Ok(reply),
+            Err(Refusal::Text(why)) => Ok(Reply::error(format!("{why} script: {name}"))),
+            Err(Refusal::Lua(error)) => Err(error.into()),
         }
     }
 
-    fn run_script(&mut self, script: Script<'_>, keys: &[Bytes], args: &[Bytes]) -> mlua::Result<Reply> {
-        let code = match self.script(script) {
-            Ok(code) => code,
-            Err(refusal) => return Ok(refusal),
-        };
-        self.state.end.set(("@user_script", code.last_line));
+    fn run_script(&mut self, script: Script<'_>, keys: &[Bytes], args: &[Bytes]) -> Result<Reply, Failure> {
+        let (chunk, _) = self.script(script)?;
         let (keys, args) = self.strings(keys, args)?;
-        let ended = self.run.call((code.compiled, keys, args));
-        self.answer(script.sha, ended)
+        self.answer(script.sha, self.run.call((chunk, keys, args))?)
     }
 
-    /// Runs a library's code, which registers its functions.
-    fn load(&mut self, source: Script<'_>) -> mlua::Result<Result<Library, Reply>> {
-        let header = match LibraryHeader::of(source.source) {
-            Ok(header) => header,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
-        let code = &source.source[header.code_at..];
-        let chunk = match self.compile(code, "user_function", &self.environment_of_functions) {
-            Ok(chunk) => chunk,
-            Err(why) => return Ok(Err(Reply::error(format!("ERR Error compiling function: {why}")))),
-        };
-        self.state.end.set(("@user_function", last_line(source.source)));
-        self.state.registered.borrow_mut().clear();
-        let (is_loaded, value): (bool, Value) = self.load_library.call(chunk)?;
-        let registered = std::mem::take(&mut *self.state.registered.borrow_mut());
-        match value {
-            Value::Table(functions) if is_loaded => {
-                if registered.is_empty() {
-                    return Ok(Err(Reply::error("ERR No functions registered")));
-                }
-                self.libraries.keep(source, Header::default(), functions);
+    /// Runs a library's code, which registers its functions. Returns them, and what it has said about them.
+    fn load(&mut self, library: Script<'_>) -> Result<(Table, Vec<Function>), Failure> {
+        let chunk = self.library(library)?;
+        self.state.spend(START_NS)?;
+        dstore_lua::enter(Stage::Library);
+        let loaded = self.load_library.call(chunk);
+        dstore_lua::enter(Stage::Run);
+        let registered = self.state.registered.take();
+        let callbacks = match loaded? {
+            (true, _) if registered.is_empty() => return Err(Failure(Reply::error("ERR No functions registered"))),
+            (true, Value::Table(callbacks)) => callbacks,
+            (_, error) => {
+                let text = [b"ERR Error registering functions: ", &error_line(&error, None)[..]].concat();
+                return Err(Failure(Reply::Error(text.into())));
             }
-            Value::Table(error) => {
-                let text = [b"ERR Error registering functions: ", &error_line(&error, None)?[..]].concat();
-                return Ok(Err(Reply::Error(text.into())));
-            }
-            Value::Error(error) => return Err(*error),
-            _ => return Err(mlua::Error::MemoryError("not enough memory".to_string())),
-        }
-        let mut functions: Vec<Function> = registered
-            .into_iter()
-            .map(|registered| Function {
-                name: registered.name,
-                description: registered.description,
-                flags: registered.flags,
-            })
-            .collect();
+        };
+        self.libraries.set_functions(library.sha, Some(callbacks.clone()));
+        let function = |Registered { name, description, flags }| Function { name, description, flags };
+        Ok((callbacks, registered.into_values().map(function).collect()))
+    }
+
+    fn describe(&mut self, library: Script<'_>) -> Result<Library, Failure> {
+        let name = LibraryHeader::of(library.source).map_err(Failure)?.name;
+        let (_, mut functions) = self.load(library)?;
         functions.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(Ok(Library { name: header.name, functions }))
+        Ok(Library { name, functions })
     }
 
-    fn run_function(&mut self, library: Script<'_>, name: &str, keys: &[Bytes], args: &[Bytes]) -> mlua::Result<Reply> {
-        if !self.libraries.by_sha.contains_key(library.sha)
-            && let Err(refusal) = self.load(library)?
-        {
-            return Ok(refusal);
-        }
-        let callback = match self.libraries.by_sha.get(library.sha) {
-            Some(code) => {
-                self.state.end.set(("@user_function", code.last_line));
-                code.compiled.raw_get::<Value>(name.to_ascii_lowercase())?
-            }
-            None => Value::Nil,
+    fn run_function(
+        &mut self,
+        library: Script<'_>,
+        name: &str,
+        keys: &[Bytes],
+        args: &[Bytes],
+    ) -> Result<Reply, Failure> {
+        let callbacks = match self.libraries.by_sha.get(library.sha).and_then(|code| code.functions.clone()) {
+            Some(callbacks) => callbacks,
+            None => self.load(library)?.0,
         };
+        let callback = callbacks.raw_get::<Value>(name.to_ascii_lowercase())?;
         if callback.is_nil() {
             return Ok(Reply::error("ERR Function not found"));
         }
         let (keys, args) = self.strings(keys, args)?;
         let ended = self.run_function.call((callback, keys, args));
-        self.answer(name, ended)
+        // Other threads and nodes do not have the change, and this run may be dropped. So the next call loads the library again.
+        if dstore_lua::has_changed_library() {
+            self.libraries.set_functions(library.sha, None);
+        }
+        self.answer(name, ended?)
     }
-}
-
-/// Number of the last line that is not blank.
-fn last_line(source: &[u8]) -> usize {
-    let end = source.iter().rposition(|byte| !byte.is_ascii_whitespace()).unwrap_or(0);
-    1 + source[..end].iter().filter(|byte| **byte == b'\n').count()
 }
 
 /// The text of an error, without the additions of the Lua bindings.
@@ -308,8 +325,8 @@ fn text_of(error: &mlua::Error) -> String {
 }
 
 /// Formats an error with the name of the script and the position.
-fn error_line(error: &Table, name: Option<&str>) -> mlua::Result<Bytes> {
-    let field = |name: &str| match error.raw_get::<Value>(name) {
+fn error_line(error: &Value, name: Option<&str>) -> Bytes {
+    let field = |name: &str| match error.as_table()?.raw_get::<Value>(name) {
         Ok(Value::String(text)) => Some(text.as_bytes().to_vec()),
         Ok(Value::Integer(line)) => Some(line.to_string().into_bytes()),
         _ => None,
@@ -322,7 +339,7 @@ fn error_line(error: &Table, name: Option<&str>) -> mlua::Result<Bytes> {
         }
     }
     line.iter_mut().filter(|byte| matches!(byte, b'\r' | b'\n')).for_each(|byte| *byte = b' ');
-    Ok(line.into())
+    line.into()
 }
 
 impl Interpreter {
@@ -339,44 +356,54 @@ impl Interpreter {
         }
     }
 
-    /// Runs an operation for a host, then checks the state of the interpreter.
+    /// Runs an operation on a script or library for a host.
+    ///
+    /// Earlier scripts have left code and garbage, which must not make this one fail. So it gets a second try in a new interpreter if the
+    /// memory runs out.
     fn using<R>(
         &mut self,
+        script: Script<'_>,
         host: &mut dyn Host,
-        seed: u64,
-        using: impl FnOnce(&mut World) -> mlua::Result<R>,
-        failed: impl FnOnce(Reply) -> R,
-    ) -> Result<R, Halt> {
-        let world = self.world();
-        world.state.begin(seed, world.lua.used_memory());
-        let done = lend(host, || using(world));
-        let is_halted = world.state.is_halted.get();
-        // The next script must start with most of the memory free, and in a state that no failure has affected.
-        if !world.tidy() || (done.is_err() && !is_halted) {
-            self.world = None;
+        operation: impl Fn(&mut World, Script<'_>) -> Result<R, Failure>,
+    ) -> Result<Result<R, Reply>, Halt> {
+        let mut done = self.attempt(host, |world| operation(world, script));
+        if matches!(done, Err(End::OutOfMemory)) {
+            let kept = self.world.take().and_then(|mut world| {
+                let code = world.scripts.by_sha.remove(script.sha).or(world.libraries.by_sha.remove(script.sha));
+                code.map(|code| code.source)
+            });
+            let script = Script { source: kept.as_deref().unwrap_or(script.source), ..script };
+            host.spend(WORLD_NS)?;
+            host.restart();
+            done = self.attempt(host, |world| operation(world, script));
         }
-        if is_halted {
-            return Err(Halt);
+        // The next script must start with most of the memory free.
+        self.world.take_if(|world| matches!(done, Err(End::OutOfMemory)) || !world.tidy());
+        match done {
+            Ok(done) => Ok(done.map_err(|Failure(reply)| reply)),
+            Err(End::OutOfMemory) => Ok(Err(Reply::error("ERR Error running script: not enough memory"))),
+            Err(End::Halted) => Err(Halt),
         }
-        Ok(done.unwrap_or_else(|error| failed(Reply::error(format!("ERR Error running script: {}", text_of(&error))))))
     }
 
-    fn world(&mut self) -> &mut World {
-        let fresh = || World::new(&self.limits).expect("an interpreter has room for its own beginnings");
-        self.world.get_or_insert_with(fresh)
+    fn attempt<R>(&mut self, host: &mut dyn Host, operation: impl FnOnce(&mut World) -> R) -> Result<R, End> {
+        let fresh = || World::new(&self.limits).expect("the prelude runs");
+        let world = self.world.get_or_insert_with(fresh);
+        world.state.begin();
+        dstore_lua::begin(self.limits.memory_bytes_max, report_running);
+        lend(host, || {
+            let done = operation(world);
+            dstore_lua::report();
+            dstore_lua::ended().map_or(Ok(done), Err)
+        })
     }
 
-    /// Compiles a script.
+    /// Compiles a script. Returns its header, or Redis's error reply.
     ///
     /// # Errors
-    /// Redis's error reply for a script that cannot be compiled.
-    pub fn compile(&mut self, script: Script<'_>) -> Result<Header, Reply> {
-        let world = self.world();
-        let compiled = world.script(script);
-        if !world.tidy() {
-            self.world = None;
-        }
-        compiled.map(|code| code.header)
+    /// If the host ended the compilation.
+    pub fn compile(&mut self, script: Script<'_>, host: &mut dyn Host) -> Result<Result<Header, Reply>, Halt> {
+        self.using(script, host, |world, script| Ok(world.script(script)?.1))
     }
 
     /// The header of a script, if it is already compiled. Its source is then not needed to run it.
@@ -389,18 +416,18 @@ impl Interpreter {
         self.world.as_ref().is_some_and(|world| world.libraries.by_sha.contains_key(sha))
     }
 
-    /// Runs a script. The same `seed` produces the same random numbers.
+    /// Runs a script.
     ///
     /// # Errors
     /// If the host ended the script.
     pub fn run(
         &mut self,
         script: Script<'_>,
-        seed: u64,
         (keys, args): (&[Bytes], &[Bytes]),
         host: &mut dyn Host,
     ) -> Result<Reply, Halt> {
-        self.using(host, seed, |world| world.run_script(script, keys, args), |error| error)
+        let done = self.using(script, host, |world, script| world.run_script(script, keys, args))?;
+        Ok(done.unwrap_or_else(|error| error))
     }
 
     /// Loads a library by running its code, which registers the functions.
@@ -408,7 +435,7 @@ impl Interpreter {
     /// # Errors
     /// If the host ended the script.
     pub fn load_library(&mut self, library: Script<'_>, host: &mut dyn Host) -> Result<Result<Library, Reply>, Halt> {
-        self.using(host, 0, |world| world.load(library), Err)
+        self.using(library, host, World::describe)
     }
 
     /// Runs a function of a library.
@@ -418,11 +445,11 @@ impl Interpreter {
     pub fn run_function(
         &mut self,
         (library, function): (Script<'_>, &str),
-        seed: u64,
         (keys, args): (&[Bytes], &[Bytes]),
         host: &mut dyn Host,
     ) -> Result<Reply, Halt> {
-        self.using(host, seed, |world| world.run_function(library, function, keys, args), |error| error)
+        let done = self.using(library, host, |world, library| world.run_function(library, function, keys, args))?;
+        Ok(done.unwrap_or_else(|error| error))
     }
 }
 

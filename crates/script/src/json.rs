@@ -5,7 +5,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 use crate::json_config::JsonConfig;
 use crate::natives::{Answer, Natives, number, one, text};
 use crate::refusal::Refusal;
-use crate::reply::general;
+use crate::reply::{general, general_ns};
 use crate::state::State;
 
 /// Maximum nesting, whatever a script sets: each level uses native stack.
@@ -45,6 +45,7 @@ impl Encoder<'_> {
         if !number.is_finite() && !self.config.encode_invalid {
             return Err(cannot(value, "must not be NaN or Inf"));
         }
+        self.state.spend(general_ns(number))?;
         self.out.extend_from_slice(general(number, self.config.precision as usize).as_bytes());
         Ok(())
     }
@@ -412,13 +413,14 @@ fn encode(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     let [value] = args else { return Err(Refusal::argument(1, "encode", "expected 1 argument")) };
     let mut encoder = Encoder { config: state.json.get(), state, out: Vec::new() };
     encoder.value(value, 0)?;
-    Ok(one(Value::String(lua.create_string(&encoder.out)?)))
+    Ok(one(state.string(lua, &encoder.out)?))
 }
 
 fn decode(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     let [value] = args else { return Err(Refusal::argument(1, "decode", "expected 1 argument")) };
     let text = text(lua, Some(value), 1, "decode")?;
     let text = &text.as_bytes()[..];
+    state.spend(text.len() as u64 * 2)?;
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }

@@ -114,17 +114,11 @@ fn pack_table(state: &State, table: &Table, depth: usize, out: &mut Vec<u8>) -> 
         return Ok(());
     }
     pack_len(items, (0x80, 0xde, 0xdf), out);
-    // Names are in a fixed order, so that equal tables give equal bytes: the interpreter's own order differs from start to start. The
-    // tests of Redis expect that the last one comes first.
-    let mut packed = Vec::with_capacity(items);
     for pair in table.pairs::<Value, Value>() {
-        let ((key, value), mut bytes) = (pair?, Vec::new());
-        pack_value(state, &key, depth + 1, &mut bytes)?;
-        pack_value(state, &value, depth + 1, &mut bytes)?;
-        packed.push((key.as_string().map(|name| name.as_bytes().to_vec()), bytes));
+        let (key, value) = pair?;
+        pack_value(state, &key, depth + 1, out)?;
+        pack_value(state, &value, depth + 1, out)?;
     }
-    packed.sort_by(|(a, _), (b, _)| if a.is_some() && b.is_some() { b.cmp(a) } else { a.is_some().cmp(&b.is_some()) });
-    packed.iter().for_each(|(_, bytes)| out.extend_from_slice(bytes));
     Ok(())
 }
 
@@ -247,7 +241,7 @@ pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
         for value in args {
             pack_value(state, value, 0, &mut out)?;
         }
-        Ok(one(Value::String(lua.create_string(out)?)))
+        Ok(one(state.string(lua, &out)?))
     })?;
     natives.add("msg_unpack", |lua, state, args| unpack(lua, state, args, None, 0.0))?;
     natives.add("msg_unpack_one", |lua, state, args| {

@@ -13,6 +13,9 @@ use crate::state::State;
 /// Maximum number of values returned at once: the interpreter's stack has room for a few thousand.
 pub(crate) const VALUES_MAX: usize = 7000;
 
+/// The work of calling a native function. Each counts the strings that it reads by itself: some read only a part.
+const CALL_NS: u64 = 100;
+
 /// What a native function returns.
 pub(crate) type Answer = Result<MultiValue, Refusal>;
 
@@ -33,30 +36,26 @@ impl Natives<'_> {
         let state = self.state.clone();
         let function = self.lua.create_function(move |lua, args: MultiValue| {
             let args = args.into_vec();
-            state.spend(reading_ns(&args))?;
+            state.spend(CALL_NS)?;
             // These functions get arbitrary input from scripts. A bug in one of them must not crash the node, nor the
             // next node that runs the script.
             let answer = catch_unwind(AssertUnwindSafe(|| function(lua, &state, &args)));
             match answer.unwrap_or_else(|_| Err("internal error".into())) {
                 Ok(mut values) => {
-                    state.spend(reading_ns(&*values))?;
                     values.push_front(Value::Boolean(true));
                     Ok(values)
                 }
                 Err(Refusal::Text(why)) => {
                     Ok(MultiValue::from_iter([Value::Boolean(false), Value::String(lua.create_string(why)?)]))
                 }
-                Err(Refusal::Lua(error)) => Err(error),
+                Err(Refusal::Lua(error)) => Ok(MultiValue::from_iter([
+                    Value::Boolean(false),
+                    Value::String(lua.create_string(error.to_string())?),
+                ])),
             }
         })?;
         self.table.raw_set(name, function)
     }
-}
-
-/// Estimated time to read all strings among these values once.
-fn reading_ns<'a>(values: impl IntoIterator<Item = &'a Value>) -> u64 {
-    let bytes = values.into_iter().map(|value| if let Value::String(text) = value { text.as_bytes().len() } else { 0 });
-    bytes.sum::<usize>() as u64
 }
 
 /// Returns a single value.
@@ -80,7 +79,9 @@ pub(crate) fn number(value: Option<&Value>) -> Option<f64> {
     match value? {
         Value::Integer(number) => Some(*number as f64),
         Value::Number(number) => Some(*number),
-        Value::String(text) => std::str::from_utf8(&text.as_bytes()).ok()?.trim().parse().ok(),
+        Value::String(text) if dstore_lua::spend(text.as_bytes().len() as u64) => {
+            std::str::from_utf8(&text.as_bytes()).ok()?.trim().parse().ok()
+        }
         _ => None,
     }
 }

@@ -124,6 +124,7 @@ fn integer(number: f64, len: usize) -> Vec<u8> {
 fn pack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     let pattern = text(lua, args.first(), 1, "pack")?;
     let pattern = &pattern.as_bytes()[..];
+    state.spend(pattern.len() as u64 * 4)?;
     let mut format = format(pattern, "pack");
     let (mut out, mut at) = (Vec::new(), 1);
     while let Some((item, padding)) = format.next(out.len())? {
@@ -150,13 +151,14 @@ fn pack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
                 let len = if let Item::Characters(len @ 1..) = item { len } else { text.len() };
                 state.bounded(out.len() + text.len())?;
                 let text = text.get(..len).ok_or_else(|| Refusal::argument(at + 1, "pack", "string too short"))?;
+                state.spend(len as u64 / 4)?;
                 out.extend_from_slice(text);
                 out.extend((item == Item::Terminated).then_some(0));
             }
             Item::Padding => unreachable!("went on above"),
         }
     }
-    Ok(one(Value::String(lua.create_string(out)?)))
+    Ok(one(state.string(lua, &out)?))
 }
 
 /// Decodes a little-endian integer. Bits beyond 64 are ignored.
@@ -171,6 +173,7 @@ fn integer_in(bytes: &[u8], is_signed: bool) -> f64 {
 fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     let pattern = text(lua, args.first(), 1, "unpack")?;
     let pattern = &pattern.as_bytes()[..];
+    state.spend(pattern.len() as u64 * 4)?;
     let data = text(lua, args.get(1), 2, "unpack")?;
     let data = &data.as_bytes()[..];
     let start = number(args.get(2)).unwrap_or(1.0);
@@ -211,6 +214,7 @@ fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
             Item::Terminated => {
                 let rest = data.get(here..).ok_or_else(too_short)?;
                 let len = rest.iter().position(|byte| *byte == 0);
+                state.spend(len.unwrap_or(rest.len()) as u64)?;
                 let len = len.ok_or_else(|| Refusal::argument(2, "unpack", "unfinished string in data"))?;
                 let text = Value::String(lua.create_string(take(len)?)?);
                 take(1)?;
@@ -239,9 +243,10 @@ fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     Ok(values)
 }
 
-fn size(lua: &Lua, _: &State, args: &[Value]) -> Answer {
+fn size(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     let pattern = text(lua, args.first(), 1, "size")?;
     let pattern = &pattern.as_bytes()[..];
+    state.spend(pattern.len() as u64 * 4)?;
     let mut format = format(pattern, "size");
     let mut total = 0usize;
     while let Some((item, padding)) = format.next(total)? {

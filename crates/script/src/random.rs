@@ -1,4 +1,4 @@
-//! The random numbers of scripts: every script gets the same sequence, as in Redis, so that it is deterministic.
+//! The random numbers of scripts: after `math.randomseed`, the same sequence as in Redis.
 
 /// The 48-bit generator of `lrand48`.
 #[derive(Clone, Copy, Debug)]
@@ -13,6 +13,11 @@ impl Random {
     /// Seeds the generator like `srand48`.
     pub(crate) fn new(seed: i32) -> Random {
         Random { state: u64::from(seed.cast_unsigned()) << 16 | 0x330e }
+    }
+
+    /// Seeds all 48 bits, for a script that gives no seed.
+    pub(crate) fn of_host(seed: u64) -> Random {
+        Random { state: Random::new(0).state ^ seed }
     }
 
     /// The next number in the range from 0 up to 1 (exclusive).

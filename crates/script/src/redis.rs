@@ -1,29 +1,40 @@
 //! `redis`: runs commands, logs, and registers the functions of libraries.
 
 use bytes::Bytes;
+use dstore_lua::{Argument, End, Plain, Shortcut, shortcut};
 use dstore_resp::Reply;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, MultiValue, Value};
 
 use crate::header::{BAD_NAME, Flags, is_name};
-use crate::host::{Halt, LogLevel, with_host};
+use crate::host::{LogLevel, with_host};
 use crate::natives::{Answer, Natives, number, one};
 use crate::refusal::Refusal;
-use crate::reply::{error_table, error_text, number_text, to_lua};
+use crate::reply::{error_table, error_text, general_ns, number_text, to_lua};
 use crate::source::sha1_hex;
-use crate::state::{Registered, State};
+use crate::state::{RUNNING, Registered, State, end};
 
 /// Converts the arguments of a command.
-fn request(state: &State, args: impl Iterator<Item = mlua::Result<Value>>) -> Result<Vec<Bytes>, &'static str> {
+fn request<'a>(state: &State, args: impl ExactSizeIterator<Item = Argument<'a>>) -> Result<Vec<Bytes>, &'static str> {
+    let spend = |ns| state.spend(ns).map_err(|_| "ERR the script was ended");
     let mut bytes_left = state.bytes_max;
-    let mut request = Vec::with_capacity(args.size_hint().0);
+    let mut request = Vec::with_capacity(args.len());
     for arg in args {
-        let word = match arg.unwrap_or(Value::Nil) {
-            // A script can hold one long string and pass it many times.
-            Value::String(text) if text.as_bytes().len() > bytes_left => return Err("ERR the command is too long"),
-            Value::String(text) => Bytes::copy_from_slice(&text.as_bytes()),
-            Value::Integer(number) => Bytes::from(number.to_string()),
-            Value::Number(number) => Bytes::from(number_text(number)),
-            _ => return Err("ERR Lua redis lib command arguments must be strings or integers"),
+        let word = match arg {
+            Argument::Text(text) => {
+                // A script can hold one long string and pass it many times.
+                if text.len() > bytes_left {
+                    return Err("ERR the command is too long");
+                }
+                spend(text.len() as u64 / 8)?;
+                Bytes::copy_from_slice(text)
+            }
+            Argument::Number(number) => {
+                spend(general_ns(number))?;
+                let is_integer = number.fract() == 0.0 && number.abs() < i64::MAX as f64;
+                let text = if is_integer { (number as i64).to_string() } else { number_text(number) };
+                Bytes::copy_from_slice(text.as_bytes())
+            }
+            Argument::Other => return Err("ERR Lua redis lib command arguments must be strings or integers"),
         };
         bytes_left = bytes_left.saturating_sub(word.len());
         request.push(word);
@@ -34,35 +45,49 @@ fn request(state: &State, args: impl Iterator<Item = mlua::Result<Value>>) -> Re
     Ok(request)
 }
 
-/// Registers the function behind `redis.call`. It returns whether the command failed, and the reply.
-fn commands(natives: &Natives<'_>) -> mlua::Result<()> {
-    let state = natives.state.clone();
-    let with_values =
-        natives.lua.create_function(move |lua, args: MultiValue| call(lua, &state, args.into_iter().map(Ok)))?;
-    natives.table.raw_set("call", with_values)?;
-    let state = natives.state.clone();
-    let with_table = natives.lua.create_function(move |lua, (count, args): (usize, Table)| {
-        call(lua, &state, (1..=count).map(|at| args.raw_get(at)))
-    })?;
-    natives.table.raw_set("call_with", with_table)
+/// Longer strings take the way that makes room for them first.
+const PLAIN_BYTES_MAX: usize = 16 << 10;
+
+/// Runs a command, and returns its reply if that is plain.
+struct Command;
+
+impl Shortcut for Command {
+    fn call<'a>(arguments: impl ExactSizeIterator<Item = Argument<'a>>, give: impl FnOnce(Plain<'_>)) {
+        RUNNING.with_borrow(|state| {
+            let reply = match request(state, arguments) {
+                Ok(request) => with_host(|host| host.call(request)).and_then(Result::ok),
+                Err(why) => Some(Reply::error(why)),
+            };
+            match &reply {
+                Some(Reply::Integer(number)) => give(Plain::Number(*number as f64)),
+                Some(Reply::Bulk(text)) if text.len() <= PLAIN_BYTES_MAX => give(Plain::Text(text)),
+                Some(Reply::Simple(text)) => give(Plain::Status(text.as_bytes())),
+                Some(Reply::Null) if !state.resp3.get() => give(Plain::False),
+                _ => *state.reply.borrow_mut() = reply,
+            }
+        });
+    }
 }
 
-/// Runs a command. Returns whether it failed, and its reply.
-fn call(lua: &Lua, state: &State, args: impl Iterator<Item = mlua::Result<Value>>) -> mlua::Result<(bool, Value)> {
-    let failed = |text: &str| Ok((true, Value::Table(error_table(lua, text.as_bytes())?)));
-    let request = match request(state, args) {
-        Ok(request) => request,
-        Err(why) => return failed(why),
-    };
-    match with_host(|host| host.call(request)) {
-        None => failed("ERR redis.call/pcall can only be called inside a script invocation"),
-        Some(Err(Halt)) => Err(state.halt()),
-        Some(Ok(answer)) => {
-            let is_error = matches!(answer, Reply::Error(_));
-            let value = state.make(lua, answer.bytes_len(), || to_lua(lua, answer, state.resp3.get()))?;
-            Ok((is_error, value))
-        }
+/// Converts the reply that [`Command`] has left. Returns whether it is an error, too. There is none if the host has ended the script.
+fn finish(lua: &Lua, state: &State) -> mlua::Result<(bool, Value)> {
+    let reply = state.reply.take().ok_or_else(|| end(End::Halted))?;
+    state.reserve(lua, reply.bytes_len())?;
+    Ok((matches!(reply, Reply::Error(_)), to_lua(lua, reply, state.resp3.get())?))
+}
+
+/// Registers the parts of `redis.call`, and of `redis.pcall`, which returns an error instead of raising it.
+fn commands(natives: &Natives<'_>) -> mlua::Result<()> {
+    for (name, raises) in [("finish_call", true), ("finish_pcall", false)] {
+        let state = natives.state.clone();
+        let function = natives.lua.create_function(move |lua, ()| {
+            let failed = |error| Ok((true, Value::Table(error_table(lua, format!("ERR {error}").as_bytes())?)));
+            let finished: mlua::Result<_> = finish(lua, &state).or_else(failed);
+            finished.map(|(is_error, reply)| (!(is_error && raises), reply))
+        })?;
+        natives.table.raw_set(name, function)?;
     }
+    natives.table.raw_set("command", shortcut::<Command>(natives.lua)?)
 }
 
 /// Maximum length of a log line, as in Redis; longer lines are cut.
@@ -102,24 +127,20 @@ fn log(lua: &Lua, args: &[Value]) -> Answer {
 pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
     commands(natives)?;
     for (name, field) in [("error_reply", "err"), ("status_reply", "ok")] {
-        let function = natives.lua.create_function(move |lua, args: MultiValue| {
-            let text = match args.into_iter().collect::<Vec<_>>().as_slice() {
-                [Value::String(text)] => text.as_bytes().to_vec(),
-                _ => return error_table(lua, b"ERR wrong number or type of arguments"),
+        natives.add(name, move |lua, state, args| {
+            let [Value::String(text)] = args else {
+                return Ok(one(Value::Table(error_table(lua, b"ERR wrong number or type of arguments")?)));
             };
-            if field == "err" {
-                return error_table(lua, &error_text(&text));
-            }
-            let table = lua.create_table()?;
-            table.raw_set(field, lua.create_string(text)?)?;
-            Ok(table)
+            state.spend(text.as_bytes().len() as u64 / 4)?;
+            let text = if field == "err" { state.string(lua, &error_text(&text.as_bytes()))? } else { args[0].clone() };
+            Ok(one(Value::Table(lua.create_table_from([(field, text)])?)))
         })?;
-        natives.table.raw_set(name, function)?;
     }
-    natives.add("sha1hex", |lua, _, args| {
+    natives.add("sha1hex", |lua, state, args| {
         let [value] = args else { return Err("wrong number of arguments".into()) };
-        let bytes = lua.coerce_string(value.clone())?.map(|text| text.as_bytes().to_vec()).unwrap_or_default();
-        Ok(one(Value::String(lua.create_string(sha1_hex(&bytes))?)))
+        let text = lua.coerce_string(value.clone())?.map_or_else(|| lua.create_string(""), Ok)?;
+        state.spend(500 + text.as_bytes().len() as u64)?;
+        Ok(one(Value::String(lua.create_string(sha1_hex(&text.as_bytes()))?)))
     })?;
     natives.add("log", |lua, _, args| log(lua, args))?;
     natives.add("setresp", |_, state, args| {
@@ -135,7 +156,12 @@ pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
         if args.is_empty() {
             return Err("Please specify at least one argument for this redis.acl_check_cmd() call".into());
         }
-        let request = request(state, args.iter().cloned().map(Ok));
+        let texts: Vec<_> = args.iter().map(|arg| arg.as_string().map(|text| text.as_bytes())).collect();
+        let arguments = args.iter().zip(&texts).map(|(arg, text)| match text {
+            Some(text) => Argument::Text(text),
+            None => number(Some(arg)).map_or(Argument::Other, Argument::Number),
+        });
+        let request = request(state, arguments);
         let request = request.map_err(|why| Refusal::Text(why.trim_start_matches("ERR ").to_owned()))?;
         match with_host(|host| host.may_call(&request)) {
             Some(None) => Err("Invalid command passed to redis.acl_check_cmd()".into()),
@@ -144,6 +170,9 @@ pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
     })?;
     natives.add("register", register)
 }
+
+/// The price of a byte of a function's name or description.
+const KEPT_BYTE_NS: u64 = 32;
 
 /// `redis.register_function`, with its arguments in a table. Returns the name of the function.
 fn register(lua: &Lua, state: &State, args: &[Value]) -> Answer {
@@ -155,7 +184,11 @@ fn register(lua: &Lua, state: &State, args: &[Value]) -> Answer {
         );
     };
     let text = |value: Value, name: &str| match lua.coerce_string(value)? {
-        Some(text) => Ok(text.to_string_lossy()),
+        Some(text) => {
+            // The copy is outside the interpreter's limit of memory. Its price bounds it.
+            state.spend(text.as_bytes().len() as u64 * KEPT_BYTE_NS)?;
+            Ok(text.to_string_lossy())
+        }
         None => Err(Refusal::Text(format!("{name} argument given to redis.register_function must be a string"))),
     };
     let (mut name, mut description, mut flags, mut has_callback) = (None, None, Flags::default(), false);
@@ -173,6 +206,7 @@ fn register(lua: &Lua, state: &State, args: &[Value]) -> Answer {
             }
             (b"flags", Value::Table(names)) => {
                 for flag in names.sequence_values::<Value>() {
+                    state.spend(50)?;
                     match flag? {
                         Value::String(name) if flags.set(&name.as_bytes()) => {}
                         _ => return Err("unknown flag given".into()),
@@ -195,10 +229,11 @@ fn register(lua: &Lua, state: &State, args: &[Value]) -> Answer {
         return Err(BAD_NAME.into());
     }
     let mut registered = state.registered.borrow_mut();
-    if registered.iter().any(|known| known.name.eq_ignore_ascii_case(&name)) {
+    let key = name.to_ascii_lowercase();
+    if registered.contains_key(&key) {
         return Err("Function already exists in the library".into());
     }
-    let found_by = lua.create_string(name.to_ascii_lowercase())?;
-    registered.push(Registered { name, description, flags });
+    let found_by = lua.create_string(&key)?;
+    registered.insert(key, Registered { name, description, flags });
     Ok(one(Value::String(found_by)))
 }

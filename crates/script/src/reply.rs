@@ -10,6 +10,11 @@ use crate::state::State;
 /// Maximum nesting of a reply. As in Redis, deeper values are cut off.
 const DEPTH_MAX: usize = 100;
 
+/// The work of [`general`].
+pub(crate) fn general_ns(number: f64) -> u64 {
+    if number.fract() == 0.0 && number.abs() < 1e14 { 30 } else { 400 }
+}
+
 /// Formats a number like C's `%.*g`.
 pub(crate) fn general(number: f64, precision: usize) -> String {
     if !number.is_finite() {
@@ -26,6 +31,9 @@ pub(crate) fn general(number: f64, precision: usize) -> String {
         return if number.is_sign_negative() { "-0" } else { "0" }.to_string();
     }
     let precision = precision.max(1);
+    if precision >= 14 && number.fract() == 0.0 && number.abs() < 1e14 {
+        return (number as i64).to_string();
+    }
     let scientific = format!("{number:.*e}", precision - 1);
     let (digits, exponent) = scientific.split_once('e').expect("that is its form");
     let exponent: i32 = exponent.parse().expect("an exponent is a number");
@@ -159,6 +167,7 @@ impl<'a> Answer<'a> {
     fn text(&mut self, text: &LuaString) -> Result<Bytes, Refusal> {
         let text = text.as_bytes();
         self.take(text.len())?;
+        self.state.spend(text.len() as u64 / 4)?;
         Ok(Bytes::copy_from_slice(&text))
     }
 

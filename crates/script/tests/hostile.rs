@@ -168,9 +168,9 @@ fn functions_see_neither_keys_nor_arguments_of_scripts() {
     let library = Script { sha: "spy", source };
     let mut host = Clocked::new(PATIENCE);
     interpreter.load_library(library, &mut host).expect("nothing ends it").expect("it is a library");
-    let answer = interpreter.run_function((library, "spy"), 0, (&[], &[]), &mut host);
+    let answer = interpreter.run_function((library, "spy"), (&[], &[]), &mut host);
     assert_eq!(answer, Ok(Reply::Bulk("nil".into())));
-    let answer = interpreter.run_function((library, "spy2"), 0, (&[], &[]), &mut host);
+    let answer = interpreter.run_function((library, "spy2"), (&[], &[]), &mut host);
     assert!(matches!(answer, Ok(Reply::Error(_))), "{answer:?}");
 }
 
@@ -222,7 +222,7 @@ fn any_number_of_different_scripts_can_run() {
     for number in 0..20_000 {
         let source = format!("return {number}");
         let script = Script { sha: &dstore_script::sha1_hex(source.as_bytes()), source: source.as_bytes() };
-        let answer = interpreter.run(script, 0, (&[], &[]), &mut Clocked::new(Duration::from_secs(60)));
+        let answer = interpreter.run(script, (&[], &[]), &mut Clocked::new(Duration::from_secs(60)));
         assert_eq!(answer, Ok(Reply::Integer(number)));
     }
 }
@@ -232,9 +232,9 @@ fn keys_larger_than_the_memory_are_refused() {
     let mut interpreter = Interpreter::new(Limits { memory_bytes_max: 8 << 20, ..Limits::default() });
     let large = [bytes::Bytes::from(vec![b'x'; 9 << 20])];
     let script = Script { sha: "a", source: b"return #KEYS[1]" };
-    let answer = interpreter.run(script, 0, (&large, &[]), &mut Clocked::new(PATIENCE));
+    let answer = interpreter.run(script, (&large, &[]), &mut Clocked::new(PATIENCE));
     assert_eq!(answer, Ok(Reply::error("ERR Error running script: not enough memory")));
-    let answer = interpreter.run(script, 0, (&[large[0].slice(..1 << 20)], &[]), &mut Clocked::new(PATIENCE));
+    let answer = interpreter.run(script, (&[large[0].slice(..1 << 20)], &[]), &mut Clocked::new(PATIENCE));
     assert_eq!(answer, Ok(Reply::Integer(1 << 20)));
 }
 
@@ -257,7 +257,7 @@ impl dstore_script::Host for Broken {
 fn a_script_does_not_catch_a_panic_of_the_host() {
     let mut interpreter = Interpreter::new(Limits::default());
     let script = Script { sha: "a", source: b"pcall(redis.call, 'x') return 1" };
-    let ran = std::panic::AssertUnwindSafe(|| interpreter.run(script, 0, (&[], &[]), &mut Broken));
+    let ran = std::panic::AssertUnwindSafe(|| interpreter.run(script, (&[], &[]), &mut Broken));
     let panic = std::panic::catch_unwind(ran).expect_err("the panic goes on");
     assert_eq!(panic.downcast_ref::<&str>(), Some(&"a bug of the host"));
 }

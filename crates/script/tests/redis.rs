@@ -90,7 +90,7 @@ fn scripts_answer_as_in_redis() {
         for line in include_str!("scripts.txt").lines() {
             let source = line.replace('~', "\n");
             let script = Script { sha: &sha1_hex(source.as_bytes()), source: source.as_bytes() };
-            let here = interpreter.run(script, 0, (&GIVEN[..2], &GIVEN[2..]), &mut Echo).expect("nothing ends it");
+            let here = interpreter.run(script, (&GIVEN[..2], &GIVEN[2..]), &mut Echo).expect("nothing ends it");
             let there = redis.ask(&[b"EVAL", source.as_bytes(), b"2", b"k1", b"k2", b"a1"]);
             differences.compare(line, &here, version, &there);
         }
@@ -117,7 +117,7 @@ fn functions_answer_as_in_redis() {
         differences.compare(line, &here, ProtocolVersion::Resp2, &there);
         for name in parts.filter(|_| is_loaded) {
             let here = interpreter
-                .run_function((library, name), 0, (&GIVEN[..2], &GIVEN[2..]), &mut Echo)
+                .run_function((library, name), (&GIVEN[..2], &GIVEN[2..]), &mut Echo)
                 .expect("nothing ends it");
             let there = redis.ask(&[b"FCALL", name.as_bytes(), b"2", b"k1", b"k2", b"a1"]);
             differences.compare(&format!("{name} of {line}"), &here, ProtocolVersion::Resp2, &there);

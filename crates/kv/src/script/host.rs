@@ -1,6 +1,7 @@
 //! The data as a running script sees it: a separate [`Block`].
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_acl::User;
@@ -19,7 +20,16 @@ use crate::view::Metered;
 use crate::waiting::Wait;
 
 /// The cost of a call besides what it reads, in the unit of the meter.
-const CALL_BYTES: u64 = 500;
+const CALL_BYTES: u64 = 200;
+
+/// Compiling a short script is free, so that its cost is the same whether or not this thread knows it.
+const FREE_COMPILING: u64 = 100_000;
+
+/// Compiling counts with this part of its work. It is done once, and a script that the loop cannot compile would never run there.
+const COMPILING_SHARE: u64 = 4;
+
+/// A command is slow if it takes this much longer than its work explains.
+const DELAY_NS_MIN: u64 = 20_000;
 
 /// The host for one run of a script.
 pub(super) struct ScriptHost<'a, 'e> {
@@ -30,6 +40,8 @@ pub(super) struct ScriptHost<'a, 'e> {
     flags: Flags,
     /// Whose rights its commands need; none if everything is allowed.
     user: Option<Arc<User>>,
+    /// The work of the compiler so far.
+    compiled: u64,
     /// Why the script was stopped.
     pub(super) stopped_by: Option<Stop>,
 }
@@ -48,8 +60,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             known.cloned().unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name))))
         };
         let user = evaluation.context.user.map(find);
-        evaluation.context.meter.begin_script();
-        ScriptHost { evaluation, block: Block::new(view), db, flags, user, stopped_by: None }
+        ScriptHost { evaluation, block: Block::new(view), db, flags, user, compiled: 0, stopped_by: None }
     }
 
     /// Stops the script and drops its changes.
@@ -96,6 +107,21 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             return Err(Reply::error(oom));
         }
         Ok(spec)
+    }
+
+    /// Runs a command, and counts its time if it is slow: the meter does not see the deleted records that the engine passes.
+    #[allow(clippy::disallowed_methods, reason = "the time decides on which thread a script runs, never its result")]
+    fn run_timed(&mut self, spec: &'static CommandSpec, args: &[Bytes]) -> Result<Reply, Halt> {
+        let meter = self.evaluation.context.meter;
+        let (began, spent) = (self.evaluation.context.limits.measures_scripts.then(Instant::now), meter.spent());
+        let reply = self.run(spec, args)?;
+        let delay_ns = began.map_or(0, |began| began.elapsed().as_nanos() as u64).saturating_sub(meter.spent() - spent);
+        if delay_ns >= DELAY_NS_MIN
+            && let Err(error) = meter.count_delay(delay_ns)
+        {
+            return self.stop(Stop::View(error));
+        }
+        Ok(reply)
     }
 
     /// Runs an admitted command.
@@ -174,7 +200,7 @@ impl Host for ScriptHost<'_, '_> {
         if self.evaluation.context.limits.shows_calls {
             self.evaluation.context.meter.note_script(|calls| calls.show(self.db, &args));
         }
-        let reply = self.run(spec, &args)?;
+        let reply = self.run_timed(spec, &args)?;
         let error = if let Reply::Error(error) = &reply { Some(error) } else { None };
         self.evaluation.context.meter.note_script(|calls| calls.note(spec, error));
         Ok(reply)
@@ -189,8 +215,17 @@ impl Host for ScriptHost<'_, '_> {
         self.evaluation.context.meter.spend(ns).or_else(|error| self.stop(Stop::View(error)))
     }
 
-    fn measures_time(&self) -> bool {
-        self.evaluation.context.limits.measures_scripts
+    fn spend_compiling(&mut self, ns: u64) -> Result<(), Halt> {
+        self.compiled += ns;
+        if self.compiled <= FREE_COMPILING { Ok(()) } else { self.spend(ns / COMPILING_SHARE) }
+    }
+
+    fn random_seed(&mut self) -> u64 {
+        self.evaluation.context.cursors.draw()
+    }
+
+    fn restart(&mut self) {
+        (self.block, self.db) = (Block::new(self.evaluation.view), self.evaluation.context.db);
     }
 
     fn log(&mut self, _: LogLevel, _: &[u8]) {

@@ -3,10 +3,10 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use dstore_rdb::{dump_functions, functions_in};
 use dstore_resp::{CommandId, CommandSpec, Reply, glob_matches_nocase, wrong_subcommand};
-use dstore_script::{Flags, Function, Library, Script, sha1_hex};
+use dstore_script::{Flags, Function, Library, Script};
 use dstore_storage::layout::library::{Table, key};
 
-use super::{check_flush, check_memory, expect_compilation, keys_and_args, run, seed, store, with_interpreter};
+use super::{check_flush, check_memory, keys_and_args, run, sha_of, store, with_interpreter};
 use crate::block::Block;
 use crate::error::{CorruptReason, ViewError};
 use crate::errors;
@@ -107,17 +107,14 @@ pub(crate) fn fcall(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     check_memory(evaluation, found.flags)?;
     let is_compiled = with_interpreter(evaluation.context.limits, |interpreter| interpreter.knows_library(&found.sha));
     let source = if is_compiled { Bytes::new() } else { library_text(evaluation, &found.sha)? };
-    expect_compilation(evaluation, &source)?;
     let library = Script { sha: &found.sha, source: &source };
     let name = String::from_utf8_lossy(&command.args[1]);
-    let seed = seed(evaluation);
-    run(evaluation, found.flags, |interpreter, host| interpreter.run_function((library, &name), seed, given, host))
+    run(evaluation, found.flags, |interpreter, host| interpreter.run_function((library, &name), given, host))
 }
 
 /// Compiles a library to read its functions.
 fn read(evaluation: &mut Evaluation<'_>, source: &[u8]) -> Result<(Library, String), Stop> {
-    let sha = sha1_hex(source);
-    expect_compilation(evaluation, source)?;
+    let sha = sha_of(evaluation, source)?;
     let mut loaded = None;
     let reply = run(evaluation, Flags { no_writes: true, ..Flags::default() }, |interpreter, host| {
         loaded = Some(interpreter.load_library(Script { sha: &sha, source }, host)?);

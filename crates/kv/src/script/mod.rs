@@ -11,7 +11,7 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply, help};
-use dstore_script::{Flags, Header, Interpreter, Limits, Script, compile_ns, sha1_hex};
+use dstore_script::{Flags, Header, Interpreter, Limits, Script, sha1_hex};
 
 use self::host::ScriptHost;
 use crate::context::Mode;
@@ -21,8 +21,7 @@ use crate::number::parse_i64;
 use crate::stop::Stop;
 
 thread_local! {
-    /// Scripts and libraries compiled on this thread. Variables shared by the functions of a library are also here and
-    /// may be lost at any time.
+    /// Scripts and libraries compiled on this thread. It is only a cache: no result depends on it.
     static INTERPRETER: RefCell<Interpreter> = RefCell::new(Interpreter::new(Limits::default()));
 }
 
@@ -45,17 +44,22 @@ fn keys_and_args(args: &[Bytes]) -> Result<(&[Bytes], &[Bytes]), Stop> {
     given.split_at_checked(count).ok_or_else(|| Stop::error("ERR Number of keys can't be greater than number of args"))
 }
 
-/// The seed for a script's random numbers; derived from its position in the log.
-fn seed(evaluation: &Evaluation<'_>) -> u64 {
-    match evaluation.context.mode {
-        Mode::Write { stamp, ordinal } => stamp.as_u64() + ordinal,
-        Mode::Read { applied } => applied.as_u64(),
-    }
+/// The id of a script or library.
+fn sha_of(evaluation: &Evaluation<'_>, source: &[u8]) -> Result<String, Stop> {
+    evaluation.spend(source.len())?;
+    Ok(sha1_hex(source))
 }
 
-/// Compiling cannot be interrupted. If it takes long, the loop leaves it to another thread.
-fn expect_compilation(evaluation: &Evaluation<'_>, source: &[u8]) -> Result<(), Stop> {
-    Ok(evaluation.context.meter.spend(compile_ns(source))?)
+/// Compiles a script, unless this thread has done so before.
+fn compile(evaluation: &mut Evaluation<'_>, script: Script<'_>) -> Result<Header, Stop> {
+    with_interpreter(evaluation.context.limits, |interpreter| {
+        if let Some(header) = interpreter.header(script.sha) {
+            return Ok(header);
+        }
+        let mut host = ScriptHost::new(evaluation, Flags::default());
+        let compiled = interpreter.compile(script, &mut host);
+        compiled.map_err(|_| host.stopped_by.expect("the host knows why it has ended"))?.map_err(Stop::Reply)
+    })
 }
 
 /// Runs code in the interpreter over the data and adopts its changes.
@@ -65,6 +69,7 @@ fn run(
     run: impl FnOnce(&mut Interpreter, &mut ScriptHost<'_, '_>) -> Result<Reply, dstore_script::Halt>,
 ) -> Result<Reply, Stop> {
     let limits = evaluation.context.limits;
+    evaluation.context.meter.begin_script();
     let mut host = ScriptHost::new(evaluation, flags);
     let ended = with_interpreter(limits, |interpreter| run(interpreter, &mut host));
     let ScriptHost { block, stopped_by, .. } = host;
@@ -104,21 +109,16 @@ fn run_script(
     if is_there {
         check_memory(evaluation, flags)?;
     }
-    let seed = seed(evaluation);
-    run(evaluation, flags, |interpreter, host| interpreter.run(script, seed, given, host))
+    run(evaluation, flags, |interpreter, host| interpreter.run(script, given, host))
 }
 
 /// `EVAL script numkeys [key ...] [arg ...]`, and `EVAL_RO`
 pub(crate) fn eval(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let given = keys_and_args(command.args)?;
     let source = &command.args[1];
-    let sha = sha1_hex(source);
+    let sha = sha_of(evaluation, source)?;
     let script = Script { sha: &sha, source };
-    if with_interpreter(evaluation.context.limits, |interpreter| interpreter.header(&sha)).is_none() {
-        expect_compilation(evaluation, source)?;
-    }
-    let header =
-        with_interpreter(evaluation.context.limits, |interpreter| interpreter.compile(script)).map_err(Stop::Reply)?;
+    let header = compile(evaluation, script)?;
     if matches!(evaluation.context.mode, Mode::Write { .. }) {
         store::remember(evaluation, &sha, source)?;
     }
@@ -136,7 +136,6 @@ pub(crate) fn evalsha(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     let mut header = with_interpreter(evaluation.context.limits, |interpreter| interpreter.header(&sha));
     if header.is_none() {
         source = store::text(evaluation, &sha)?.ok_or_else(|| Stop::error(NOT_KNOWN))?;
-        expect_compilation(evaluation, &source)?;
         header = Some(Header::of(&source).map_err(Stop::Reply)?);
     }
     run_script(evaluation, command, (Script { sha: &sha, source: &source }, header.unwrap_or_default()), given)
@@ -145,10 +144,9 @@ pub(crate) fn evalsha(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 /// `SCRIPT LOAD script`
 pub(crate) fn load_script(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let source = &command.args[2];
-    let sha = sha1_hex(source);
+    let sha = sha_of(evaluation, source)?;
     let script = Script { sha: &sha, source };
-    expect_compilation(evaluation, source)?;
-    with_interpreter(evaluation.context.limits, |interpreter| interpreter.compile(script)).map_err(Stop::Reply)?;
+    compile(evaluation, script)?;
     store::keep(evaluation, &sha, source)?;
     Ok(Reply::Bulk(sha.into()))
 }

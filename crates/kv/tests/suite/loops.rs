@@ -36,6 +36,7 @@ fn work(fill: &str, work_off: &str, rounds: usize) -> u64 {
         [Bytes::from("eval"), script.into(), "0".into()]
     };
     let mut store = Store::new(1_000_000);
+    store.limits.measures_scripts = false;
     assert_eq!(store.run(&request(fill)), Reply::Null, "{fill}");
     let (request, meter) = (request(work_off), Meter::new(u64::MAX));
     let mode = Mode::Write { stamp: store.next_stamp(), ordinal: 0 };

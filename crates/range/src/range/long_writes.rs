@@ -53,6 +53,15 @@ const TRIES_MAX: u32 = 8;
 const STAGED_FOR: u32 = 2;
 /// Maximum bytes read. Bounds its memory.
 const READ_BYTES_MAX: u64 = 2 << 30;
+/// Maximum work of a script: what Redis does in a few seconds. Other long writes wait that long for one that never ends.
+const SCRIPT_WORK_MAX: u64 = 8 << 30;
+
+/// The limit of the meter.
+fn work_max(work: &Work) -> u64 {
+    let loads = |id| matches!(id, CommandId::FunctionLoad | CommandId::FunctionRestore);
+    let only_loads = work.commands().iter().all(|command| loads(command.spec.id));
+    if work.runs_script() && !only_loads { SCRIPT_WORK_MAX } else { READ_BYTES_MAX }
+}
 
 impl<E: Engine> Range<E> {
     /// Queues the first piece of a batch as a long write.
@@ -140,7 +149,8 @@ impl<E: Engine> Range<E> {
         let data = self.engine.freeze(Caching::Keep);
         let mut cursors = self.cursors.branch(&batch.items[0].work.cursors());
         Reading::new(range, token, move || {
-            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= READ_BYTES_MAX;
+            let most = work_max(&batch.items[0].work);
+            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
             let may_hold = |bytes| claim.hold(bytes);
             let meter = Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&may_hold);
             let view = OverlayView { range, engine: &*data, overlay: None, patience: Patience::Waits };

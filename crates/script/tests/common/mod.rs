@@ -66,7 +66,7 @@ pub(crate) fn run(interpreter: &mut Interpreter, source: impl AsRef<[u8]>, host:
     let source = source.as_ref();
     let script = Script { sha: &sha1_hex(source), source };
     let given = [&b"k1"[..], b"k2", b"a1"].map(Bytes::from_static);
-    let answer = interpreter.run(script, 0, (&given[..2], &given[2..]), host);
+    let answer = interpreter.run(script, (&given[..2], &given[2..]), host);
     host.hear();
     answer
 }
