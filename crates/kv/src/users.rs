@@ -12,7 +12,6 @@ use dstore_resp::{CommandSpec, Reply};
 use dstore_storage::Direction;
 use dstore_storage::layout::library::{self, Table, key, span};
 
-use crate::context::Limits;
 use crate::error::ViewError;
 use crate::view::View;
 
@@ -27,12 +26,12 @@ pub(crate) fn changes(view: &dyn View) -> Result<u64, ViewError> {
 #[cold]
 pub(crate) fn refusal(
     view: &dyn View,
-    limits: &Limits,
+    known: &Users,
     name: &[u8],
     (spec, args): (&CommandSpec, &[Bytes]),
 ) -> Result<Option<Reply>, ViewError> {
     let checked = match view.get(&key(Table::Users, name))? {
-        Some(record) => match limits.shared.users.get(name).filter(|user| user.record()[..] == record[..]) {
+        Some(record) => match known.get(name).filter(|user| user.record()[..] == record[..]) {
             Some(user) => user.check(spec, args),
             None => User::from_record(Bytes::copy_from_slice(name), &record).check(spec, args),
         },
