@@ -324,6 +324,7 @@ fn files_that_are_cut_short_or_missing_are_refused() {
     };
     assert!(missing(&names[1]).contains("none between"), "{}", missing(&names[1]));
     assert!(missing(&names[0]).contains("only"), "{}", missing(&names[0]));
+    names.iter().for_each(|name| assert!(missing(name).contains(name), "{}", missing(name)));
     let all_gone = disk.fork();
     names.iter().for_each(|name| all_gone.lose_file(name));
     assert!(open(&all_gone).unwrap_err().to_string().contains("the log itself is gone"));

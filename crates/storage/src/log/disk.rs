@@ -12,6 +12,9 @@ use rustix::fs::{FallocateFlags, fallocate};
 /// all blocks of its piece.
 const ZEROS_BYTES: usize = 64 << 10;
 
+/// A new file leaves this much free, since other writers fail on a disk without any space.
+const LEFT_FREE_BYTES: u64 = 2 << 20;
+
 /// A directory of files. Names contain no path.
 pub trait Disk: Send + Sync {
     /// The names of all files, in any order.
@@ -118,7 +121,16 @@ impl Disk for Directory {
     }
 
     fn create(&self, name: &str, bytes: u32) -> io::Result<Box<dyn DiskFile>> {
+        // Checked first: a reservation that fails can take all free space until its file is removed.
+        let figures = rustix::fs::fstatvfs(&self.handle).ok().filter(|figures| figures.f_blocks > 0);
+        let free = figures.map_or(u64::MAX, |figures| figures.f_bavail.saturating_mul(figures.f_frsize));
+        if bytes > 0 && free < u64::from(bytes) + LEFT_FREE_BYTES {
+            return Err(rustix::io::Errno::NOSPC.into());
+        }
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(self.path(name))?;
+        if bytes == 0 {
+            return Ok(Box::new(file));
+        }
         // Reserve the space first: a full disk is reported before any write, and the blocks are contiguous. They are
         // still marked as unwritten, so write zeros next; otherwise the first sync of each block would have to write
         // metadata. On file systems that cannot reserve space, writing the zeros detects a full disk.

@@ -137,9 +137,10 @@ pub fn inspect_on(disk: &dyn Disk) -> Result<Inspection, LogError> {
     let names = disk.list().map_err(|error| LogError::io("list", &here, error))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
+    let lost_end = super::marker::Marker::find(&names).check(disk, &numbers).err();
     let mut spares: Vec<String> = names.into_iter().filter(|name| keeper::is_spare_name(name)).collect();
     spares.sort_unstable();
-    let refusal = refusal(disk, &here, &numbers, &spares);
+    let refusal = lost_end.or_else(|| refusal(disk, &here, &numbers, &spares));
     let mut inspection = Inspection {
         segments: Vec::new(),
         spares,

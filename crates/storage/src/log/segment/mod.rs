@@ -20,6 +20,7 @@ pub(crate) mod format;
 pub mod inspect;
 mod keeper;
 mod ledger;
+mod marker;
 mod recovery;
 mod shared;
 mod writer;
@@ -35,6 +36,7 @@ use dstore_ids::{LogIndex, RangeId, Term};
 use self::file::{segment_name, segment_number};
 use self::format::{Header, Life};
 use self::keeper::Keeper;
+use self::marker::Marker;
 use self::shared::{Shared, Submission};
 use self::writer::Writer;
 use super::contract::{Completion, Log, LogStats, RangeStatus};
@@ -179,8 +181,10 @@ impl SegmentLog {
         let here = disk.path("");
         let names = disk.list().map_err(|error| LogError::io("list", &here, error))?;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment_number(name)).collect();
+        let mut marker = Marker::find(&names);
         let spares: Vec<String> = names.into_iter().filter(|name| keeper::is_spare_name(name)).collect();
         numbers.sort_unstable();
+        marker.check(&*disk, &numbers)?;
         recovery::check_numbers(&here, &numbers, &spares)?;
         let mut salts = Mix::new(options.salt);
         let created = numbers.is_empty();
@@ -192,6 +196,7 @@ impl SegmentLog {
         disk.sync().map_err(|error| LogError::io("fsync", &here, error))?;
         let mut recovered = recovery::recover(&*disk, &numbers, options.cache_bytes_max)?;
         recovered.settle()?;
+        marker.advance(&*disk, numbers[numbers.len() - 1])?;
         if recovered.ledger.ranges_len() > recovery::ranges_max(options.segment_bytes) {
             let what = format!("segments of {} bytes are too small for its ranges", options.segment_bytes);
             return Err(LogError::Refused { range: RangeId(0), what });
@@ -205,7 +210,7 @@ impl SegmentLog {
         );
         let keeper = Arc::new(Keeper::new(Arc::clone(&disk), options.segment_bytes, spares, threaded)?);
         let newest = recovered.segments.values().next_back().expect("there is at least one segment");
-        let newest = (Arc::clone(newest), recovered.end);
+        let newest = (Arc::clone(newest), recovered.end, marker);
         let shared = Arc::new(Shared::new(recovered.logs, recovered.segments));
         let writer =
             Writer::new(disk, Arc::clone(&shared), Arc::clone(&keeper), recovered.ledger, salts, newest, numbers[0]);

@@ -66,7 +66,11 @@ impl Recovered {
 pub(crate) fn check_numbers(path: &Path, numbers: &[u64], spares: &[String]) -> Result<(), LogError> {
     let damaged = |what: String| Err(LogError::Damaged { path: path.to_owned(), offset: 0, what });
     if let Some(pair) = numbers.windows(2).find(|pair| pair[1] != pair[0] + 1) {
-        return damaged(format!("segments {} and {} are there, but none between them", pair[0], pair[1]));
+        let missing = segment_name(pair[0] + 1);
+        return damaged(format!(
+            "{missing} is missing: segments {} and {} are there, but none between them",
+            pair[0], pair[1]
+        ));
     }
     // The first segment is created before any spare gets its name.
     if numbers.is_empty() && spares.iter().any(|name| !name.ends_with(".making")) {
@@ -101,7 +105,10 @@ pub(crate) fn recover(disk: &dyn Disk, numbers: &[u64], cache_bytes_max: usize) 
     }
     let newest = found.last().expect("there is at least one segment");
     let last_frame = replay.last_frame.take();
-    let (ledger, logs) = replay.finish(cache_bytes_max).map_err(|what| newest.damaged(end.into(), what))?;
+    let (ledger, logs) = replay.finish(cache_bytes_max).map_err(|what| match numbers[0] {
+        0 | 1 => newest.damaged(end.into(), what),
+        oldest => newest.damaged(end.into(), format!("{what}; {} is missing", segment_name(oldest - 1))),
+    })?;
     let segments = found.into_iter().map(|segment| (segment.number(), Arc::new(segment.into_file()))).collect();
     Ok(Recovered { segments, end, ledger, logs, last_frame })
 }

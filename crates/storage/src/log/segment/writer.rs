@@ -14,6 +14,7 @@ use super::file::{SegmentFile, segment_name};
 use super::format::{FRAME_HEADER_BYTES, HEADER_BYTES, Header, Life, Record, seal_frame};
 use super::keeper::Keeper;
 use super::ledger::Ledger;
+use super::marker::Marker;
 use super::shared::{Numbered, Shared, Submission};
 use crate::log::contract::Completion;
 use crate::log::disk::Disk;
@@ -43,6 +44,7 @@ pub(crate) struct Writer {
     pub(crate) end: u32,
     /// The oldest segment that is not retired.
     pub(crate) oldest: u64,
+    marker: Marker,
     frame: Frame,
     /// Completions of submissions whose last record is in the current frame or on disk.
     finished: Vec<Completion>,
@@ -66,11 +68,11 @@ impl Writer {
         keeper: Arc<Keeper>,
         ledger: Ledger,
         salts: Mix,
-        (segment, end): (Arc<SegmentFile>, u32),
+        (segment, end, marker): (Arc<SegmentFile>, u32, Marker),
         oldest: u64,
     ) -> Writer {
         let (frame, finished) = (Frame::default(), Vec::new());
-        Writer { disk, shared, keeper, ledger, salts, segment, end, oldest, frame, finished, finished_bytes: 0 }
+        Writer { disk, shared, keeper, ledger, salts, segment, end, oldest, marker, frame, finished, finished_bytes: 0 }
     }
 
     /// Writes until the log is closed and everything submitted is on disk, or until an error. Runs on the writer's
@@ -242,6 +244,7 @@ impl Writer {
         spare.file.sync_data().map_err(|error| LogError::io("fdatasync", &from, error))?;
         self.disk.rename(&spare.name, &name).map_err(|error| LogError::io("rename", &from, error))?;
         self.disk.sync().map_err(|error| LogError::io("fsync the directory of", &path, error))?;
+        self.marker.advance(&*self.disk, life.segment)?;
         let segment = SegmentFile { life, bytes: file_bytes, name, path, file: spare.file };
         self.segment = Arc::new(segment);
         self.end = HEADER_BYTES;
