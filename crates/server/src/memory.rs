@@ -81,13 +81,15 @@ fn cgroup_limit(groups: &str, root: &Path, read: &dyn Fn(PathBuf) -> Option<Stri
     let limits = groups.lines().flat_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
         let (kinds, group) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
-        let (root, file) = match kinds {
-            "" => (root.to_path_buf(), "memory.max"),
-            _ if kinds.split(',').any(|kind| kind == "memory") => (root.join("memory"), "memory.limit_in_bytes"),
+        let (root, files): (_, &[&str]) = match kinds {
+            // Above `memory.high` the kernel throttles the process, which then stands nearly still.
+            "" => (root.to_path_buf(), &["memory.max", "memory.high"]),
+            _ if kinds.split(',').any(|kind| kind == "memory") => (root.join("memory"), &["memory.limit_in_bytes"]),
             _ => return Vec::new(),
         };
         let group = Path::new(group.trim_start_matches('/'));
-        group.ancestors().filter_map(|group| read(root.join(group).join(file))?.parse::<u64>().ok()).collect()
+        let paths = group.ancestors().flat_map(|group| files.iter().map(move |file| group.join(file)));
+        paths.filter_map(|path| read(root.join(path))?.parse::<u64>().ok()).collect()
     });
     // Version 1 says "no limit" with a number beyond any memory.
     limits.filter(|limit| *limit < 1 << 60).min()
@@ -104,6 +106,8 @@ mod tests {
                 "/r/memory.max" => "max",
                 "/r/a.slice/memory.max" => "1073741824",
                 "/r/a.slice/b.service/memory.max" => "2147483648",
+                "/r/a.slice/memory.high" => "max",
+                "/r/a.slice/d.service/memory.high" => "268435456",
                 "/r/memory/c/memory.limit_in_bytes" => "536870912",
                 "/r/memory/memory.limit_in_bytes" => "9223372036854771712",
                 _ => return None,
@@ -112,6 +116,7 @@ mod tests {
         };
         let limit = |groups: &str| cgroup_limit(groups, Path::new("/r"), &files);
         assert_eq!(limit("0::/a.slice/b.service"), Some(1 << 30));
+        assert_eq!(limit("0::/a.slice/d.service"), Some(256 << 20));
         assert_eq!(limit("0::/"), None);
         assert_eq!(limit("4:cpu:/c\n5:memory:/c\n0::/a.slice"), Some(512 << 20));
         assert_eq!(limit("5:memory:/"), None);
