@@ -23,6 +23,8 @@ pub enum Mail {
     Stop,
     /// Free space on the disk, as a level and in bytes.
     Space(Space, u64),
+    /// Space is short, and a frozen view keeps removed data on the disk.
+    SpaceHeld,
     /// The result of a flush: the entry up to which each range is durable in the engine.
     Flushed(Result<Vec<(RangeId, LogIndex)>, NodeError>),
     /// The result of a batch of gathered operations for the engine.

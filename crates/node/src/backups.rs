@@ -44,6 +44,11 @@ impl Backups {
         self.open.len() < BACKUPS_MAX || self.open.contains_key(&session)
     }
 
+    /// Names each backup, for the log.
+    pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
+        self.open.keys().map(|_| "a backup".to_owned())
+    }
+
     /// Replaces the client's backup.
     pub(crate) fn begin(&mut self, now: Now, session: SessionId, export: Export) {
         self.open.insert(session, Backup { export: Some(export), used: now.mono });

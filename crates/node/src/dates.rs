@@ -30,6 +30,9 @@ const DATE_MS_MAX: i64 = 1 << 43;
 /// The rates of two clocks differ by at most one part in this many.
 const DRIFT: i64 = 1000;
 
+/// Delays of reports usually differ by less than this.
+const JITTER_MS: u64 = 100;
+
 /// What this node knows of other nodes' clocks.
 #[derive(Debug, Default)]
 pub(crate) struct Dates {
@@ -67,6 +70,13 @@ impl Dates {
             .get(&to)
             .map(|other| other.sent_ms.saturating_add(now.mono.since(other.came).as_millis() as u64));
         report.heard_ms = heard.unwrap_or(0);
+    }
+
+    /// Whether more time has passed for a node than here since its last report. Then this machine may have been paused.
+    pub(crate) fn suggests_pause(&self, now: Now, from: u64, report: &Report) -> bool {
+        self.others.get(&from).is_some_and(|other| {
+            report.sent_ms.saturating_sub(other.sent_ms) > now.mono.since(other.came).as_millis() as u64 + JITTER_MS
+        })
     }
 
     /// Takes in the date fields of a node's report; older versions send none. True if the node should get a report at

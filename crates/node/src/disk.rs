@@ -11,6 +11,9 @@ use dstore_storage::RangeId;
 /// Older reports are ignored: several reports were lost since.
 const REPORT_COUNTS_FOR: Duration = Duration::from_secs(10);
 
+/// Interval between snapshots for a node with low space.
+const SNAPSHOT_INTERVAL_LOW: Duration = Duration::from_secs(10);
+
 /// Free space on a node's disk, as its driver measures it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Space {
@@ -63,6 +66,8 @@ pub(crate) struct Disk {
     pub(crate) given_away: BTreeMap<RangeId, Time>,
     /// The ranges that this node leads and serves.
     pub(crate) served: BTreeMap<RangeId, Served>,
+    /// When nodes with low space were last sent a snapshot.
+    snapshots_tried: BTreeMap<(RangeId, u64), Time>,
 }
 
 /// A disk stall, current or just over.
@@ -96,9 +101,18 @@ impl Disk {
         self.space == Space::Ample
     }
 
-    /// Whether a node may have space for a copy of a range's data.
-    pub(crate) fn has_room(&self, now: Time, node: u64) -> bool {
-        self.heard(now, node).is_none_or(|heard| heard.space == Space::Ample)
+    /// Whether to send a node a snapshot now. With low space it is tried now and then: after deletes it may be small, and
+    /// nothing else removes that node's old data.
+    pub(crate) fn try_snapshot(&mut self, now: Time, range: RangeId, node: u64) -> bool {
+        self.snapshots_tried.retain(|_, at| now.since(*at) < SNAPSHOT_INTERVAL_LOW);
+        match self.heard(now, node).map_or(Space::Ample, |heard| heard.space) {
+            Space::Ample => true,
+            Space::Low if !self.snapshots_tried.contains_key(&(range, node)) => {
+                self.snapshots_tried.insert((range, node), now);
+                true
+            }
+            Space::Low | Space::Critical => false,
+        }
     }
 
     /// A node's last report, if it is recent enough.

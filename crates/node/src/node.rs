@@ -3,6 +3,7 @@
 mod gateways;
 mod load;
 mod overview;
+mod views;
 
 use std::time::Duration;
 

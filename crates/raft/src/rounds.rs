@@ -15,7 +15,7 @@ const ROUNDS_KEPT: usize = 64;
 pub(crate) struct Rounds {
     /// Number of the latest round; the first is 1.
     pub(crate) current: u64,
-    /// Answers to this and earlier rounds give no lease, because a leadership transfer was in progress.
+    /// Answers to this and earlier rounds give no lease, because a leadership transfer was in progress, or the lease was dropped.
     pub(crate) lease_floor: u64,
     sent: VecDeque<(u64, Time)>,
 }

@@ -48,6 +48,7 @@ mod outcomes;
 mod output;
 mod overlay;
 mod parked;
+mod pause;
 #[cfg(feature = "planted")]
 mod planted;
 mod range;
@@ -77,7 +78,7 @@ pub use error::{HandOverError, NodeError};
 pub use level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
 pub use output::{Event, Output};
 pub use parked::{ReadDone, Reading};
-pub use range::{Range, RangeCounts, RangeParts};
+pub use range::{Range, RangeCounts, RangeParts, check_log_continues};
 pub use range_log::{entry_id, position};
 pub use retention::FLUSHES_MAX;
 pub use spans::{SYSTEM_RANGE, backup_spans_of, spans_of};

@@ -198,6 +198,8 @@ pub struct Temper {
     pub wall_error_us: i64,
     /// A machine whose date may have a much larger error: from the start if it is ahead, and after each jump.
     pub odd_clock: Option<(Machine, i64)>,
+    /// The clocks that a pause stops, as in a virtual machine.
+    pub stopped_clocks: Option<crate::time::Stopped>,
     /// How often faults target the leader, in thousandths.
     pub aim_permille: u64,
     /// How often engines flush by themselves, if they do.
@@ -242,6 +244,7 @@ impl Temper {
             drift_ppm: i64::from(drift_ppm_max) * 49 / 100,
             wall_error_us: *random.pick(&[0, 1_000, 100_000]),
             odd_clock: None,
+            stopped_clocks: None,
             install_mean: *random.pick(&[0, 0, 3 * SECOND]),
             read_mean: *random.pick(&[0, 0, 20 * MILLI, 500 * MILLI]),
             aim_permille: *random.pick(&[0, 300, 700]),

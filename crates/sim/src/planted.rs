@@ -6,6 +6,7 @@ use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
 use crate::nemesis::{KINDS, Kind, Temper};
+use crate::time::Stopped;
 
 /// A planted bug of every node.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,12 +31,23 @@ impl Bug {
             Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
             Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],
             Bug::Core(CoreBug::IgnoreFailedSync) => &[Kind::Broken, Kind::Blackout],
-            Bug::Core(CoreBug::ReadByOldClock) => &[Kind::Pause],
+            Bug::Core(CoreBug::ReadByOldClock | CoreBug::KeepLeaseAfterPause | CoreBug::LeaseWithStoppedClocks) => {
+                &[Kind::Pause]
+            }
             Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
             Bug::Core(CoreBug::SkipFences) => &[],
             _ => return,
         };
         temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());
+    }
+
+    /// The clocks that pauses must stop for it to show.
+    pub(crate) fn stopped_clocks(self) -> Option<Stopped> {
+        match self {
+            Bug::Core(CoreBug::KeepLeaseAfterPause) => Some(Stopped::Monotonic),
+            Bug::Core(CoreBug::LeaseWithStoppedClocks) => Some(Stopped::Both),
+            _ => None,
+        }
     }
 
     /// Every bug: those of the core, then those of the client protocol.

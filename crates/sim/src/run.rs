@@ -18,7 +18,7 @@ use crate::machine::ClusterSettings;
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::random::Random;
-use crate::time::{MILLI, Moment, SECOND};
+use crate::time::{MILLI, Moment, SECOND, Stopped};
 use crate::workload::Habits;
 use crate::world::World;
 
@@ -149,6 +149,8 @@ fn run_to_verdict(options: Options) -> Outcome {
     if clocks_lie {
         (temper.drift_ppm, temper.wall_error_us) = (CLOCKS_LIE_DRIFT_PPM, CLOCKS_LIE_WALL_US);
     }
+    temper.stopped_clocks = stopped_clocks(&options, clocks_lie);
+    let dates_are_bounded = !clocks_lie && temper.stopped_clocks.is_none();
     let mut habits = Habits::draw(&mut random);
     habits.transactions_max = options.narrow.transactions_max;
     // Use a separate generator, so that seeds without members that change stay the same.
@@ -173,7 +175,7 @@ fn run_to_verdict(options: Options) -> Outcome {
         #[cfg(feature = "planted")]
         planted: options.planted,
     };
-    if !clocks_lie && !lives && founders >= 3 && random.one_in(3) {
+    if dates_are_bounded && !lives && founders >= 3 && random.one_in(3) {
         let odd = random.below(founders as u64) as usize;
         temper.odd_clock = Some((odd, *random.pick(&[ODD_CLOCK_US, ODD_CLOCK_US, -ODD_CLOCK_US])));
     }
@@ -182,31 +184,45 @@ fn run_to_verdict(options: Options) -> Outcome {
     let odd_error_ms = temper.odd_clock.map_or(0, |_| ODD_CLOCK_ERROR_MS);
     let clock_error_ms = temper.wall_error_us.unsigned_abs().div_ceil(1000) + odd_error_ms;
     let mut world = World::new(settings, temper, &habits, &mut random, (options.epoch, options.narrow));
-    if !clocks_lie {
+    if dates_are_bounded {
         world.recorder.note_clock_error(clock_error_ms);
     }
     world.trace = crate::trace::Trace::new(options.trace);
     world.run(faults_until, |_| false);
     world.recover();
+    settle(&mut world, &habits, request_timeout, clock_error_ms);
+    judge(world)
+}
+
+/// After the faults: waits until clients, members and replicas have come to rest, and compares the replicas.
+fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_error_ms: u64) {
     let patience = request_timeout + SETTLING;
     // A deadline set by one clock may be compared with another.
     let sweep_max = SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI;
     // Each step runs only if the previous one succeeded.
-    let _ = reach(&mut world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
-        && reach(&mut world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
+    let _ = reach(world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
+        && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
         && {
             // Operations of clients that have left take effect now or never.
             world.run(world.now + patience, |_| false);
-            world.read_everything(&habits);
-            reach(&mut world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
+            world.read_everything(habits);
+            reach(world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
         }
-        && reach(&mut world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
-        && reach(&mut world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
+        && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
+        && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
         && {
             world.compare_replicas();
             true
         };
-    judge(world)
+}
+
+/// The clocks that pauses stop. Read-index must be right with any. A lease must be right if the date shows the pause.
+fn stopped_clocks(options: &Options, clocks_lie: bool) -> Option<Stopped> {
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return bug.stopped_clocks();
+    }
+    if clocks_lie { Some(Stopped::Both) } else { (options.seed % 8 == 5).then_some(Stopped::Monotonic) }
 }
 
 /// The limits of a seed's nodes.

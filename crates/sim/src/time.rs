@@ -17,6 +17,15 @@ const WALL_START_US: u64 = 1_700_000_000_000_000;
 /// The same in milliseconds.
 pub const WALL_START_MS: u64 = WALL_START_US / 1000;
 
+/// The clocks that stand still while a machine is paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stopped {
+    /// The monotonic one. The date is set when the machine resumes.
+    Monotonic,
+    /// Both: the machine cannot see the pause.
+    Both,
+}
+
 /// The clocks of a machine: a monotonic one that runs slightly too fast or too slow, and a wall clock with an error of
 /// some milliseconds.
 #[derive(Clone, Debug)]
@@ -29,16 +38,35 @@ pub struct Clock {
     drift_ppm: i64,
     /// The error of the date.
     wall_offset_us: i64,
+    /// Since when the machine is paused with its clocks.
+    stopped: Option<(Moment, Stopped)>,
+    /// How long the monotonic clock has stood still before.
+    lost: Moment,
 }
 
 impl Clock {
     /// Creates a clock. `epoch` is the same for all clocks of a simulation.
     pub fn new(epoch: Instant, start: u64, drift_ppm: i64, wall_offset_us: i64) -> Clock {
-        Clock { epoch, start, drift_ppm, wall_offset_us }
+        Clock { epoch, start, drift_ppm, wall_offset_us, stopped: None, lost: 0 }
+    }
+
+    /// Stops clocks until [`Clock::resume`].
+    pub fn stop(&mut self, moment: Moment, which: Stopped) {
+        self.stopped.get_or_insert((moment, which));
+    }
+
+    /// Lets the clocks go on from where they stopped.
+    pub fn resume(&mut self, moment: Moment) {
+        let Some((since, which)) = self.stopped.take() else { return };
+        self.lost += moment - since;
+        if which == Stopped::Both {
+            self.wall_offset_us -= ((moment - since) / MICRO).cast_signed();
+        }
     }
 
     /// The value of the monotonic clock, in nanoseconds.
     pub fn monotonic(&self, moment: Moment) -> u64 {
+        let moment = self.stopped.map_or(moment, |(since, _)| since) - self.lost;
         let drift = i128::from(moment) * i128::from(self.drift_ppm) / 1_000_000;
         self.start + moment.saturating_add_signed(i64::try_from(drift).expect("a simulation lasts hours at most"))
     }
@@ -76,6 +104,17 @@ pub fn seconds(moment: Moment) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods)]
+    fn stopped_clocks_miss_the_pause() {
+        for (which, wall_us) in [(Stopped::Both, 2_000_000), (Stopped::Monotonic, 6_000_000)] {
+            let mut clock = Clock::new(Instant::now(), 0, 0, 0);
+            clock.stop(SECOND, which);
+            clock.resume(5 * SECOND);
+            assert_eq!((clock.monotonic(6 * SECOND), clock.wall_us(6 * SECOND)), (2 * SECOND, WALL_START_US + wall_us));
+        }
+    }
 
     #[test]
     #[allow(clippy::disallowed_methods)]

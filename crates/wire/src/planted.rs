@@ -139,4 +139,8 @@ planted_bugs! {
     WarmUpOutdated,
     /// The head of a large sorted set loses the changes that wait there to be counted.
     LoseLateCounts,
+    /// A leader keeps its lease although its date or its peers show that its clock has stood still.
+    KeepLeaseAfterPause,
+    /// Leases are used on machines whose pauses stop all clocks. This is an operator's error; the simulator's operator makes it.
+    LeaseWithStoppedClocks,
 }

@@ -225,6 +225,7 @@ impl<P: Platform> Application for Driver<P> {
             Mail::Read(done) => self.drive(net, |node| node.handle_read(now, done)),
             Mail::Settled(result) => self.drive(net, |node| node.handle_settled(now, result)),
             Mail::Summed(range, result) => self.drive(net, |node| node.handle_checksum(now, range, result)),
+            Mail::SpaceHeld => tracing::warn!("the space of removed data is held by {}", self.node.frozen_for()),
             Mail::Space(level, free_bytes) => self.drive(net, |node| {
                 node.set_space(now, level, free_bytes);
                 Ok(())

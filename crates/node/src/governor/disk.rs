@@ -92,6 +92,9 @@ impl<E: Engine> Governor<E> {
     /// Handles a peer's report on its disk and clock.
     pub(crate) fn note_report(&mut self, now: Now, from: NodeId, report: &Report) {
         if self.roster.get(from.0).is_some() {
+            if self.dates.suggests_pause(now, from.0, report) {
+                self.ranges.iter_mut().for_each(|here| here.drop_lease());
+            }
             if self.dates.hear(now, from.0, report) {
                 // Answer first: a node should know its clock offset before it is asked to vote.
                 self.report_to(now, from);
@@ -334,9 +337,9 @@ impl<E: Engine> Governor<E> {
         !full && backlog <= self.limits.inflight_bytes_max
     }
 
-    /// Whether there is space for a second copy of a range's data during a snapshot.
+    /// Whether there may be space for a second copy of a range's data. The engine ends a snapshot that does not fit.
     pub(crate) fn takes_snapshots(&self) -> bool {
-        self.disk.space == Space::Ample
+        self.disk.space != Space::Critical
     }
 }
 

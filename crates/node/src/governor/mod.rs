@@ -82,7 +82,7 @@ pub(crate) struct Governor<E> {
     /// Estimates of other nodes' clocks.
     dates: Dates,
     /// Outgoing snapshots.
-    transfers: Transfers,
+    pub(crate) transfers: Transfers,
     /// Backups that clients take.
     pub(crate) backups: Backups,
     /// The commit index of each range when its members were last checked.

@@ -54,7 +54,7 @@ impl<E: Engine> Governor<E> {
         while self.transfers.current.is_none()
             && let Some((range, to)) = self.transfers.wanted.pop_front()
         {
-            if self.disk.has_room(now.mono, to.0) {
+            if self.disk.try_snapshot(now.mono, range, to.0) {
                 self.produce_snapshot(range, to)?;
             } else if let Some(here) = self.ranges.get_mut(range) {
                 // The follower would refuse it now; it asks again later.

@@ -8,4 +8,4 @@ mod recovery;
 mod state;
 
 pub use recovery::{RangeRecovery, Recovery, RecoveryError, WriteBatch};
-pub use state::{Content, NodeInfo, RangeState, begin_restored};
+pub use state::{Content, NodeInfo, RangeState, begin_restored, check_log, is_known_by_another_key};

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind, Restored};
-use dstore_range::position;
+use dstore_range::{check_log_continues, position};
 use dstore_storage::layout::{Stamp, local, system};
-use dstore_storage::{Direction, RangeId, Reader, WriteOp};
+use dstore_storage::{Direction, Log, Position, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
 use dstore_wire::messages::NodeRecord;
 use prost::Message as _;
 
-use crate::{Applied, Entry, NodeError};
+use crate::{Applied, Entry, NodeError, SYSTEM_RANGE, ranges_in};
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +76,32 @@ impl RangeState {
         let members = members.transpose().map_err(|_| NodeError::Members { range })?;
         Ok(RangeState { applied, members })
     }
+}
+
+/// Checks that the log has every entry that the data lacks.
+///
+/// # Errors
+///
+/// Entries are missing, or the data cannot be read.
+pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
+    let founded = position(Restored::bootstrap(Configuration::default()).applied);
+    for range in ranges_in(data)?.into_iter().chain(log.ranges()) {
+        let applied = RangeState::read(data, range)?.applied.position;
+        // A founder writes its first state again if that was never flushed.
+        check_log_continues(log, range, if applied == Position::default() { founded } else { applied })?;
+    }
+    Ok(())
+}
+
+/// Whether `node` has peers, and they expect another public key of it.
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn is_known_by_another_key(data: &dyn Reader, node: u64, key: &[u8]) -> Result<bool, NodeError> {
+    let records = node_records(data)?;
+    let has_peers = RangeState::read(data, SYSTEM_RANGE)?.members.is_some_and(|members| members.members().len() > 1);
+    Ok(has_peers && records.iter().any(|record| record.node == node && !record.key.is_empty() && record.key != key))
 }
 
 /// The records with which a range of restored data begins in a new cluster whose only node is `node`. `last` is the last stamp in the data. A

@@ -416,3 +416,28 @@ fn writes_may_take_longer_while_a_large_one_is_among_them() {
         assert_eq!(driver.node.status().unwrap().disk.stalled, is_stalled, "after {ms} ms");
     }
 }
+
+/// Cuts the leader off, lets `sign` happen while its monotonic clock stands still, and returns its answer to a read.
+fn read_after(sign: impl FnOnce(&mut Trio, usize)) -> String {
+    let mut trio = Trio::new();
+    let leader = trio.leader();
+    assert_eq!(trio.call(leader, "SET k v"), "+OK");
+    trio.down = trio.others(leader).to_vec();
+    sign(&mut trio, leader);
+    trio.call(leader, "GET k")
+}
+
+#[test]
+fn a_leader_drops_its_lease_when_its_date_or_a_peer_shows_a_pause() {
+    assert_eq!(read_after(|_, _| {}), "$1 v");
+    assert_eq!(read_after(|trio, _| trio.now.wall_us += 1_000_000), "");
+    let report_from_later = |trio: &mut Trio, leader| {
+        let (paused_at, peer) = (trio.now, trio.others(leader)[0]);
+        let later = Now { wall_us: paused_at.wall_us + 500_000, mono: paused_at.mono + Duration::from_millis(500) };
+        trio.machines[peer].node.set_space(later, Space::Low, 100 << 20);
+        trio.turn(peer);
+        let (.., method, body) = trio.network.drain(..).find(|(_, to, ..)| *to == leader).unwrap();
+        trio.machines[leader].node.handle_message(paused_at, identity(peer as u64), method, body).unwrap();
+    };
+    assert_eq!(read_after(report_from_later), "");
+}

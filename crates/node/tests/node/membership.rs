@@ -469,3 +469,24 @@ fn a_check_does_not_wait_for_one_that_is_away() {
     assert_eq!(answer.error, "");
     assert!(answer.done.contains(&format!("node {away:016x} did not answer")), "{}", answer.done);
 }
+
+#[test]
+fn a_new_leaders_check_ends_although_a_replica_still_sums_for_the_old_one() {
+    let mut cluster = Cluster::of_three();
+    let check =
+        |id| Administer { check: Some(dstore_node::Check { range: USER_RANGE.0, id }), ..Administer::default() };
+    cluster.machines.values_mut().for_each(|machine| machine.reads_stand_still = true);
+    let old = cluster.leader(USER_RANGE).unwrap();
+    assert!(cluster.administer(old, &check(0)).pending);
+    cluster.pass(50);
+    cluster.machines.get_mut(&old).unwrap().away = true;
+    cluster.until("another leader", |cluster| cluster.leader(USER_RANGE).is_some_and(|leader| leader != old));
+    cluster.back(old);
+    cluster.pass(100);
+    let new = cluster.leader(USER_RANGE).unwrap();
+    let id = cluster.administer(new, &check(0)).check;
+    cluster.pass(50);
+    cluster.machines.keys().copied().collect::<Vec<_>>().into_iter().for_each(|node| cluster.read(node));
+    cluster.pass(50);
+    assert!(!cluster.administer(new, &check(id)).pending);
+}

@@ -53,6 +53,13 @@ impl<S: LogStorage> Raft<S> {
         self.lease_until().is_some_and(|until| now < until || planted!(self, ReadAfterLease))
     }
 
+    /// Gives up the lease, because this node's clock may have stood still. Only a later round of heartbeats renews it.
+    pub fn drop_lease(&mut self) {
+        if self.role == Role::Leader {
+            self.rounds.lease_floor = self.rounds.lease_floor.max(self.rounds.current);
+        }
+    }
+
     fn has_opened_term(&self) -> bool {
         self.log.commit() >= self.term_start || planted!(self, ReadBeforeTermEntry)
     }

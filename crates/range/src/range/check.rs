@@ -115,19 +115,21 @@ impl<E: Engine> Range<E> {
         Ok(stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
     }
 
-    /// Requests the checksums of the data that was frozen at checks.
+    /// Whether the checksum of frozen data is being computed.
+    pub fn is_summing(&self) -> bool {
+        self.summing.is_some()
+    }
+
+    /// Requests the checksum of the data that was frozen at the latest check, once the previous checksum has finished. A new
+    /// leader may begin a check at any time; nobody waits for earlier ones then.
     pub(super) fn begin_sums(&mut self) {
-        for (check, position, checksum) in std::mem::take(&mut self.replica.checks) {
-            if self.summing.is_some() {
-                let range = self.id();
-                tracing::warn!(
-                    "range {range}: skipped the check at entry {position}: the previous one is still running"
-                );
-                continue;
-            }
-            self.summing = Some((check, position));
-            self.outputs.push_back(Output::Checksum(checksum));
+        let Some(latest) = std::mem::take(&mut self.replica.checks).pop() else { return };
+        if self.summing.is_some() {
+            return self.replica.checks.push(latest);
         }
+        let (check, position, checksum) = latest;
+        self.summing = Some((check, position));
+        self.outputs.push_back(Output::Checksum(checksum));
     }
 
     /// The checksum that [`Output::Checksum`] asked for has finished.
@@ -138,6 +140,7 @@ impl<E: Engine> Range<E> {
     pub fn handle_checksum(&mut self, result: Result<SpanSum, EngineError>) -> Result<(), NodeError> {
         let SpanSum { records, bytes, crc32c } = result?;
         let Some((check, Position { index, term })) = self.summing.take() else { return Ok(()) };
+        self.begin_sums();
         let sum = Sum { range: self.id().0, check, index: index.0, term: term.0, records, bytes, crc32c };
         match self.leader() {
             Some((leader, _)) if leader == self.me => self.note_sum(leader.0, &sum),

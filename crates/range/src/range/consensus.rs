@@ -30,6 +30,7 @@ use crate::installation::Installation;
 use crate::level;
 use crate::load::Load;
 use crate::output::{Event, Output};
+use crate::pause::PauseDetector;
 use crate::range_log::{RangeLog, entry_id, position, write_ops};
 use crate::record::RECORD_BYTES_MAX;
 use crate::replica::Replica;
@@ -74,6 +75,7 @@ impl<E: Engine> Range<E> {
         Ok(Range {
             me,
             engine,
+            pauses: PauseDetector::new(now),
             crowd: Crowd::new(limits.group_commit_writers_min),
             limits,
             replica,
@@ -194,13 +196,28 @@ impl<E: Engine> Range<E> {
         Position::new(index.0, term.0)
     }
 
+    /// This node may have been paused with its clock: reads need a quorum until the lease is renewed.
+    pub fn drop_lease(&mut self) {
+        if !planted!(self, KeepLeaseAfterPause) {
+            self.raft.drop_lease();
+        }
+    }
+
+    /// Must come before each use of the lease.
+    fn watch_clock(&mut self, now: Now) {
+        if self.pauses.look(now) {
+            self.drop_lease();
+        }
+    }
+
     /// Whether the lease proves at `now` that the applied state is the latest.
-    pub(super) fn is_latest(&self, now: Time) -> bool {
+    pub(super) fn is_latest(&mut self, now: Now) -> bool {
+        self.watch_clock(now);
         let applied = self.replica.applied().position.index;
         self.serving().is_some()
             && self.limits.lease_reads
             && applied.0 == self.raft.commit().0
-            && self.raft.holds_lease(now)
+            && self.raft.holds_lease(now.mono)
     }
 
     /// Until when the open entry stays open for more commands, if at all (group commit). It does while the disks are busy with the
@@ -291,6 +308,7 @@ impl<E: Engine> Range<E> {
     /// Carries out the requests of consensus until there are none. True if anything happened that other work may wait for.
     pub(super) fn pump(&mut self, now: Now) -> Result<bool, NodeError> {
         self.time_commits(now.mono);
+        self.watch_clock(now);
         while let Some(ready) = self.raft.ready(now.mono) {
             let Ready { leadership, messages, persist, committed, reads, reads_dropped, snapshots_wanted } = ready;
             if let Some(leadership) = leadership {
@@ -464,9 +482,12 @@ fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config {
     }
 }
 
-/// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The
-/// log then restarts behind the data.
-fn join_log_to_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
+/// Checks that the log of a range has all entries after `applied`.
+///
+/// # Errors
+///
+/// The log begins later, or is lost.
+pub fn check_log_continues(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
     let begin = log.status(range).map(|status| status.begin);
     if let Some(begin) = begin.filter(|begin| begin.index > applied.index) {
         return Err(NodeError::LogGap { range, begin, applied });
@@ -475,8 +496,15 @@ fn join_log_to_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<
     let founded = applied == position(Restored::bootstrap(Configuration::default()).applied);
     // A node that joins has no data yet.
     let fresh = founded || applied == Position::default();
+    if begin.is_none() && !fresh { Err(NodeError::LogMissing { range, applied }) } else { Ok(()) }
+}
+
+/// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The
+/// log then restarts behind the data.
+fn join_log_to_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
+    check_log_continues(log, range, applied)?;
+    let begin = log.status(range).map(|status| status.begin);
     let reset = match begin {
-        None if !fresh => return Err(NodeError::LogMissing { range, applied }),
         None => Some(LogOp::Reset { range, begin: applied }),
         Some(_) => dstore_storage::log::begin_at_applied(log, range, applied),
     };

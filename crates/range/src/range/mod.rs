@@ -55,12 +55,15 @@ use crate::long_writes::LongWrites;
 use crate::outcomes::Outcomes;
 use crate::output::Output;
 use crate::parked::Parking;
+use crate::pause::PauseDetector;
 use crate::range_log::RangeLog;
 use crate::replica::Replica;
 use crate::retention::Retention;
 use crate::spans::SYSTEM_RANGE;
 use crate::validator::Validator;
 use crate::writes::Writes;
+
+pub use consensus::check_log_continues;
 
 /// Counters since the start or the last reset.
 #[derive(Clone, Copy, Debug, Default)]
@@ -110,6 +113,7 @@ pub struct Range<E> {
     // Replication.
     replica: Replica,
     raft: Raft<RangeLog>,
+    pauses: PauseDetector,
     /// Validates entries from the leader before consensus accepts them.
     validator: Validator,
     /// Log writes that are not durable yet.

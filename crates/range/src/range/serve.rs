@@ -162,7 +162,7 @@ impl<E: Engine> Range<E> {
 
     /// Reads the applied state once it is confirmed as the latest.
     fn read_latest(&mut self, now: Now, asked: Asked) -> Result<(), NodeError> {
-        if self.is_latest(now.mono) || planted!(self, ReadWithoutLease) {
+        if self.is_latest(now) || planted!(self, ReadWithoutLease) {
             return self.read_applied(now, asked);
         }
         mark!(ReadWithoutLease);
@@ -442,7 +442,7 @@ impl<E: Engine> Range<E> {
     /// Sends the result of a batch, or holds it until the open entry is applied.
     fn await_entry(&mut self, now: Now, mut outcome: Unsealed) {
         let settled = !self.replica.has_pending();
-        if settled && (self.is_latest(now.mono) || planted!(self, AnswerBeforeCommit)) {
+        if settled && (self.is_latest(now) || planted!(self, AnswerBeforeCommit)) {
             return self.finish(outcome.task, outcome.done);
         }
         // See rule 1 of the module.

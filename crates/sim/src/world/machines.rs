@@ -289,6 +289,7 @@ impl World {
         }
         self.machines[number].crash();
         self.machines[number].has_power = !power;
+        self.machines[number].clock.resume(self.now);
         self.network.crash(self.now, number, power);
     }
 
@@ -326,6 +327,9 @@ impl World {
     pub(super) fn pause(&mut self, number: MachineId) {
         self.trace.note(self.now, format_args!("n{} is stopped", number + 1));
         self.machines[number].pauses += 1;
+        if let Some(which) = self.temper.stopped_clocks {
+            self.machines[number].clock.stop(self.now, which);
+        }
     }
 
     pub(super) fn resume(&mut self, number: MachineId) {
@@ -338,6 +342,7 @@ impl World {
         if machine.pauses > 0 {
             return;
         }
+        machine.clock.resume(self.now);
         self.trace.note(self.now, format_args!("n{} goes on", number + 1));
         if std::mem::take(&mut machine.owes)
             && let Some(process) = machine.process.as_mut()

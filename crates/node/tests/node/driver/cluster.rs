@@ -47,6 +47,8 @@ pub(crate) struct Machine {
     /// Its threads that read get to nothing: what they are asked for stays in `readings`.
     pub(crate) reads_stand_still: bool,
     pub(crate) readings: Vec<Reading>,
+    /// The checksums that wait for the same reason.
+    checksums: Vec<Output>,
     pub(crate) snapshots_received: usize,
     /// By how much its date is ahead of the truth.
     pub(crate) ahead: Duration,
@@ -146,6 +148,7 @@ impl Cluster {
             away: false,
             reads_stand_still: false,
             readings: Vec::new(),
+            checksums: Vec::new(),
             snapshots_received: 0,
             ahead: Duration::ZERO,
         };
@@ -363,6 +366,9 @@ impl Cluster {
                 let done = reading.run();
                 self.machines.get_mut(&id).unwrap().node.handle_read(now, done).unwrap();
             }
+            Output::Checksum { .. } if self.machines[&id].reads_stand_still => {
+                self.machines.get_mut(&id).unwrap().checksums.push(output);
+            }
             Output::Checksum { range, mut checksum } => {
                 let sum = loop {
                     if let Some(sum) = checksum.step(1000).unwrap() {
@@ -533,6 +539,9 @@ impl Cluster {
         machine.reads_stand_still = false;
         for reading in std::mem::take(&mut machine.readings) {
             machine.node.handle_read(self.now, reading.run()).unwrap();
+        }
+        for checksum in std::mem::take(&mut machine.checksums) {
+            self.carry_out(id, checksum);
         }
         self.settle();
     }
