@@ -1,12 +1,18 @@
-//! Compiles `src/trash.cc` against the headers of the RocksDB that is linked.
+//! Compiles the C++ files in `src` against the headers of the RocksDB that is linked.
+
+const SOURCES: [&str; 3] = ["src/files.cc", "src/guard.cc", "src/trash.cc"];
 
 fn main() {
     let rocksdb = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR").expect("librocksdb-sys tells where its sources are");
-    println!("cargo::rerun-if-changed=src/trash.cc");
+    for source in SOURCES {
+        println!("cargo::rerun-if-changed={source}");
+    }
     cc::Build::new()
         .cpp(true)
         .std("c++20")
+        // As in the library: the headers' classes must be the same on both sides.
+        .define("NDEBUG", None)
         .include(format!("{rocksdb}/rocksdb/include"))
-        .file("src/trash.cc")
-        .compile("dstore-trash");
+        .files(SOURCES)
+        .compile("dstore-rocksdb");
 }

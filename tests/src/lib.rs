@@ -6,6 +6,7 @@
 pub mod browser;
 pub mod conversation;
 pub mod counter;
+pub mod dataset;
 pub mod exceptions;
 pub mod load;
 pub mod recorder;

@@ -27,7 +27,8 @@ use crate::random;
 
 const IDENTITY: &str = "IDENTITY";
 const INCARNATION: &str = "INCARNATION";
-const KEY: &str = "KEY";
+/// See the [module](self).
+pub const KEY: &str = "KEY";
 const LOCK: &str = "LOCK";
 /// See the [module](self).
 pub const SECRET: &str = "SECRET";
@@ -357,7 +358,8 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>, DataDirError> {
 fn read_incarnation(dir: &Path, has_identity: bool) -> Result<Incarnation, DataDirError> {
     let path = dir.join(INCARNATION);
     match read_if_there(&path)? {
-        Some(text) => match text.trim().parse().ok().filter(|count| *count < u64::MAX) {
+        // Without the end of its line, the number may have lost digits.
+        Some(text) => match text.trim().parse().ok().filter(|count| *count < u64::MAX && text.ends_with('\n')) {
             Some(count) => Ok(Incarnation(count)),
             None => Err(DataDirError::Damaged { path, why: "it is no number of starts".to_owned() }),
         },

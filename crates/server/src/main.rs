@@ -29,6 +29,7 @@ mod host;
 mod huge_pages;
 mod identity;
 mod import;
+mod integrity;
 mod journal;
 mod machine;
 mod memory;

@@ -2,8 +2,8 @@
 //!
 //! A node that refuses growth logs so little that nothing would be flushed, cut or compacted any more, and deletes
 //! would never free any space. So while space is low, the data is flushed every few seconds, which also allows the log
-//! to be cut, and compacted if there is enough space for that. RocksDB itself starts no compaction that might not fit,
-//! since a failed compaction stops the node: see `dstore_storage_rocksdb`.
+//! to be cut, and compacted as far as that fits. RocksDB's own compactions are held while they are unlikely to fit, and for a
+//! while after one was aborted: see `dstore_storage_rocksdb`.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,10 +19,12 @@ use crate::workers::SharedEngine;
 
 /// Minimum time between attempts: each flush creates a file, which should be worth it.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// An attempt may use this fraction of the time (a twentieth), since it reads the metadata of every table.
-const SHARE: u32 = 20;
-/// The interval while there is no space for a compaction: otherwise flushes alone would accumulate files.
-const INTERVAL_NO_ROOM: Duration = Duration::from_secs(300);
+/// Attempts that free nothing may use this fraction of the time (a fifth).
+const SHARE: u32 = 5;
+/// While attempts are blocked, their interval doubles up to this.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
+/// After an automatic compaction was aborted, all are held for this long.
+const HELD_AFTER_ABORT: Duration = Duration::from_secs(60);
 
 /// Frees disk space, one attempt at a time, each on its own thread.
 pub struct Reclaimer {
@@ -30,33 +32,107 @@ pub struct Reclaimer {
     /// The directory with the engine's files.
     path: PathBuf,
     mailbox: Mailbox<Mail>,
-    rest: Arc<Mutex<Rest>>,
+    schedule: Arc<Mutex<Schedule>>,
     /// Those in effect; none before the first measurement.
     limits: Option<Limits>,
+    aborted_at: Option<Instant>,
+    was_flush_waiting: bool,
+}
+
+/// What decides whether an attempt succeeds.
+#[derive(Clone, Copy, Debug)]
+struct Conditions {
+    level: Space,
+    free_bytes: u64,
+    oldest_view: Option<u64>,
+    ranges_removed: u64,
+}
+
+impl Conditions {
+    fn may_be_better_than(self, before: Conditions) -> bool {
+        self.free_bytes > before.free_bytes + before.free_bytes / 4
+            || (before.oldest_view.is_some() && self.oldest_view != before.oldest_view)
+            || self.ranges_removed != before.ranges_removed
+            // With ample space, an attempt does not flush.
+            || (before.level == Space::Ample && self.level != Space::Ample)
+    }
 }
 
 /// When the next attempt is due.
 #[derive(Debug, Default)]
-struct Rest {
-    /// Whether an attempt is running.
+struct Schedule {
+    /// Whether a thread is running, or has found the engine failed.
     busy: bool,
     not_before: Option<Instant>,
-    /// With this much free space another attempt is due at once.
-    needs: Option<u64>,
+    /// The conditions of the last attempt, if it was blocked, and until when they are not tried again.
+    blocked: Option<(Conditions, Instant)>,
+    backoff: Duration,
+}
+
+impl Schedule {
+    fn is_due(&self, now: Instant, conditions: Conditions) -> bool {
+        self.not_before.is_none_or(|time| now >= time)
+            && self.blocked.is_none_or(|(before, until)| now >= until || conditions.may_be_better_than(before))
+    }
+
+    fn note_attempt(&mut self, now: Instant, took: Duration, conditions: Conditions, reclaimed: Reclaimed) {
+        let is_blocked = matches!(reclaimed, Reclaimed::NoRoom | Reclaimed::Held);
+        let wasted = if matches!(reclaimed, Reclaimed::Bytes(_)) { Duration::ZERO } else { took };
+        self.not_before = Some(now + (wasted * SHARE).clamp(INTERVAL, BACKOFF_MAX));
+        self.backoff = if is_blocked { (2 * self.backoff).clamp(INTERVAL, BACKOFF_MAX) } else { Duration::ZERO };
+        self.blocked = is_blocked.then_some((conditions, now + self.backoff));
+    }
 }
 
 impl Reclaimer {
     /// Creates it for the engine with files at `path`.
     pub fn new(engine: SharedEngine, path: PathBuf, mailbox: Mailbox<Mail>) -> Reclaimer {
-        Reclaimer { engine, path, mailbox, rest: Arc::default(), limits: None }
+        let schedule = Arc::default();
+        Reclaimer { engine, path, mailbox, schedule, limits: None, aborted_at: None, was_flush_waiting: false }
     }
 
     /// Reacts to the current level of free space, without blocking.
     pub fn note(&mut self, now: Instant, level: Space) {
+        self.log_waiting_flush();
+        if lock(&self.schedule).busy {
+            return;
+        }
+        if self.engine.take_aborted() {
+            tracing::warn!("a compaction was aborted, because it would have filled the disk");
+            self.aborted_at = Some(now);
+        }
         let free_bytes = measure(&self.path).map_or(0, |(_, free)| free);
+        let (oldest_view, ranges_removed) = (self.engine.oldest_view(), self.engine.ranges_removed());
+        let conditions = Conditions { level, free_bytes, oldest_view, ranges_removed };
+        let limits = self.limits_for(now, level, free_bytes);
+        let changed = self.limits != Some(limits);
+        let mut schedule = lock(&self.schedule);
+        let due = (level != Space::Ample || limits.held) && schedule.is_due(now, conditions);
+        if !(due || changed) {
+            return;
+        }
+        let (engine, mailbox, shared) = (self.engine.clone(), self.mailbox.clone(), self.schedule.clone());
+        let work = move || {
+            if changed {
+                engine.limit_compactions(limits);
+            }
+            match due.then(|| attempt(&engine, conditions, limits, &mailbox)) {
+                Some(Ok(reclaimed)) => lock(&shared).note_attempt(Instant::now(), now.elapsed(), conditions, reclaimed),
+                Some(Err(error)) => return drop(mailbox.post(Mail::Flushed(Err(error)))),
+                None => {}
+            }
+            lock(&shared).busy = false;
+        };
+        if std::thread::Builder::new().name("reclaim".to_owned()).spawn(work).is_ok() {
+            schedule.busy = true;
+            self.limits = Some(limits);
+        }
+    }
+
+    fn limits_for(&self, now: Instant, level: Space, free_bytes: u64) -> Limits {
         // If the engine cannot tell, the next flush or compaction will show it.
         let mut limits = self.engine.limits(free_bytes).unwrap_or_default();
-        limits.held |= level == Space::Critical;
+        limits.held |= level == Space::Critical || self.aborted_at.is_some_and(|at| now < at + HELD_AFTER_ABORT);
         // Limits are raised only with room to spare, or they would change all the time.
         let calm = || self.engine.limits(free_bytes / 4 * 3).unwrap_or_default();
         if let Some(before) = self.limits.filter(|before| before.moved < limits.moved) {
@@ -66,66 +142,65 @@ impl Reclaimer {
             limits.deletes_slowly = calm().deletes_slowly;
         }
         limits.deletes_slowly &= level == Space::Ample;
-        let changed = self.limits != Some(limits);
-        let mut rest = lock(&self.rest);
-        let has_rested = rest.not_before.is_none_or(|time| now >= time);
-        let due = level != Space::Ample && (has_rested || rest.needs.is_some_and(|needs| free_bytes >= needs));
-        if rest.busy || !(due || changed) {
-            return;
+        limits
+    }
+
+    fn log_waiting_flush(&mut self) {
+        let is_waiting = self.engine.is_flush_waiting();
+        if is_waiting && !self.was_flush_waiting {
+            tracing::error!("a flush of the data waits for space: delete other files on the disk, or enlarge it");
         }
-        rest.busy = true;
-        self.limits = Some(limits);
-        let (engine, mailbox, shared) = (self.engine.clone(), self.mailbox.clone(), self.rest.clone());
-        let work = move || {
-            if changed {
-                engine.limit_compactions(limits);
-            }
-            if due {
-                let next = attempt(&engine, (free_bytes, limits), &mailbox);
-                *lock(&shared) = next;
-            } else {
-                lock(&shared).busy = false;
-            }
-        };
-        if std::thread::Builder::new().name("reclaim".to_owned()).spawn(work).is_err() {
-            rest.busy = false;
-        }
+        self.was_flush_waiting = is_waiting;
     }
 }
 
-fn lock(rest: &Mutex<Rest>) -> MutexGuard<'_, Rest> {
-    rest.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(schedule: &Mutex<Schedule>) -> MutexGuard<'_, Schedule> {
+    schedule.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Flushes, and compacts if there is enough space. Returns when to try again.
-fn attempt(engine: &RocksEngine, (free_bytes, limits): (u64, Limits), mailbox: &Mailbox<Mail>) -> Rest {
-    let begun = Instant::now();
-    let result = dstore_driver::flush(engine);
-    let failed = result.is_err();
-    let _ = mailbox.post(Mail::Flushed(result)); // refused only by a loop that has ended
-    if failed {
-        return Rest { busy: true, ..Rest::default() };
+/// Flushes, and compacts what fits. Mail is refused only by a loop that has ended.
+fn attempt(
+    engine: &RocksEngine,
+    conditions: Conditions,
+    limits: Limits,
+    mailbox: &Mailbox<Mail>,
+) -> Result<Reclaimed, NodeError> {
+    // The log is kept for a number of flushes. Needless ones would cost absent members their entries.
+    if conditions.level != Space::Ample {
+        let _ = mailbox.post(Mail::Flushed(Ok(dstore_driver::flush(engine)?)));
     }
-    let reclaimed = engine.reclaim(free_bytes, limits);
-    let ended = Instant::now();
-    let again = |interval| Rest { not_before: Some(ended + interval), ..Rest::default() };
+    let free_bytes = dstore_storage::Engine::stats(engine).free_bytes.unwrap_or(conditions.free_bytes);
+    let reclaimed = engine.reclaim(free_bytes, limits)?;
     match reclaimed {
-        Ok(Reclaimed::NoRoom { needs }) => {
-            let (needs_mib, free_mib) = (needs >> 20, free_bytes >> 20);
+        Reclaimed::Nothing => {}
+        Reclaimed::Bytes(bytes) => tracing::info!("reclaimed {} MiB of removed data", bytes >> 20),
+        Reclaimed::Held => drop(mailbox.post(Mail::SpaceHeld)),
+        Reclaimed::NoRoom => {
+            let free = free_bytes >> 20;
             tracing::warn!(
-                "cannot reclaim the space of removed data: that may need {needs_mib} MiB, and {free_mib} MiB are free"
+                "cannot reclaim the space of removed data: that needs more than the {free} MiB that are free"
             );
-            Rest { needs: Some(needs), ..again(INTERVAL_NO_ROOM) }
         }
-        Ok(reclaimed) => {
-            if let Reclaimed::Bytes(bytes) = reclaimed {
-                tracing::info!("reclaimed {} MiB of removed data", bytes >> 20);
-            }
-            again(INTERVAL.max((ended - begun) * SHARE))
-        }
-        Err(error) => {
-            let _ = mailbox.post(Mail::Flushed(Err(NodeError::from(error))));
-            Rest { busy: true, ..Rest::default() }
+    }
+    Ok(reclaimed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn blocked_attempts_back_off_until_something_changes() {
+        let blocked = Conditions { level: Space::Low, free_bytes: 1000, oldest_view: Some(7), ranges_removed: 0 };
+        let (mut schedule, now) = (Schedule::default(), Instant::now());
+        (0..10).for_each(|_| schedule.note_attempt(now, Duration::ZERO, blocked, Reclaimed::Held));
+        assert!(!schedule.is_due(now + BACKOFF_MAX - INTERVAL, blocked) && schedule.is_due(now + BACKOFF_MAX, blocked));
+        for better in [
+            Conditions { free_bytes: 1300, ..blocked },
+            Conditions { oldest_view: None, ..blocked },
+            Conditions { ranges_removed: 1, ..blocked },
+        ] {
+            assert!(!schedule.is_due(now, better) && schedule.is_due(now + INTERVAL, better), "{better:?}");
         }
     }
 }

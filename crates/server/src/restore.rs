@@ -104,6 +104,8 @@ impl Restore {
         }
         engine.flush()?;
         drop((engine, line));
+        // Opening writes a manifest without the earlier states. No log would show that a truncated one has fallen back to them.
+        drop(RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?);
         dir.set_identity(Identity { node, standing: Standing::Member(plan.clone()) })?;
         say(&format!(
             "The state of {} UTC is restored: {} keys, from the backup {name} ({}) and {} log entries.\n\

@@ -16,7 +16,7 @@ use dstore_net::{Address, EventLoop, Mailbox};
 use dstore_node::{Facts, Node, NodeLimits, NodeParts};
 use dstore_rpc::driver::Rpc;
 use dstore_storage::{Log, SegmentLog, SegmentOptions};
-use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
+use dstore_storage_rocksdb::{Checked, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -32,6 +32,7 @@ use crate::founding::{self, Founded};
 use crate::host::Process;
 use crate::huge_pages::HugePages;
 use crate::identity::node_text;
+use crate::integrity;
 use crate::machine::Machine;
 use crate::memory;
 use crate::random;
@@ -109,6 +110,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
 
     let (fatal, machine) = event_loop.run().map_err(Fatal::Loop)?.into_end();
     drop(watcher);
+    engine.stop_waiting();
     if let Some(Fatal::Removed { cluster }) = fatal {
         founding::note_removed(&mut dir, cluster)?;
     }
@@ -119,12 +121,22 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     if let Some(fatal) = fatal {
         return Err(fatal.into());
     }
-    // Acknowledged data is already in the log; this flush only saves the next start the replay.
-    dstore_driver::flush(&engine).map_err(Fatal::Node)?;
+    flush_at_end(&engine)?;
     tracing::info!(target: audit::TARGET, event = "stopped");
     audit::flush();
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Acknowledged data is already in the log; this flush only saves the next start the replay.
+fn flush_at_end(engine: &SharedEngine) -> Result<(), Fatal> {
+    match dstore_driver::flush(engine) {
+        Err(_) if engine.has_given_up_flush() => {
+            tracing::warn!("the disk has no space for the last flush: the next start replays the log");
+            Ok(())
+        }
+        flushed => flushed.map(drop).map_err(Fatal::Node),
+    }
 }
 
 fn open_poller(config: &Config) -> anyhow::Result<OsPoller> {
@@ -235,10 +247,13 @@ struct Opened {
 /// Opens data and log. Logs how long that took and what must be replayed.
 fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) -> anyhow::Result<Opened> {
     let mut phases = Phases::begin();
-    let engine: SharedEngine = Arc::new(open_engine(config, tables_max, dir)?);
-    phases.end("data");
-    let log = Arc::new(open_log(config, dir)?);
+    let checked = check_engine(config, tables_max, dir)?;
+    integrity::check_key(dir, &checked, founded.identity.node)?;
+    phases.end("check");
+    let log = Arc::new(integrity::open_log(dir, &checked, || open_log(config, dir))?);
     phases.end("log");
+    let engine: SharedEngine = Arc::new(checked.open()?);
+    phases.end("data");
     let replay = Replay::find(&*engine, &log, Instant::now())?;
     let log: Arc<dyn Log> = log;
     let node = open_node(config, dir, founded, engine.clone(), log.clone())?;
@@ -335,10 +350,11 @@ fn engine_bytes(config: &Config) -> usize {
     eighth + (2 * eighth).min(256 << 20)
 }
 
-fn open_engine(config: &Config, tables_max: usize, dir: &DataDir) -> anyhow::Result<RocksEngine> {
-    let memory_bytes = engine_bytes(config);
-    let options = RocksOptions { memory_bytes, open_files_max: tables_max, ..RocksOptions::default() };
-    Ok(RocksEngine::open(&dir.engine_dir(), &options)?)
+fn check_engine(config: &Config, tables_max: usize, dir: &DataDir) -> anyhow::Result<Checked> {
+    let (total, _) = space::measure(&dir.engine_dir()).context("cannot tell how much room there is")?;
+    let (memory_bytes, reserve_bytes) = (engine_bytes(config), config.space.reserve_of(total));
+    let options = RocksOptions { memory_bytes, reserve_bytes, open_files_max: tables_max, ..RocksOptions::default() };
+    Ok(Checked::new(&dir.engine_dir(), &options)?)
 }
 
 fn open_log(config: &Config, dir: &DataDir) -> anyhow::Result<SegmentLog> {

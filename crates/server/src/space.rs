@@ -13,7 +13,7 @@
 //! - The ballast's space counts as used whether the file exists or not, so neither deleting nor recreating it changes
 //!   the level. A level improves only when free space is a quarter above its threshold. So levels do not flap.
 //! - By default both are small fractions of a small filesystem. Configured values are used as given; 0 disables them.
-//! - If the log cannot allocate its next file, the level counts as low, whatever the numbers say, until it can.
+//! - If the log cannot allocate its next file, the level counts as critical, whatever the numbers say, until it can.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -27,10 +27,12 @@ use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_node::Space;
 use dstore_storage::Log;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 /// File name of the ballast, in the data directory.
-const BALLAST: &str = "BALLAST";
+pub const BALLAST: &str = "BALLAST";
 
 /// Interval between measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -41,6 +43,9 @@ const NEAR: u64 = 8;
 
 /// For so long after a burst of writes, the log keeps the files that it needed, unless space is short.
 const SURPLUS_KEPT_FOR: Duration = Duration::from_secs(60);
+
+/// Delay before another attempt to allocate the log's next file, while space is short.
+const PREPARE_AGAIN: Duration = Duration::from_secs(2);
 
 /// Delay before another attempt to create the ballast.
 const BALLAST_AGAIN: Duration = Duration::from_secs(60);
@@ -71,6 +76,11 @@ impl SpaceConfig {
     /// Free bytes below which the data may not grow, on a filesystem of this size.
     pub fn floor_of(self, total: u64) -> u64 {
         Marks::of(self, total).low
+    }
+
+    /// Free bytes that compactions and received snapshots leave for flushes and the log.
+    pub fn reserve_of(self, total: u64) -> u64 {
+        (self.floor_of(total) / 2).max(START_BYTES)
     }
 }
 
@@ -163,21 +173,27 @@ impl Ballast {
 fn make_file(path: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-        Ok(()) => Ok(()),
-        Err(rustix::io::Errno::OPNOTSUPP) => write_zeros(file, bytes),
+        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => fill_if_sparse(file, bytes),
         Err(error) => Err(error.into()),
     }
 }
 
-fn write_zeros(mut file: File, bytes: u64) -> io::Result<()> {
-    let zeros = vec![0; 1 << 20];
+/// Writes random bytes, unless the file has its blocks. On ZFS, `fallocate` succeeds and reserves nothing.
+fn fill_if_sparse(mut file: File, bytes: u64) -> io::Result<()> {
+    if file.metadata()?.blocks() * 512 >= bytes {
+        return Ok(());
+    }
+    let (mut random, mut piece) = (ChaCha8Rng::seed_from_u64(crate::clock::random_u64()), vec![0; 1 << 20]);
     let mut left = bytes;
     while left > 0 {
-        let count = left.min(zeros.len() as u64);
-        file.write_all(&zeros[..count as usize])?;
+        let count = left.min(piece.len() as u64);
+        random.fill_bytes(&mut piece);
+        file.write_all(&piece[..count as usize])?;
+        // In pieces: one large sync would delay those of the log.
+        file.sync_data()?;
         left -= count;
     }
-    file.sync_data()
+    Ok(())
 }
 
 /// A filesystem with files of the node.
@@ -195,6 +211,7 @@ pub struct Watch {
     places: Vec<Place>,
     ballast: Ballast,
     log: Arc<dyn Log>,
+    prepare_not_before: Option<Instant>,
     complained: bool,
 }
 
@@ -221,7 +238,7 @@ impl Watch {
         let bytes = config.ballast.unwrap_or_else(|| BALLAST_BYTES.min(total / BALLAST_SHARE));
         let places = places.into_iter().map(|(_, place)| place).collect();
         let ballast = Ballast::find(dir, bytes);
-        Ok(Watch { places, ballast, log, complained: false })
+        Ok(Watch { places, ballast, log, prepare_not_before: None, complained: false })
     }
 
     /// Whether space may run out within a second.
@@ -249,15 +266,21 @@ impl Watch {
         let mut level = self.places.iter().map(|place| place.level).max().unwrap_or_default();
         match level {
             Space::Critical => self.ballast.give_up(),
+            // Without a floor, space is ample even if the ballast would take the last of it.
+            Space::Ample if least < START_BYTES && self.ballast.missing() > 0 => {}
             Space::Ample => self.ballast.make(now),
             Space::Low => {}
         }
         self.log.drop_surplus(if level == Space::Ample { SURPLUS_KEPT_FOR } else { Duration::ZERO });
-        if self.log.stats().prepare_error.is_some() {
-            if level == Space::Ample {
+        let stats = self.log.stats();
+        if stats.prepare_error.is_some() {
+            let has_next = stats.segments_spare > 0;
+            if level == Space::Ample || (!has_next && self.prepare_not_before.is_none_or(|time| now >= time)) {
+                self.prepare_not_before = Some(now + PREPARE_AGAIN);
                 self.log.prepare_again();
             }
-            level = level.max(Space::Low);
+            // At low, a follower still accepts all entries, and would stop at the end of its file.
+            level = level.max(if has_next { Space::Low } else { Space::Critical });
         }
         (level, least)
     }
@@ -387,6 +410,17 @@ mod tests {
         watch.places[0].marks = roomy;
         assert_eq!(watch.look(now).0, Space::Ample);
         assert_eq!(ballast_bytes(dir.path()) / MIB, 8);
+    }
+
+    #[test]
+    fn a_ballast_that_fallocate_leaves_sparse_gets_bytes_that_do_not_compress() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = File::create(dir.path().join(BALLAST)).unwrap();
+        file.set_len(2 * MIB).unwrap();
+        fill_if_sparse(file, 2 * MIB).unwrap();
+        let bytes = fs::read(dir.path().join(BALLAST)).unwrap();
+        let different: std::collections::BTreeSet<&[u8]> = bytes.chunks(512).collect();
+        assert_eq!((ballast_bytes(dir.path()) / MIB, different.len()), (2, 4096));
     }
 
     #[test]

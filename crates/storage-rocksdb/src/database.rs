@@ -1,6 +1,6 @@
 //! [`Database`]: the open database shared by the engine, its frozen views and its stages. It also keeps the engine failed after the first failure.
 
-use std::ffi::{CStr, OsStr};
+use std::ffi::CStr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -10,7 +10,8 @@ use dstore_storage::EngineError;
 use rocksdb::properties;
 use rocksdb::{Cache, ColumnFamily, DB, DBPinnableSlice, FlushOptions, Options, ReadOptions, ReadTier, WriteOptions};
 
-use crate::error::{classify, io_error};
+use crate::error::classify;
+use crate::guard::Guard;
 use crate::options::{RocksOptions, rocksdb_options};
 use crate::pace::Pace;
 use crate::trash::Trash;
@@ -21,6 +22,7 @@ pub(crate) const DATA: &str = "data";
 
 // The Rust binding has no names for these.
 pub(crate) const BLOB_FILES: &CStr = c"rocksdb.num-blob-files";
+const OLDEST_SNAPSHOT: &CStr = c"rocksdb.oldest-snapshot-sequence";
 const LIVE_BLOB_FILES_SIZE: &CStr = c"rocksdb.live-blob-file-size";
 pub(crate) const BLOB_GARBAGE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 
@@ -43,10 +45,24 @@ pub(crate) struct Database {
     pub(crate) busy_total: AtomicU64,
     /// Number of snapshots staged since the database was opened.
     pub(crate) stages: AtomicU64,
+    /// Number of key ranges removed or replaced since then.
+    pub(crate) ranges_removed: AtomicU64,
+    pub(crate) file_bytes: u64,
+    pub(crate) reserve_bytes: u64,
+    /// Last, so that it is dropped after `db`.
+    pub(crate) guard: Guard,
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        // Closing waits for a running flush.
+        self.guard.stop_waiting();
+    }
 }
 
 impl Database {
-    pub(crate) fn open(path: &Path, options: &RocksOptions) -> Result<Database, EngineError> {
+    /// Opens a database that was checked. `torn_at` is where its manifest may be cut.
+    pub(crate) fn open(path: &Path, options: &RocksOptions, torn_at: Option<u64>) -> Result<Database, EngineError> {
         if place::inspect(path)? == place::Found::Nothing {
             place::create(path, |making| {
                 let (mut db_options, _cache) = rocksdb_options(options)?;
@@ -57,13 +73,18 @@ impl Database {
         }
         let (mut db_options, cache) = rocksdb_options(options)?;
         let trash = Trash::attach(&mut db_options);
-        let db = match open_db(&db_options, path) {
-            Err(EngineError::Corrupt(detail)) if detail.contains("/MANIFEST-") && manifest::cut_torn_tail(path)? => {
+        // SAFETY: the guard is dropped after `db`, here and in the struct. Table writers keep the struct alive.
+        #[allow(unsafe_code)]
+        let guard = unsafe { Guard::attach(&mut db_options) };
+        guard.set_reserve(options.reserve_bytes);
+        // The first attempt shows that no other process has the lock and writes to the manifest.
+        let db = match (open_db(&db_options, path), torn_at) {
+            (Err(EngineError::Corrupt(_)), Some(whole)) => {
+                manifest::cut(path, whole)?;
                 open_db(&db_options, path)?
             }
-            other => other?,
+            (other, _) => other?,
         };
-        check_blob_files(&db, path)?;
         // The database is locked now, so no other process is staging anything here.
         staging::remove_leftovers(path)?;
         let mut writes = WriteOptions::default();
@@ -89,6 +110,10 @@ impl Database {
             failed: OnceLock::new(),
             busy_total: AtomicU64::new(0),
             stages: AtomicU64::new(0),
+            ranges_removed: AtomicU64::new(0),
+            file_bytes: options.file_bytes(),
+            reserve_bytes: options.reserve_bytes,
+            guard,
         })
     }
 
@@ -118,6 +143,11 @@ impl Database {
 
     pub(crate) fn property(&self, name: &CStr) -> u64 {
         property(&self.db, name)
+    }
+
+    /// The sequence number of the oldest frozen view, if there is one.
+    pub(crate) fn oldest_view(&self) -> Option<u64> {
+        Some(self.property(OLDEST_SNAPSHOT)).filter(|sequence| *sequence > 0)
     }
 
     /// RocksDB counts all background errors under the default column family.
@@ -164,35 +194,6 @@ fn open_db(options: &rocksdb::Options, path: &Path) -> Result<DB, EngineError> {
             other => other,
         }
     })
-}
-
-/// Refuses data of which blob files are lost. RocksDB itself checks only table files when it opens, and deletes files that are
-/// not needed.
-fn check_blob_files(db: &DB, path: &Path) -> Result<(), EngineError> {
-    let is_blob_file = |name: &OsStr| Path::new(name).extension().is_some_and(|extension| extension == "blob");
-    let (mut there, mut needed) = (0, 0);
-    // A compaction may add or remove files in between, but not each time.
-    for _ in 0..5 {
-        there = 0;
-        for entry in std::fs::read_dir(path).map_err(|error| io_error("cannot read", path, &error))? {
-            there +=
-                u64::from(is_blob_file(&entry.map_err(|error| io_error("cannot read", path, &error))?.file_name()));
-        }
-        needed = db.property_int_value_cf(data(db), BLOB_FILES).map_err(|error| classify(&error))?.unwrap_or(0);
-        if there >= needed {
-            return Ok(());
-        }
-    }
-    Err(EngineError::Corrupt(format!("{}: {there} of {needed} blob files are there", path.display())))
-}
-
-/// Opens the database like [`Database::open`], but changes nothing on disk and takes no lock.
-pub(crate) fn open_to_read(path: &Path, options: &RocksOptions) -> Result<DB, EngineError> {
-    let (options, _cache) = rocksdb_options(options)?;
-    let families = [("default", options.clone()), (DATA, options.clone())];
-    let db = DB::open_cf_with_opts_for_read_only(&options, path, families, false).map_err(|error| classify(&error))?;
-    check_blob_files(&db, path)?;
-    Ok(db)
 }
 
 /// Bytes of live table files, and of blob files.

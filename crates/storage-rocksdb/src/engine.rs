@@ -1,7 +1,6 @@
 //! [`RocksEngine`]: the implementation of the engine traits.
 
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,7 +13,6 @@ use rocksdb::{DB, ReadOptions, ReadTier, SnapshotWithThreadMode, WriteBatch};
 use crate::cursor::{EmptyCursor, RocksCursor, TimedCursor, scan_options};
 use crate::database::{Database, data, found};
 use crate::error::{classify, classify_read};
-use crate::options::RocksOptions;
 use crate::owned::OwnedSnapshot;
 use crate::stage::RocksStage;
 
@@ -37,16 +35,8 @@ impl std::fmt::Debug for RocksEngine {
 }
 
 impl RocksEngine {
-    /// Opens the database at `path`, or creates one if nothing is there. Only the engine may use the directory. Files of
-    /// snapshots that a crash left uncommitted are removed.
-    ///
-    /// The database stays open and locked until the engine and everything created from it (frozen views, stages) are dropped.
-    ///
-    /// # Errors
-    /// [`EngineError::Locked`] if it is open elsewhere, [`EngineError::UnknownFormat`] if the directory is not empty and not a
-    /// DSTORE database; [`EngineError::Corrupt`], [`EngineError::Io`] and [`EngineError::Full`] as documented there.
-    pub fn open(path: &Path, options: &RocksOptions) -> Result<RocksEngine, EngineError> {
-        Ok(RocksEngine { database: Arc::new(Database::open(path, options)?) })
+    pub(crate) fn over(database: Database) -> RocksEngine {
+        RocksEngine { database: Arc::new(database) }
     }
 
     pub(crate) fn database(&self) -> &Database {
@@ -105,11 +95,15 @@ impl Engine for RocksEngine {
         let bytes = ops.iter().map(|op| OP_OVERHEAD_BYTES + op.bytes_len()).sum();
         let mut batch = WriteBatch::with_capacity_bytes(bytes);
         let data = self.database.data();
+        let mut ranges_removed = 0;
         for op in ops {
             match op {
                 WriteOp::Put { key, value } => batch.put_cf(data, key, value),
                 WriteOp::Delete { key } => batch.delete_cf(data, key),
-                WriteOp::DeleteRange { start, end } if start < end => batch.delete_range_cf(data, start, end),
+                WriteOp::DeleteRange { start, end } if start < end => {
+                    batch.delete_range_cf(data, start, end);
+                    ranges_removed += 1;
+                }
                 WriteOp::DeleteRange { .. } => {}
             }
         }
@@ -119,7 +113,9 @@ impl Engine for RocksEngine {
                 self.database.busy_total.fetch_add(1, Ordering::Relaxed);
             }
             error
-        })
+        })?;
+        self.database.ranges_removed.fetch_add(ranges_removed, Ordering::Relaxed);
+        Ok(())
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + Sync + '_> {
@@ -217,6 +213,7 @@ impl Reader for RocksFrozen {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::options::RocksOptions;
 
     fn put(number: u32) -> WriteOp {
         WriteOp::Put { key: Bytes::from(format!("key:{number:06}")), value: Bytes::from(vec![b'v'; 500]) }

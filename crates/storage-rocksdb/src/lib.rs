@@ -15,6 +15,8 @@
 //!   is refused with [`EngineError::Busy`](dstore_storage::EngineError::Busy) and changes nothing.
 //! - **Failures are permanent.** After the first failed write or flush, or any background error, the engine refuses all
 //!   writes. RocksDB's own retries are turned off.
+//! - **Background work never fills the disk**, if [`RocksOptions::reserve_bytes`] is set. See `guard`.
+//! - **A refused database is unchanged.** Its files are checked read-only first. See [`Checked`].
 //! - **A snapshot is committed with one manifest record.** Its table files are built and synced beside the data, and
 //!   one ingestion links them in. Before the record is synced to the manifest none of them counts; afterwards all do.
 //!   See `stage`.
@@ -27,21 +29,26 @@
 //! the pages in memory; see `pace`. Scans over many range removals are slow until they are compacted. The memory budget covers
 //! the block cache and memtables, but not the table readers' own small structures, nor the blocks pinned by cursors.
 
+mod checked;
 mod cursor;
 mod database;
 mod engine;
 mod error;
+mod files;
+mod guard;
 mod manifest;
 mod options;
 mod owned;
 mod pace;
 mod place;
+mod purge;
 mod reclaim;
 mod stage;
 mod staging;
 mod trash;
 mod view;
 
+pub use checked::Checked;
 pub use engine::RocksEngine;
 pub use options::RocksOptions;
 pub use reclaim::{Limits, Reclaimed};

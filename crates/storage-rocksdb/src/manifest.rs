@@ -4,9 +4,9 @@
 //! leave any part of an unsynced record. RocksDB ignores a record that merely ends early. But if the end of the record is on disk and its
 //! beginning is not, RocksDB reports corruption and does not open the database.
 //!
-//! [`cut_torn_tail`] truncates the file after the last complete record. That is safe, whatever damaged the rest: each prefix of a manifest
-//! describes an earlier state of the data; RocksDB refuses to open a state of which a table file is missing; and a node refuses data that
-//! ends before its log begins. So the node either replays its log from a slightly earlier position, or does not start.
+//! [`cut`] truncates the file after the last complete record. Each prefix of a manifest describes an earlier state of the data. Other
+//! damage can look like a torn record, so that state is checked before the cut (`checked`): it must have all its files, and the node's
+//! log must reach back to it.
 //!
 //! The file has the format of RocksDB's logs (`db/log_format.h` in its source): blocks of 32 KiB that contain fragments.
 //!
@@ -20,7 +20,7 @@
 //! ```
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dstore_storage::EngineError;
 
@@ -31,30 +31,32 @@ const HEADER: usize = 7;
 /// Maximum length of a torn tail. One change of the set of files writes less, so a longer tail means other damage.
 const TAIL_MAX: usize = 1 << 20;
 
-/// Truncates the manifest of the database at `path`, which RocksDB has reported as corrupt, after its last complete record. Returns whether
-/// it was truncated. It is left alone if no record is complete, or if the damaged part is too long for a power loss to explain.
-///
-/// # Errors
-///
-/// If a file cannot be read, truncated or synced.
-pub(crate) fn cut_torn_tail(path: &Path) -> Result<bool, EngineError> {
+/// The manifest of the database at `path`.
+pub(crate) fn current(path: &Path) -> Result<PathBuf, EngineError> {
     let current = path.join("CURRENT");
-    let name = fs::read_to_string(&current).map_err(|error| io_error("read", &current, &error))?;
-    let manifest = path.join(name.trim_end());
-    let bytes = fs::read(&manifest).map_err(|error| io_error("read", &manifest, &error))?;
+    let text = fs::read_to_string(&current).map_err(|error| io_error("read", &current, &error))?;
+    let name = text.strip_suffix('\n').filter(|name| name.starts_with("MANIFEST-"));
+    Ok(path.join(name.ok_or_else(|| EngineError::Corrupt(format!("{} names no manifest", current.display())))?))
+}
+
+/// Where the complete records of the manifest end, if a power loss can explain the rest.
+pub(crate) fn torn_at(path: &Path) -> Option<u64> {
+    let bytes = fs::read(current(path).ok()?).ok()?;
     let whole = whole_records(&bytes);
-    let tail = bytes.len() - whole;
-    if whole == 0 || tail == 0 || tail > TAIL_MAX {
-        return Ok(false);
-    }
+    (whole > 0 && (1..=TAIL_MAX).contains(&(bytes.len() - whole))).then_some(whole as u64)
+}
+
+/// Truncates the manifest to `whole` bytes.
+pub(crate) fn cut(path: &Path, whole: u64) -> Result<(), EngineError> {
+    let manifest = current(path)?;
     let cut = || -> std::io::Result<()> {
         let file = File::options().write(true).open(&manifest)?;
-        file.set_len(whole as u64)?;
+        file.set_len(whole)?;
         file.sync_all()
     };
     cut().map_err(|error| io_error("cut", &manifest, &error))?;
-    tracing::warn!(path = %manifest.display(), offset = whole, bytes = tail, "dropped a torn record at the end of the manifest");
-    Ok(true)
+    tracing::warn!(path = %manifest.display(), offset = whole, "dropped a torn record at the end of the manifest");
+    Ok(())
 }
 
 /// The end of the last complete record before any damaged one.

@@ -19,11 +19,15 @@ pub struct RocksOptions {
     pub background_threads: usize,
     /// Maximum number of open table files. Beyond it, files are closed and reopened as needed.
     pub open_files_max: usize,
+    /// Free space that compactions and received snapshots leave on the disk. If it is not 0, flushes wait for space, and automatic
+    /// compactions are held until [`RocksEngine::limit_compactions`](crate::RocksEngine::limit_compactions) allows them. With 0, a
+    /// full disk is an error.
+    pub reserve_bytes: u64,
 }
 
 impl Default for RocksOptions {
     fn default() -> RocksOptions {
-        RocksOptions { memory_bytes: 256 << 20, background_threads: 2, open_files_max: 512 }
+        RocksOptions { memory_bytes: 256 << 20, background_threads: 2, open_files_max: 512, reserve_bytes: 0 }
     }
 }
 
@@ -40,6 +44,11 @@ impl RocksOptions {
     fn memtable_bytes(&self) -> usize {
         let usual = (self.memory_bytes / 8).clamp(32 << 20, 128 << 20);
         (self.memory_bytes / 3 * 2 / MEMTABLES_MAX).clamp(1 << 20, usual)
+    }
+
+    /// Size of the table and blob files that compactions write.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.memtable_bytes().clamp(8 << 20, 32 << 20) as u64
     }
 }
 
@@ -86,9 +95,11 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     // The first level is as large as all memtables together, up to a limit, so that it is rarely rewritten. Level 0 is
     // compacted at that size too.
     db.set_max_bytes_for_level_base((memtable_bytes * MEMTABLES_MAX).min(FIRST_LEVEL_BYTES_MAX) as u64);
-    let file_bytes = memtable_bytes.clamp(8 << 20, 32 << 20) as u64;
+    let file_bytes = options.file_bytes();
     db.set_target_file_size_base(file_bytes);
     db.set_level_compaction_dynamic_level_bytes(true);
+    // RocksDB would start compactions while it opens, before free space was measured.
+    db.set_disable_auto_compactions(options.reserve_bytes > 0);
     // 20 above the defaults. A snapshot can add about 30 files to level 0 at once (see `stage`). They do not overlap and so
     // cost reads little, and writes must not be refused until they are compacted.
     db.set_level_zero_slowdown_writes_trigger(40);

@@ -1,38 +1,34 @@
 //! Frees space on a disk that is nearly full.
 //!
 //! Removed data occupies the disk until it is compacted, and a compaction needs space for its output before it deletes
-//! its input. On a nearly full disk, a compaction that runs out of space would stop the node. So
-//! [`RocksEngine::reclaim`] first determines how much data is still live, and compacts only if there is space for all
-//! of it; and [`RocksEngine::limit_compactions`] prevents the compactions that RocksDB would start itself.
+//! its input. The guard aborts a compaction that does not fit (`guard`). That wastes its work, so [`RocksEngine::limits`] holds
+//! RocksDB's own compactions when they are unlikely to fit. [`RocksEngine::reclaim`] then runs those that free space (`purge`).
 //!
 //! Long values are in blob files. A blob file is deleted when none of its values is alive. Before that, a compaction can only move
 //! the live ones elsewhere, which needs space for them.
-//!
-//! A table counts as dead if no key in its range is live. So this helps after large removals, but not where, say, every
-//! second key is left; then only more disk space helps.
+
+use std::sync::atomic::Ordering;
 
 use dstore_storage::{Engine, EngineError};
-use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, ReadOptions};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, WaitForCompactOptions, properties};
 
-use crate::database::{BLOB_FILES, BLOB_GARBAGE, DATA, Database};
+use crate::database::{BLOB_FILES, BLOB_GARBAGE, Database};
 use crate::engine::RocksEngine;
 use crate::error::classify;
 use crate::options::BLOBS_MOVED;
+use crate::purge::Purge;
 
-/// Disk space that a compaction leaves free.
+/// With less free space, no compaction starts.
 const SPARE_BYTES: u64 = 4 << 20;
 /// Freeing less than this is nothing to report.
 const LITTLE_BYTES: u64 = 1 << 20;
-/// Maximum number of removed records skipped while looking for a live one. Beyond it, the table counts as live.
-const SKIPPED_MAX: u64 = 2_000_000;
+/// Maximum time to wait for running compactions. After it, their tables are left out.
+const RUNNING_WAIT_US: u64 = 30_000_000;
 
-/// Upper bound of what a single compaction writes with these options: four memtables in level 0 or, after snapshots and
-/// bursts, up to 56, together with the level below; and 25 files in the levels below that.
-const COMPACTION_BYTES_MAX: u64 = 4 << 30;
+/// With so much free space, replaced files may stay for a while.
+const PLENTY_BYTES: u64 = 4 << 30;
 /// Number of tables in deeper levels that may be compacted together: one table, and those it overlaps in the next level.
 const TABLES_TOGETHER: u64 = 12;
-/// With this many tables in level 0, writes are close to being refused.
-const LEVEL_0_TABLES: usize = 30;
 
 /// Result of an attempt to free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +36,9 @@ pub enum Reclaimed {
     /// There is nothing worth compacting.
     Nothing,
     /// A compaction would need more space than is free.
-    NoRoom {
-        /// Maximum bytes that it would write.
-        needs: u64,
-    },
+    NoRoom,
+    /// A frozen view still sees the removed data.
+    Held,
     /// The number of bytes that were freed.
     Bytes(u64),
 }
@@ -97,67 +92,80 @@ impl Blobs {
 }
 
 impl RocksEngine {
-    /// Compacts removed data away, if the compaction fits into `free_bytes`. Flush first: data in memory is not
-    /// considered. Blocks on the disk while all live data is read and written. `limits` are those in effect.
+    /// Compacts removed data away, as far as that fits. `free_bytes` are free on the disk. Flush first: data in memory is not
+    /// considered. Blocks on the disk. `limits` are those in effect.
     ///
     /// # Errors
     /// As [`dstore_storage::Engine::flush`].
     pub fn reclaim(&self, free_bytes: u64, limits: Limits) -> Result<Reclaimed, EngineError> {
         let database = self.database();
         database.check()?;
-        let tables = database.tables()?;
-        let total: u64 = tables.iter().map(|table| table.size as u64).sum();
-        let mut alive = 0;
-        for table in &tables {
-            if database.is_alive(table)? {
-                alive += table.size as u64;
+        let mut purge = Purge::plan(database)?;
+        let (before, mut blobs_fit) = (self.stats().disk_bytes, true);
+        if purge.has_work() || database.blobs().are_worth_moving() {
+            if free_bytes < SPARE_BYTES {
+                return Ok(Reclaimed::NoRoom);
             }
+            self.hold_compactions(0.0);
+            // Otherwise a disk with less than the reserve could never be emptied.
+            database.guard.set_reserve(database.reserve_bytes.min(free_bytes / 2));
+            purge.run().map_err(|error| database.stick(error))?;
+            database.guard.take_aborted();
+            blobs_fit = self.move_blobs((free_bytes + before).saturating_sub(self.stats().disk_bytes))?;
+            database.guard.set_reserve(database.reserve_bytes);
+            self.limit_compactions(limits);
         }
-        let blobs = database.blobs();
-        // Small tables refer to many long values. Only their compaction shows which of these are alive.
-        let refer_to_most = total < (blobs.live + blobs.garbage) / 8;
-        if alive == total && !refer_to_most && !blobs.are_worth_moving() {
-            return Ok(Reclaimed::Nothing);
-        }
-        // Values that leave the tables for blob files are compressed less there.
-        let needs = alive + alive / 2 + SPARE_BYTES;
-        if needs > free_bytes {
-            return Ok(Reclaimed::NoRoom { needs });
-        }
-        let before = self.stats().disk_bytes;
-        self.compact(0.0, BottommostLevelCompaction::IfHaveCompactionFilter)?;
-        let free_bytes = (free_bytes - needs + before).saturating_sub(self.stats().disk_bytes);
-        let blobs = database.blobs();
-        let moved = blobs.moved_within(free_bytes, 1.0);
-        if blobs.are_worth_moving() && blobs.moves_any(moved) {
-            self.compact(moved, BottommostLevelCompaction::Force)?;
-        }
-        self.limit_compactions(limits);
         Ok(match before.saturating_sub(self.stats().disk_bytes) {
-            ..LITTLE_BYTES => Reclaimed::Nothing,
-            bytes => Reclaimed::Bytes(bytes),
+            bytes @ LITTLE_BYTES.. => Reclaimed::Bytes(bytes),
+            _ if purge.is_held() => Reclaimed::Held,
+            _ if purge.lacks_room() || !blobs_fit => Reclaimed::NoRoom,
+            _ => Reclaimed::Nothing,
         })
     }
 
-    /// What the compactions may do that RocksDB starts itself, so that any of them fits into `free_bytes`, or must be risked
-    /// because writes would otherwise be refused for good.
+    /// What the compactions may do that RocksDB starts itself, so that they are likely to fit into `free_bytes`. Holding them
+    /// refuses no write: RocksDB then ignores the number of tables in level 0.
     ///
     /// # Errors
-    /// If the tables could not be listed.
+    /// If the levels could not be listed.
     pub fn limits(&self, free_bytes: u64) -> Result<Limits, EngineError> {
         let database = self.database();
-        let moved = database.blobs().moved_within(free_bytes, BLOBS_MOVED);
-        if free_bytes >= COMPACTION_BYTES_MAX.min(database.disk_bytes().0 + SPARE_BYTES) {
-            return Ok(Limits { held: false, moved, deletes_slowly: free_bytes >= COMPACTION_BYTES_MAX });
-        }
-        let tables = database.tables()?;
-        let largest = tables.iter().map(|table| table.size as u64).max().unwrap_or(0);
-        let base = tables.iter().map(|table| table.level).filter(|level| *level > 0).min();
-        let is_upper = |table: &&LiveFile| table.level == 0 || Some(table.level) == base;
-        let upper: u64 = tables.iter().filter(is_upper).map(|table| table.size as u64).sum();
-        let level_0 = tables.iter().filter(|table| table.level == 0).count();
-        let may_compact = level_0 >= LEVEL_0_TABLES || free_bytes >= upper + TABLES_TOGETHER * largest + SPARE_BYTES;
-        Ok(Limits { held: !may_compact, moved, deletes_slowly: false })
+        let room = free_bytes.saturating_sub(database.reserve_bytes.max(SPARE_BYTES));
+        let largest = database.upper_levels_bytes()? + TABLES_TOGETHER * database.file_bytes;
+        let held = room < largest.min(database.disk_bytes().0);
+        let moved = database.blobs().moved_within(room, BLOBS_MOVED);
+        Ok(Limits { held, moved, deletes_slowly: !held && free_bytes >= PLENTY_BYTES })
+    }
+
+    /// Whether an automatic compaction was aborted for lack of space since the last call. RocksDB may start it again at once,
+    /// or only when limits are set.
+    pub fn take_aborted(&self) -> bool {
+        self.database().guard.take_aborted()
+    }
+
+    /// Whether a flush waits for free space.
+    pub fn is_flush_waiting(&self) -> bool {
+        self.database().guard.is_flush_waiting()
+    }
+
+    /// From now on, a flush without space fails instead of waiting. Call it before joining threads that flush.
+    pub fn stop_waiting(&self) {
+        self.database().guard.stop_waiting();
+    }
+
+    /// Whether a flush has failed because of [`RocksEngine::stop_waiting`].
+    pub fn has_given_up_flush(&self) -> bool {
+        self.database().guard.has_given_up()
+    }
+
+    /// A number that identifies the oldest frozen view, if there is one.
+    pub fn oldest_view(&self) -> Option<u64> {
+        self.database().oldest_view()
+    }
+
+    /// How many key ranges were removed or replaced since the engine was opened.
+    pub fn ranges_removed(&self) -> u64 {
+        self.database().ranges_removed.load(Ordering::Relaxed)
     }
 
     /// Sets what the compactions may do that RocksDB starts itself, until the engine is closed.
@@ -172,17 +180,34 @@ impl RocksEngine {
         }
     }
 
-    /// Compacts all tables, and moves the live values out of this share of the blob files. Automatic compactions are held until
-    /// other limits are set.
-    fn compact(&self, moved: f64, bottommost: BottommostLevelCompaction) -> Result<(), EngineError> {
+    /// Holds automatic compactions until other limits are set, and waits for those that run.
+    fn hold_compactions(&self, moved: f64) {
         self.limit_compactions(Limits { held: true, moved, deletes_slowly: false });
+        let mut options = WaitForCompactOptions::default();
+        options.set_timeout(RUNNING_WAIT_US);
+        // A failure other than the timeout is a background error, which the next flush reports.
+        let _ = self.database().db.wait_for_compact(&options);
+    }
+
+    /// Moves the live values out of as many blob files as fit, if that is worth it. This rewrites all tables. False if nothing fits.
+    fn move_blobs(&self, free_bytes: u64) -> Result<bool, EngineError> {
         let database = self.database();
+        let blobs = database.blobs();
+        if !blobs.are_worth_moving() {
+            return Ok(true);
+        }
+        let moved = blobs.moved_within(free_bytes.saturating_sub(database.disk_bytes().0 + SPARE_BYTES), 1.0);
+        if !blobs.moves_any(moved) {
+            return Ok(false);
+        }
+        self.hold_compactions(moved);
         let mut options = CompactOptions::default();
         // Flushes continue at the same time.
         options.set_exclusive_manual_compaction(false);
-        options.set_bottommost_level_compaction(bottommost);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::Force);
         database.db.compact_range_cf_opt(database.data(), None::<&[u8]>, None::<&[u8]>, &options);
-        database.check_background()
+        database.check_background()?;
+        Ok(!database.guard.take_aborted())
     }
 }
 
@@ -192,37 +217,33 @@ impl Database {
         Blobs { files: self.property(BLOB_FILES), garbage, live: self.disk_bytes().1.saturating_sub(garbage) }
     }
 
-    fn tables(&self) -> Result<Vec<LiveFile>, EngineError> {
-        let mut tables = self.db.live_files().map_err(|error| classify(&error))?;
-        tables.retain(|table| table.column_family_name == DATA);
-        Ok(tables)
+    /// The size of level 0 and the next level with tables, which one compaction may take whole.
+    fn upper_levels_bytes(&self) -> Result<u64, EngineError> {
+        // A list of the tables would block flushes for longer.
+        let text = self.db.property_value_cf(self.data(), properties::LEVELSTATS).map_err(|error| classify(&error))?;
+        Ok(upper_levels_bytes(&text.unwrap_or_default()))
     }
+}
 
-    /// Whether there is a live key in the range of a table.
-    fn is_alive(&self, table: &LiveFile) -> Result<bool, EngineError> {
-        let (Some(start), Some(end)) = (&table.start_key, &table.end_key) else { return Ok(true) };
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        options.set_max_skippable_internal_keys(SKIPPED_MAX);
-        // An iterator at its upper bound is invalid, but the last key belongs to the table.
-        let bound: Vec<u8> = end.iter().copied().chain([0]).collect();
-        options.set_iterate_upper_bound(bound);
-        let mut iterator = self.db.raw_iterator_cf_opt(self.data(), options);
-        iterator.seek(start);
-        if iterator.valid() {
-            return Ok(true);
-        }
-        match iterator.status().map_err(|error| classify(&error)) {
-            Ok(()) => Ok(false),
-            Err(EngineError::Busy(_)) => Ok(true),
-            Err(error) => Err(error),
-        }
-    }
+/// Reads a table whose rows are level, number of files, and MiB.
+fn upper_levels_bytes(table: &str) -> u64 {
+    let row = |line: &str| {
+        let mut numbers = line.split_whitespace().map_while(|word| word.parse::<u64>().ok());
+        let (level, files, mebibytes) = (numbers.next()?, numbers.next()?, numbers.next()?);
+        (level == 0 || files > 0).then_some(mebibytes << 20)
+    };
+    table.lines().filter_map(row).take(2).sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_in_level_0_counts_whole_however_large_it_is() {
+        let table = "Level Files Size(MB)\n------\n  0  32  16384\n  1  0  0\n  4  5  160\n  5  50  1600\n";
+        assert_eq!(upper_levels_bytes(table), (16_384 + 160) << 20);
+    }
 
     #[test]
     fn as_many_blob_files_are_moved_as_fit() {

@@ -50,6 +50,8 @@ const FILE_BYTES_MIN: u64 = 32 << 20;
 const FILES_EACH_SIZE: usize = 4;
 /// A table file is synced each time it has grown by this much, so that the log's syncs are not delayed by a large one.
 const SYNC_BYTES: u64 = 4 << 20;
+/// Free space is measured each time so many bytes of records have come.
+const MEASURE_BYTES: u64 = 1 << 20;
 /// Number of attempts to flush first and ingest without a flush. After that, the ingestion may flush while it blocks
 /// writers. More than one attempt is needed only if a batch wrote to the spans meanwhile, which must not happen.
 const QUIET_TRIES: usize = 3;
@@ -65,6 +67,8 @@ pub(crate) struct RocksStage {
     span: usize,
     /// Complete table files, in the order in which they are ingested.
     files: Vec<PathBuf>,
+    /// Bytes of records since free space was measured.
+    unmeasured_bytes: u64,
 }
 
 impl RocksStage {
@@ -79,6 +83,7 @@ impl RocksStage {
             spans: spans.clone(),
             span: 0,
             files: Vec::new(),
+            unmeasured_bytes: 0,
         })
     }
 
@@ -110,6 +115,21 @@ impl RocksStage {
         }
         assert!(key.is_none(), "a record lies beyond the spans");
         Ok(())
+    }
+
+    /// Refuses a record that would use the disk's reserve.
+    fn check_room(&mut self, record_bytes: usize) -> Result<(), EngineError> {
+        self.unmeasured_bytes += record_bytes as u64;
+        if self.unmeasured_bytes < MEASURE_BYTES || self.database.reserve_bytes == 0 {
+            return Ok(());
+        }
+        let needed = self.database.reserve_bytes + std::mem::take(&mut self.unmeasured_bytes);
+        match self.database.free_bytes().filter(|free| *free < needed) {
+            Some(free) => {
+                Err(EngineError::Full(format!("the snapshot does not fit: only {} MiB are left", free >> 20)))
+            }
+            None => Ok(()),
+        }
     }
 
     fn bytes_max(&self) -> u64 {
@@ -153,6 +173,7 @@ impl RocksStage {
 
 impl Stage for RocksStage {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
+        self.check_room(key.len() + value.len())?;
         self.complete_spans_before(Some(key))?;
         let bytes_max = self.bytes_max();
         let mut table = match self.writer.take() {
@@ -186,6 +207,7 @@ impl Stage for RocksStage {
                 }
             }
         }
+        self.database.ranges_removed.fetch_add(1, Ordering::Relaxed);
         self.database.check_background().map_err(failed)
     }
 }

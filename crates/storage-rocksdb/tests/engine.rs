@@ -423,19 +423,19 @@ fn takes_back(values: usize, value_bytes: usize) {
         }
         engine.write(&stays).unwrap();
         engine.flush().unwrap();
-        assert!(matches!(engine.reclaim(1 << 20, limits).unwrap(), Reclaimed::NoRoom { .. }), "round {round}");
+        assert!(matches!(engine.reclaim(1 << 20, limits).unwrap(), Reclaimed::NoRoom), "round {round}");
         let reclaimed = engine.reclaim(plenty, limits).unwrap();
         assert!(matches!(reclaimed, Reclaimed::Bytes(bytes) if bytes > 10_000_000), "round {round}: {reclaimed:?}");
         assert!(engine.stats().disk_bytes < 4_000_000, "round {round}: {}", engine.stats().disk_bytes);
         assert!(engine.get(b"k0004").unwrap().is_some() && engine.get(b"k0005").unwrap().is_none());
         fill(&mut value);
     }
-    // With so many tables in level 0 that writes are near to being refused, it is to be risked.
-    for n in 0..30 {
+    // Held compactions refuse no write, however many tables are in level 0. So none has to be risked.
+    for n in 0..60 {
         engine.write(&[put(&format!("n{n}"), &value())]).unwrap();
         engine.flush().unwrap();
     }
-    assert!(!engine.limits(8 << 20).unwrap().held);
+    assert!(engine.limits(4 << 20).unwrap().held && !engine.stats().stalled);
 }
 
 #[test]
@@ -490,5 +490,30 @@ fn data_without_one_of_its_blob_files_is_refused() {
     assert_eq!(files.len(), 1);
     std::fs::remove_file(&files[0]).unwrap();
     let error = open(&path).map(drop).unwrap_err().to_string();
-    assert!(error.contains("0 of 1 blob files"), "{error}");
+    assert!(error.contains(&format!("{} is missing", files[0].display())), "{error}");
+}
+
+#[test]
+fn each_of_many_files_is_named_when_it_is_missing_or_short() {
+    let dir = TempDir::new().unwrap();
+    let engine = open(dir.path()).unwrap();
+    engine.limit_compactions(Limits { held: true, ..Limits::default() });
+    for n in 0..30 {
+        engine.write(&[put(&format!("k{n}"), &[7; 10_000])]).unwrap();
+        engine.flush().unwrap();
+    }
+    drop(engine);
+    let before = contents(dir.path());
+    let has_data = |path: &Path| path.extension().is_some_and(|extension| extension == "sst" || extension == "blob");
+    let files: Vec<_> = before.iter().filter(|(path, _)| has_data(path)).collect();
+    assert_eq!(files.len(), 60);
+    for (path, bytes) in files {
+        std::fs::remove_file(path).unwrap();
+        for next in [&bytes[..bytes.len() - 1], bytes] {
+            let error = open(dir.path()).unwrap_err().to_string();
+            assert!(error.contains(path.to_str().unwrap()), "{error}");
+            std::fs::write(path, next).unwrap();
+        }
+    }
+    assert!(contents(dir.path()) == before);
 }

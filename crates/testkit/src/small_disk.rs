@@ -69,6 +69,18 @@ impl SmallDisk {
         Err(Errno::NOSPC.into())
     }
 
+    /// As [`SmallDisk::fill_but`], but also gives space back if less than `left` is free.
+    ///
+    /// # Errors
+    ///
+    /// If the filler cannot be changed.
+    pub fn leave(&self, left: u64) -> io::Result<()> {
+        let filler = File::options().create(true).append(true).open(self.at.join(FILLER))?;
+        let lacking = left.saturating_sub(self.free_bytes()?);
+        filler.set_len(filler.metadata()?.len().saturating_sub(lacking))?;
+        self.fill_but(left)
+    }
+
     /// Frees the space again.
     ///
     /// # Errors

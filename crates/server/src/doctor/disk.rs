@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -121,9 +121,23 @@ pub(super) fn look(config: &Config) -> Vec<Finding> {
     if let Ok((total, free)) = space::measure(&dir) {
         findings.push(judge_space(total, free, config.space.floor_of(total)));
     }
+    findings.extend(judge_ballast(&config.data_dir.join(space::BALLAST)));
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     findings.extend(mount_of(&mounts, &dir).map(|mount| judge_mount(&mount)));
     findings
+}
+
+/// None if there is no ballast.
+fn judge_ballast(path: &Path) -> Option<Finding> {
+    let file = fs::metadata(path).ok()?;
+    let (length, reserved) = (file.len(), file.blocks() * 512);
+    if reserved >= length / 2 {
+        return Some(Finding::good("ballast", format!("reserves {}", HumanBytes(reserved))));
+    }
+    let found =
+        format!("{} is {} long, but reserves only {}", path.display(), HumanBytes(length), HumanBytes(reserved));
+    let advice = "deleting it frees too little when the disk is full: restart the node, which writes it anew";
+    Some(Finding::fair("ballast", found, advice))
 }
 
 fn judge_space(total: u64, free: u64, floor: u64) -> Finding {
