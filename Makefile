@@ -16,6 +16,7 @@ CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
 .PHONY: lint check e2e test-upgrade check-packages
+.PHONY: test-disks bench-reads
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
@@ -33,6 +34,7 @@ help:
 	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
 	@echo "make test-import          20 live imports from Redis 8.8 under load, stopped now and then, and compared"
 	@echo "make test-failover        kill the leader 20 times and pause it 5 times, and print the gaps"
+	@echo "make test-disks           as root: 20 seeds on nearly full disks; each file of a data directory removed and cut short"
 	@echo "make test-membership      nodes that come and go, a snapshot of 1 GB under load, 50 power cuts during snapshots"
 	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
 	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
@@ -56,6 +58,7 @@ help:
 	@echo "make bench-cold           one node on a disk with every cache empty; as root"
 	@echo "make bench-cluster        three nodes beside three of etcd"
 	@echo "make bench-single, bench-cluster or bench-large with BASE=PROGRAM   beside another build of dstore"
+	@echo "make bench-reads          what a read costs by lease and by read-index"
 	@echo "make bench-net            the network framework beside tokio, a bare epoll loop and DelayQueue"
 	@echo "make bench-raft           consensus in memory beside the raft crate"
 	@echo "make bench-rpc            calls and streams beside tonic and plain TCP"
@@ -154,6 +157,9 @@ SEED_OF_TESTS = $(or $(SEED),fresh)
 test-power-loss: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) POWER_CUTS=20 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture power_loss::
 
+test-disks: test-packages build
+	DSTORE_SEED=$(SEED_OF_TESTS) SPACE_SEEDS=20 DAMAGE_ALL=1 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture space:: damage::
+
 test-membership: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) SNAPSHOT_BYTES=1000000000 SNAPSHOT_KILLS=50 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- \
 		--nocapture --test-threads 1 membership::
@@ -232,6 +238,9 @@ bench-cold: test-packages build
 bench-cluster: test-packages build
 	@$(if $(BASE),,scripts/need etcd-server)
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-cluster -- $(if $(BASE),base $(BASE)) $(ROUNDS)
+
+bench-reads: test-packages build
+	@scripts/bench-reads $(CARGO_TARGET_DIR)/release/dstore
 
 bench-net: packages
 	cargo run $(CARGO_FLAGS) -p dstore-bench-net
