@@ -98,6 +98,16 @@ fn data_that_a_backup_sees_is_kept_after_flushall_and_goes_when_the_backup_ends(
 }
 
 #[test]
+fn flushall_frees_space_above_the_floor_while_compactions_are_held() {
+    let Some(node) = Single::new("space-held", "1MiB") else { return };
+    node.load(6);
+    node.disk.leave(7 * MIB).unwrap();
+    let server = node.start();
+    ok(&mut client(&server), &["FLUSHALL"]);
+    until("the space returns", || (data_bytes(&node.dir) < MIB).then_some(()));
+}
+
+#[test]
 fn a_restart_begins_no_compaction_that_does_not_fit() {
     let Some(node) = Single::new("space-restart", "1MiB") else { return };
     let dataset = node.load(14);
@@ -255,7 +265,10 @@ impl Squeeze {
     fn back_up(&mut self) {
         self.insist(&["DEL", "none"]);
         let (place, node) = (self.cluster.scratch().path().join("backups"), self.cluster.address(0).to_string());
-        run(Command::new(dstore_program()).arg("backup").arg(place).args(["--connect", &node]), b"");
+        // No time limit: a backup has a low priority, and crawls on a busy machine.
+        let output =
+            Command::new(dstore_program()).arg("backup").arg(place).args(["--connect", &node]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
 
     /// All replicas take part, so those that are behind get more space until they have caught up.

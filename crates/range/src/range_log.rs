@@ -12,8 +12,27 @@ use dstore_storage as storage;
 use dstore_storage::{Log, LogError, LogOp, RangeId};
 use dstore_wire::{kind_number, kind_of};
 
+use crate::error::NodeError;
+
 /// Finished reads to keep until consensus asks again: it may no longer need them.
 const READ_MAX: usize = 4;
+
+/// Checks that the log of a range has all entries after `applied`.
+///
+/// # Errors
+///
+/// The log begins later, or is lost.
+pub fn check_log_continues(log: &dyn Log, range: RangeId, applied: storage::Position) -> Result<(), NodeError> {
+    let begin = log.status(range).map(|status| status.begin);
+    if let Some(begin) = begin.filter(|begin| begin.index > applied.index) {
+        return Err(NodeError::LogGap { range, begin, applied });
+    }
+    // The founding state was never in a log.
+    let founded = applied == position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
+    // A node that joins has no data yet.
+    let fresh = founded || applied == storage::Position::default();
+    if begin.is_none() && !fresh { Err(NodeError::LogMissing { range, applied }) } else { Ok(()) }
+}
 
 /// Read access to a range's log.
 pub(crate) struct RangeLog {

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_node::{NodeError, Space};
+use dstore_storage::Engine;
 use dstore_storage_rocksdb::{Limits, Reclaimed, RocksEngine};
 
 use crate::space::measure;
@@ -37,6 +38,8 @@ pub struct Reclaimer {
     limits: Option<Limits>,
     aborted_at: Option<Instant>,
     was_flush_waiting: bool,
+    /// [`RocksEngine::ranges_removed`] at the last attempt.
+    ranges_flushed: u64,
 }
 
 /// What decides whether an attempt succeeds.
@@ -53,7 +56,7 @@ impl Conditions {
         self.free_bytes > before.free_bytes + before.free_bytes / 4
             || (before.oldest_view.is_some() && self.oldest_view != before.oldest_view)
             || self.ranges_removed != before.ranges_removed
-            // With ample space, an attempt does not flush.
+            // With ample space, an attempt may not have flushed.
             || (before.level == Space::Ample && self.level != Space::Ample)
     }
 }
@@ -88,7 +91,16 @@ impl Reclaimer {
     /// Creates it for the engine with files at `path`.
     pub fn new(engine: SharedEngine, path: PathBuf, mailbox: Mailbox<Mail>) -> Reclaimer {
         let schedule = Arc::default();
-        Reclaimer { engine, path, mailbox, schedule, limits: None, aborted_at: None, was_flush_waiting: false }
+        Reclaimer {
+            engine,
+            path,
+            mailbox,
+            schedule,
+            limits: None,
+            aborted_at: None,
+            was_flush_waiting: false,
+            ranges_flushed: 0,
+        }
     }
 
     /// Reacts to the current level of free space, without blocking.
@@ -111,12 +123,13 @@ impl Reclaimer {
         if !(due || changed) {
             return;
         }
+        let has_removals = due && std::mem::replace(&mut self.ranges_flushed, ranges_removed) != ranges_removed;
         let (engine, mailbox, shared) = (self.engine.clone(), self.mailbox.clone(), self.schedule.clone());
         let work = move || {
             if changed {
                 engine.limit_compactions(limits);
             }
-            match due.then(|| attempt(&engine, conditions, limits, &mailbox)) {
+            match due.then(|| attempt(&engine, conditions, has_removals, limits, &mailbox)) {
                 Some(Ok(reclaimed)) => lock(&shared).note_attempt(Instant::now(), now.elapsed(), conditions, reclaimed),
                 Some(Err(error)) => return drop(mailbox.post(Mail::Flushed(Err(error)))),
                 None => {}
@@ -162,14 +175,17 @@ fn lock(schedule: &Mutex<Schedule>) -> MutexGuard<'_, Schedule> {
 fn attempt(
     engine: &RocksEngine,
     conditions: Conditions,
+    has_removals: bool,
     limits: Limits,
     mailbox: &Mailbox<Mail>,
 ) -> Result<Reclaimed, NodeError> {
-    // The log is kept for a number of flushes. Needless ones would cost absent members their entries.
     if conditions.level != Space::Ample {
         let _ = mailbox.post(Mail::Flushed(Ok(dstore_driver::flush(engine)?)));
+    } else if has_removals {
+        // Not reported: the log is kept for a number of flushes, so absent members would lose their entries.
+        engine.flush()?;
     }
-    let free_bytes = dstore_storage::Engine::stats(engine).free_bytes.unwrap_or(conditions.free_bytes);
+    let free_bytes = engine.stats().free_bytes.unwrap_or(conditions.free_bytes);
     let reclaimed = engine.reclaim(free_bytes, limits)?;
     match reclaimed {
         Reclaimed::Nothing => {}

@@ -31,7 +31,7 @@ use crate::level;
 use crate::load::Load;
 use crate::output::{Event, Output};
 use crate::pause::PauseDetector;
-use crate::range_log::{RangeLog, entry_id, position, write_ops};
+use crate::range_log::{RangeLog, check_log_continues, entry_id, position, write_ops};
 use crate::record::RECORD_BYTES_MAX;
 use crate::replica::Replica;
 use crate::validator::Validator;
@@ -480,23 +480,6 @@ fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config {
         uncommitted_bytes_max: u64::MAX,
         ..Config::default()
     }
-}
-
-/// Checks that the log of a range has all entries after `applied`.
-///
-/// # Errors
-///
-/// The log begins later, or is lost.
-pub fn check_log_continues(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
-    let begin = log.status(range).map(|status| status.begin);
-    if let Some(begin) = begin.filter(|begin| begin.index > applied.index) {
-        return Err(NodeError::LogGap { range, begin, applied });
-    }
-    // The founding state was never in a log.
-    let founded = applied == position(Restored::bootstrap(Configuration::default()).applied);
-    // A node that joins has no data yet.
-    let fresh = founded || applied == Position::default();
-    if begin.is_none() && !fresh { Err(NodeError::LogMissing { range, applied }) } else { Ok(()) }
 }
 
 /// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The

@@ -63,8 +63,6 @@ use crate::spans::SYSTEM_RANGE;
 use crate::validator::Validator;
 use crate::writes::Writes;
 
-pub use consensus::check_log_continues;
-
 /// Counters since the start or the last reset.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RangeCounts {
