@@ -16,6 +16,8 @@
 //!
 //! Not covered: the kernel, RocksDB, real disks, and the code of `dstore-server` around the driver.
 
+#[cfg(feature = "planted")]
+mod aim;
 pub mod asker;
 pub mod audit;
 pub mod checker;

@@ -22,7 +22,6 @@ const SEEDS_MAX: u64 = 6000;
 fn near(bug: Bug) -> u64 {
     let Bug::Core(bug) = bug else { return 1 };
     match bug {
-        Planted::AcceptStale => 21_588,
         Planted::IgnoreFailedSync => 698,
         Planted::SameIdOnNewDisk => 474,
         Planted::RetryCommitted => 418,

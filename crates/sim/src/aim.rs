@@ -1,0 +1,42 @@
+//! Aims a seed at a planted bug, with clients and faults that other seeds can draw too.
+
+use dstore_node::Planted as CoreBug;
+
+use crate::nemesis::{KINDS, Kind, Temper};
+use crate::planted::Bug;
+use crate::time::Stopped;
+
+impl Bug {
+    /// Leaves out clients that would change the course of the seeds that are known to catch it.
+    pub(crate) fn choose_others(self, habits: &mut crate::workload::Habits) {
+        if self != Bug::Core(CoreBug::KeepCopies) {
+            habits.cachers = 0;
+        }
+    }
+
+    /// Keeps only the faults that a rare bug needs. Otherwise it takes hundreds of seeds to draw such a mixture.
+    pub(crate) fn choose_faults(self, temper: &mut Temper) {
+        let kinds: &[Kind] = match self {
+            Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
+            Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],
+            Bug::Core(CoreBug::IgnoreFailedSync) => &[Kind::Broken, Kind::Blackout],
+            Bug::Core(CoreBug::ReadByOldClock | CoreBug::KeepLeaseAfterPause | CoreBug::LeaseWithStoppedClocks) => {
+                &[Kind::Pause]
+            }
+            Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
+            Bug::Core(CoreBug::SkipFences) => &[],
+            _ => return,
+        };
+        temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());
+        temper.aim_permille = 700;
+    }
+
+    /// The clocks that pauses must stop for it to show.
+    pub(crate) fn stopped_clocks(self) -> Option<Stopped> {
+        match self {
+            Bug::Core(CoreBug::KeepLeaseAfterPause) => Some(Stopped::Monotonic),
+            Bug::Core(CoreBug::LeaseWithStoppedClocks) => Some(Stopped::Both),
+            _ => None,
+        }
+    }
+}
