@@ -16,13 +16,14 @@ use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, r
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::{number, seed};
+use dstore_testkit::skipped::skipped;
 use dstore_testkit::small_disk::SmallDisk;
 
 const MIB: u64 = 1 << 20;
 
 fn mount(at: &Path) -> Option<SmallDisk> {
     SmallDisk::mount(at, 256 * MIB)
-        .inspect_err(|why| println!("SKIPPED, this machine or user cannot mount: {why}"))
+        .inspect_err(|why| skipped(&format!("this machine or user cannot mount: {why}")))
         .ok()
 }
 

@@ -9,6 +9,9 @@ FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
 # Flags and names of other programs that pages mention without the program.
 FOREIGN = {"--cacert", "--cert", "--key", "--network", "--ulimit"}
 FOREIGN |= {"idle_timeout", "reconnect_attempts", "total_system_memory"}
+# Keys of ~/.aws/config.
+FOREIGN |= {"ca_bundle", "credential_process", "credential_source", "endpoint_url", "role_arn", "source_profile"}
+FOREIGN |= {"web_identity_token_file"}
 # What a flag, a metric or a setting looks like among the names of code.
 OURS = re.compile(r"^--|^dstore_|_(max|ms|bytes|file|listen)$")
 

@@ -1,6 +1,6 @@
 //! The engine on a small disk: work that does not fit ends without harm, and removed data goes in steps that fit.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout)] // In helpers of tests, too.
+#![allow(clippy::unwrap_used)] // In helpers of tests, too.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -10,6 +10,7 @@ use dstore_storage::{Bytes, Caching, Engine, EngineError, Reader, WriteOp};
 use dstore_storage_rocksdb::{Limits, Reclaimed, RocksEngine, RocksOptions};
 use dstore_testkit::process::until;
 use dstore_testkit::requests::Random;
+use dstore_testkit::skipped::skipped;
 use dstore_testkit::small_disk::SmallDisk;
 use tempfile::TempDir;
 
@@ -40,8 +41,9 @@ fn value(seed: u64, bytes: usize) -> Bytes {
 impl Small {
     fn new() -> Option<Small> {
         let dir = TempDir::new().unwrap();
-        let disk =
-            SmallDisk::mount(dir.path(), 512 * MIB).inspect_err(|why| println!("SKIPPED, cannot mount: {why}")).ok()?;
+        let disk = SmallDisk::mount(dir.path(), 512 * MIB)
+            .inspect_err(|why| skipped(&format!("this machine or user cannot mount: {why}")))
+            .ok()?;
         let options = RocksOptions { memory_bytes: 48 << 20, reserve_bytes: RESERVE, ..RocksOptions::default() };
         Some(Small { engine: RocksEngine::open(&dir.path().join("data"), &options).unwrap(), disk, dir })
     }
