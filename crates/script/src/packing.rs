@@ -194,13 +194,7 @@ fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
             at += len;
             Ok::<_, Refusal>(taken)
         };
-        let little = |bytes: &[u8]| {
-            let mut bytes = bytes.to_vec();
-            if !format.is_little {
-                bytes.reverse();
-            }
-            bytes
-        };
+        let little = |bytes: &[u8]| little_endian(bytes, format.is_little);
         let value = match item {
             Item::Padding => {
                 take(1)?;
@@ -241,6 +235,10 @@ fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     }
     values.push_back(Value::Number((at + 1) as f64));
     Ok(values)
+}
+
+fn little_endian(bytes: &[u8], is_little: bool) -> Vec<u8> {
+    if is_little { bytes.to_vec() } else { bytes.iter().rev().copied().collect() }
 }
 
 fn size(lua: &Lua, state: &State, args: &[Value]) -> Answer {
