@@ -24,6 +24,7 @@ impl Bug {
                 &[Kind::Pause]
             }
             Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
+            Bug::Core(CoreBug::RetryCommitted) => &[Kind::Pause, Kind::Partition],
             Bug::Core(CoreBug::SkipFences) => &[],
             _ => return,
         };

@@ -160,7 +160,7 @@ fn run_to_verdict(options: Options) -> Outcome {
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };
-    let limits = node_limits(&mut random, options.seed, lease_reads);
+    let limits = node_limits(&mut random, options.seed, lease_reads, &habits);
     let settings = ClusterSettings {
         founders,
         machines: founders + if lives { NEWCOMERS_MAX } else { 0 },
@@ -226,7 +226,7 @@ fn stopped_clocks(options: &Options, clocks_lie: bool) -> Option<Stopped> {
 }
 
 /// The limits of a seed's nodes.
-fn node_limits(random: &mut Random, seed: u64, lease_reads: bool) -> NodeLimits {
+fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habits) -> NodeLimits {
     let mut limits = NodeLimits {
         request_timeout: Duration::from_millis(*random.pick(&[500, 1000, 3000, 5000])),
         inflight_bytes_max: *random.pick(&[64 << 20, 64 << 20, 64 << 20, 1 << 10]),
@@ -256,9 +256,11 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool) -> NodeLimits 
         // Sometimes too small for the data.
         limits.cache_bytes_max = if seed.is_multiple_of(7) { 20_000 } else { limits.cache_bytes_max };
     }
-    // Sometimes so little that usual replies wait for memory, and are fetched in parts.
     if Random::new(!seed.rotate_left(5)).one_in(4) {
-        (limits.replies_bytes_max, limits.small_reply_bytes_max, limits.answer_part_bytes) = (4_000, 150, 300);
+        // So little that usual replies wait for memory, and are fetched in parts. Each part takes a round trip.
+        let has_long_values = habits.values.long || habits.values.token_bytes > 100 || habits.workers > 0;
+        limits.answer_part_bytes = if has_long_values { 32 << 10 } else { 200 };
+        (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
     }
     limits.commands.measures_scripts = false;
     limits
