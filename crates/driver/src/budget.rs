@@ -111,8 +111,16 @@ impl Budget {
             return surplus(shares, used, bytes_max);
         };
         let is_overdue = now - wait.since >= SHORTAGE_MAX;
+        // The memory may be held for other nodes. Then closing clients that read would gain nothing.
+        let is_enough = shares.iter().map(|share| share.unread_bytes).sum::<usize>() >= shortage.bytes;
         shares.retain(|share| {
-            !self.replies.is_small(share.unread_bytes) && (is_overdue || (share.is_stuck && !share.goes_last))
+            let holds_much = !self.replies.is_small(share.unread_bytes);
+            if share.is_stuck {
+                // The last unread bytes of a long string keep all of it in memory.
+                is_overdue || (holds_much && !share.goes_last)
+            } else {
+                is_overdue && holds_much && is_enough
+            }
         });
         surplus(shares, used, used.saturating_sub(shortage.bytes))
     }

@@ -6,10 +6,13 @@ use bytes::Bytes;
 use dstore_wire::large_answer::{Fetch, Fetched, KeptAnswer};
 use dstore_wire::{Claim, Done, Executed, ReplyBudget, SessionId};
 
+/// Parts on their way at a time. More would fill the connection to the leader, which then refuses answers.
+const RUNNING_MAX: usize = 4;
+
 /// See the [module](self).
 pub(crate) struct Fetches {
     budget: ReplyBudget,
-    /// Answers that wait for memory.
+    /// Answers that wait for memory, or for their turn.
     waiting: Vec<Fetching>,
     /// By the token of the call for the next part.
     running: BTreeMap<u64, Fetching>,
@@ -28,7 +31,7 @@ pub(crate) struct Fetching {
 
 /// The next step of a fetch.
 pub(crate) enum Step {
-    /// It waits for memory.
+    /// It waits for memory, or for its turn.
     Wait,
     /// Make this call.
     Call(Fetch),
@@ -66,7 +69,7 @@ impl Fetches {
 
     /// Takes a fetch one step further. A call gets this token.
     pub(crate) fn step(&mut self, fetching: Fetching, token: u64) -> Step {
-        if !fetching.claim.hold(fetching.total_bytes) {
+        if self.running.len() >= RUNNING_MAX || !fetching.claim.hold(fetching.total_bytes) {
             mark!(FetchWaitsForMemory);
             self.waiting.push(fetching);
             Step::Wait

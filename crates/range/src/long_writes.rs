@@ -71,7 +71,17 @@ impl LongWrites {
     }
 
     pub(crate) fn waits_for_memory(&self) -> bool {
-        self.queue.front().is_some_and(|write| write.claim.waits())
+        self.queue.iter().any(|write| write.claim.waits())
+    }
+
+    /// Whether a write may start now; it is then the first. It passes those that wait for memory, which hold no locks.
+    pub(crate) fn try_begin(&mut self) -> bool {
+        if !matches!(self.queue.front(), Some(LongWrite { phase: Phase::Waiting, .. })) {
+            return false;
+        }
+        let Some(at) = self.queue.iter().position(|write| write.claim.try_grant()) else { return false };
+        self.queue.make_contiguous()[..=at].rotate_right(1);
+        true
     }
 
     /// Removes the first write if it runs under `token`.

@@ -41,7 +41,7 @@ impl ReplySink for Vec<u8> {
 }
 
 /// An array whose items are encoded one by one as they are added, so that the work at the end does not depend on their
-/// number.
+/// number. [`PieceEncoder`](crate::PieceEncoder) does the same for any reply, in less memory.
 #[derive(Debug)]
 pub struct ArrayEncoder {
     version: ProtocolVersion,

@@ -83,7 +83,7 @@ impl ReplyBudget {
 
     /// Whether more than small replies may be built.
     #[inline]
-    pub fn has_room(&self) -> bool {
+    fn has_room(&self) -> bool {
         self.used_bytes() < self.0.bytes_max
     }
 
@@ -91,6 +91,12 @@ impl ReplyBudget {
     #[inline]
     pub fn is_small(&self, bytes: usize) -> bool {
         bytes <= self.0.small_bytes_max
+    }
+
+    /// Whether a reply that was built without a claim may be kept. Its size is needed only if there is no room.
+    #[inline]
+    pub fn admits(&self, bytes: impl FnOnce() -> usize) -> bool {
+        self.has_room() || self.is_small(bytes())
     }
 
     /// Counts a finished reply until the result is dropped.

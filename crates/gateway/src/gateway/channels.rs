@@ -15,7 +15,7 @@
 //! 2. A message is published after the sender's earlier commands on the same connection are done: its receivers see their effects. ([`Rest::Turn`])
 //! 3. Messages of one sender arrive [in order](crate::message_order) and at most once. They are lost if the connection between two nodes breaks, or if a
 //!    node receives more than it can take; then the subscribers there are disconnected as soon as it is reached again. So are clients that do not
-//!    read, at [`UNREAD_BYTES_MAX`].
+//!    read, at [`UNREAD_BYTES_MAX`]. Messages that a leader sends are not logged: they are lost if it steps down before their entry is applied.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

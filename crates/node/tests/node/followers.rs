@@ -108,3 +108,14 @@ fn messages_keep_their_order_whichever_path_is_slow() {
         }
     }
 }
+
+#[test]
+fn a_long_write_with_a_small_reply_passes_one_that_waits_for_memory() {
+    let (mut cluster, [leader, follower, _], client) = start();
+    let other = cluster.connect(follower);
+    let _unread = cluster.machines[&leader].node.replies().charge(256 << 20);
+    cluster.send(follower, client, "GETEX long");
+    cluster.pass(10);
+    let script = "for\tn=1,5000000\tdo\tend\treturn(1)";
+    assert_eq!(cluster.request(follower, other, &format!("EVAL {script} 0")), ":1");
+}

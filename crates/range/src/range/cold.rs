@@ -185,7 +185,7 @@ impl<E: Engine> Range<E> {
             mark!(ColdAnswerOutdated);
             return self.serve_reads(now, task);
         }
-        if !self.load.replies.has_room() && !self.load.replies.is_small(rehearsed.done.bytes()) {
+        if !self.load.replies.admits(|| rehearsed.done.bytes()) {
             self.read_at_length(now, task);
             return Ok(());
         }

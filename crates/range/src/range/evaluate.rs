@@ -41,7 +41,7 @@ impl<E: Engine> Range<E> {
         let at_hand = (&*engine, limits.entry_bytes_max);
         let evaluated = replica.evaluate(now, (order, patience), at_hand, |view, mode| {
             let outcome = work(&mut tools, view, mode)?;
-            if !load.replies.has_room() && !load.replies.is_small(outcome.reply.bytes_len()) {
+            if !load.replies.admits(|| outcome.reply.bytes_len()) {
                 // As long work, it waits for memory.
                 return Err(ViewError::TooMuch);
             }

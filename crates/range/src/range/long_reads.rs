@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 use dstore_kv::{Meter, ViewError};
 use dstore_storage::{Caching, Engine};
 use dstore_wire::messages::Awaited;
-use dstore_wire::{Done, Now, Origin, Refused, Work};
+use dstore_wire::{Command, Done, Now, Origin, Refused, Work};
 
 use super::Range;
 use crate::gone::Gone;
@@ -49,13 +49,15 @@ fn walks(work: &Work) -> bool {
 impl<E: Engine> Range<E> {
     /// Queues the first piece of a batch for another thread. The applied state is known to be the latest.
     pub(super) fn read_at_length(&mut self, now: Now, task: Task) {
-        let given_up = now.mono + self.limits.request_timeout;
+        // A gateway does not ask about a blocking command before its own timeout, and says when its client is gone.
+        let blocks = task.batch().waiting_command().and_then(Command::waits).map(|wait| wait.timeout);
+        let given_up = now.mono + self.limits.request_timeout + blocks.unwrap_or_default();
         let claim = self.load.replies.claim();
         self.long_reads.waiting.push_back(LongRead { task, claim, is_endless: false, given_up, as_of_ms: None });
     }
 
-    /// Whether a waiting read may start.
-    fn may_begin(&self, read: &LongRead) -> bool {
+    /// Whether a waiting read may start. If so, its claim is granted.
+    fn try_begin(&self, read: &LongRead) -> bool {
         let beside = self.long_reads.running.values().filter(|running| running.read.is_endless == read.is_endless);
         let has_come = read.as_of_ms.is_none_or(|as_of_ms| self.replica.applied().stamp.ms() >= as_of_ms);
         has_come && beside.count() < RUNNING_MAX && read.claim.try_grant()
@@ -63,7 +65,7 @@ impl<E: Engine> Range<E> {
 
     /// Starts waiting reads while there is capacity.
     pub(super) fn begin_long_reads(&mut self, now: Now) {
-        while let Some(at) = self.long_reads.waiting.iter().position(|read| self.may_begin(read))
+        while let Some(at) = self.long_reads.waiting.iter().position(|read| self.try_begin(read))
             && let Some(read) = self.long_reads.waiting.remove(at)
         {
             mark!(LongReadElsewhere);
@@ -122,7 +124,8 @@ impl<E: Engine> Range<E> {
             mark!(ReplyWaitsForMemory);
             return self.long_reads.waiting.push_front(read);
         }
-        read.claim.clear();
+        // If it must wait again, others may build a large reply meanwhile.
+        read.claim = self.load.replies.claim();
         let Read::Answer(Answer { done, script_calls, cursors }) = found else {
             mark!(LongReadEndless);
             self.long_reads.waiting.push_back(LongRead { is_endless: true, ..read });

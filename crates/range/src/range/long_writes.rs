@@ -101,8 +101,7 @@ impl<E: Engine> Range<E> {
         if let Some((write, written)) = self.long_writes.take_staging(self.replica.applied().position.index) {
             return self.log_long_write(now, write, written);
         }
-        if matches!(self.long_writes.queue.front(), Some(LongWrite { phase: Phase::Waiting, claim, .. }) if claim.try_grant())
-        {
+        if self.long_writes.try_begin() {
             self.seal();
             let last = self.replica.last();
             self.replica.written = Some(Footprint::default());

@@ -476,8 +476,7 @@ impl<E: Engine> Range<E> {
 
     /// Whether a batch ends early after replies of this size.
     fn ends_batch(&self, bytes: usize) -> bool {
-        let replies = &self.load.replies;
-        self.has_done_enough() || (!replies.is_small(bytes) && (bytes > REPLIES_BYTES_MAX || !replies.has_room()))
+        self.has_done_enough() || bytes > REPLIES_BYTES_MAX || !self.load.replies.admits(|| bytes)
     }
 
     /// Whether this turn has done enough client work.
