@@ -48,6 +48,7 @@ fn a_password_is_one_line_of_its_file() {
     for (text, why) in [
         ("hunter2\n\nEOF\n", "line 1 or line 3"),
         ("hunter2 # new", "a comment follows"),
+        ("hunter2 #prod", "a comment follows"),
         ("# none yet", "only comments"),
     ] {
         let stderr = start("--requirepass-file", &file(text)).map(drop).unwrap_err().stderr;

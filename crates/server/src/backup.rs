@@ -157,17 +157,15 @@ impl Taking {
         }
         let mut is_first = true;
         loop {
-            let was_first = std::mem::take(&mut is_first);
             let manifest = match back_up(&place, &cluster) {
-                Err(error)
-                    if self.follow && !is_over.load(Ordering::Relaxed) && may_pass(&error, &place, was_first) =>
-                {
+                Err(error) if self.follow && !is_over.load(Ordering::Relaxed) && may_pass(&error, &place, is_first) => {
                     say(&format!("{error:#}: trying again\n"));
                     std::thread::sleep(RETRY_INTERVAL);
                     continue;
                 }
                 taken => taken?,
             };
+            is_first = false;
             match self.keep.map_or(Ok(()), |keep| thin(&place, keep as usize)) {
                 // The log goes on, and the next backup tries again.
                 Err(error) if self.follow => say(&format!("old backups were not removed: {error:#}\n")),
@@ -198,7 +196,7 @@ impl Taking {
     }
 }
 
-/// Whether `--follow` waits for the end of this failure. At the first attempt, a refusal is a mistake in the setup.
+/// Whether `--follow` waits for the end of this failure. Until the first backup is complete, a refusal is a mistake in the setup.
 fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
     match error.downcast_ref() {
         Some(StoreError::Unavailable { .. } | StoreError::Unclaimed { .. }) => true,

@@ -29,7 +29,7 @@ pub fn read_secret(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
     match &lines[..] {
         [] if bytes.trim_ascii().is_empty() => Ok(Vec::new()),
         [] => bail!("{shown} has only comments, and no {what}"),
-        [line] if line.text.split_whitespace().any(|word| word == "#") => {
+        [line] if line.before_comment() != line.text => {
             bail!("{shown} line {}: a comment follows the {what}; move it to a line of its own", line.number)
         }
         [line] => Ok(line.text.clone().into_bytes()),
