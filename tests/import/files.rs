@@ -57,6 +57,17 @@ fn append_only_files_are_replayed_to_their_end() {
 }
 
 #[test]
+fn a_lone_part_without_a_manifest_does_not_pass_for_the_whole() {
+    let pair = Pair::new("lone", &[], &[]);
+    pair.source("SET early 1; SAVE");
+    fs::copy(pair.file("dump.rdb"), pair.file("one.aof.1.base.rdb")).unwrap();
+    assert_has(&import(&pair, "one.aof.1.base.rdb", 0), "is missing, and no increment is beside this base");
+    fs::write(pair.file("other.aof.1.incr.aof"), "*2\r\n$4\r\nINCR\r\n$4\r\nlate\r\n").unwrap();
+    assert_has(&import(&pair, "other.aof.1.incr.aof", 1), "not one base with its increments");
+    assert_eq!(pair.node("MGET early late"), "1 nil");
+}
+
+#[test]
 fn a_deadline_in_the_preamble_is_renewed_by_a_command() {
     let pair = Pair::new("preamble", &[], &[]);
     // A string, and hashes of the types 22 and 23: all expire at 5 ms.

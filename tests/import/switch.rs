@@ -72,7 +72,70 @@ fn the_source_may_be_stopped_after_ready() {
     import.go_on();
     import.wait_for("ready");
     pair.redis.kill();
-    assert_has(&import.ends_with(Some(0)), "both sides are equal");
+    let output = import.ends_with(Some(0));
+    assert_has(&output, "both sides are equal");
+    assert_has(&output, "the source is unreachable");
+    assert_has(&output, "stop the source now");
+}
+
+#[test]
+fn nothing_is_loaded_again_after_ready() {
+    let pair = Pair::new("again", &[], &[]);
+    let mut import = pair.follow();
+    import.go_on();
+    import.wait_for("ready");
+    drop(import);
+    pair.node("MSET anything newer own 1");
+    // It has another history, as a restarted source does.
+    let other = start_redis8(&pair.scratch, "other", &[]);
+    call(other.address(), "SET anything older; SAVE");
+    let url = format!("redis://{}", other.address());
+    let dump = pair.file("../other/dump.rdb");
+    for (source, existing) in [(url.as_str(), "delete"), (url.as_str(), "keep"), (dump.as_str(), "delete")] {
+        let output = pair.import(&[source, "--existing", existing]).ends_with(Some(1));
+        assert_has(&output, "To begin anew, delete the key dstore:import");
+        assert_eq!(pair.node("MGET anything own"), "newer 1");
+    }
+    pair.node("DEL dstore:import");
+    let mut import = pair.import(&[&url, "--existing", "delete"]);
+    import.wait_for("following");
+    import.switch();
+    assert_eq!(pair.node("MGET anything own"), "older nil");
+}
+
+#[test]
+fn an_import_that_was_never_ready_still_repairs() {
+    let pair = Pair::new("unready", &[], &[]);
+    let mut import = pair.follow();
+    pair.node("SET foreign 1");
+    import.go_on();
+    import.wait_for("not ready: 1 keys differ");
+    drop(import);
+    pair.source("CLIENT UNPAUSE");
+    pair.node("DEL foreign; SET anything other");
+    let mut import = pair.import(&[&pair.url(), "--existing", "keep"]);
+    import.wait_for("continuing");
+    let output = import.switch();
+    assert_has(&output, "repaired: anything in");
+    // The cluster began empty, so it has kept no keys.
+    assert_has(&output, "both sides are equal");
+}
+
+#[test]
+fn a_continued_import_remembers_refusals() {
+    let pair = Pair::new("remembered", &[], &[]);
+    let import = pair.follow();
+    pair.source("SWAPDB 1 2");
+    pair.wait_applied();
+    // The refusal is stored before the next transaction.
+    pair.wait_applied();
+    drop(import);
+    let mut import = pair.import(&[&pair.url()]);
+    import.wait_for("continuing");
+    import.go_on();
+    import.wait_for("not ready: 1 commands were refused");
+    import.go_on();
+    import.ends_with(Some(1));
 }
 
 #[test]

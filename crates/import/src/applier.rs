@@ -108,8 +108,8 @@ impl Applier {
     }
 
     /// Continues an earlier copy.
-    pub(crate) fn resume(&mut self, existing: Existing) {
-        self.keeps_keys = existing == Existing::Keep;
+    pub(crate) fn resume(&mut self, keeps_keys: bool) {
+        self.keeps_keys = keeps_keys;
     }
 
     /// Begins a copy: checks that the cluster is empty, or deletes what it has.
@@ -188,7 +188,9 @@ impl Applier {
                     (self.mark, self.owns_mark) = (mark, true);
                     return Ok(outcome.filter(|outcome| matches!(outcome, Outcome::Executed(_))).unwrap_or_else(
                         || {
-                            self.report.lose_reply();
+                            if !commands.is_empty() {
+                                self.report.lose_reply();
+                            }
                             Outcome::Executed(Vec::new())
                         },
                     ));

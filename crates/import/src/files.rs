@@ -43,6 +43,12 @@ pub(crate) fn open(path: &Path) -> anyhow::Result<Vec<Part>> {
         .collect()
 }
 
+/// The manifest that should list the part at `path`, if it is not there.
+pub(crate) fn missing_manifest(path: &Path) -> Option<PathBuf> {
+    let (stem, ..) = parse_name(path)?;
+    Some(path.with_file_name(format!("{stem}.manifest"))).filter(|manifest| !manifest.exists())
+}
+
 fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
     let (mut bytes, mut ends_as_rdb) = (None, false);
     let mut content: Box<dyn Read> = Box::new(std::io::stdin());
@@ -110,10 +116,10 @@ fn find(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
     parts.sort_by(|one, other| parse_name(one).cmp(&parse_name(other)));
     let names: Vec<_> = parts.iter().filter_map(|part| parse_name(part)).collect();
     let follows = |pair: &[(&str, bool, u64)]| pair[1].1 && (!pair[0].1 || pair[1].2 - pair[0].2 == 1);
-    let has_start = names.first().is_some_and(|(_, is_increment, sequence)| !is_increment || *sequence == 1);
+    let has_start = names.first().is_some_and(|(_, is_increment, _)| !is_increment);
     ensure!(
         has_start && names.windows(2).all(follows),
-        "{} is missing, and the files beside it are not one base with its increments",
+        "{} is missing, and the files beside it are not one base with its increments. To import this file alone, give it as standard input",
         manifest.display()
     );
     Ok(parts)

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use crate::applier::{Applier, BATCH_BYTES};
 use crate::changes::{Change, Changes};
+use crate::checkpoint::Checkpoint;
 use crate::command::{Command, Key};
 use crate::deadlines::Deadlines;
 use crate::key_set::KeySet;
 use crate::progress::Following;
 use crate::snapshot::READ_BYTES;
-use crate::source::{Link, Position};
+use crate::source::Link;
 use crate::survey::SENTINEL_CHANNEL;
 use crate::translate::translate;
 
@@ -23,27 +24,6 @@ pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const CLOSE_BYTES: u64 = 64 << 10;
 /// A Sentinel publishes every two seconds.
 const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
-
-/// How far a copy has come, as the mark stores it: `history offset database [switched]`.
-pub(crate) struct Checkpoint {
-    pub(crate) position: Position,
-    pub(crate) database: u64,
-    /// Whether applications may have moved to the cluster. Then its keys may be newer than the source's.
-    pub(crate) is_switched: bool,
-}
-
-impl Checkpoint {
-    pub(crate) fn parse(state: &str) -> Option<Checkpoint> {
-        let mut words = state.split(' ');
-        let position = Position { history: words.next()?.to_owned(), offset: words.next()?.parse().ok()? };
-        Some(Checkpoint { position, database: words.next()?.parse().ok()?, is_switched: words.next().is_some() })
-    }
-
-    fn text(&self) -> String {
-        let Checkpoint { position: Position { history, offset }, database, is_switched } = self;
-        format!("{history} {offset} {database}{}", if *is_switched { " switched" } else { "" })
-    }
-}
 
 /// The keys that have to be compared: they were written, or they differed, after their last comparison.
 pub(crate) struct Unverified {
@@ -124,7 +104,7 @@ impl<'a> Follower<'a> {
     /// Stores that applications may move to the cluster.
     pub(crate) fn set_switched(&mut self) -> anyhow::Result<()> {
         self.checkpoint.is_switched = true;
-        self.applier.apply(Vec::new(), Some(&self.checkpoint.text()))
+        self.store(Vec::new())
     }
 
     /// From now on, adds every written key to `unverified`.
@@ -222,9 +202,19 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
+    /// Executes `batch` together with the checkpoint.
+    fn store(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
+        self.checkpoint.lost = self.applier.report().lost_for_good();
+        self.applier.apply(batch, Some(&self.checkpoint.text()))
+    }
+
     fn execute(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
         self.checkpoint.position.history = self.link.history();
-        self.applier.apply(batch, Some(&self.checkpoint.text()))?;
+        self.store(batch)?;
+        // The cluster's refusals are known only afterwards.
+        if self.checkpoint.lost != self.applier.report().lost_for_good() {
+            self.store(Vec::new())?;
+        }
         self.link.applied(self.checkpoint.position.offset);
         Ok(())
     }

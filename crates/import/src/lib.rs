@@ -14,7 +14,7 @@
 //! | `source`, `spool` | the replication link, and the queue on disk between it and the cluster |
 //! | `snapshot`, `value`, `load`, `pieces` | keys of the RDB: small ones restored as they are, large collections piece by piece |
 //! | `changes`, `translate`, `follow` | commands after the RDB |
-//! | `applier` | executes each transaction exactly once, also when nodes fail |
+//! | `applier`, `checkpoint` | execute each transaction exactly once, also when nodes fail or the import is interrupted |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
 //! | `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
 //! | `hold`, `survey` | hold back writes at the source; find out whether that is safe |
@@ -23,6 +23,7 @@
 
 mod applier;
 mod changes;
+mod checkpoint;
 mod client;
 mod command;
 mod compare;

@@ -17,15 +17,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 
 use crate::applier::Applier;
+use crate::checkpoint::{Checkpoint, check_not_switched};
 use crate::client::CLOSED;
 use crate::compare::Sides;
 use crate::connection::{Connection, field, is_permanent};
 use crate::deadlines::{Deadlines, Postponed};
 use crate::expiry::{Restorer, restore_all};
-use crate::follow::{Checkpoint, Follower, LOOK_INTERVAL, Unverified};
+use crate::follow::{Follower, LOOK_INTERVAL, Unverified};
 use crate::hold::{HOLD, Hold, pause};
 use crate::key_set::KeySet;
-use crate::options::Options;
+use crate::options::{Existing, Options};
 use crate::progress::{Listing, Operator, Progress, Snapshot, Summary};
 use crate::report::Report;
 use crate::snapshot::load;
@@ -119,7 +120,8 @@ fn connect<'a>(
     let Begin::Snapshot { end, position } = begin else {
         let earlier = earlier.context("the source continues a replication that was not begun")?;
         operator.show(&Progress::Continuing);
-        applier.resume(options.existing);
+        applier.resume(earlier.keeps_keys.unwrap_or(options.existing == Existing::Keep));
+        applier.report().recall_lost(earlier.lost);
         if earlier.is_switched {
             applier
                 .report()
@@ -130,6 +132,7 @@ fn connect<'a>(
         }
         return Ok((Follower::new(link, earlier, &[], applier, deadlines)?, None));
     };
+    check_not_switched(applier.state())?;
     applier.begin(options.existing)?;
     deadlines.set_postpones(true);
     if was_interrupted && applier.keeps_keys() {
@@ -145,7 +148,8 @@ fn connect<'a>(
         let read = loaded.rest.drain(..loaded.rest.len().min(DELIMITER_BYTES)).count();
         rdb.read_exact(&mut [0; DELIMITER_BYTES][read..])?;
     }
-    let checkpoint = Checkpoint { position, database: loaded.database, is_switched: false };
+    let (keeps_keys, lost) = (Some(applier.keeps_keys()), applier.report().lost_for_good());
+    let checkpoint = Checkpoint { position, database: loaded.database, is_switched: false, keeps_keys, lost };
     Ok((Follower::new(link, checkpoint, &loaded.rest, applier, deadlines)?, Some(progress.keys)))
 }
 
@@ -263,7 +267,11 @@ impl Live<'_> {
                 continue;
             }
             self.deadlines.set_postponed(Postponed::Nothing);
-            self.follower.set_switched()?;
+            ensure!(
+                self.can_compare || self.report.lost_replies() == 0,
+                "replies were lost when a node failed, so commands may have been refused unnoticed: give the source's user the rights \
+                 for a comparison, and start the import again"
+            );
             let is_repaired = self.can_compare && different.count == 0;
             let refused = if is_repaired { self.report.lost() } else { self.report.refused() };
             let keeps_keys = self.follower.applier().keeps_keys();
@@ -293,9 +301,10 @@ impl Live<'_> {
         Ok(different)
     }
 
-    /// Shows the result until the operator ends the import, and checks each time that it is still true. Whether the source still runs.
+    /// Shows the result until the operator ends the import, and checks each time that it is still true. Whether the source still answers.
     fn await_move(&mut self, source: &mut Connection, hold: &Hold, summary: &Summary) -> anyhow::Result<bool> {
         let (mut confirmed_at, mut is_over) = (None::<Instant>, false);
+        let is_complete = summary.different.count + summary.refused.count == 0;
         loop {
             let asked_at = Instant::now();
             let state = pause(source).and_then(|()| {
@@ -316,9 +325,20 @@ impl Live<'_> {
             }
             match state {
                 Ok(_) if is_over => return Ok(true),
+                Ok(_) if is_complete && !self.follower.is_switched() => {
+                    // This may wait for the cluster, so the source is checked again before `ready`.
+                    self.follower.set_switched()?;
+                    continue;
+                }
                 Ok(_) => confirmed_at = Some(asked_at),
-                // The operator has stopped it while it held back writes.
+                // The operator has stopped it while it held back writes. A broken tunnel looks the same.
                 Err(error) if is_stopped(&error) && confirmed_at.is_some_and(|at| at.elapsed() < HOLD) => {
+                    self.report.tell(&format!(
+                        "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would \
+                         not reach the cluster{}",
+                        HOLD.as_secs(),
+                        if is_complete { ": stop the source now, unless you have" } else { "" }
+                    ));
                     return Ok(false);
                 }
                 Err(error) => return Err(error.context("the source may have accepted writes again")),
@@ -345,7 +365,7 @@ impl Live<'_> {
     }
 }
 
-/// Whether a server has ended. One that cannot be reached may still serve its clients.
+/// Whether a server, or a tunnel to it, has ended. One that is only silent may still serve its clients.
 fn is_stopped(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),

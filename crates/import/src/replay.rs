@@ -6,10 +6,11 @@ use anyhow::{Context, ensure};
 
 use crate::applier::Applier;
 use crate::changes::Changes;
+use crate::checkpoint::check_not_switched;
 use crate::connection::Connection;
 use crate::deadlines::{Deadlines, Postponed};
 use crate::expiry::restore_all;
-use crate::files::{Part, open};
+use crate::files::{Part, missing_manifest, open};
 use crate::options::Options;
 use crate::progress::{Operator, Progress, Snapshot, Summary};
 use crate::snapshot::{READ_BYTES, load};
@@ -31,8 +32,13 @@ pub(crate) fn import(
             report.tell(&format!("not copied: {}, which may have later writes than this file", newer.display()));
         }
     }
+    if let Some(manifest) = missing_manifest(path) {
+        let lack = if parts.len() == 1 { "no increment is beside this base" } else { "there may be more increments" };
+        report.tell(&format!("warning: {} is missing, and {lack}: later writes are not copied", manifest.display()));
+    }
     warn_of_eviction(&mut Connection::to_cluster(&options.target), &report)?;
     let was_interrupted = applier.state().is_some();
+    check_not_switched(applier.state())?;
     applier.begin(options.existing)?;
     if was_interrupted && applier.keeps_keys() {
         deadlines.set_postponed(Postponed::KeysAndFields);

@@ -25,6 +25,8 @@ struct State {
     repairable: Listing,
     /// The other refused commands.
     lost: Listing,
+    /// How many of those load a library. A continued import tries them again.
+    lost_libraries: u64,
     lost_replies: u64,
     refusal_lines: Quota,
     repair_lines: Quota,
@@ -79,7 +81,28 @@ impl Report {
         // Commands of modules have a dot in their names, and may create more than keys, such as an index.
         let is_about_keys =
             !command.args[0].contains(&b'.') && command.written_keys().is_some_and(|keys| !keys.is_empty());
-        if is_about_keys { state.repairable.push(line) } else { state.lost.push(line) }
+        if is_about_keys {
+            state.repairable.push(line);
+        } else {
+            let loads = command.args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"LOAD"));
+            state.lost_libraries += u64::from(command.is(&["FUNCTION"]) && loads);
+            state.lost.push(line);
+        }
+    }
+
+    /// The number of refused commands that neither a repair nor a continued import makes up for.
+    pub(crate) fn lost_for_good(&self) -> u64 {
+        let state = self.state();
+        state.lost.count - state.lost_libraries
+    }
+
+    /// Takes over [`Report::lost_for_good`] of an interrupted import.
+    pub(crate) fn recall_lost(&self, count: u64) {
+        if count > 0 {
+            self.tell(&format!("refused: {count} commands before the interruption, which no repair makes up for"));
+            let lines = vec!["a command that was named before the interruption".to_owned()];
+            self.state().lost.append(Listing { count, lines });
+        }
     }
 
     /// Notes a key that was copied again.
