@@ -171,15 +171,20 @@ fn a_member_without_its_key_or_its_log_is_refused_until_they_are_back() {
             .then_some(())
     });
     cluster.check();
-    assert_eq!(cluster.stop(0), Some(0));
-    for name in ["KEY", "log"] {
+    // After the kill, the records of the nodes are only in the log.
+    for (name, is_killed) in [("KEY", true), ("KEY", false), ("log", false)] {
+        if is_killed {
+            cluster.kill(0)
+        } else {
+            assert_eq!(cluster.stop(0), Some(0))
+        }
         let (path, away) = (cluster.data(0).join(name), cluster.scratch().path().join("away"));
         fs::rename(&path, &away).unwrap();
         let refused = cluster.try_restart(0).unwrap_err();
         assert!(refused.stderr.lines().last().unwrap().contains(path.to_str().unwrap()), "{}", refused.stderr);
         fs::rename(&away, &path).unwrap();
+        cluster.restart(0);
+        cluster.wait_caught_up(0);
     }
-    cluster.restart(0);
-    cluster.wait_caught_up(0);
     assert_eq!(ask(&cluster, 0, &["GET", "k"]), Reply::Bulk(b"v".to_vec()));
 }

@@ -37,10 +37,10 @@ pub fn open_log(
 /// # Errors
 ///
 /// The key differs, or the data cannot be read.
-pub fn check_key(dir: &DataDir, data: &Checked, node: NodeId) -> anyhow::Result<()> {
+pub fn check_key(dir: &DataDir, data: &Checked, log: &dyn Log, node: NodeId) -> anyhow::Result<()> {
     let Some(view) = data.view() else { return Ok(()) };
     ensure!(
-        !is_known_by_another_key(view, node.0, &dir.key().public().0)?,
+        !is_known_by_another_key(view, log, node.0, &dir.key().public().0)?,
         "{} was lost or replaced: the cluster knows this node by another key. Restore the file, or replace the node",
         dir.path().join(KEY).display()
     );

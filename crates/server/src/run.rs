@@ -248,9 +248,9 @@ struct Opened {
 fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) -> anyhow::Result<Opened> {
     let mut phases = Phases::begin();
     let checked = check_engine(config, tables_max, dir)?;
-    integrity::check_key(dir, &checked, founded.identity.node)?;
     phases.end("check");
     let log = Arc::new(integrity::open_log(dir, &checked, || open_log(config, dir))?);
+    integrity::check_key(dir, &checked, &*log, founded.identity.node)?;
     phases.end("log");
     let engine: SharedEngine = Arc::new(checked.open()?);
     phases.end("data");

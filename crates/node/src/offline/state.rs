@@ -9,6 +9,7 @@ use dstore_wire::kind_of;
 use dstore_wire::messages::NodeRecord;
 use prost::Message as _;
 
+use crate::whereabouts::logged_records;
 use crate::{Applied, Entry, NodeError, SYSTEM_RANGE, ranges_in};
 
 /// The content of a log entry.
@@ -97,11 +98,15 @@ pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
 ///
 /// # Errors
 ///
-/// The data cannot be read.
-pub fn is_known_by_another_key(data: &dyn Reader, node: u64, key: &[u8]) -> Result<bool, NodeError> {
-    let records = node_records(data)?;
-    let has_peers = RangeState::read(data, SYSTEM_RANGE)?.members.is_some_and(|members| members.members().len() > 1);
-    Ok(has_peers && records.iter().any(|record| record.node == node && !record.key.is_empty() && record.key != key))
+/// The data or the log cannot be read.
+pub fn is_known_by_another_key(data: &dyn Reader, log: &dyn Log, node: u64, key: &[u8]) -> Result<bool, NodeError> {
+    let system = RangeState::read(data, SYSTEM_RANGE)?;
+    // A node that was killed before its first flush has the records only in its log.
+    let logged = logged_records(log, SYSTEM_RANGE, system.applied.position.index)?;
+    let has_peers = system.members.is_some_and(|members| members.members().len() > 1)
+        || logged.iter().any(|record| record.node != node);
+    let mut records = node_records(data)?.into_iter().chain(logged);
+    Ok(has_peers && records.any(|record| record.node == node && !record.key.is_empty() && record.key != key))
 }
 
 /// The records with which a range of restored data begins in a new cluster whose only node is `node`. `last` is the last stamp in the data. A
