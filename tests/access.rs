@@ -215,6 +215,10 @@ fn a_node_with_the_id_of_another_is_refused_and_both_say_why() {
     assert_eq!(pair.servers.pop().unwrap().stop().code(), Some(0));
     // Without its key, the directory is anybody's who has seen the id.
     std::fs::remove_file(pair.scratch.path().join("second/KEY")).unwrap();
+    // With the cluster's records, the node itself would refuse to start.
+    for part in ["second/data", "second/log"] {
+        std::fs::remove_dir_all(pair.scratch.path().join(part)).unwrap();
+    }
     pair.add("second", 1, &[]);
     let begun = Instant::now();
     let say_why = |server: &Server| server.stderr().contains("has another key than that node");

@@ -166,9 +166,11 @@ fn a_member_without_its_key_or_its_log_is_refused_until_they_are_back() {
     cluster.wait_members(3);
     assert_eq!(ask(&cluster, 0, &["SET", "k", "v"]), Reply::Simple("OK".to_owned()));
     cluster.wait("a node that has its own record", |cluster| {
-        let said = ask(cluster, 1, &["INFO", "raft"]);
-        matches!(said, Reply::Bulk(text) if String::from_utf8_lossy(&text).contains(&cluster.address(0).to_string()))
-            .then_some(())
+        let has_address = |file: fs::DirEntry| {
+            let bytes = fs::read(file.path()).unwrap_or_default();
+            String::from_utf8_lossy(&bytes).contains(&cluster.address(0).to_string())
+        };
+        fs::read_dir(cluster.data(0).join("log")).unwrap().flatten().any(has_address).then_some(())
     });
     cluster.check();
     // After the kill, the records of the nodes are only in the log.
