@@ -175,8 +175,8 @@ fn what_is_unknown_is_named() {
     assert_eq!(error(b"VALKEY082"), RdbError::Version.to_string());
     assert_eq!(error(b"VALKEY011"), RdbError::Version.to_string());
     assert_eq!(error(b"MONKEY011"), RdbError::Version.to_string());
-    assert_eq!(error(b"REDIS0014\x1C\x01k"), "values of type 28 are unknown (RDB version 14)");
-    assert_eq!(error(b"REDIS0012\x16\x01k"), "values of type 22 are unknown (RDB version 12)");
+    assert_eq!(error(b"REDIS0014\x1D\x01k"), "values of type 29 are unknown (RDB version 14)");
+    assert_eq!(error(b"REDIS0011\x16\x01k"), "values of type 22 are unknown (RDB version 11)");
     assert_eq!(error(b"REDIS0013\xF3"), "parts of kind 243 are unknown (RDB version 13)");
 }
 
