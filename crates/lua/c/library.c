@@ -16,6 +16,7 @@ int luaopen_debug(lua_State *L) { return luaL_error(L, "no such library"); }
 int luaopen_io(lua_State *L) { return luaopen_debug(L); }
 int luaopen_os(lua_State *L) { return luaopen_debug(L); }
 int luaopen_package(lua_State *L) { return luaopen_debug(L); }
+void luaL_openlibs(lua_State *L) { luaopen_debug(L); }
 
 /* string.rep, with one allocation. */
 static int repeated(lua_State *L) {
