@@ -8,7 +8,7 @@
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dstore_e2e::connect;
 use dstore_testkit::cluster::{Cluster, Plan};
@@ -18,6 +18,9 @@ use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::number;
 
 const VALUE_BYTES_MAX: usize = 8 << 20;
+
+/// A slow client reads at full speed after this time. The last one holds up nobody, so no node would close it.
+const SLOW_FOR: Duration = Duration::from_secs(5);
 
 /// What the limit for a reply counts for an element besides its bytes.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
@@ -62,6 +65,7 @@ fn read(address: SocketAddr, requests: &str, pause: Duration) -> Option<(usize, 
     stream.set_read_timeout(Some(20 * PATIENCE)).unwrap();
     stream.write_all(format!("{requests}\nQUIT\n").as_bytes()).unwrap();
     let (mut buffer, mut total, mut start) = (vec![0; 256 << 10], 0, Vec::new());
+    let mut begun = None;
     loop {
         match stream.read(&mut buffer) {
             Ok(0) => return Some((total, String::from_utf8_lossy(&start).into_owned())),
@@ -72,7 +76,9 @@ fn read(address: SocketAddr, requests: &str, pause: Duration) -> Option<(usize, 
             Err(error) if error.kind() == ErrorKind::ConnectionReset && !pause.is_zero() => return None,
             Err(error) => panic!("{requests:.60}: {error}"),
         }
-        std::thread::sleep(pause);
+        if begun.get_or_insert_with(Instant::now).elapsed() < SLOW_FOR {
+            std::thread::sleep(pause);
+        }
     }
 }
 
