@@ -27,7 +27,7 @@ pub const CLAIM_INTERVAL: Duration = Duration::from_millis(2);
 /// A medium reply takes at most this part of the budget. Each thread for long work may build one.
 const MEDIUM_SHARE: usize = 16;
 
-/// See the [module](self). Clones share one budget.
+/// Bounds the memory of the replies of a node. Clones share one budget.
 #[derive(Clone, Debug)]
 pub struct ReplyBudget(Arc<Account>);
 
