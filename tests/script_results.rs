@@ -14,7 +14,8 @@ const ELSEWHERE: &str = "for i = 1, 3e6 do end";
 fn with_node<R>(name: &str, test: impl FnOnce(&mut dyn FnMut(&[&str]) -> Reply) -> R) -> R {
     let scratch = Scratch::new(name);
     let node = Dstore::on(&scratch.directory("data")).start(&scratch).unwrap();
-    let mut client = Client::connect(node.address(), PATIENCE).unwrap();
+    // A million calls take half a minute of processor time in a build for tests.
+    let mut client = Client::connect(node.address(), 5 * PATIENCE).unwrap();
     test(&mut |words| client.call(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>()).unwrap())
 }
 
