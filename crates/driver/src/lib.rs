@@ -16,7 +16,7 @@
 //! the simulator on simulated sockets, disks and clocks. The differences are in a [`Platform`], a type parameter.
 //!
 //! Invariants: everything here runs on the loop's thread and never blocks, neither on a disk nor on a peer; a [`Job`]
-//! does that. The one exception is a rest of less than a millisecond under heavy load (`gathering.rs`).
+//! does that.
 //! Time is an argument or [`Platform::now`].
 //!
 //! Read [`Driver`] first, then [`Platform`].
@@ -27,7 +27,6 @@ mod door;
 mod doubts;
 mod driver;
 mod fatal;
-mod gathering;
 mod handshakes;
 mod job;
 mod mail;

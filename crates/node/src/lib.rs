@@ -30,6 +30,7 @@ mod dates;
 mod disk;
 mod founding;
 mod governor;
+mod group_commit;
 mod host;
 #[cfg(feature = "marks")]
 pub mod marks;

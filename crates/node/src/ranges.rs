@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::Time;
-use dstore_range::{NodeError, Output, Range};
+use dstore_range::{NodeError, Output, Range, Uncommitted};
 use dstore_storage::{Engine, RangeId};
-use dstore_wire::{Now, ReplyBudget};
+use dstore_wire::{NodeLimits, Now, ReplyBudget};
+
+use crate::group_commit::GroupCommit;
 
 /// More ranges than any node has: a peer that asks for more is faulty.
 const RANGES_MAX: usize = 100_000;
@@ -22,8 +24,9 @@ pub(crate) struct Ranges<E> {
     load: Load,
     /// Ranges with committed entries that wait because the engine is busy.
     behind: BTreeSet<RangeId>,
-    /// The least [`Range::batches_wanted`] of the ranges that were visited last.
-    pub(crate) batches_wanted: Option<usize>,
+    /// Ranges that are led here and may have uncommitted writes.
+    writing: Vec<RangeId>,
+    group_commit: GroupCommit,
     /// The memory for replies, which the ranges share with the gateway.
     pub(crate) replies: ReplyBudget,
 }
@@ -62,7 +65,7 @@ impl Load {
 
 impl<E: Engine> Ranges<E> {
     /// Creates an empty set.
-    pub(crate) fn new(replies: ReplyBudget) -> Ranges<E> {
+    pub(crate) fn new(limits: &NodeLimits) -> Ranges<E> {
         Ranges {
             all: BTreeMap::new(),
             touched: Vec::new(),
@@ -70,8 +73,9 @@ impl<E: Engine> Ranges<E> {
             put_off: BTreeSet::new(),
             load: Load::default(),
             behind: BTreeSet::new(),
-            batches_wanted: None,
-            replies,
+            writing: Vec::new(),
+            group_commit: GroupCommit::new(limits.group_commit_max),
+            replies: ReplyBudget::new(limits),
         }
     }
 
@@ -139,11 +143,15 @@ impl<E: Engine> Ranges<E> {
 
     /// Ends the turn of each range with new input since the last call. Returns these ranges in order.
     pub(crate) fn end_turn(&mut self, now: Now) -> Result<Vec<RangeId>, NodeError> {
+        let seals = self.decide_to_seal(now.mono);
         let mut visited = std::mem::take(&mut self.touched);
         visited.sort_unstable();
         for id in &visited {
             let Some(place) = self.all.get_mut(id) else { continue };
-            place.is_touched = place.range.end_turn(now)?;
+            let has_more = place.range.end_turn(now, seals)?;
+            // An entry that was opened after the decision needs another one.
+            let is_undecided = self.group_commit.deadline().is_none() && place.range.uncommitted().open_entries > 0;
+            place.is_touched = has_more || is_undecided;
             if place.is_touched {
                 self.touched.push(*id);
             }
@@ -151,10 +159,33 @@ impl<E: Engine> Ranges<E> {
                 self.put_off.insert(*id);
             }
         }
-        if !visited.is_empty() {
-            self.batches_wanted = visited.iter().filter_map(|id| self.get(*id)?.batches_wanted(now.mono)).min();
-        }
+        self.writing.extend(&visited);
         Ok(visited)
+    }
+
+    /// Whether all open entries are sealed in this turn. If so, their ranges are visited.
+    fn decide_to_seal(&mut self, now: Time) -> bool {
+        self.writing.extend(&self.touched);
+        self.writing.sort_unstable();
+        self.writing.dedup();
+        let mut sum = Uncommitted::default();
+        self.writing.retain(|id| {
+            let load = self.all.get(id).map(|place| place.range.uncommitted()).unwrap_or_default();
+            sum += load;
+            load != Uncommitted::default()
+        });
+        let seals = self.group_commit.should_seal(now, sum);
+        if seals {
+            for at in 0..self.writing.len() {
+                self.get_mut(self.writing[at]);
+            }
+        }
+        seals
+    }
+
+    /// See [`GroupCommit::is_turn_full`].
+    pub(crate) fn is_turn_full(&self, requests: usize, clients: usize) -> bool {
+        self.group_commit.is_turn_full(requests, clients)
     }
 
     /// Updates what is known of a range after it was called.
@@ -180,7 +211,7 @@ impl<E: Engine> Ranges<E> {
 
     /// The earliest deadline of all ranges.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.deadlines.first().map(|(deadline, _)| *deadline).into_iter().chain(self.group_commit.deadline()).min()
     }
 
     /// The ranges whose deadline has passed.

@@ -5,6 +5,31 @@ use std::collections::VecDeque;
 use dstore_raft::{LogIndex, Time};
 use dstore_storage::PowerHistogram;
 
+/// The writes that a leader has not committed yet. From these its node decides when to seal. A *writer* is a batch that waits for an entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Uncommitted {
+    /// Open entries; a range has at most one.
+    pub open_entries: usize,
+    /// Their bytes.
+    pub open_bytes: usize,
+    /// Their writers.
+    pub open_writers: usize,
+    /// Entries that are proposed and not committed.
+    pub sealed_entries: usize,
+    /// Writers of sealed entries that are not answered yet.
+    pub sealed_writers: usize,
+}
+
+impl std::ops::AddAssign for Uncommitted {
+    fn add_assign(&mut self, other: Uncommitted) {
+        self.open_entries += other.open_entries;
+        self.open_bytes += other.open_bytes;
+        self.open_writers += other.open_writers;
+        self.sealed_entries += other.sealed_entries;
+        self.sealed_writers += other.sealed_writers;
+    }
+}
+
 /// See the [module](self). The entries of one turn of the loop are proposed together and count once.
 #[derive(Debug, Default)]
 pub(crate) struct Commits {
@@ -35,11 +60,6 @@ impl Commits {
     /// When the oldest entry that is not committed was proposed.
     pub(crate) fn first_proposed_at(&self) -> Option<Time> {
         self.waiting.front().map(|(_, since)| *since)
-    }
-
-    /// When the newest entry was proposed, unless it is committed.
-    pub(crate) fn last_proposed_at(&self) -> Option<Time> {
-        self.waiting.back().map(|(_, since)| *since)
     }
 
     /// This node leads no more: the next leader decides about its entries.

@@ -46,11 +46,8 @@ pub struct NodeLimits {
     pub gathered_bytes_max: usize,
     /// The same, including records that were replaced since. The log has to keep all of them.
     pub gathered_written_bytes_max: usize,
-    /// An entry collects commands for at most this long after the proposal of the one before it, and again after its commit. With
-    /// hundreds of writers, up to five times as long.
+    /// The maximum delay of group commit: an entry waits no longer for more writers.
     pub group_commit_max: Duration,
-    /// With fewer clients writing at the same time, an entry never waits after that commit.
-    pub group_commit_writers_min: usize,
     /// Time until a client gets an error if the data does not answer.
     pub request_timeout: Duration,
     /// A follower starts an election after this time without its leader, plus a random delay up to the same length.
@@ -91,8 +88,7 @@ impl Default for NodeLimits {
             gathered_records_max: 32_768,
             gathered_bytes_max: 2 << 20,
             gathered_written_bytes_max: 2 << 20,
-            group_commit_max: Duration::from_millis(2),
-            group_commit_writers_min: 16,
+            group_commit_max: Duration::from_millis(10),
             request_timeout: Duration::from_secs(5),
             election_timeout: Duration::from_millis(700),
             heartbeat_interval: Duration::from_millis(70),

@@ -30,7 +30,6 @@ use crate::budget::Budget;
 use crate::door::{Door, limits_of_strangers};
 use crate::doubts::Doubts;
 use crate::fatal::Fatal;
-use crate::gathering::Gathering;
 use crate::handshakes::Handshakes;
 use crate::job::Job;
 use crate::mail::Mail;
@@ -68,7 +67,6 @@ pub struct Driver<P: Platform> {
     pub(crate) budget: Budget,
     /// Client requests in this turn.
     pub(crate) requests: usize,
-    gathering: Gathering,
     /// The time of the last read, by the loop's clock and by the core's.
     pub(crate) read_time: Option<(Instant, Now)>,
     /// A session is stalled while it has more unsent output than this.
@@ -159,7 +157,6 @@ impl<P: Platform> Driver<P> {
             strangers: Rc::new(limits_of_strangers()),
             budget,
             requests: 0,
-            gathering: Gathering::default(),
             read_time: None,
             output_high_bytes: door.output_high_bytes,
             stalled: Vec::new(),

@@ -22,11 +22,6 @@ use crate::platform::Platform;
 /// Maximum rounds of follow-up work in one turn. The rest is done in the next turn, without delay.
 const ROUNDS_MAX: usize = 16;
 
-/// A turn ends after this many client requests. So the log writes them while the next ones are read, and clients get
-/// replies early. With larger turns, each request would cost slightly less, but the loop, the disk and the clients
-/// would wait for each other.
-const REQUESTS_A_TURN: usize = 256;
-
 impl<P: Platform> Driver<P> {
     /// Calls the core and carries out its immediate outputs. The rest follows at the end of the turn.
     pub(crate) fn drive(
@@ -88,11 +83,9 @@ impl<P: Platform> Driver<P> {
                     self.rpc.send_raw(net.now(), to, method, body, TraceId(0));
                 }
                 Output::Call { to, token, method, body, timeout } => {
-                    self.gathering.note_call();
                     let called_at = net.now();
                     let options = CallOptions::deadline(called_at + timeout);
                     let done = move |driver: &mut Driver<P>, net: &mut Net<Driver<P>>, result| {
-                        driver.gathering.note_answer(net.now().saturating_duration_since(called_at));
                         let now = driver.platform.now();
                         driver.drive_soon(net, |node| node.handle_reply(now, token, result));
                     };
@@ -246,7 +239,7 @@ impl<P: Platform> Application for Driver<P> {
     }
 
     fn turn_is_full(&self) -> bool {
-        self.requests >= REQUESTS_A_TURN || self.node.has_enough_batches()
+        self.node.is_turn_full(self.requests)
     }
 
     fn end_of_turn(&mut self, net: &mut Net<Self>) {
@@ -266,9 +259,6 @@ impl<P: Platform> Application for Driver<P> {
         }
         self.relieve(net);
         self.bound_clients(net, requests);
-        if let Some(time) = self.gathering.end_turn(|calls| self.node.awaits_last(calls)) {
-            net.rest(time);
-        }
         self.maybe_flush(net);
         self.watch_replay(net);
         self.arm_timer(net);

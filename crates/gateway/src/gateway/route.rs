@@ -92,12 +92,6 @@ impl Gateway {
         self.ready.len()
     }
 
-    /// Whether the last `calls` calls to other nodes were all batches, and none is answered yet.
-    pub fn awaits_last(&self, calls: usize) -> bool {
-        let first = (self.last_token + 1).saturating_sub(calls as u64);
-        self.sent.len() >= calls && self.sent.range(first..).count() == calls
-    }
-
     /// The next session with a new batch.
     fn next_batch(&mut self) -> Option<SessionId> {
         while let Some(id) = self.ready.pop_front() {

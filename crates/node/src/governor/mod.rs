@@ -27,7 +27,7 @@ use dstore_range::{Cached, Event, GatheredMax, Range, RangeParts, SYSTEM_RANGE};
 use dstore_rpc::{Identity, NodeId, PublicKey};
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::messages::{Invitation, RETAIN, Retain};
-use dstore_wire::{NodeLimits, Now, ReplyBudget};
+use dstore_wire::{NodeLimits, Now};
 use prost::Message as _;
 
 use crate::NodeError;
@@ -155,7 +155,7 @@ impl<E: Engine> Governor<E> {
             engine,
             log,
             identity,
-            ranges: Ranges::new(ReplyBudget::new(&limits)),
+            ranges: Ranges::new(&limits),
             limits,
             host,
             outputs: VecDeque::new(),

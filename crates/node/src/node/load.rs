@@ -5,21 +5,10 @@ use dstore_wire::ReplyBudget;
 
 use super::Node;
 
-/// A turn for fewer clients costs more than it gains.
-const BATCHES_A_TURN_MIN: usize = 4;
-
 impl<E: Engine> Node<E> {
-    /// Whether enough clients have work for the next entry. The disk can sync that while the requests of the others are read.
-    pub fn has_enough_batches(&self) -> bool {
-        self.governor
-            .ranges
-            .batches_wanted
-            .is_some_and(|wanted| self.gateway.ready_len() >= wanted.max(BATCHES_A_TURN_MIN))
-    }
-
-    /// Whether the last `calls` calls to other nodes were all forwarded batches, and none is answered yet.
-    pub fn awaits_last(&self, calls: usize) -> bool {
-        self.gateway.awaits_last(calls)
+    /// Whether the driver, which has read so many requests in this turn, should end the turn.
+    pub fn is_turn_full(&self, requests: usize) -> bool {
+        self.governor.ranges.is_turn_full(requests, self.gateway.ready_len())
     }
 
     /// Whether so many bytes are in flight that no further requests should be read for now.

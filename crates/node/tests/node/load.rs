@@ -233,7 +233,6 @@ fn an_entry_waits_for_half_of_many_writers_but_not_for_long() {
         write(&mut driver, &clients);
         driver.sync_all();
         write(&mut driver, &clients[..199]);
-        driver.pass(5);
         assert!(!is_proposed(&driver));
         if others_come {
             write(&mut driver, &clients[199..200]);
@@ -242,21 +241,4 @@ fn an_entry_waits_for_half_of_many_writers_but_not_for_long() {
         }
         assert!(is_proposed(&driver));
     }
-}
-
-#[test]
-fn a_follower_knows_whether_its_last_calls_are_all_unanswered() {
-    let mut cluster = Cluster::of_three();
-    let leader = cluster.leader(USER_RANGE).unwrap();
-    let gateway = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
-    for _ in 0..3 {
-        let client = cluster.connect(gateway);
-        cluster.send(gateway, client, "BLPOP queue 0");
-        cluster.settle();
-    }
-    let awaits = |cluster: &Cluster| [3, 4].map(|calls| cluster.machines[&gateway].node.awaits_last(calls));
-    assert_eq!(awaits(&cluster), [true, false]);
-    let client = cluster.connect(gateway);
-    assert_eq!(cluster.request(gateway, client, "SET k v"), "+OK");
-    assert_eq!(awaits(&cluster), [false, false]);
 }

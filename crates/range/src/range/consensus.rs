@@ -23,7 +23,7 @@ use super::sweep::SWEEP_INTERVAL;
 use super::{Range, RangeCounts, RangeParts};
 use crate::SYSTEM_RANGE;
 use crate::applied::Applied;
-use crate::crowd::Crowd;
+use crate::commits::Uncommitted;
 use crate::error::{HandOverError, NodeError};
 use crate::eviction::Eviction;
 use crate::installation::Installation;
@@ -36,9 +36,6 @@ use crate::record::RECORD_BYTES_MAX;
 use crate::replica::Replica;
 use crate::validator::Validator;
 use crate::writes::Write;
-
-/// A larger entry gains little from more commands, so it is proposed at once.
-const KEPT_OPEN_BYTES_MAX: usize = 256 << 10;
 
 impl<E: Engine> Range<E> {
     /// Opens a range from disk; a new one starts with its founders. Log entries beyond the data are applied once they
@@ -76,7 +73,6 @@ impl<E: Engine> Range<E> {
             me,
             engine,
             pauses: PauseDetector::new(now),
-            crowd: Crowd::new(limits.group_commit_writers_min),
             limits,
             replica,
             raft,
@@ -220,52 +216,26 @@ impl<E: Engine> Range<E> {
             && self.raft.holds_lease(now.mono)
     }
 
-    /// Until when the open entry stays open for more commands, if at all (group commit). It does while the disks are busy with the
-    /// entry before it, or more writers are [expected](crate::crowd). Fewer entries need fewer messages, syncs and wake-ups.
-    pub(super) fn open_until(&self) -> Option<Time> {
-        if !self.replica.has_open() || self.replica.open_bytes() >= KEPT_OPEN_BYTES_MAX {
-            return None;
-        }
-        let lacking = self.crowd.wanted().filter(|(wanted, _)| self.outcomes.unsealed.len() < *wanted);
-        let since =
-            if self.is_committing() { self.commits.last_proposed_at() } else { lacking.map(|(_, since)| since) };
-        let usual = self.limits.group_commit_max;
-        Some(since? + if lacking.is_some() { self.crowd.patience(usual) } else { usual })
-    }
-
-    /// With so many more batches, a part of the recent writers has come. None unless they go in parts.
-    pub fn batches_wanted(&self, now: Time) -> Option<usize> {
-        let (wanted, since) = self.crowd.wanted().filter(|_| self.crowd.parts().is_some())?;
-        // An entry that has its part may stay open for the disk. Then another part is wanted.
-        (now < since + self.crowd.patience(self.limits.group_commit_max))
-            .then(|| wanted - self.outcomes.unsealed.len() % wanted)
-    }
-
-    fn is_committing(&self) -> bool {
-        self.raft.commit() < self.raft.last().index
-    }
-
-    pub(super) fn keeps_open(&self, now: Time) -> bool {
-        self.open_until().is_some_and(|until| now < until)
+    /// The writes that are not committed yet. None unless this node serves.
+    pub fn uncommitted(&self) -> Uncommitted {
+        self.serving().map_or_else(Uncommitted::default, |_| Uncommitted {
+            open_entries: usize::from(self.replica.has_open()),
+            open_bytes: self.replica.open_bytes(),
+            open_writers: self.outcomes.unsealed.len(),
+            sealed_entries: (self.raft.last().index.0 - self.raft.commit().0) as usize,
+            sealed_writers: self.outcomes.waiters.len(),
+        })
     }
 
     /// At the end of a turn: proposes the open entry, or keeps it open.
-    pub(super) fn seal_or_keep(&mut self, now: Time) {
-        let awaits_crowd = !self.is_committing() && self.open_until().is_some();
-        if self.serving().is_some() && self.keeps_open(now) {
+    pub(super) fn seal_or_keep(&mut self, seals: bool) {
+        if self.serving().is_some() && self.replica.has_open() && !seals {
             // They may be committed before the open entry is sealed.
             self.note_own_entries();
             self.replica.keep_open();
-            if awaits_crowd {
-                self.crowd.note_wait(now);
-            }
-            return;
+        } else {
+            self.seal();
         }
-        // Results that wait belong to a commit of which the crowd has not heard yet.
-        if awaits_crowd && self.outcomes.waiters.is_empty() {
-            self.crowd.give_up(now, self.limits.group_commit_max);
-        }
-        self.seal();
     }
 
     /// Ends the open entry and proposes it. Returns its position, if there was one.
@@ -273,8 +243,6 @@ impl<E: Engine> Range<E> {
         let term = self.serving()?;
         self.note_own_entries();
         let (position, payload) = self.replica.seal(term)?;
-        let is_alone = self.raft.configuration().voters() == [self.me];
-        self.crowd.note_entry(payload.len(), self.outcomes.unsealed.len(), is_alone);
         self.counts.entries += 1;
         self.counts.entry_bytes += payload.len() as u64;
         match self.raft.propose([payload]) {

@@ -40,7 +40,6 @@ use crate::cached::Cached;
 use crate::census::Census;
 use crate::check::CheckStatus;
 use crate::commits::Commits;
-use crate::crowd::Crowd;
 use crate::date::Verdict;
 use crate::error::NodeError;
 use crate::eviction::Eviction;
@@ -159,7 +158,6 @@ pub struct Range<E> {
     summing: Option<(u64, Position)>,
     counts: RangeCounts,
     commits: Commits,
-    crowd: Crowd,
     outputs: VecDeque<Output>,
     /// Something happened in this turn that other work may wait for.
     has_news: bool,
@@ -190,7 +188,6 @@ impl<E: Engine> Range<E> {
         let mut deadline = self.raft.deadline();
         if self.serving().is_some() {
             deadline = deadline.min(self.line.next_end().unwrap_or(deadline));
-            deadline = deadline.min(self.open_until().unwrap_or(deadline));
             deadline = if self.is_system() { deadline } else { deadline.min(self.next_sweep) };
         }
         self.long_reads.next_end().into_iter().chain(self.load.claims_at).fold(deadline, Time::min)
@@ -209,17 +206,17 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Proposes what commands wrote as one entry, unless that stays open for more. Then applies and answers committed entries. True if there is more
+    /// Proposes the open entry if the node `seals` in this turn. Then applies and answers committed entries. True if there is more
     /// work for this turn.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn end_turn(&mut self, now: Now) -> Result<bool, NodeError> {
+    pub fn end_turn(&mut self, now: Now, seals: bool) -> Result<bool, NodeError> {
         self.go_on_behind_locks(now)?;
         self.go_on_behind_eviction(now)?;
         self.serve_line(now)?;
-        self.seal_or_keep(now.mono);
+        self.seal_or_keep(seals);
         let has_news = self.pump(now)?;
         if !self.is_system()
             && let Some(shared) = self.replica.take_settings(&self.limits.commands.shared, &self.engine)?
@@ -229,7 +226,7 @@ impl<E: Engine> Range<E> {
             self.limits.commands.has_short_cursors |= level::applied(self.id(), &self.engine)? >= level::SHORT_CURSORS;
         }
         self.watch_size();
-        self.release(now.mono);
+        self.release();
         self.resolve();
         self.drop_unwanted_snapshot();
         self.begin_sums();
@@ -238,8 +235,9 @@ impl<E: Engine> Range<E> {
         let waits_for_memory = self.long_reads.waits_for_memory() || self.long_writes.waits_for_memory();
         self.load.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
         let is_unlocked = self.long_writes.locked.is_empty() && !self.long_writes.behind.is_empty();
-        let seals = self.serving().is_some() && self.replica.has_open() && !self.keeps_open(now.mono);
-        Ok(has_news || is_unlocked || self.serves_line() || seals)
+        // Reads that were confirmed meanwhile may have written: the next turn must not use their stamp.
+        self.replica.keep_open();
+        Ok(has_news || is_unlocked || self.serves_line())
     }
 
     /// The next output to carry out.

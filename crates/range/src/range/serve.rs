@@ -18,7 +18,7 @@
 //! 3. After a loss of leadership no result is sent for unapplied entries. The log decides: see `resolve`.
 
 use dstore_kv::ViewError;
-use dstore_raft::{ReadId, Time};
+use dstore_raft::ReadId;
 use dstore_resp::Reply;
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, Position, WriteOp};
@@ -498,11 +498,8 @@ impl<E: Engine> Range<E> {
     }
 
     /// Sends the results whose entries are now applied.
-    pub(super) fn release(&mut self, now: Time) {
+    pub(super) fn release(&mut self) {
         let applied = self.replica.applied().position.index;
-        if self.outcomes.waiters.front().is_some_and(|waiter| waiter.position.index <= applied) {
-            self.crowd.note_commit(now, self.outcomes.waiters.len() + self.outcomes.unsealed.len());
-        }
         // Before the results, behind which a connection may publish its next message.
         for message in self.replica.take_messages() {
             self.outputs.push_back(Output::Tell(Told::Message(message)));
