@@ -10,8 +10,8 @@ use std::time::Duration;
 use dstore_testkit::namespaces::Network;
 use redis::TlsCertificates;
 
-use crate::auditor::Auditor;
 use crate::clients::{self, Shared};
+use crate::judge::auditor::Auditor;
 use crate::judge::finally::Expected;
 use crate::judge::{Judge, Verdict};
 

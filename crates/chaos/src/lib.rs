@@ -16,7 +16,6 @@
 //! `docs/internals/chaos.md` explains how to use it, and what it cannot show. [`redis`] runs the same clients and judge on a
 //! Redis primary with a replica.
 
-pub mod auditor;
 pub mod clients;
 pub mod crew;
 pub mod judge;

@@ -301,7 +301,7 @@ fn recover(
 }
 
 /// Reads everything through every node, and lets the nodes compare their replicas.
-fn audit(world: &World, auditor: &crate::auditor::Auditor, expected: &Expected, verdict: &mut Verdict) {
+fn audit(world: &World, auditor: &crate::judge::auditor::Auditor, expected: &Expected, verdict: &mut Verdict) {
     let mut found = Vec::new();
     for (node, address) in world.addresses() {
         let begun = Instant::now();

@@ -13,6 +13,7 @@
 //! | counters | places taken by acknowledged increments, and holes between them ([`counters`]) |
 //! | everything, at the end | every key through every node: [`finally`] |
 
+pub mod auditor;
 pub mod counters;
 pub mod finally;
 pub mod registers;
@@ -28,8 +29,8 @@ use std::time::Duration;
 
 use dstore_sim::checker::{self, History, Transaction, Violation};
 
-use crate::auditor::Auditor;
 use crate::clients::{Record, Shared, Told, What};
+use crate::judge::auditor::Auditor;
 use finally::Expected;
 pub use verdict::Verdict;
 

@@ -5,7 +5,7 @@
 //! stands below with its number, and that number may only fall. The lists are short; keep them so.
 
 mod checks;
-mod circles;
+mod cycles;
 mod links;
 mod source;
 
@@ -23,7 +23,7 @@ const LONG_FUNCTIONS: &[Ratchet] = &[];
 
 /// Crates that are handed time, seeds and bytes, and reach for nothing themselves.
 const PURE_CRATES: &[&str] =
-    &["driver", "gateway", "kv", "node", "raft", "range", "rdb", "resp", "rpc", "script", "wire"];
+    &["cache", "driver", "gateway", "kv", "node", "raft", "range", "rdb", "resp", "rpc", "script", "wire"];
 
 /// A file of the repository; the path is relative to its root and uses `/`. The text of a binary file is empty.
 struct TextFile {
@@ -139,7 +139,7 @@ fn every_dependency_has_a_reason_on_the_architecture_page() {
 }
 
 #[test]
-fn no_file_uses_another_that_uses_it() {
+fn top_level_modules_have_no_import_cycles() {
     let files = text_files();
     let mut crates: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
     for (path, text) in rust_files(&files) {
@@ -147,7 +147,7 @@ fn no_file_uses_another_that_uses_it() {
             crates.entry(name).or_default().push((file, text));
         }
     }
-    assert_none(crates.into_iter().flat_map(|(name, files)| circles::circles(name, files.into_iter())).collect());
+    assert_none(crates.into_iter().flat_map(|(name, files)| cycles::cycles(name, &files)).collect());
 }
 
 #[test]
