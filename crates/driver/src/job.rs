@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_node::{Applied, BackupRead, NodeError, Reading, Settlement, ranges_in};
+use dstore_node::{Applied, BackupRead, NodeError, Reading, WriteBack, ranges_in};
 use dstore_rpc::StreamId;
 use dstore_storage::snapshot::{Checksum, Export, Install, InstallError};
 use dstore_storage::{Engine, EngineError, LogIndex, RangeId, WriteOp};
@@ -23,8 +23,8 @@ const SUM_REST: Duration = Duration::from_millis(5);
 
 /// Work to run off the loop.
 pub enum Job<E> {
-    /// Write the gathered operations to the engine. One at a time.
-    Settle(Settlement),
+    /// Write a batch of the write buffer to the engine. One at a time.
+    WriteBack(WriteBack),
     /// Read data for a client, a sweep or consensus.
     Read(Reading),
     /// Flush the engine, so that the log can be cut. One at a time.
@@ -77,7 +77,7 @@ impl<E: Engine> Job<E> {
     /// Runs the job, or a part of it that processes about `bytes` of data if the job can be split.
     pub fn step(self, bytes: usize) -> Step<E> {
         Step::Done(match self {
-            Job::Settle(settlement) => Mail::Settled(settlement.run()),
+            Job::WriteBack(write_back) => Mail::WrittenBack(write_back.run()),
             Job::Read(reading) => Mail::Read(reading.run()),
             Job::Flush(engine) => Mail::Flushed(flush(&engine)),
             Job::Sum { range, mut checksum } => match checksum.step(bytes) {

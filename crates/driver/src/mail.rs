@@ -27,8 +27,8 @@ pub enum Mail {
     SpaceHeld,
     /// The result of a flush: the entry up to which each range is durable in the engine.
     Flushed(Result<Vec<(RangeId, LogIndex)>, NodeError>),
-    /// The result of a batch of gathered operations for the engine.
-    Settled(Result<(), EngineError>),
+    /// The result of a write-back.
+    WrittenBack(Result<(), EngineError>),
     /// The checksum of a range's data.
     Summed(RangeId, Result<SpanSum, EngineError>),
     /// The result of a read.

@@ -47,10 +47,11 @@ mod whereabouts;
 
 pub use backups::{BackupDone, BackupRead};
 pub use disk::{DiskStatus, Space};
+pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
 pub use dstore_gateway::{Attempt, ClientAddress, Facts, LogIn, Viewer};
 pub use dstore_range::{
-    Applied, CacheStatus, CheckStatus, DataInCache, Entry, EntryError, FLUSHES_MAX, LEVEL, NodeError, ReadDone,
-    Reading, SYSTEM_RANGE, Settlement, decode_level, spans_of,
+    Applied, CheckStatus, Entry, EntryError, FLUSHES_MAX, LEVEL, NodeError, ReadDone, Reading, SYSTEM_RANGE,
+    decode_level, spans_of,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;

@@ -408,13 +408,13 @@ impl<E: Engine> Node<E> {
         self.governor.handle_snapshot_sent(now, transfer, result)
     }
 
-    /// The batch that [`Output::Settle`] handed to the engine is written, or has failed.
+    /// The batch that [`Output::WriteBack`] handed to the engine is written, or has failed.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn handle_settled(&mut self, now: Now, result: Result<(), EngineError>) -> Result<(), NodeError> {
-        self.governor.handle_settled(now, result)
+    pub fn handle_written_back(&mut self, now: Now, result: Result<(), EngineError>) -> Result<(), NodeError> {
+        self.governor.handle_written_back(now, result)
     }
 
     /// Writes the applied entries that the engine lacks, unless the engine is busy. Blocks on the engine: only for a node that no longer serves.
@@ -422,8 +422,8 @@ impl<E: Engine> Node<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn settle(&self) -> Result<(), NodeError> {
-        match self.governor.engine.settle() {
+    pub fn write_back_all(&self) -> Result<(), NodeError> {
+        match self.governor.engine.write_back_all() {
             Ok(()) | Err(EngineError::Busy(_)) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -445,7 +445,7 @@ impl<E: Engine> Node<E> {
             self.hear_range(now, range);
         }
         loop {
-            self.governor.engine.preload_for(self.gateway.single_commands());
+            dstore_range::preload_for(&self.governor.engine, self.gateway.single_commands());
             while let Some((range, request)) = self.gateway.poll_request(now) {
                 self.ask(now, range, request)?;
             }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_range::{Reading, Settlement};
+use dstore_cache::WriteBack;
+use dstore_range::Reading;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::{NodeId, PublicKey, RequestId, Secret, Status};
 use dstore_storage::snapshot::{Checksum, Export, Install};
@@ -113,9 +114,9 @@ pub enum Output {
         /// The data, frozen at one entry.
         checksum: Checksum,
     },
-    /// Write the applied entries gathered in memory to the engine, off the loop: `settlement.run()`. Then call
-    /// [`Node::handle_settled`](crate::Node::handle_settled). One at a time.
-    Settle(Settlement),
+    /// Write a batch of the write buffer to the engine, off the loop: `write_back.run()`. Then call
+    /// [`Node::handle_written_back`](crate::Node::handle_written_back). One at a time.
+    WriteBack(WriteBack),
     /// Read from engine or log, or evaluate a long command, on a thread that may block on the disk: `reading.run()`. Then call
     /// [`Node::handle_read`](crate::Node::handle_read) with the result. Any number may run at once, in any order.
     Read(Reading),

@@ -1,6 +1,7 @@
 //! [`NodeStatus`]: the status of a node, for operators.
 
-use dstore_range::{CacheStatus, CheckStatus, SYSTEM_RANGE};
+use dstore_cache::CacheStatus;
+use dstore_range::{CheckStatus, SYSTEM_RANGE};
 use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};

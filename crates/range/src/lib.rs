@@ -10,7 +10,7 @@
 //!
 //! Read [`Range`] first; `range/` has a file for each of its tasks. Its parts are in the files beside: `Replica` (turns
 //! effects into entries and data), `line` (blocked clients), `parked` (batches that wait for the disk), `footprint` and
-//! `long_writes` (locks). Below them is [`Cached`], the engine with its write buffer, shared by all ranges of a node.
+//! `long_writes` (locks). Below them is [`dstore_cache::Cached`], the engine with its write buffer, shared by all ranges of a node.
 
 /// Records that a marked place was reached. Expands to nothing without the feature `marks`.
 macro_rules! mark {
@@ -21,7 +21,6 @@ macro_rules! mark {
 }
 
 mod applied;
-mod cached;
 mod census;
 mod check;
 mod commits;
@@ -31,10 +30,8 @@ mod error;
 mod eviction;
 mod footprint;
 mod gateways;
-mod gathered;
 mod gone;
 mod installation;
-mod keyed;
 mod level;
 mod line;
 mod load;
@@ -50,10 +47,10 @@ mod parked;
 mod pause;
 #[cfg(feature = "planted")]
 mod planted;
+mod preload;
 mod range;
 mod range_log;
 mod record;
-mod records;
 mod refusals;
 mod replica;
 mod retention;
@@ -69,7 +66,6 @@ mod view;
 mod writes;
 
 pub use applied::Applied;
-pub use cached::{CacheStatus, Cached, DataInCache, GatheredMax, Settlement};
 pub use check::CheckStatus;
 pub use commits::Uncommitted;
 pub use date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
@@ -78,6 +74,7 @@ pub use error::{HandOverError, NodeError};
 pub use level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
 pub use output::{Event, Output};
 pub use parked::{ReadDone, Reading};
+pub use preload::preload_for;
 pub use range::{Range, RangeCounts, RangeParts};
 pub use range_log::{check_log_continues, entry_id, position};
 pub use retention::FLUSHES_MAX;

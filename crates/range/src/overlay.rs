@@ -4,10 +4,9 @@
 //! committed yet. Once an entry is applied, its effects leave the overlay.
 
 use bytes::Bytes;
+use dstore_cache::KeyMap;
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
-
-use crate::keyed::Keyed;
 
 /// With each entry, the peak falls by one in so many keys. So it never falls below about this number.
 const FORGETS_ONE_IN: usize = 32;
@@ -16,7 +15,7 @@ const FORGETS_ONE_IN: usize = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     /// The newest effect on each key. Always newer than every tombstone in `ranges` that covers the key.
-    keys: Keyed<Slot>,
+    keys: KeyMap<Slot>,
     /// Deleted key ranges: they hide the engine's records.
     ranges: Vec<Tombstone>,
     /// The most keys that it has had lately.

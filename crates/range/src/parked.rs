@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use dstore_cache::EngineWrites;
 use dstore_storage::{Entry, LogError, RangeId};
 use dstore_wire::{Done, Origin};
 
-use crate::cached::EngineWrites;
 use crate::error::NodeError;
 use crate::long_reads::Answer;
 use crate::long_writes::Written;

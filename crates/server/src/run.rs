@@ -338,8 +338,8 @@ fn tracked_bytes(config: &Config) -> usize {
     config.memory_bytes_max / 16
 }
 
-/// Applied records that gather for the engine, from the same quarter. The more, the fewer of them are written twice.
-fn gathered_bytes(config: &Config) -> usize {
+/// The write buffer, from the same quarter. The larger it is, the fewer records are written twice.
+fn write_buffer_bytes(config: &Config) -> usize {
     (config.memory_bytes_max / 64).clamp(2 << 20, 32 << 20)
 }
 
@@ -389,8 +389,8 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         replies_bytes_max: config.clients_bytes_max(),
         cache_bytes_max: cache_bytes(config),
         tracked_bytes_max: tracked_bytes(config),
-        gathered_bytes_max: gathered_bytes(config),
-        gathered_written_bytes_max: config.log_bytes_max / 4,
+        write_buffer_bytes_max: write_buffer_bytes(config),
+        write_buffer_written_bytes_max: config.log_bytes_max / 4,
         request_timeout: config.cluster.request_timeout,
         election_timeout: config.cluster.election_timeout,
         heartbeat_interval: config.cluster.heartbeat_interval(),

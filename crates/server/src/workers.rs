@@ -40,7 +40,7 @@ type Work = Job<SharedEngine>;
 
 /// See the [module](self).
 pub struct Workers {
-    settler: Lane,
+    write_back: Lane,
     flusher: Lane,
     readers: Lane,
     snapshots: Lane,
@@ -54,7 +54,7 @@ impl Workers {
         // The caches take up to three quarters.
         let of_readers = Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 3), ..Shared::default() };
         Workers {
-            settler: Lane::new("settler", 1),
+            write_back: Lane::new("write-back", 1),
             flusher: Lane::new("flusher", 1),
             readers: Lane { shared: Arc::new(of_readers), ..Lane::new("reader", READERS_MAX) },
             snapshots: Lane::new("snapshot", SNAPSHOTS_MAX),
@@ -74,7 +74,7 @@ impl Workers {
                 let is_urgent = reading.is_for_consensus();
                 self.readers.start(job, is_urgent, mailbox)
             }
-            Job::Settle(_) => self.settler.start(job, false, mailbox),
+            Job::WriteBack(_) => self.write_back.start(job, false, mailbox),
             Job::Flush(_) => self.flusher.start(job, false, mailbox),
             Job::Sum { .. } => self.sums.start(job, false, mailbox),
             Job::BackUp(_) => self.backups.start(job, false, mailbox),
@@ -85,7 +85,7 @@ impl Workers {
     /// Waits for running jobs; others are dropped. Afterwards no job uses the engine any more, except for a flush that
     /// is abandoned after a disk failure.
     pub fn end(self, has_failed: bool) {
-        for lane in [self.readers, self.snapshots, self.backups, self.sums, self.settler] {
+        for lane in [self.readers, self.snapshots, self.backups, self.sums, self.write_back] {
             lane.end();
         }
         if !has_failed {

@@ -524,7 +524,7 @@ impl Machine {
         cursor.expect("memory does not fail").entry().is_none()
     }
 
-    /// How far a range is applied in the engine, without operations that still gather above it.
+    /// How far a range is applied in the engine, without the write buffer.
     pub fn applied(&self, range: RangeId) -> Option<Applied> {
         let stored = self.data().get(&Applied::key(range)).expect("memory does not fail")?;
         Applied::decode(Some(&stored)).ok()

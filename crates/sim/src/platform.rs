@@ -161,7 +161,7 @@ impl Platform for SimPlatform {
             | Output::Shutdown
             | Output::Pause { .. }
             | Output::Resume { .. }
-            | Output::Settle(_)
+            | Output::WriteBack(_)
             | Output::BackUp(_)
             | Output::Read(_) => return,
         };
@@ -171,7 +171,7 @@ impl Platform for SimPlatform {
 
 fn name_of<E>(job: &Job<E>) -> &'static str {
     match job {
-        Job::Settle(_) => "what has gathered settles",
+        Job::WriteBack(_) => "the write buffer is written back",
         Job::Read(_) => "what was not in memory is read",
         Job::Flush(_) => "the engine is flushed",
         Job::Sum { .. } => "a part of the data is summed up",

@@ -231,7 +231,7 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
         request_timeout: Duration::from_millis(*random.pick(&[500, 1000, 3000, 5000])),
         inflight_bytes_max: *random.pick(&[64 << 20, 64 << 20, 64 << 20, 1 << 10]),
         log_cache_bytes_max: *random.pick(&[8 << 20, 1 << 10, 0]),
-        gathered_records_max: *random.pick(&[0, 6, 50, 4096]),
+        write_buffer_records_max: *random.pick(&[0, 6, 50, 4096]),
         lease_reads,
         follower_reads: random.one_in(4),
         check_interval: Duration::from_secs(*random.pick(&[86_400, 86_400, 2])),

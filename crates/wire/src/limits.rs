@@ -39,13 +39,13 @@ pub struct NodeLimits {
     pub tracked_bytes_max: usize,
     /// Bytes of each range's log kept in memory for followers that lag behind. Older entries are read from disk.
     pub log_cache_bytes_max: usize,
-    /// Applied records that gather in memory before the engine gets them in one batch; as many may be on their way to
-    /// the engine. 0: no gathering.
-    pub gathered_records_max: usize,
+    /// Applied records that the write buffer takes before the engine gets them in one batch; as many may be on their way to
+    /// the engine. 0: no write buffer.
+    pub write_buffer_records_max: usize,
     /// Their maximum bytes.
-    pub gathered_bytes_max: usize,
+    pub write_buffer_bytes_max: usize,
     /// The same, including records that were replaced since. The log has to keep all of them.
-    pub gathered_written_bytes_max: usize,
+    pub write_buffer_written_bytes_max: usize,
     /// The maximum delay of group commit: an entry waits no longer for more writers.
     pub group_commit_max: Duration,
     /// Time until a client gets an error if the data does not answer.
@@ -85,9 +85,9 @@ impl Default for NodeLimits {
             warm_up_records: 8_192,
             tracked_bytes_max: 16 << 20,
             log_cache_bytes_max: 8 << 20,
-            gathered_records_max: 32_768,
-            gathered_bytes_max: 2 << 20,
-            gathered_written_bytes_max: 2 << 20,
+            write_buffer_records_max: 32_768,
+            write_buffer_bytes_max: 2 << 20,
+            write_buffer_written_bytes_max: 2 << 20,
             group_commit_max: Duration::from_millis(10),
             request_timeout: Duration::from_secs(5),
             election_timeout: Duration::from_millis(700),

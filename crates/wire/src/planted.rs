@@ -77,9 +77,9 @@ planted_bugs! {
     TrustOwnClock,
     /// If a block needs data that is not in memory, its partial effects stay in the open entry.
     KeepHalfBlock,
-    /// Reads of frozen data miss the gathered operations that the engine does not have yet.
+    /// Reads of frozen data miss the buffered operations that the engine does not have yet.
     FreezeWithoutGathered,
-    /// The answer of a rehearsal is sent although gathered operations have replaced what it read.
+    /// The answer of a rehearsal is sent although buffered operations have replaced what it read.
     AnswerWithoutGathered,
     /// INCR reads the applied state and misses logged writes.
     StaleIncrement,
@@ -135,7 +135,7 @@ planted_bugs! {
     SameIdOnNewDisk,
     /// A new leader does not load the watched prefixes.
     ForgetFeeds,
-    /// The warm-up caches records of the engine although newer ones have gathered.
+    /// The warm-up caches records of the engine although the write buffer has newer ones.
     WarmUpOutdated,
     /// The head of a large sorted set loses the changes that wait there to be counted.
     LoseLateCounts,
@@ -143,4 +143,6 @@ planted_bugs! {
     KeepLeaseAfterPause,
     /// Leases are used on machines whose pauses stop all clocks. This is an operator's error; the simulator's operator makes it.
     LeaseWithStoppedClocks,
+    /// A span counts as completely cached although a snapshot has brought new records into it.
+    KeepCoverage,
 }

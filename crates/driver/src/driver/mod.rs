@@ -214,8 +214,8 @@ impl<P: Platform> Driver<P> {
         let removed = self.was_removed.then_some(Fatal::Removed { cluster: self.identity.cluster });
         let fatal = self.fatal.or(removed);
         // After a failure, do not wait for the engine; the log has everything.
-        let unsettled = if fatal.is_none() { self.node.settle().err() } else { None };
-        (fatal.or(unsettled.map(Fatal::Node)), self.platform)
+        let unwritten = if fatal.is_none() { self.node.write_back_all().err() } else { None };
+        (fatal.or(unwritten.map(Fatal::Node)), self.platform)
     }
 
     /// Starts a job off the loop.

@@ -100,7 +100,7 @@ impl<P: Platform> Driver<P> {
                 Output::BackUp(read) => self.start(net, Job::BackUp(read)),
                 Output::Install { range, install, ops } => self.install_snapshot(net, range, *install, ops),
                 Output::Checksum { range, checksum } => self.start(net, Job::Sum { range, checksum }),
-                Output::Settle(settlement) => self.start(net, Job::Settle(settlement)),
+                Output::WriteBack(write_back) => self.start(net, Job::WriteBack(write_back)),
                 Output::Read(reading) => self.start(net, Job::Read(reading)),
                 Output::Peer { node, address } => self.set_peer(net, node, address.as_deref()),
                 Output::Key { node, key } => self.rpc.set_key(net.now(), node, key),
@@ -216,7 +216,7 @@ impl<P: Platform> Application for Driver<P> {
             Mail::Survey(survey) => self.survey(net, *survey),
             Mail::LogIn(attempt, tell) => tell(self.node.log_in(now, &attempt)),
             Mail::Read(done) => self.drive(net, |node| node.handle_read(now, done)),
-            Mail::Settled(result) => self.drive(net, |node| node.handle_settled(now, result)),
+            Mail::WrittenBack(result) => self.drive(net, |node| node.handle_written_back(now, result)),
             Mail::Summed(range, result) => self.drive(net, |node| node.handle_checksum(now, range, result)),
             Mail::SpaceHeld => tracing::warn!("the space of removed data is held by {}", self.node.frozen_for()),
             Mail::Space(level, free_bytes) => self.drive(net, |node| {

@@ -22,8 +22,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_raft::Time;
-use dstore_range::{Cached, Event, GatheredMax, Range, RangeParts, SYSTEM_RANGE};
+use dstore_range::{Event, Range, RangeParts, SYSTEM_RANGE};
 use dstore_rpc::{Identity, NodeId, PublicKey};
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::messages::{Invitation, RETAIN, Retain};
@@ -107,7 +108,7 @@ pub(crate) struct Governor<E> {
     next_housekeeping: Time,
     next_governing: Time,
     /// When a batch that the busy engine refused is next submitted.
-    next_settling: Time,
+    next_write_back: Time,
     /// The ranges described in this node's copy of the system range.
     described: BTreeSet<RangeId>,
     /// Whether clients of this node need to know which keys change, to invalidate their caches.
@@ -141,12 +142,12 @@ impl<E: Engine> Governor<E> {
     pub(crate) fn new(parts: GovernorParts<E>, now: Now) -> Result<Self, NodeError> {
         let GovernorParts { engine, log, identity, founders, contacts, peer_address, pass, limits, host, seed, .. } =
             parts;
-        let gathered_max = GatheredMax {
-            records: limits.gathered_records_max,
-            bytes: limits.gathered_bytes_max,
-            written_bytes: limits.gathered_written_bytes_max,
+        let buffer_limits = WriteBufferLimits {
+            records: limits.write_buffer_records_max,
+            bytes: limits.write_buffer_bytes_max,
+            written_bytes: limits.write_buffer_written_bytes_max,
         };
-        let engine = Cached::new(engine, limits.cache_bytes_max, gathered_max, parts.cache_seed);
+        let engine = Cached::new(engine, limits.cache_bytes_max, buffer_limits, parts.cache_seed);
         engine.keep_warm(limits.warm_up_records);
         let founding: Vec<_> = founders.iter().map(|member| member.node).collect();
         let first_founder = founders.first().map(|first| first.node);
@@ -185,7 +186,7 @@ impl<E: Engine> Governor<E> {
             peak_bytes: Cell::new(0),
             next_housekeeping: now.mono,
             next_governing: now.mono,
-            next_settling: now.mono,
+            next_write_back: now.mono,
             described: BTreeSet::new(),
             tells_changes: false,
             spans: None,
@@ -352,16 +353,16 @@ impl<E: Engine> Governor<E> {
         if self.ranges.is_behind() {
             wait = wait.min(BUSY_RETRY);
         }
-        if self.next_settling > now.mono {
-            wait = wait.min(self.next_settling.since(now.mono));
+        if self.next_write_back > now.mono {
+            wait = wait.min(self.next_write_back.since(now.mono));
         }
         wait
     }
 
     /// Runs last in a turn.
     pub(crate) fn end_turn(&mut self, now: Now) -> Result<(), NodeError> {
-        if now.mono >= self.next_settling {
-            self.outputs.extend(self.engine.settlement().map(Output::Settle));
+        if now.mono >= self.next_write_back {
+            self.outputs.extend(self.engine.poll_write_back().map(Output::WriteBack));
         }
         self.tell_members();
         self.refresh_roster()
@@ -372,12 +373,12 @@ impl<E: Engine> Governor<E> {
     }
 
     /// The batch for the engine is written, or has failed.
-    pub(crate) fn handle_settled(&mut self, now: Now, result: Result<(), EngineError>) -> Result<(), NodeError> {
-        self.engine.settled();
+    pub(crate) fn handle_written_back(&mut self, now: Now, result: Result<(), EngineError>) -> Result<(), NodeError> {
+        self.engine.handle_written_back();
         match result {
             Ok(()) => self.catch_up(),
             Err(EngineError::Busy(_)) => {
-                self.next_settling = now.mono + BUSY_RETRY;
+                self.next_write_back = now.mono + BUSY_RETRY;
                 Ok(())
             }
             Err(error) => Err(error.into()),

@@ -54,7 +54,7 @@ fn what_is_still_not_in_memory_after_three_rehearsals_is_waited_for() {
 
 /// The replies to a read after one rehearsal, and after all further ones. `write` is applied before the read arrives, and has not reached the engine.
 fn rehearsed_after(write: &str, read: &str, meanwhile: impl FnOnce(&mut Driver)) -> (String, String) {
-    let mut driver = cold().restart_with(NodeLimits { gathered_records_max: 100, ..limits() });
+    let mut driver = cold().restart_with(NodeLimits { write_buffer_records_max: 100, ..limits() });
     let (reader, writer) = (driver.connect(), driver.connect());
     set_cold(&driver, false);
     driver.settle(writer, write);

@@ -154,7 +154,7 @@ impl Trio {
                 let status = Status::new(Code::Unavailable, Execution::NotExecuted, "nobody calls here");
                 machine.node.handle_reply(self.now, token, Err(status)).unwrap();
             }
-            Output::Settle(settlement) => machine.node.handle_settled(self.now, settlement.run()).unwrap(),
+            Output::WriteBack(write_back) => machine.node.handle_written_back(self.now, write_back.run()).unwrap(),
             Output::Read(reading) => machine.node.handle_read(self.now, reading.run()).unwrap(),
             Output::Peer { .. } | Output::Key { .. } | Output::Invitations(_) => {}
             other => panic!("node {place} wants {other:?}"),

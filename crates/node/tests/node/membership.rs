@@ -336,7 +336,7 @@ fn a_gateway_that_restarts_leaves_the_leaders_cache_as_it_is() {
     cluster.pass(300);
 
     let engine = cluster.machines[&leader].engine.clone();
-    cluster.machines[&leader].node.settle().unwrap();
+    cluster.machines[&leader].node.write_back_all().unwrap();
     let [first, end] = [0, 2].map(|start| local::request_bound(USER_RANGE, gateway, start));
     let left = engine.scan(&first..&end, Direction::Forward).unwrap().entry().is_some();
     assert!(!left, "what its last start had executed is forgotten");

@@ -20,13 +20,13 @@
 //! batch was granted a state, and any later state will do. When a gateway gives up a batch and resends it, the first copy is
 //! dropped here: otherwise it could be executed after the client has the second copy's result ([`Range::leave`]).
 
+use dstore_cache::EngineWrites;
 use dstore_kv::{Mode, Outcome, View, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Reader};
 use dstore_wire::{Item, Now, Origin, Refused, Work};
 
 use super::Range;
-use crate::cached::EngineWrites;
 use crate::error::NodeError;
 use crate::gone::Gone;
 use crate::load::{meter, turn_bytes};
@@ -181,7 +181,9 @@ impl<E: Engine> Range<E> {
 
     /// Sends the answer of a rehearsal if it is current; otherwise reads again.
     fn answer_rehearsed(&mut self, now: Now, task: Task, rehearsed: Rehearsed) -> Result<(), NodeError> {
-        if !self.engine.is_current(rehearsed.frozen_at, &rehearsed.seen) {
+        let keys = rehearsed.seen.keys.iter().map(Vec::as_slice);
+        let spans = rehearsed.seen.spans.iter().map(|span| &span.start[..]..&span.end[..]);
+        if !self.engine.is_current(rehearsed.frozen_at, keys, spans) {
             mark!(ColdAnswerOutdated);
             return self.serve_reads(now, task);
         }

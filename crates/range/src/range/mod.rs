@@ -28,6 +28,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use dstore_cache::Cached;
 use dstore_kv::{Cursors, Growth, Limits, Shared};
 use dstore_raft::{Configuration, Message, NodeId, Raft, Role, Status, Time};
 use dstore_resp::CommandSpec;
@@ -36,7 +37,6 @@ use dstore_storage::{Engine, Log, LogIndex, Position, PowerHistogram, RangeId, T
 use dstore_wire::{CLAIM_INTERVAL, NodeLimits, Now, ReplyBudget};
 
 use crate::applied::Applied;
-use crate::cached::Cached;
 use crate::census::Census;
 use crate::check::CheckStatus;
 use crate::commits::Commits;
@@ -458,7 +458,6 @@ impl<E: Engine> Range<E> {
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.planted = Some(bug);
-        self.engine.planted = Some(bug);
         self.replica.planted = Some(bug);
     }
 }

@@ -31,6 +31,7 @@ use crate::gateways::Life;
 use crate::load::{meter, turn_bytes};
 use crate::outcomes::{Asked, Unsealed, Waiter};
 use crate::output::Output;
+use crate::preload::preload_for;
 use crate::record::{self, Record, Remembered};
 use crate::replica::Order;
 use crate::task::{Task, Tried, Way, has_flushed, has_nothing, without_returned};
@@ -239,7 +240,7 @@ impl<E: Engine> Range<E> {
     /// Prepares the lookups of a batch with several commands. For a single one the node has done it.
     fn preload(&self, batch: &Batch) {
         if batch.items.len() > 1 {
-            self.engine.preload_for(batch.items.iter().flat_map(|item| item.work.commands()));
+            preload_for(&self.engine, batch.items.iter().flat_map(|item| item.work.commands()));
         }
     }
 

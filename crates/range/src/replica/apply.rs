@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use dstore_cache::Cached;
 use dstore_storage::layout::{library, local, tag};
 use dstore_storage::snapshot::Checksum;
 use dstore_storage::{Engine, EngineError, RangeId, WriteOp};
 
 use super::{Logged, Replica};
 use crate::applied::Applied;
-use crate::cached::Cached;
 use crate::error::NodeError;
 use crate::size::{Size, growth};
 use crate::spans::spans_of;
@@ -110,7 +110,7 @@ impl Replica {
                 *inflight_bytes -= logged.bytes;
                 logged.ops
             });
-            engine.gather(ops.chain(std::iter::once(applied)));
+            engine.buffer(ops.chain(std::iter::once(applied)));
             return Ok(());
         }
         let ops = self.logged.iter().take(run.entries).flat_map(|logged| logged.ops.iter().cloned());

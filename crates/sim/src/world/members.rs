@@ -34,11 +34,11 @@ impl World {
     }
 
     /// Has the members write what their engines lack, since an idle node keeps that in memory. Returns the members.
-    pub(super) fn settle_members(&self) -> Vec<MachineId> {
+    pub(super) fn write_back_members(&self) -> Vec<MachineId> {
         let members = self.members();
         for process in members.iter().filter_map(|member| self.machines[*member].process.as_ref()) {
             // A node whose engine fails ends by itself.
-            drop(process.core().settle());
+            drop(process.core().write_back_all());
         }
         members
     }
@@ -343,7 +343,7 @@ impl World {
 
     /// Whether all requested changes are complete: nodes that were to join are members, and removed ones are not.
     pub fn members_are_settled(&self) -> bool {
-        let members = self.settle_members();
+        let members = self.write_back_members();
         let wanted = self.settings.limits.voters_max.min(members.len());
         self.operator.errand.is_none()
             && self.machines.iter().all(|machine| machine.standing != Standing::New)

@@ -177,7 +177,7 @@ impl World {
 
     /// Whether all replicas of all ranges have applied the same entries.
     pub fn replicas_are_level(&self) -> bool {
-        let members = self.settle_members();
+        let members = self.write_back_members();
         RANGES.iter().all(|range| {
             let mut applied = members.iter().map(|member| self.machines[*member].applied(*range));
             let first = applied.next().flatten();
@@ -187,7 +187,7 @@ impl World {
 
     /// Whether all members have removed everything expired and orphaned.
     pub fn is_swept(&self) -> bool {
-        self.settle_members().into_iter().all(|member| self.machines[member].is_swept())
+        self.write_back_members().into_iter().all(|member| self.machines[member].is_swept())
     }
 
     /// Compares replicas at the same position byte by byte, and audits one of them.

@@ -125,7 +125,7 @@ impl Cluster {
             contacts: if founds { Vec::new() } else { contacts.collect() },
             peer_address: address.to_owned(),
             pass: self.pass.clone(),
-            limits: NodeLimits { gathered_records_max: 5, ..limits() },
+            limits: NodeLimits { write_buffer_records_max: 5, ..limits() },
             facts: Facts { client_address: format!("client{id}:1"), ..Facts::default() },
             host: Box::new(Nowhere),
             seed: 100 * id + incarnation,
@@ -355,9 +355,9 @@ impl Cluster {
                 let result = install.finish(&ops).map(|_| ()).map_err(|error| panic!("{error}"));
                 self.machines.get_mut(&id).unwrap().node.handle_installed(now, range, result).unwrap();
             }
-            Output::Settle(settlement) => {
-                let result = settlement.run();
-                self.machines.get_mut(&id).unwrap().node.handle_settled(now, result).unwrap();
+            Output::WriteBack(write_back) => {
+                let result = write_back.run();
+                self.machines.get_mut(&id).unwrap().node.handle_written_back(now, result).unwrap();
             }
             Output::Read(reading) if self.machines[&id].reads_stand_still => {
                 self.machines.get_mut(&id).unwrap().readings.push(reading);
@@ -494,7 +494,7 @@ impl Cluster {
 
     /// A bit of the user data of a node flips, and nobody notices.
     pub(crate) fn damage(&mut self, id: u64) {
-        self.machines[&id].node.settle().unwrap();
+        self.machines[&id].node.write_back_all().unwrap();
         let engine = &self.machines[&id].engine;
         let cursor = engine.scan(&[tag::USER][..]..&[tag::USER + 1], Direction::Forward).unwrap();
         let (key, value) = cursor.entry().map(|(key, value)| (key.to_vec(), value.to_vec())).unwrap();
@@ -569,7 +569,7 @@ impl Cluster {
     pub(crate) fn flush(&mut self) {
         self.pass(150);
         for machine in self.machines.values_mut() {
-            machine.node.settle().unwrap();
+            machine.node.write_back_all().unwrap();
             machine.engine.flush().unwrap();
             let applied = |range| {
                 let stored = machine.engine.get_persisted(&Applied::key(range)).unwrap();
@@ -590,7 +590,7 @@ impl Cluster {
     pub(crate) fn differing(&self, range: RangeId) -> BTreeSet<u64> {
         let sum = |machine: &Machine| {
             let spans = dstore_node::spans_of(range);
-            machine.node.settle().unwrap();
+            machine.node.write_back_all().unwrap();
             dstore_storage::snapshot::checksum(&*machine.engine, &spans).unwrap()
         };
         let members = self.machines.iter().filter(|(_, machine)| !machine.removed);

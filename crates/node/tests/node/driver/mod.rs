@@ -41,7 +41,7 @@ pub(crate) fn limits() -> NodeLimits {
         entry_bytes_max: 5 << 20,
         inflight_bytes_max: 1 << 20,
         // Tests make the engine fail, which it should then do at once.
-        gathered_records_max: 0,
+        write_buffer_records_max: 0,
         ..NodeLimits::default()
     }
 }
@@ -223,7 +223,7 @@ impl Driver {
                 Output::Pause { .. } => self.events.push("pause"),
                 Output::Resume { .. } => self.events.push("resume"),
                 Output::Read(reading) => self.readings.push_back(reading),
-                Output::Settle(settlement) => self.node.handle_settled(self.now, settlement.run()).unwrap(),
+                Output::WriteBack(write_back) => self.node.handle_written_back(self.now, write_back.run()).unwrap(),
                 other => panic!("a node without peers wants {other:?}"),
             }
         }

@@ -6,11 +6,9 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::Bounds;
 use dstore_storage::{Cursor, Direction, EngineError, Reader, WriteOp};
 
-use crate::keyed::Keyed;
-use crate::seen::Seen;
+use crate::key_map::{Bounds, KeyMap};
 
 /// Gathered operations settle after so long, however often they are replaced.
 pub(crate) const STAYS_SECONDS_MAX: usize = 10;
@@ -19,7 +17,7 @@ pub(crate) const STAYS_SECONDS_MAX: usize = 10;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gathered {
     /// `None` means deleted.
-    records: Keyed<Option<Bytes>>,
+    records: KeyMap<Option<Bytes>>,
     /// Bytes of keys and values. Not reduced by [`Gathered::retain`] and [`Gathered::forget`].
     bytes: usize,
     /// Bytes of everything that was added, including operations replaced since.
@@ -31,7 +29,7 @@ pub(crate) struct Gathered {
 impl Gathered {
     /// Creates an empty buffer with capacity for `records` records.
     pub(crate) fn with_capacity(records: usize) -> Gathered {
-        Gathered { records: Keyed::with_capacity(records), ..Gathered::default() }
+        Gathered { records: KeyMap::with_capacity(records), ..Gathered::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,7 +52,7 @@ impl Gathered {
         self.records.get(key)
     }
 
-    /// See [`Keyed::preload`].
+    /// See [`KeyMap::preload`].
     pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
         self.records.preload(keys);
     }
@@ -107,12 +105,6 @@ impl Gathered {
     pub(crate) fn has_any_in(&self, range: &Range<&[u8]>) -> bool {
         let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));
         range.start < range.end && self.nearest(bounds, Direction::Forward).is_some()
-    }
-
-    /// Whether there is an operation on something that was seen below.
-    pub(crate) fn hides(&self, seen: &Seen) -> bool {
-        seen.keys.iter().any(|key| self.get(key).is_some())
-            || seen.spans.iter().any(|span| self.has_any_in(&(&span.start[..]..&span.end[..])))
     }
 
     /// The first operation within the bounds, or the last for a backward scan.

@@ -5,10 +5,10 @@
 //!
 //! Applied operations *gather* in memory. When there are enough, they *settle*: the engine gets them as one batch
 //! sorted by key, with one operation per key however often it was written. That is much cheaper for the engine than
-//! random writes. Another thread does it ([`Settlement`]) while new operations gather.
+//! random writes. Another thread does it ([`WriteBack`]) while new operations gather.
 //!
 //! ```text
-//!  apply ──> gathered ──full──> settling ──Settlement::run──> engine
+//!  apply ──> gathered ──full──> settling ──WriteBack::run──> engine
 //!    └─────> cache, if it has the key or all user data
 //!  read  ──> cache ──> gathered ──> settling ──> engine
 //! ```
@@ -33,27 +33,21 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use dstore_kv::NamedMember;
-use dstore_storage::layout::key;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
-use dstore_wire::{Command, planted};
 
-use crate::gathered::{Gathered, Layers, Merged};
 use crate::records::{Coverage, Known, Records, VALUE_BYTES_MAX};
-use crate::seen::Seen;
+use crate::write_buffer::{Gathered, Layers, Merged};
 
 /// An engine with a cache and a write buffer.
 pub struct Cached<E> {
     shared: Arc<Shared<E>>,
-    gathered_max: GatheredMax,
-    #[cfg(feature = "planted")]
-    pub(crate) planted: Option<dstore_wire::Planted>,
+    buffer_limits: WriteBufferLimits,
 }
 
 /// How much may gather; the settling batch may hold as much again.
 #[derive(Clone, Copy, Debug)]
-pub struct GatheredMax {
+pub struct WriteBufferLimits {
     /// Number of records; 0: no gathering.
     pub records: usize,
     /// Bytes of their keys and values.
@@ -76,7 +70,7 @@ struct State {
     gathered: Arc<Gathered>,
     /// Being written to the engine, or written but not yet confirmed to the loop.
     settling: Arc<Gathered>,
-    /// A settlement is in progress and its result has not been reported.
+    /// A write_back is in progress and its result has not been reported.
     asked: bool,
     /// A snapshot is being installed: no other write may reach the engine.
     installing: bool,
@@ -91,7 +85,7 @@ struct State {
 
 /// Counts how often operations have left the layers above the engine, or bypassed them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct EngineWrites(u64);
+pub struct EngineWrites(u64);
 
 /// The state of the cache of records, for operators.
 #[derive(Clone, Copy, Debug)]
@@ -129,13 +123,29 @@ impl DataInCache {
     }
 }
 
+/// Loads cached records into the processor's caches. It holds the cache's lock: drop it before any other call.
+pub struct Preloader<'a>(MutexGuard<'a, State>);
+
+impl Preloader<'_> {
+    /// Loads the records of many keys at once. `keys` passes each key to its argument.
+    pub fn preload(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
+        self.0.records.preload(keys);
+    }
+
+    /// The value of a key, if it is cached.
+    #[inline]
+    pub fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.0.records.get(key)?
+    }
+}
+
 /// Work for another thread: a batch of gathered operations for the engine, and the next step of a warm-up.
-pub struct Settlement {
+pub struct WriteBack {
     work: Arc<dyn Settle>,
 }
 
-impl Settlement {
-    /// Writes the batch. Then report the result to the node: `Node::handle_settled`.
+impl WriteBack {
+    /// Writes the batch. Then report the result to the node: `Node::handle_written_back`.
     ///
     /// # Errors
     ///
@@ -145,20 +155,15 @@ impl Settlement {
     }
 }
 
-impl std::fmt::Debug for Settlement {
+impl std::fmt::Debug for WriteBack {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Settlement")
+        f.write_str("WriteBack")
     }
 }
 
 impl<E> Clone for Cached<E> {
     fn clone(&self) -> Cached<E> {
-        Cached {
-            shared: self.shared.clone(),
-            gathered_max: self.gathered_max,
-            #[cfg(feature = "planted")]
-            planted: self.planted,
-        }
+        Cached { shared: self.shared.clone(), buffer_limits: self.buffer_limits }
     }
 }
 
@@ -178,7 +183,7 @@ impl<E: Engine> Settle for Shared<E> {
 impl<E: Engine> Shared<E> {
     /// The caller holds `writing`.
     fn write_settling(&self) -> Result<(), EngineError> {
-        // Read it again: a snapshot may have replaced parts of it since the settlement was created.
+        // Read it again: a snapshot may have replaced parts of it since the write_back was created.
         let (settling, cleared) = {
             let mut state = lock(&self.state);
             (state.settling.clone(), state.records.take_cleared())
@@ -245,8 +250,8 @@ impl State {
 }
 
 impl<E: Engine> Cached<E> {
-    /// Wraps `engine` with a cache of at most `bytes_max` bytes and a buffer of up to `gathered_max`. Clients must not know `seed`.
-    pub fn new(engine: E, bytes_max: usize, gathered_max: GatheredMax, seed: u64) -> Cached<E> {
+    /// Wraps `engine` with a cache of at most `bytes_max` bytes and a buffer of up to `buffer_limits`. Clients must not know `seed`.
+    pub fn new(engine: E, bytes_max: usize, buffer_limits: WriteBufferLimits, seed: u64) -> Cached<E> {
         let state = State {
             records: Records::new(bytes_max, seed),
             gathered: Arc::default(),
@@ -259,15 +264,10 @@ impl<E: Engine> Cached<E> {
             #[cfg(feature = "planted")]
             planted: None,
         };
-        Cached {
-            shared: Arc::new(Shared { engine, writing: Mutex::new(()), state: Mutex::new(state) }),
-            gathered_max,
-            #[cfg(feature = "planted")]
-            planted: None,
-        }
+        Cached { shared: Arc::new(Shared { engine, writing: Mutex::new(()), state: Mutex::new(state) }), buffer_limits }
     }
 
-    /// Loads all user data into the cache if it fits, so many records with each [`Settlement`]. Does so again whenever
+    /// Loads all user data into the cache if it fits, so many records with each [`WriteBack`]. Does so again whenever
     /// the cache was cleared. With 0, the cache only gets what is read.
     pub fn keep_warm(&self, records_at_once: usize) {
         let mut state = self.state();
@@ -277,8 +277,7 @@ impl<E: Engine> Cached<E> {
 
     /// Plants a bug for the simulator to find.
     #[cfg(feature = "planted")]
-    pub fn plant(&mut self, bug: dstore_wire::Planted) {
-        self.planted = Some(bug);
+    pub fn plant(&self, bug: dstore_wire::Planted) {
         self.state().planted = Some(bug);
     }
 
@@ -288,39 +287,42 @@ impl<E: Engine> Cached<E> {
     }
 
     /// Freezes the engine alone. Unlike [`Engine::freeze`], this does not make the next write copy all that has gathered.
-    pub(crate) fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineWrites) {
+    pub fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineWrites) {
         // Taken first: a batch that settles in between then makes the view count as outdated.
         let writes = self.state().engine_writes;
         (self.shared.engine.freeze(Caching::Keep), writes)
     }
 
     /// Whether what was seen in a view of [`Cached::freeze_inner`] is certainly what a read would find now.
-    pub(crate) fn is_current(&self, frozen_at: EngineWrites, seen: &Seen) -> bool {
+    pub fn is_current<'a>(
+        &self,
+        frozen_at: EngineWrites,
+        mut keys: impl Iterator<Item = &'a [u8]>,
+        mut spans: impl Iterator<Item = Range<&'a [u8]>>,
+    ) -> bool {
         let state = self.state();
-        let is_hidden = || state.layers().iter().any(|layer| layer.hides(seen));
-        state.engine_writes == frozen_at && !state.installing && (planted!(self, AnswerWithoutGathered) || !is_hidden())
+        let layers = [&state.gathered, &state.settling];
+        let mut is_hidden = || {
+            keys.any(|key| layers.iter().any(|layer| layer.get(key).is_some()))
+                || spans.any(|span| layers.iter().any(|layer| layer.has_any_in(&span)))
+        };
+        state.engine_writes == frozen_at
+            && !state.installing
+            && (planted!(state, AnswerWithoutGathered) || !is_hidden())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.shared.state)
     }
 
-    /// Loads the records that these commands name into the processor's caches: those of their keys, then those of members.
-    pub fn preload_for<'a>(&self, commands: impl Iterator<Item = &'a Command>) {
-        let records = &self.state().records;
-        let mut members = Vec::new();
-        records.preload(|load| {
-            for command in commands {
-                command.spec.keys(&command.args).for_each(|name| load(&key::encode_buf(command.db, name)));
-                members.extend(NamedMember::of(command.spec, command.db, &command.args));
-            }
-        });
-        let head = |key: &[u8]| records.get(key)?;
-        records.preload(|load| members.iter().filter_map(|member| member.record_key(head)).for_each(|key| load(&key)));
+    /// Locks the cache to preload records. `None` if it is so small that the processor has them anyway.
+    pub fn preloader(&self) -> Option<Preloader<'_>> {
+        let state = self.state();
+        state.records.is_worth_preloading().then(|| Preloader(state))
     }
 
-    /// Loads what writes of these keys replace. See [`Records::preload`].
-    pub(crate) fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
+    /// Loads what writes of these keys replace into the processor's caches.
+    pub fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
         let state = self.state();
         state.gathered.preload(keys.clone());
         state.records.preload(|load| keys.for_each(|key| load(key)));
@@ -348,13 +350,13 @@ impl<E: Engine> Cached<E> {
     /// # Errors
     ///
     /// [`EngineError::Busy`]: the previous batch has not settled yet.
-    pub(crate) fn make_room(&self, records: usize, bytes: usize) -> Result<bool, EngineError> {
-        if self.gathered_max.records == 0 {
+    pub fn make_room(&self, records: usize, bytes: usize) -> Result<bool, EngineError> {
+        if self.buffer_limits.records == 0 {
             return Ok(false);
         }
         let mut state = self.state();
         let (len, gathered_bytes) = (state.gathered.len(), state.gathered.bytes());
-        let is_full = len + records > self.gathered_max.records || gathered_bytes + bytes > self.gathered_max.bytes;
+        let is_full = len + records > self.buffer_limits.records || gathered_bytes + bytes > self.buffer_limits.bytes;
         if is_full && len > 0 {
             state.begin_to_settle()?;
         }
@@ -362,7 +364,7 @@ impl<E: Engine> Cached<E> {
     }
 
     /// Adds operations that there is room for. They become visible at once. Range deletes are not allowed.
-    pub(crate) fn gather(&self, ops: impl Iterator<Item = WriteOp>) {
+    pub fn buffer(&self, ops: impl Iterator<Item = WriteOp>) {
         let mut state = self.state();
         let State { records, gathered, .. } = &mut *state;
         let gathered = Arc::make_mut(gathered);
@@ -371,7 +373,7 @@ impl<E: Engine> Cached<E> {
             // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
             let known = match op {
                 // It settles at once, and copying all of a very long value would stop the loop.
-                WriteOp::Put { key, value } if gathered.bytes() + value.len() > self.gathered_max.bytes => {
+                WriteOp::Put { key, value } if gathered.bytes() + value.len() > self.buffer_limits.bytes => {
                     is_full = true;
                     records.update(Known::elsewhere(&key));
                     gathered.add((key, Some(value)));
@@ -384,7 +386,7 @@ impl<E: Engine> Cached<E> {
             gathered.add(known.share());
             records.update(known);
         }
-        let max = self.gathered_max;
+        let max = self.buffer_limits;
         if is_full || gathered.len() > max.records || gathered.written_bytes() > max.written_bytes {
             // If it is busy, a later call does it.
             let _busy = state.begin_to_settle();
@@ -407,18 +409,18 @@ impl<E: Engine> Cached<E> {
     }
 
     /// The batch to write to the engine, if there is one and no thread has it yet.
-    pub fn settlement(&self) -> Option<Settlement> {
+    pub fn poll_write_back(&self) -> Option<WriteBack> {
         let mut state = self.state();
         let warms_up = matches!(state.records.coverage(), Coverage::Before(_));
         if state.asked || (state.settling.is_empty() && !state.records.has_cleared() && !warms_up) {
             return None;
         }
         state.asked = true;
-        Some(Settlement { work: self.shared.clone() })
+        Some(WriteBack { work: self.shared.clone() })
     }
 
-    /// The settlement was written or has failed.
-    pub fn settled(&self) {
+    /// The write_back was written or has failed.
+    pub fn handle_written_back(&self) {
         self.state().asked = false;
     }
 
@@ -427,7 +429,7 @@ impl<E: Engine> Cached<E> {
     /// # Errors
     ///
     /// The errors of [`Engine::write`].
-    pub fn settle(&self) -> Result<(), EngineError> {
+    pub fn write_back_all(&self) -> Result<(), EngineError> {
         let _writing = lock(&self.shared.writing);
         self.shared.write_settling()?;
         if self.state().gathered.is_empty() { Ok(()) } else { self.write(&[]) }
@@ -548,7 +550,7 @@ impl<E: Engine> Engine for Cached<E> {
         state.direct_writes += 1;
         // The cache knows what had gathered.
         for op in ops {
-            if !(planted!(self, KeepDeletedRange) && matches!(op, WriteOp::DeleteRange { .. })) {
+            if !(planted!(state, KeepDeletedRange) && matches!(op, WriteOp::DeleteRange { .. })) {
                 state.note(op);
             }
         }
@@ -565,7 +567,7 @@ impl<E: Engine> Engine for Cached<E> {
     fn freeze(&self, caching: Caching) -> Box<dyn Reader + Send + Sync> {
         let layers = self.state().layers();
         let below = self.shared.engine.freeze(caching);
-        if planted!(self, FreezeWithoutGathered) {
+        if planted!(self.state(), FreezeWithoutGathered) {
             return below;
         }
         if layers.is_empty() { below } else { Box::new(Merged { below, layers }) }
@@ -573,7 +575,7 @@ impl<E: Engine> Engine for Cached<E> {
 
     fn stage(&self, spans: &Spans) -> Result<Box<dyn Stage>, EngineError> {
         let stage = self.shared.engine.stage(spans)?;
-        if planted!(self, KeepCache) {
+        if planted!(self.state(), KeepCache) {
             return Ok(stage);
         }
         Ok(Box::new(CachedStage { stage, spans: spans.clone(), shared: self.shared.clone() }))
@@ -584,7 +586,7 @@ impl<E: Engine> Engine for Cached<E> {
     }
 
     fn flush(&self) -> Result<(), EngineError> {
-        self.settle()?;
+        self.write_back_all()?;
         self.shared.engine.flush()
     }
 

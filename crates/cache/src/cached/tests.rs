@@ -3,7 +3,7 @@
 use dstore_storage::MemoryEngine;
 
 use super::*;
-use crate::gathered::STAYS_SECONDS_MAX;
+use crate::write_buffer::STAYS_SECONDS_MAX;
 
 const BYTES_MAX: usize = 2 << 20;
 
@@ -12,7 +12,7 @@ fn small(records: usize) -> Cached<MemoryEngine> {
     Cached::new(
         MemoryEngine::new(),
         8 << 10,
-        GatheredMax { records, bytes: BYTES_MAX, written_bytes: 4 * BYTES_MAX },
+        WriteBufferLimits { records, bytes: BYTES_MAX, written_bytes: 4 * BYTES_MAX },
         1,
     )
 }
@@ -52,7 +52,7 @@ fn records_settle_within_a_second_unless_they_are_replaced_all_the_time() {
                 apply(&cached, WriteOp::Put { key, value: Bytes::from("value") }).unwrap();
             }
             cached.keep_house();
-            run_settlement(&cached).is_some()
+            run_write_back(&cached).is_some()
         })
     };
     assert_eq!(settle_after(90, 99), Some(1));
@@ -60,19 +60,19 @@ fn records_settle_within_a_second_unless_they_are_replaced_all_the_time() {
     assert_eq!(settle_after(40, 1), Some(2));
 }
 
-/// Runs a settlement as the settling thread does.
-fn run_settlement(cached: &Cached<MemoryEngine>) -> Option<Result<(), EngineError>> {
-    let settlement = cached.settlement()?;
-    assert!(cached.settlement().is_none(), "one at a time");
-    let result = settlement.run();
-    cached.settled();
+/// Runs a write_back as the settling thread does.
+fn run_write_back(cached: &Cached<MemoryEngine>) -> Option<Result<(), EngineError>> {
+    let write_back = cached.poll_write_back()?;
+    assert!(cached.poll_write_back().is_none(), "one at a time");
+    let result = write_back.run();
+    cached.handle_written_back();
     Some(result)
 }
 
 /// Applies an operation as a replica does.
 fn apply(cached: &Cached<MemoryEngine>, op: WriteOp) -> Result<(), EngineError> {
     if !matches!(op, WriteOp::DeleteRange { .. }) && cached.make_room(1, 100)? {
-        cached.gather(std::iter::once(op));
+        cached.buffer(std::iter::once(op));
         return Ok(());
     }
     cached.write(&[op])
@@ -117,13 +117,13 @@ fn what_gathers_is_seen_as_if_the_engine_had_it() {
             if random(&mut state).is_multiple_of(10) {
                 cached.inner().refuse_writes(1 + random(&mut state) % 3);
             }
-            let settlement = if random(&mut state).is_multiple_of(5) { cached.settlement() } else { None };
+            let write_back = if random(&mut state).is_multiple_of(5) { cached.poll_write_back() } else { None };
             if apply(&cached, op.clone()).is_ok() {
                 plain.write(&[op]).unwrap();
             }
-            if let Some(settlement) = settlement {
-                let _busy = settlement.run();
-                cached.settled();
+            if let Some(write_back) = write_back {
+                let _busy = write_back.run();
+                cached.handle_written_back();
             }
             if random(&mut state).is_multiple_of(50) {
                 cached.settle_soon();
@@ -162,10 +162,10 @@ fn each_key_that_gathers_reaches_the_engine_once_and_with_all_others() {
     put("k11", "1");
     put("k10", "2");
     put("k12", "1");
-    assert!(cached.settlement().is_none(), "it is not full");
+    assert!(cached.poll_write_back().is_none(), "it is not full");
     put("k13", "1");
     assert_eq!(cached.inner().get(b"k10").unwrap(), None);
-    run_settlement(&cached).unwrap().unwrap();
+    run_write_back(&cached).unwrap().unwrap();
     assert_eq!(cached.inner().get(b"k10").unwrap(), Some("2".into()));
     assert_eq!(cached.inner().get(b"k12").unwrap(), Some("1".into()));
     assert_eq!(cached.inner().get(b"k13").unwrap(), None);
@@ -176,9 +176,9 @@ fn a_key_that_is_written_often_settles_only_so_that_the_log_can_be_cut() {
     let cached = small(10);
     let put = || apply(&cached, WriteOp::Put { key: "k".into(), value: vec![7; BYTES_MAX / 4 - 1].into() });
     (0..16).for_each(|_| put().unwrap());
-    assert!(cached.settlement().is_none());
+    assert!(cached.poll_write_back().is_none());
     put().unwrap();
-    assert!(cached.settlement().is_some());
+    assert!(cached.poll_write_back().is_some());
 }
 
 #[test]
@@ -192,10 +192,10 @@ fn nothing_is_written_past_what_settles() {
     assert!(matches!(cached.write(std::slice::from_ref(&range)), Err(EngineError::Busy(_))));
     assert!(matches!(apply(&cached, put("k30")), Err(EngineError::Busy(_))));
     cached.inner().refuse_writes(1);
-    assert!(matches!(run_settlement(&cached), Some(Err(EngineError::Busy(_)))));
+    assert!(matches!(run_write_back(&cached), Some(Err(EngineError::Busy(_)))));
     assert_eq!(cached.get(b"k10").unwrap(), Some("1".into()), "it still settles");
-    run_settlement(&cached).unwrap().unwrap();
-    assert!(run_settlement(&cached).is_none());
+    run_write_back(&cached).unwrap().unwrap();
+    assert!(run_write_back(&cached).is_none());
     cached.write(&[range]).unwrap();
     assert_eq!(cached.get(b"k10").unwrap(), None);
     assert_eq!(cached.inner().get(b"k20").unwrap(), Some("1".into()));
@@ -209,14 +209,14 @@ fn a_snapshot_replaces_what_has_gathered_in_its_spans_and_nothing_else() {
         cached.settle_soon();
         settles.into_iter().for_each(|key| apply(&cached, put(key)).unwrap());
     }
-    let settlement = cached.settlement().unwrap();
+    let write_back = cached.poll_write_back().unwrap();
     let spans = Spans::new(vec![Bytes::from("k10")..Bytes::from("k30")]).unwrap();
     let mut stage = cached.stage(&spans).unwrap();
     stage.put(b"k20", b"new").unwrap();
     stage.commit(&[WriteOp::Put { key: "k10".into(), value: "new".into() }]).unwrap();
-    settlement.run().unwrap();
-    cached.settled();
-    cached.settle().unwrap();
+    write_back.run().unwrap();
+    cached.handle_written_back();
+    cached.write_back_all().unwrap();
     let read = |key: &str| cached.get(key.as_bytes()).unwrap().map(|value| value.to_vec());
     let written = [b"new", b"new", b"old", b"old"].map(|value| Some(value.to_vec()));
     assert_eq!(["k10", "k20", "k40", "k41"].map(read), written);
@@ -228,7 +228,7 @@ fn what_gathers_is_not_persisted_by_a_flush_of_the_engine_alone() {
     let cached = small(100);
     let put = |value: &'static str| WriteOp::Put { key: "applied".into(), value: value.into() };
     apply(&cached, put("1")).unwrap();
-    cached.settle().unwrap();
+    cached.write_back_all().unwrap();
     apply(&cached, put("2")).unwrap();
     // Flushes as the flusher does, which ignores gathered operations.
     cached.inner().flush().unwrap();
@@ -256,13 +256,13 @@ fn what_gathers_is_bounded_in_records_and_in_bytes_however_busy_the_engine_is() 
         };
         assert_eq!(fits, key < 4);
         if fits {
-            many.gather(std::iter::once(put(key, half - key_bytes)));
+            many.buffer(std::iter::once(put(key, half - key_bytes)));
         }
     }
     assert!(matches!(many.make_room(1, BYTES_MAX + 1), Err(EngineError::Busy(_))), "not beside others");
     let alone = small(10);
     alone.inner().refuse_writes(1000);
     assert!(alone.make_room(100, BYTES_MAX + 1).unwrap(), "alone, anything has room");
-    alone.gather((0..100).map(|key| put(key, 1)));
-    assert!(alone.settlement().is_some(), "it settles at once");
+    alone.buffer((0..100).map(|key| put(key, 1)));
+    assert!(alone.poll_write_back().is_some(), "it settles at once");
 }

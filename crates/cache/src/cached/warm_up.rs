@@ -11,7 +11,6 @@
 use bytes::Bytes;
 use dstore_storage::layout::key;
 use dstore_storage::{Caching, Direction, Engine, EngineError};
-use dstore_wire::planted;
 
 use super::{Shared, lock};
 use crate::records::{Coverage, Known};
@@ -93,7 +92,7 @@ mod tests {
     use dstore_storage::{MemoryEngine, Reader, WriteOp};
 
     use super::*;
-    use crate::cached::{Cached, GatheredMax};
+    use crate::cached::{Cached, WriteBufferLimits};
 
     fn name(number: u8) -> Bytes {
         key::encode(0, &[b'a' + number])
@@ -108,16 +107,16 @@ mod tests {
         let engine = MemoryEngine::new();
         engine.write(&(0..10).map(|number| put(number, "o")).collect::<Vec<_>>()).unwrap();
         let cached =
-            Cached::new(engine, 1 << 20, GatheredMax { records: 100, bytes: 1 << 20, written_bytes: 1 << 20 }, 1);
+            Cached::new(engine, 1 << 20, WriteBufferLimits { records: 100, bytes: 1 << 20, written_bytes: 1 << 20 }, 1);
         cached.keep_warm(4);
         cached
     }
 
     /// Ends the warm-up. Returns the values of keys 0 to 11 that the cache alone knows, with `-` for an absent one.
     fn warmed(cached: &Cached<MemoryEngine>) -> String {
-        while let Some(settlement) = cached.settlement() {
-            settlement.run().unwrap();
-            cached.settled();
+        while let Some(write_back) = cached.poll_write_back() {
+            write_back.run().unwrap();
+            cached.handle_written_back();
         }
         let known = (0..12).filter_map(|number| cached.state().records.get(&name(number)));
         known.map(|value| value.map_or('-', |value| value[0].into())).collect()
@@ -127,9 +126,9 @@ mod tests {
     fn writes_during_a_step_are_not_undone() {
         let cached = started();
         let step = cached.shared.read_step().unwrap().unwrap();
-        cached.gather([put(0, "n"), WriteOp::Delete { key: name(1) }].into_iter());
+        cached.buffer([put(0, "n"), WriteOp::Delete { key: name(1) }].into_iter());
         cached.settle_soon();
-        cached.gather([WriteOp::Delete { key: name(2) }, put(7, "n"), put(11, "n")].into_iter());
+        cached.buffer([WriteOp::Delete { key: name(2) }, put(7, "n"), put(11, "n")].into_iter());
         cached.shared.cache_step(step);
         assert_eq!(warmed(&cached), "n--oooonoo-n");
     }
@@ -147,7 +146,7 @@ mod tests {
     fn after_a_snapshot_the_cache_has_its_records_and_those_gathered_beside_it() {
         let cached = started();
         warmed(&cached);
-        cached.gather([put(0, "n"), put(11, "n")].into_iter());
+        cached.buffer([put(0, "n"), put(11, "n")].into_iter());
         let mut stage = cached.stage(&Spans::new(vec![name(0)..name(3)]).unwrap()).unwrap();
         stage.put(&name(1), b"s").unwrap();
         stage.commit(&[]).unwrap();

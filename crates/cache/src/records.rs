@@ -129,11 +129,16 @@ impl Records {
         ((hash >> 32) as usize & (self.tables.len() - 1), hash as u32)
     }
 
+    #[inline]
+    pub(crate) fn is_worth_preloading(&self) -> bool {
+        self.tables[0].bytes() * self.tables.len() >= PROCESSOR_CACHE_BYTES
+    }
+
     /// Loads the records of several keys into the processor's caches, so that the lookups that follow find them there. One after
     /// the other, each lookup would wait for memory by itself; in these short loops, the processor waits for many at once.
     /// `keys` passes each key to its argument.
     pub(crate) fn preload(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
-        if self.tables[0].bytes() * self.tables.len() < PROCESSOR_CACHE_BYTES {
+        if !self.is_worth_preloading() {
             return;
         }
         let mut places = SmallVec::<[(usize, u32); 64]>::new();

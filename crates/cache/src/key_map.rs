@@ -1,4 +1,4 @@
-//! [`Keyed`]: a map of encoded keys with the point lookups of a hash table, and ordered scans.
+//! [`KeyMap`]: a map of encoded keys with the point lookups of a hash table, and ordered scans.
 //!
 //! The keys of user data and of request records are many and long with common prefixes, so a search in an ordered tree compares most
 //! of their bytes a dozen times. They are in a hash table. Their order is built at the first scan, maintained from then on, and dropped
@@ -11,7 +11,6 @@ use std::ops::Bound;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use dstore_kv::Bounds;
 use dstore_storage::Direction;
 use dstore_storage::layout::key::is_users;
 use dstore_storage::layout::{local, tag};
@@ -20,9 +19,12 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::{EntryRef, RawEntryMut};
 use smallvec::SmallVec;
 
-/// A map by encoded key. See the [module](self).
+/// Bounds of a span of keys. The lower is not above the upper.
+pub(crate) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+
+/// A map by encoded key, with the point lookups of a hash table, and ordered scans.
 #[derive(Clone, Debug)]
-pub(crate) struct Keyed<V> {
+pub struct KeyMap<V> {
     /// User data and request records.
     hashed: HashMap<Bytes, V, RandomState>,
     /// The sorted keys of `hashed`; unset until the first scan.
@@ -30,27 +32,30 @@ pub(crate) struct Keyed<V> {
     others: BTreeMap<Bytes, V>,
 }
 
-impl<V> Default for Keyed<V> {
+impl<V> Default for KeyMap<V> {
     fn default() -> Self {
-        Keyed { hashed: HashMap::default(), order: OnceLock::new(), others: BTreeMap::new() }
+        KeyMap { hashed: HashMap::default(), order: OnceLock::new(), others: BTreeMap::new() }
     }
 }
 
-impl<V> Keyed<V> {
+impl<V> KeyMap<V> {
     /// Creates an empty map with capacity for so many hashed keys.
-    pub(crate) fn with_capacity(keys: usize) -> Keyed<V> {
-        Keyed { hashed: HashMap::with_capacity_and_hasher(keys, RandomState::default()), ..Keyed::default() }
+    pub(crate) fn with_capacity(keys: usize) -> KeyMap<V> {
+        KeyMap { hashed: HashMap::with_capacity_and_hasher(keys, RandomState::default()), ..KeyMap::default() }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether it has no key.
+    pub fn is_empty(&self) -> bool {
         self.hashed.is_empty() && self.others.is_empty()
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// The number of keys.
+    pub fn len(&self) -> usize {
         self.hashed.len() + self.others.len()
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
+    /// The value of `key`.
+    pub fn get(&self, key: &[u8]) -> Option<&V> {
         if is_hashed(key) { self.hashed.get(key) } else { self.others.get(key) }
     }
 
@@ -62,7 +67,7 @@ impl<V> Keyed<V> {
     }
 
     /// The value of `key`; inserts `new` if it is absent.
-    pub(crate) fn get_or_insert(&mut self, key: &Bytes, new: V) -> &mut V {
+    pub fn get_or_insert(&mut self, key: &Bytes, new: V) -> &mut V {
         if !is_hashed(key) {
             return self.others.entry(key.clone()).or_insert(new);
         }
@@ -102,7 +107,7 @@ impl<V> Keyed<V> {
     }
 
     /// Removes `key` if `goes` is true for its value.
-    pub(crate) fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
+    pub fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
         if !is_hashed(key) {
             return self.others.get(key).is_some_and(goes).then(|| self.others.remove(key)).flatten();
         }
@@ -119,30 +124,31 @@ impl<V> Keyed<V> {
     }
 
     /// Gives up room if there is far more than so many hashed keys need.
-    pub(crate) fn shrink_for(&mut self, keys: usize) {
+    pub fn shrink_for(&mut self, keys: usize) {
         if self.hashed.capacity() > 5 * keys {
             self.hashed.shrink_to(2 * keys);
         }
     }
 
     /// Keeps only the keys for which `keeps` is true.
-    pub(crate) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
+    pub fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
         self.hashed.retain(|key, _| keeps(key));
         self.others.retain(|key, _| keeps(key));
         self.order = OnceLock::new();
     }
 
     /// The entries of user data, in no order.
-    pub(crate) fn users(&self) -> impl Iterator<Item = (&Bytes, &V)> {
+    pub fn users(&self) -> impl Iterator<Item = (&Bytes, &V)> {
         self.hashed.iter().filter(|(key, _)| is_users(key))
     }
 
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
+    /// All values, in no order.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.hashed.values_mut().chain(self.others.values_mut())
     }
 
     /// The first entry within the bounds, or the last for a backward scan.
-    pub(crate) fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &V)> {
+    pub fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &V)> {
         let other = pick(self.others.range::<[u8], _>(bounds), direction);
         let hashed = if !self.hashed.is_empty() && may_have_hashed(bounds) {
             let order = self.order.get_or_init(|| in_order(self.hashed.iter()).map(|(key, _)| key.clone()).collect());
@@ -262,15 +268,15 @@ mod tests {
     fn it_holds_what_an_ordered_tree_would() {
         for seed in 0..50 {
             let mut state = seed;
-            let (mut keyed, mut tree) = (Keyed::default(), BTreeMap::new());
+            let (mut map, mut tree) = (KeyMap::default(), BTreeMap::new());
             for step in 0..2000 {
                 let key = random_key(&mut state);
                 match random(&mut state) % 100 {
                     0 => {
-                        keyed.retain(|known| known < &key[..]);
+                        map.retain(|known| known < &key[..]);
                         tree.retain(|known, _| known < &key);
                     }
-                    1..20 => assert_eq!(keyed.remove(&key), tree.remove(&key), "seed {seed}"),
+                    1..20 => assert_eq!(map.remove(&key), tree.remove(&key), "seed {seed}"),
                     20..40 => {
                         let (mut start, mut end) = (key, random_key(&mut state));
                         if start > end {
@@ -283,19 +289,19 @@ mod tests {
                         };
                         for direction in [Direction::Forward, Direction::Backward] {
                             let expected = pick(tree.range::<[u8], _>(bounds), direction);
-                            assert_eq!(keyed.nearest(bounds, direction), expected, "seed {seed}");
+                            assert_eq!(map.nearest(bounds, direction), expected, "seed {seed}");
                         }
                     }
-                    40..70 => assert_eq!(keyed.replace(key.clone(), step), tree.insert(key, step), "seed {seed}"),
+                    40..70 => assert_eq!(map.replace(key.clone(), step), tree.insert(key, step), "seed {seed}"),
                     _ => {
-                        *keyed.get_or_insert(&key, 0) = step;
+                        *map.get_or_insert(&key, 0) = step;
                         tree.insert(key.clone(), step);
-                        assert_eq!(keyed.get(&key), Some(&step), "seed {seed}");
+                        assert_eq!(map.get(&key), Some(&step), "seed {seed}");
                     }
                 }
-                assert_eq!((keyed.len(), keyed.is_empty()), (tree.len(), tree.is_empty()), "seed {seed}");
+                assert_eq!((map.len(), map.is_empty()), (tree.len(), tree.is_empty()), "seed {seed}");
                 if random(&mut state).is_multiple_of(20) {
-                    assert_eq!(keyed.sorted(), tree.iter().collect::<Vec<_>>(), "seed {seed}");
+                    assert_eq!(map.sorted(), tree.iter().collect::<Vec<_>>(), "seed {seed}");
                 }
             }
         }

@@ -1,0 +1,21 @@
+//! Loads the records that commands are about to read into the processor's caches.
+
+use dstore_cache::Cached;
+use dstore_kv::NamedMember;
+use dstore_storage::Engine;
+use dstore_storage::layout::key;
+use dstore_wire::Command;
+
+/// Loads the records that these commands name into the processor's caches: those of their keys, then those of members.
+pub fn preload_for<'a, E: Engine>(engine: &Cached<E>, commands: impl Iterator<Item = &'a Command>) {
+    let Some(records) = engine.preloader() else { return };
+    let mut members = Vec::new();
+    records.preload(|load| {
+        for command in commands {
+            command.spec.keys(&command.args).for_each(|name| load(&key::encode_buf(command.db, name)));
+            members.extend(NamedMember::of(command.spec, command.db, &command.args));
+        }
+    });
+    let head = |key: &[u8]| records.get(key);
+    records.preload(|load| members.iter().filter_map(|member| member.record_key(head)).for_each(|key| load(&key)));
+}
