@@ -39,6 +39,7 @@ help:
 	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
 	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
 	@echo "make sim-planted          plants known bugs into simulated clusters, and sees each caught"
+	@echo "make model [SEARCHES=\"holds read\"]   model-check the planned protocol for transactions across ranges, with Spin"
 	@echo "make chaos [MINUTES=m] [SEED=s]    five real nodes under real faults, 5 minutes by default"
 	@echo "make chaos-redis [MINUTES=m]       the same clients and judge on a Redis primary with a replica"
 	@echo "make build                build the dstore binary, optimized as a whole"
@@ -142,6 +143,12 @@ sim: packages
 
 sim-planted: packages
 	cargo run $(CARGO_FLAGS) -p dstore-sim --features planted -- --planted all --seeds 6000 --seed $(or $(SEED),1)
+
+# SEARCHES names rows of `models/searches.txt`; all by default.
+.PHONY: model
+model:
+	@scripts/need spin gcc libc6-dev
+	@models/check $(SEARCHES)
 
 # Real processes in network namespaces, real packets dropped, power cut, disks filled; closes with "chaos M min: operations N
 # checked, violations V, acknowledged writes lost L, faults: ...". A seed repeats the faults. CHAOS_FLAGS: see --help.
