@@ -9,13 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_gateway::BackupStep;
 use dstore_raft::{EntryKind, Time};
+use dstore_range::{Applied, SYSTEM_RANGE, backup_spans_of};
 use dstore_resp::Reply;
 use dstore_storage::snapshot::{Export, Records};
-use dstore_storage::{Log, LogError, LogIndex, RangeId};
+use dstore_storage::{Engine, Log, LogError, LogIndex, RangeId};
 use dstore_wire::{Now, SessionId, kind_number};
 
-use crate::NodeError;
+use crate::ranges::Ranges;
+use crate::{NodeError, metadata};
 
 /// Backups that a node hands out at a time. More would only compete for the disk.
 const BACKUPS_MAX: usize = 4;
@@ -38,9 +41,63 @@ struct Backup {
     used: Time,
 }
 
+/// How a step of a backup goes on.
+pub(crate) enum Progress {
+    Reply(Reply),
+    /// The reply follows when this was read.
+    Read(BackupRead),
+}
+
 impl Backups {
+    /// Carries out a step of a client's backup.
+    pub(crate) fn step<E: Engine>(
+        &mut self,
+        now: Now,
+        session: SessionId,
+        step: BackupStep,
+        ranges: &Ranges<E>,
+    ) -> Result<Progress, NodeError> {
+        let refuse = |error: &str| Ok(Progress::Reply(Reply::error(error.to_owned())));
+        let missing = |range| refuse(&format!("ERR there is no range {range} here"));
+        let user_range = |range| ranges.get(range).filter(|_| range != SYSTEM_RANGE);
+        match step {
+            BackupStep::Begin(range, stamp) => {
+                let Some(replica) = user_range(range) else { return missing(range) };
+                let applied = replica.applied();
+                if replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0 {
+                    return refuse("TRYAGAIN this node does not have all data yet");
+                }
+                if !self.have_room(session) {
+                    return refuse("ERR this node hands out other backups already");
+                }
+                // It needs no id: a connection has one backup at a time. The position is read from the same frozen state as the data.
+                let export = Export::begin(ranges.engine(), 0, backup_spans_of(range));
+                let Applied { position, stamp } = metadata::applied(export.reader(), range)?;
+                self.begin(now, session, export);
+                tracing::info!("range {range}: a client takes a backup at entry {position}");
+                let numbers = [position.index.0, position.term.0, stamp.as_u64()];
+                Ok(Progress::Reply(Reply::Array(numbers.map(|number| Reply::Bulk(number.to_string().into())).into())))
+            }
+            BackupStep::Next => match self.next(session) {
+                Some(read) => Ok(Progress::Read(read)),
+                None => refuse("ERR no backup is begun here, or it was idle for too long"),
+            },
+            BackupStep::Log(range, after) => {
+                let Some(replica) = user_range(range) else { return missing(range) };
+                let last = replica.applied().position.index;
+                let read =
+                    BackupRead { session, source: Source::Log(ranges.resources().log.clone(), range, after..last) };
+                Ok(if last <= after { Progress::Reply(Reply::Null) } else { Progress::Read(read) })
+            }
+            BackupStep::End => {
+                self.end(session);
+                Ok(Progress::Reply(Reply::OK))
+            }
+        }
+    }
+
     /// Whether another client may begin a backup.
-    pub(crate) fn have_room(&self, session: SessionId) -> bool {
+    fn have_room(&self, session: SessionId) -> bool {
         self.open.len() < BACKUPS_MAX || self.open.contains_key(&session)
     }
 
@@ -50,12 +107,12 @@ impl Backups {
     }
 
     /// Replaces the client's backup.
-    pub(crate) fn begin(&mut self, now: Now, session: SessionId, export: Export) {
+    fn begin(&mut self, now: Now, session: SessionId, export: Export) {
         self.open.insert(session, Backup { export: Some(export), used: now.mono });
     }
 
     /// What to read for the client's next chunk; none if it has no backup.
-    pub(crate) fn next(&mut self, session: SessionId) -> Option<BackupRead> {
+    fn next(&mut self, session: SessionId) -> Option<BackupRead> {
         let export = self.open.get_mut(&session)?.export.take()?;
         Some(BackupRead { session, source: Source::Data(export) })
     }
@@ -128,10 +185,6 @@ pub struct BackupDone {
 }
 
 impl BackupRead {
-    pub(crate) fn log(session: SessionId, log: Arc<dyn Log>, range: RangeId, entries: Range<LogIndex>) -> BackupRead {
-        BackupRead { session, source: Source::Log(log, range, entries) }
-    }
-
     /// Reads it. May block on the disk.
     #[must_use]
     pub fn run(self) -> BackupDone {
@@ -164,7 +217,7 @@ fn read_log(log: &dyn Log, range: RangeId, entries: Range<LogIndex>) -> Result<B
 #[cfg(test)]
 mod tests {
     use dstore_storage::snapshot::Spans;
-    use dstore_storage::{Engine, MemoryEngine, WriteOp};
+    use dstore_storage::{MemoryEngine, WriteOp};
 
     use super::*;
 

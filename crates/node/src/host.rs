@@ -1,7 +1,11 @@
 //! [`Host`]: the process that a node runs in.
 
+use std::cell::{Cell, OnceCell};
+
 use bytes::Bytes;
+use dstore_range::NodeError;
 use dstore_storage::PowerHistogram;
+use dstore_wire::Now;
 
 /// What only the process knows.
 pub trait Host {
@@ -35,4 +39,46 @@ pub struct Usage {
     pub user_us: u64,
     /// Processor time in the kernel, in microseconds.
     pub system_us: u64,
+}
+
+/// The node's process: its host, its age, its peak memory, and the error that ends it.
+pub(crate) struct Process {
+    host: Box<dyn Host>,
+    started_us: u64,
+    /// The highest resident memory that INFO has seen.
+    peak_bytes: Cell<u64>,
+    failure: OnceCell<NodeError>,
+}
+
+impl Process {
+    pub(crate) fn new(host: Box<dyn Host>, now: Now) -> Process {
+        Process { host, started_us: now.wall_us, peak_bytes: Cell::new(0), failure: OnceCell::new() }
+    }
+
+    pub(crate) fn host(&self) -> &dyn Host {
+        &*self.host
+    }
+
+    pub(crate) fn uptime_s(&self, now: Now) -> u64 {
+        now.wall_us.saturating_sub(self.started_us) / 1_000_000
+    }
+
+    pub(crate) fn record_memory(&self, resident_bytes: u64) {
+        self.peak_bytes.set(self.peak_bytes().max(resident_bytes));
+    }
+
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        self.peak_bytes.get()
+    }
+
+    /// Keeps a fatal error that cannot be returned where it occurs. The first one counts.
+    pub(crate) fn fail(&self, error: NodeError) {
+        self.failure.get_or_init(|| error);
+    }
+
+    #[inline]
+    pub(crate) fn take_failure(&mut self) -> Result<(), NodeError> {
+        // Each request comes here: look before moving anything.
+        if self.failure.get().is_none() { Ok(()) } else { self.failure.take().map_or(Ok(()), Err) }
+    }
 }

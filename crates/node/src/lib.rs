@@ -1,4 +1,4 @@
-//! The core of a node, sans-IO: the [gateway](dstore_gateway) for its clients, its [ranges](dstore_range), and the governor above both.
+//! The core of a node, sans-IO: the [gateway](dstore_gateway) for its clients, its [ranges](dstore_range), and the cluster controller.
 //!
 //! The driver passes in client requests, messages and calls from peers, completed writes, and the time. The node
 //! returns [`Output`]s: replies to send, calls to make, writes to do. It uses no socket, file, thread or clock, so the
@@ -10,9 +10,17 @@
 //!                       └───Outcome──────── Range <── handle_message, handle_durable
 //! ```
 //!
-//! [`Node`] passes requests and outcomes between the gateway and the ranges. The `governor` owns the ranges and manages
-//! the cluster: its members and their addresses (`membership`, `roster`, `door`), disks and clocks (`disk`, `dates`),
-//! and snapshots for followers that the log cannot catch up (`transfer`).
+//! [`Node`] only passes events between its parts:
+//!
+//! | module | owns |
+//! |---|---|
+//! | `ranges`, `group_commit` | the replicas, what they share, which of them have work; when entries are sealed |
+//! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
+//! | `cluster::placement`, `cluster::planner` | whom a range adds, promotes or removes |
+//! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
+//! | `cluster::snapshots` | the queue of outgoing snapshots |
+//! | `backups`, `answers` | frozen data and large answers, until they are fetched |
+//! | `status` | nothing: it reads the others, for INFO, metrics and the console |
 //!
 //! Read [`Node::end_turn`] first.
 
@@ -26,27 +34,21 @@ macro_rules! mark {
 
 mod answers;
 mod backups;
-mod dates;
-mod disk;
-mod founding;
-mod governor;
+mod cluster;
 mod group_commit;
 mod host;
 #[cfg(feature = "marks")]
 pub mod marks;
-mod news;
+mod metadata;
 mod node;
 pub mod offline;
 mod output;
-mod parts;
 mod ranges;
-mod roster;
 mod status;
-mod transfer;
-mod whereabouts;
 
 pub use backups::{BackupDone, BackupRead};
-pub use disk::{DiskStatus, Space};
+pub use cluster::health::{DiskStatus, Space};
+pub use cluster::membership::{Announced, Member};
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
 pub use dstore_gateway::{Attempt, ClientAddress, Facts, LogIn, Viewer};
 pub use dstore_range::{
@@ -63,12 +65,10 @@ pub use dstore_wire::overview::{
     KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, RangeOverview, SAMPLE_S, Sample, SlowCommand,
 };
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
-pub use founding::{USER_RANGE, ranges_in};
 pub use host::{Host, LogUse, Usage};
-pub use node::Node;
+pub use metadata::{USER_RANGE, ranges_in};
+pub use node::{Node, NodeParts};
 pub use output::Output;
-pub use parts::NodeParts;
-pub use roster::{Announced, Member};
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};
 
 /// The method number of Raft messages, for tools that watch the traffic between nodes.

@@ -1,5 +1,6 @@
 //! [`Output`]: the actions that a node requests from its driver.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -143,7 +144,24 @@ pub enum Output {
 // Each reply is moved as an output several times. Box what is large and rare.
 const _: () = assert!(size_of::<Output>() <= 96);
 
-/// Tokens of calls: even for the gateway's, odd for the governor's.
-pub(crate) fn token_of(token: u64, is_greeting: bool) -> u64 {
-    token * 2 + u64::from(is_greeting)
+/// The outputs that the driver has not taken yet.
+pub(crate) type Outbox = VecDeque<Output>;
+
+/// The part that made a call, with its own number for the call.
+pub(crate) enum Caller {
+    Gateway(u64),
+    Membership(u64),
+}
+
+impl Caller {
+    pub(crate) fn token(self) -> u64 {
+        match self {
+            Caller::Gateway(call) => call * 2,
+            Caller::Membership(call) => call * 2 + 1,
+        }
+    }
+
+    pub(crate) fn of(token: u64) -> Caller {
+        if token % 2 == 1 { Caller::Membership(token / 2) } else { Caller::Gateway(token / 2) }
+    }
 }

@@ -1,13 +1,21 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
 
-use dstore_raft::Time;
-use dstore_range::{NodeError, Output, Range, Uncommitted};
-use dstore_storage::{Engine, RangeId};
+use dstore_cache::{Cached, WriteBack};
+use dstore_raft::{NodeId, Time};
+use dstore_range::{HandOverError, NodeError, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted};
+use dstore_rpc::Identity;
+use dstore_storage::{Engine, EngineError, Log, RangeId};
 use dstore_wire::{NodeLimits, Now, ReplyBudget};
 
 use crate::group_commit::GroupCommit;
+use crate::metadata::{BOOTSTRAP_RANGES, ranges_in};
+
+/// Delay before a write that a busy engine refused is retried.
+const BUSY_RETRY: Duration = Duration::from_millis(5);
 
 /// More ranges than any node has: a peer that asks for more is faulty.
 const RANGES_MAX: usize = 100_000;
@@ -17,18 +25,64 @@ pub(crate) struct Ranges<E> {
     all: BTreeMap<RangeId, Place<E>>,
     /// Ranges that were given input since they were last visited.
     touched: Vec<RangeId>,
-    deadlines: BTreeSet<(Time, RangeId)>,
     /// Ranges that have work in the next turn even without new input.
     put_off: BTreeSet<RangeId>,
-    /// The sum over all ranges.
-    load: Load,
-    /// Ranges with committed entries that wait because the engine is busy.
-    behind: BTreeSet<RangeId>,
+    summary: Summary,
     /// Ranges that are led here and may have uncommitted writes.
     writing: Vec<RangeId>,
     group_commit: GroupCommit,
-    /// The memory for replies, which the ranges share with the gateway.
+    resources: Resources<E>,
+    /// The ranges with a descriptor in this node's copy of the system range.
+    described: BTreeSet<RangeId>,
+    /// Whether clients of this node need to know which keys change, to invalidate their caches.
+    reports_changes: bool,
+    /// When a batch that the busy engine refused is next submitted.
+    next_write_back: Time,
+    /// The bug of the ranges, and of the parts that act on them.
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+}
+
+/// What all ranges of a node share.
+pub(crate) struct Resources<E> {
+    pub(crate) identity: Identity,
+    pub(crate) engine: Cached<E>,
+    pub(crate) log: Arc<dyn Log>,
+    pub(crate) limits: NodeLimits,
+    /// The memory for replies. The gateway shares it too.
     pub(crate) replies: ReplyBudget,
+    pub(crate) seed: u64,
+}
+
+/// Figures over all ranges, kept current so that no turn visits an idle range.
+#[derive(Default)]
+struct Summary {
+    deadlines: BTreeSet<(Time, RangeId)>,
+    load: Load,
+    /// Ranges with committed entries that wait because the engine is busy.
+    behind: BTreeSet<RangeId>,
+}
+
+impl Summary {
+    /// Takes in the state of a range after it was called.
+    fn update<E: Engine>(&mut self, id: RangeId, place: &mut Place<E>) {
+        let range = &place.range;
+        let load = Load::of(range);
+        if load != place.load {
+            self.load.replace(std::mem::replace(&mut place.load, load), load);
+        }
+        if range.is_behind() {
+            self.behind.insert(id);
+        } else if !self.behind.is_empty() {
+            self.behind.remove(&id);
+        }
+        let deadline = range.deadline();
+        if deadline != place.deadline {
+            self.deadlines.remove(&(place.deadline, id));
+            self.deadlines.insert((deadline, id));
+            place.deadline = deadline;
+        }
+    }
 }
 
 /// A range with its last known load and deadline.
@@ -64,32 +118,75 @@ impl Load {
 }
 
 impl<E: Engine> Ranges<E> {
-    /// Creates an empty set.
-    pub(crate) fn new(limits: &NodeLimits) -> Ranges<E> {
-        Ranges {
+    /// Opens the ranges that engine or log have. `founders` are the first voters of a new cluster.
+    pub(crate) fn open(now: Now, resources: Resources<E>, founders: &[NodeId]) -> Result<Ranges<E>, NodeError> {
+        let mut ids = ranges_in(&resources.engine)?;
+        ids.extend(resources.log.ranges());
+        let limits = &resources.limits;
+        let mut ranges = Ranges {
             all: BTreeMap::new(),
             touched: Vec::new(),
-            deadlines: BTreeSet::new(),
             put_off: BTreeSet::new(),
-            load: Load::default(),
-            behind: BTreeSet::new(),
+            summary: Summary::default(),
             writing: Vec::new(),
             group_commit: GroupCommit::new(limits.group_commit_max),
-            replies: ReplyBudget::new(limits),
+            resources,
+            described: BTreeSet::new(),
+            reports_changes: false,
+            next_write_back: now.mono,
+            #[cfg(feature = "planted")]
+            planted: None,
+        };
+        for id in ids {
+            ranges.add(now, id, if BOOTSTRAP_RANGES.contains(&id) { founders } else { &[] })?;
         }
+        Ok(ranges)
     }
 
-    /// Adds a range.
-    pub(crate) fn add(&mut self, range: Range<E>) {
-        let (id, deadline) = (range.id(), Time::default());
-        self.all.insert(id, Place { range, is_touched: true, deadline, load: Load::default() });
-        self.deadlines.insert((deadline, id));
+    fn add(&mut self, now: Now, id: RangeId, founders: &[NodeId]) -> Result<(), NodeError> {
+        let Resources { identity, engine, log, limits, replies, seed } = &self.resources;
+        let (engine, log, limits, replies) = (engine.clone(), log.clone(), limits.clone(), replies.clone());
+        // Ranges of one node need different random numbers.
+        let seed = seed.wrapping_add(id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let parts = RangeParts { range: id, me: identity.node, founders, engine, log, limits, replies, seed };
+        let mut range = Range::open(parts, now)?;
+        range.tell_changes(self.reports_changes);
+        #[cfg(feature = "planted")]
+        self.planted.into_iter().for_each(|bug| range.plant(bug));
+        self.all.insert(id, Place { range, is_touched: true, deadline: Time::default(), load: Load::default() });
+        self.summary.deadlines.insert((Time::default(), id));
         self.touched.push(id);
+        Ok(())
     }
 
-    /// Whether another range may be added.
-    pub(crate) fn has_room(&self) -> bool {
-        self.all.len() < RANGES_MAX
+    /// The range that a peer's message is for. A range that is described but missing here is created empty; its leader will send it everything.
+    pub(crate) fn get_or_create(&mut self, now: Now, id: RangeId) -> Result<Option<&mut Range<E>>, NodeError> {
+        if !self.all.contains_key(&id) && self.described.contains(&id) && self.all.len() < RANGES_MAX {
+            tracing::info!("range {id}: this node now holds a replica");
+            self.add(now, id, &[])?;
+        }
+        Ok(self.get_mut(id))
+    }
+
+    pub(crate) fn set_described(&mut self, described: BTreeSet<RangeId>) {
+        self.described = described;
+    }
+
+    /// Every range that this node knows of, with or without a replica. Some come twice.
+    pub(crate) fn known(&self) -> impl Iterator<Item = &RangeId> {
+        self.all.keys().chain(&self.described)
+    }
+
+    pub(crate) fn resources(&self) -> &Resources<E> {
+        &self.resources
+    }
+
+    pub(crate) fn engine(&self) -> &Cached<E> {
+        &self.resources.engine
+    }
+
+    pub(crate) fn me(&self) -> NodeId {
+        self.resources.identity.node
     }
 
     pub(crate) fn get(&self, id: RangeId) -> Option<&Range<E>> {
@@ -105,6 +202,19 @@ impl<E: Engine> Ranges<E> {
         Some(&mut place.range)
     }
 
+    /// A range to write to, if it is served here.
+    pub(crate) fn served_mut(&mut self, id: RangeId) -> Option<&mut Range<E>> {
+        self.get_mut(id).filter(|range| range.serving().is_some())
+    }
+
+    /// All ranges, to give input to.
+    pub(crate) fn touch_all(&mut self) -> impl Iterator<Item = &mut Range<E>> {
+        for id in self.ids() {
+            self.get_mut(id);
+        }
+        self.iter_mut()
+    }
+
     pub(crate) fn ids(&self) -> Vec<RangeId> {
         self.all.keys().copied().collect()
     }
@@ -118,9 +228,68 @@ impl<E: Engine> Ranges<E> {
         self.all.values_mut().map(|place| &mut place.range)
     }
 
-    /// A range's next output.
+    /// The ranges with user keys.
+    pub(crate) fn user_ranges(&self) -> impl Iterator<Item = &Range<E>> {
+        self.iter().filter(|range| range.id() != SYSTEM_RANGE)
+    }
+
+    /// The ranges that this node leads or is still handing over.
+    pub(crate) fn led(&self) -> Vec<RangeId> {
+        self.iter().filter(|range| range.leads()).map(Range::id).collect()
+    }
+
+    /// The ranges that this node leads and serves.
+    pub(crate) fn served(&self) -> Vec<RangeId> {
+        self.iter().filter(|range| range.serving().is_some()).map(Range::id).collect()
+    }
+
+    pub(crate) fn leader(&self, id: RangeId) -> Option<NodeId> {
+        Some(self.get(id)?.leader()?.0)
+    }
+
+    /// Whether a range has a node as a member, also by entries that are not applied yet.
+    pub(crate) fn has_member(&self, id: RangeId, node: u64) -> bool {
+        self.get(id).is_some_and(|range| range.members().is_member(NodeId(node)))
+    }
+
+    /// The members and leaders of all ranges.
+    pub(crate) fn nodes(&self) -> BTreeSet<u64> {
+        let leaders = self.iter().filter_map(|range| Some(range.leader()?.0));
+        self.iter().flat_map(|range| range.members().members()).chain(leaders).map(|node| node.0).collect()
+    }
+
+    /// Starts to transfer the leadership of a range to `to`, or to the best voter. Returns the successor.
+    pub(crate) fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<u64, HandOverError> {
+        let begun = self.get_mut(id).ok_or(HandOverError::NobodyElse)?.hand_over(now.mono, to);
+        begun.map(|to| to.0).inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
+    }
+
+    /// Turns reports of changed keys on or off, as clients of this node need them.
+    pub(crate) fn report_changes(&mut self, wanted: bool) {
+        self.reports_changes = wanted;
+        self.iter_mut().for_each(|range| range.tell_changes(wanted));
+    }
+
+    pub(crate) fn set_command_limits(&mut self, limits: &dstore_kv::Limits) {
+        self.resources.limits.commands = limits.clone();
+        self.iter_mut().for_each(|range| range.set_command_limits(limits));
+    }
+
+    #[cfg(feature = "planted")]
+    pub(crate) fn plant(&mut self, bug: dstore_wire::Planted) {
+        self.planted = Some(bug);
+        self.resources.engine.plant(bug);
+        self.iter_mut().for_each(|range| range.plant(bug));
+    }
+
+    /// A range's next output. After its last one, the range's load and deadline are taken in.
     pub(crate) fn poll_output(&mut self, id: RangeId) -> Option<Output> {
-        self.all.get_mut(&id)?.range.poll_output()
+        let place = self.all.get_mut(&id)?;
+        let output = place.range.poll_output();
+        if output.is_none() {
+            self.summary.update(id, place);
+        }
+        output
     }
 
     /// The ranges to visit at the beginning of a turn: those with new input, and those with work left from the last turn.
@@ -134,11 +303,6 @@ impl<E: Engine> Ranges<E> {
     /// Whether a range has work in this turn.
     pub(crate) fn is_any_touched(&self) -> bool {
         !self.touched.is_empty()
-    }
-
-    /// Whether a range has left work to the next turn.
-    pub(crate) fn is_any_put_off(&self) -> bool {
-        !self.put_off.is_empty()
     }
 
     /// Ends the turn of each range with new input since the last call. Returns these ranges in order.
@@ -188,48 +352,54 @@ impl<E: Engine> Ranges<E> {
         self.group_commit.is_turn_full(requests, clients)
     }
 
-    /// Updates what is known of a range after it was called.
-    pub(crate) fn note(&mut self, id: RangeId) {
-        let Some(place) = self.all.get_mut(&id) else { return };
-        let range = &place.range;
-        let load = Load::of(range);
-        if load != place.load {
-            self.load.replace(std::mem::replace(&mut place.load, load), load);
+    /// Time until a range, the group commit or the write-back has work.
+    pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
+        if !self.put_off.is_empty() {
+            return Duration::ZERO;
         }
-        if range.is_behind() {
-            self.behind.insert(id);
-        } else if !self.behind.is_empty() {
-            self.behind.remove(&id);
-        }
-        let deadline = range.deadline();
-        if deadline != place.deadline {
-            self.deadlines.remove(&(place.deadline, id));
-            self.deadlines.insert((deadline, id));
-            place.deadline = deadline;
-        }
-    }
-
-    /// The earliest deadline of all ranges.
-    pub(crate) fn deadline(&self) -> Option<Time> {
-        self.deadlines.first().map(|(deadline, _)| *deadline).into_iter().chain(self.group_commit.deadline()).min()
+        let first = self.summary.deadlines.first().map(|(deadline, _)| *deadline);
+        let write_back = Some(self.next_write_back).filter(|at| *at > now);
+        let apply = self.is_behind().then(|| now + BUSY_RETRY);
+        let deadlines = first.into_iter().chain(self.group_commit.deadline()).chain(write_back).chain(apply);
+        deadlines.min().map_or(Duration::MAX, |deadline| deadline.since(now))
     }
 
     /// The ranges whose deadline has passed.
     pub(crate) fn due(&self, now: Time) -> Vec<RangeId> {
-        self.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect()
+        self.summary.deadlines.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| *id).collect()
     }
 
-    /// The ranges with committed entries that wait because the engine is busy.
-    pub(crate) fn behind(&self) -> Vec<RangeId> {
-        self.behind.iter().copied().collect()
+    /// The next batch of the write buffer for the engine, if one is due.
+    pub(crate) fn poll_write_back(&self, now: Time) -> Option<WriteBack> {
+        if now < self.next_write_back { None } else { self.engine().poll_write_back() }
+    }
+
+    /// The batch for the engine is written, or has failed.
+    pub(crate) fn handle_written_back(&mut self, now: Time, result: Result<(), EngineError>) -> Result<(), NodeError> {
+        self.engine().handle_written_back();
+        if let Err(EngineError::Busy(_)) = result {
+            self.next_write_back = now + BUSY_RETRY;
+            return Ok(());
+        }
+        result?;
+        self.catch_up()
+    }
+
+    /// Applies committed entries that a busy engine refused before.
+    pub(crate) fn catch_up(&mut self) -> Result<(), NodeError> {
+        for id in Vec::from_iter(self.summary.behind.iter().copied()) {
+            self.get_mut(id).map_or(Ok(()), Range::apply)?;
+            self.all.entry(id).and_modify(|place| self.summary.update(id, place));
+        }
+        Ok(())
     }
 
     pub(crate) fn is_behind(&self) -> bool {
-        !self.behind.is_empty()
+        !self.summary.behind.is_empty()
     }
 
     /// Data in flight to the log and the engine, all ranges together.
     pub(crate) fn load(&self) -> Load {
-        self.load
+        self.summary.load
     }
 }

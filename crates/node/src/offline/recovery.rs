@@ -20,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dstore_raft::{Configuration, Restored};
+use dstore_raft::{Configuration, NodeId, Restored};
 use dstore_range::position;
 use dstore_storage::layout::{Stamp, local, system};
 use dstore_storage::log::HardState;
@@ -28,8 +28,8 @@ use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, Rang
 use dstore_wire::messages::{Descriptor, NodeRecord};
 use prost::Message as _;
 
-use super::state::{Content, NodeInfo, RangeState, node_records};
-use crate::founding::ranges_in;
+use super::state::{Content, NodeInfo, RangeState};
+use crate::metadata::{self, node_written_by, ranges_in};
 use crate::{Applied, NodeError};
 
 /// Bytes of entries per read from the log.
@@ -107,10 +107,7 @@ impl Recovery {
     ///
     /// This node has no data to continue with, or it cannot be read.
     pub fn plan(reader: &dyn Reader, log: &dyn Log, me: u64, founders: &[u64]) -> Result<Recovery, RecoveryError> {
-        let mut records = BTreeMap::new();
-        for record in node_records(reader)? {
-            records.insert(record.node, record);
-        }
+        let mut records = metadata::nodes(reader)?.into_iter().map(|record| (record.node, record)).collect();
         let mut ranges = ranges_in(reader)?;
         ranges.extend(log.ranges());
         let found = ranges.into_iter().map(|range| RangeRecovery::find(reader, log, range, founders, &mut records));
@@ -147,7 +144,7 @@ impl Recovery {
         for found in &self.ranges {
             let applied = found.replay(log, write)?;
             let RangeRecovery { range, term, last, .. } = *found;
-            let alone = Configuration::new([dstore_raft::NodeId(node)], []);
+            let alone = Configuration::new([NodeId(node)], []);
             let requests = local::request_span(range);
             ops.extend([
                 WriteOp::DeleteRange { start: requests.start.into(), end: requests.end.into() },
@@ -173,7 +170,7 @@ fn describe_anew(data: &dyn Reader, range: RangeId, node: u64) -> Result<Option<
     let Some(stored) = data.get(&key)? else { return Ok(None) };
     let Ok(known) = Descriptor::decode(stored) else { return Ok(Some(WriteOp::Delete { key })) };
     let anew = Descriptor { replicas: vec![node], generation: known.generation.saturating_add(1), ..known };
-    Ok(Some(WriteOp::Put { key, value: anew.encode_to_vec().into() }))
+    Ok(Some(metadata::put(key, &anew)))
 }
 
 impl RangeRecovery {
@@ -187,7 +184,7 @@ impl RangeRecovery {
     ) -> Result<RangeRecovery, RecoveryError> {
         let RangeState { mut applied, mut members } = RangeState::read(reader, range)?;
         if applied.position == Position::default() {
-            let founders = founders.iter().map(|node| dstore_raft::NodeId(*node));
+            let founders = founders.iter().map(|node| NodeId(*node));
             let first = Restored::bootstrap(Configuration::new(founders, []));
             applied.position = position(first.applied);
             members = Some(first.configuration).filter(|members| !members.is_empty());
@@ -199,7 +196,9 @@ impl RangeRecovery {
             match content {
                 Content::Blank | Content::Unreadable(_) => {}
                 Content::Configuration(changed) => members = changed,
-                Content::Effects(effects) => effects.ops.iter().for_each(|op| note_node(records, op)),
+                Content::Effects(effects) => {
+                    records.extend(effects.ops.iter().filter_map(node_written_by).map(|record| (record.node, record)));
+                }
             }
             Ok(())
         })?;
@@ -215,7 +214,7 @@ impl RangeRecovery {
             |members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
         let mut applied = Applied { position: self.applied, stamp: self.stamp };
         let put = |applied: &Applied| WriteOp::Put { key: Applied::key(range), value: applied.encode() };
-        // A founder may have no data yet: write the founding state.
+        // A founder may have no data yet: write the bootstrap state.
         write(&[members(&self.members_applied), put(&applied)])?;
         follow(log, range, self.applied.index, self.last.index, |position, content| {
             let mut ops = match content {
@@ -231,16 +230,6 @@ impl RangeRecovery {
             Ok(write(&ops)?)
         })?;
         Ok(applied)
-    }
-}
-
-/// Takes in a write to a node record.
-fn note_node(records: &mut BTreeMap<u64, NodeRecord>, op: &WriteOp) {
-    if let WriteOp::Put { key, value } = op
-        && let Some(node) = system::decode_node(key)
-        && let Ok(record) = NodeRecord::decode(value.clone())
-    {
-        records.insert(node, record);
     }
 }
 
@@ -270,7 +259,7 @@ fn follow(
 /// crashes, the data counts.
 fn end_of(log: &dyn Log, range: RangeId, applied: Position) -> Result<(Position, Term), RecoveryError> {
     let Some(status) = log.status(range) else {
-        // The founding state was never in a log.
+        // The bootstrap state was never in a log.
         if applied != position(Restored::bootstrap(Configuration::default()).applied) {
             return Err(NodeError::LogMissing { range, applied }.into());
         }
@@ -290,7 +279,7 @@ mod tests {
     use dstore_wire::kind_number;
 
     use super::*;
-    use crate::founding::FOUNDING_RANGES;
+    use crate::metadata::BOOTSTRAP_RANGES;
     use crate::{SYSTEM_RANGE, USER_RANGE};
 
     const ME: u64 = 2;
@@ -298,8 +287,8 @@ mod tests {
     /// The node's id in the new cluster.
     const NEW: u64 = 77;
 
-    fn ids(nodes: &[u64]) -> Vec<dstore_raft::NodeId> {
-        nodes.iter().map(|node| dstore_raft::NodeId(*node)).collect()
+    fn ids(nodes: &[u64]) -> Vec<NodeId> {
+        nodes.iter().map(|node| NodeId(*node)).collect()
     }
 
     fn three() -> Configuration {
@@ -332,9 +321,9 @@ mod tests {
     }
 
     /// Both ranges start at (1, 1) with the three founders, and have one entry in term 2.
-    fn founded() -> (MemoryEngine, MemoryLog) {
+    fn bootstrapped() -> (MemoryEngine, MemoryLog) {
         let (engine, log) = (MemoryEngine::new(), MemoryLog::new());
-        for range in FOUNDING_RANGES {
+        for range in BOOTSTRAP_RANGES {
             apply(&engine, range, Position::new(1, 1), &three());
             submit(&log, vec![LogOp::Reset { range, begin: Position::new(1, 1) }]);
             append(&log, range, 2, 2, EntryKind::Blank, Bytes::new());
@@ -344,7 +333,7 @@ mod tests {
 
     /// The same, plus everything that recovery removes: nodes, removed nodes, request records, a descriptor. Some of it is in the log only.
     fn lived() -> (MemoryEngine, MemoryLog) {
-        let (engine, log) = founded();
+        let (engine, log) = bootstrapped();
         let descriptor = Descriptor { range: 1, replicas: FOUNDERS.to_vec(), generation: 4, ..Descriptor::default() };
         let descriptor = put(system::descriptor_key(USER_RANGE), descriptor.encode_to_vec());
         engine.write(&[record(1, 0), record(2, 0), record(8, 77), descriptor, put("applied", "1")]).unwrap();
@@ -387,7 +376,7 @@ mod tests {
 
     /// Checks that the new node is the only member everywhere, the log starts after the data, and no record of the old cluster is left.
     fn assert_recovered(engine: &MemoryEngine, log: &MemoryLog, ends: [Position; 2]) {
-        for (range, end) in FOUNDING_RANGES.into_iter().zip(ends) {
+        for (range, end) in BOOTSTRAP_RANGES.into_iter().zip(ends) {
             let state = RangeState::read(engine, range).unwrap();
             assert_eq!((state.applied.position, state.members), (end, Some(Configuration::new(ids(&[NEW]), []))));
             let status = log.status(range).unwrap();
@@ -451,8 +440,8 @@ mod tests {
 
     #[test]
     fn a_change_of_members_that_was_under_way_counts() {
-        let (engine, log) = founded();
-        let joint = three().change(&[dstore_raft::Change::AddVoter(dstore_raft::NodeId(4))]).unwrap();
+        let (engine, log) = bootstrapped();
+        let joint = three().change(&[dstore_raft::Change::AddVoter(NodeId(4))]).unwrap();
         append(&log, USER_RANGE, 3, 2, EntryKind::Config, joint.encode());
         let recovery = plan(&engine, &log).unwrap();
         let nodes: Vec<u64> = recovery.nodes.iter().map(|info| info.node).collect();
@@ -461,7 +450,7 @@ mod tests {
 
     #[test]
     fn a_founder_that_never_flushed_goes_on_from_its_log() {
-        let (_, log) = founded();
+        let (_, log) = bootstrapped();
         let engine = MemoryEngine::new();
         carry_out(&engine, &log, usize::MAX, usize::MAX);
         assert_recovered(&engine, &log, [Position::new(2, 2); 2]);
@@ -472,8 +461,8 @@ mod tests {
 
     #[test]
     fn data_ahead_of_the_log_is_what_counts() {
-        let (engine, log) = founded();
-        FOUNDING_RANGES.iter().for_each(|range| apply(&engine, *range, Position::new(9, 4), &three()));
+        let (engine, log) = bootstrapped();
+        BOOTSTRAP_RANGES.iter().for_each(|range| apply(&engine, *range, Position::new(9, 4), &three()));
         assert_eq!(plan(&engine, &log).unwrap().ranges[0].last, Position::new(9, 4));
         carry_out(&engine, &log, usize::MAX, usize::MAX);
         assert_recovered(&engine, &log, [Position::new(9, 4); 2]);
@@ -490,7 +479,7 @@ mod tests {
         submit(&log, vec![LogOp::Reset { range: RangeId(0), begin: Position::new(20, 5) }]);
         let gap = plan(&engine, &log);
         assert!(matches!(gap, Err(RecoveryError::Node(NodeError::LogGap { .. }))), "{gap:?}");
-        let (engine, log) = founded();
+        let (engine, log) = bootstrapped();
         append(&log, USER_RANGE, 3, 2, EntryKind::Config, Bytes::from_static(b"garbage"));
         let damaged = plan(&engine, &log);
         assert!(matches!(damaged, Err(RecoveryError::Entry { .. })), "{damaged:?}");

@@ -3,14 +3,13 @@
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind, Restored};
 use dstore_range::{check_log_continues, position};
-use dstore_storage::layout::{Stamp, local, system};
-use dstore_storage::{Direction, Log, Position, RangeId, Reader, WriteOp};
+use dstore_storage::layout::{Stamp, local};
+use dstore_storage::{Log, Position, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
 use dstore_wire::messages::NodeRecord;
 use prost::Message as _;
 
-use crate::whereabouts::logged_records;
-use crate::{Applied, Entry, NodeError, SYSTEM_RANGE, ranges_in};
+use crate::{Applied, Entry, NodeError, SYSTEM_RANGE, metadata, ranges_in};
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,11 +70,7 @@ impl RangeState {
     ///
     /// The data cannot be read, or has a format that this version does not know.
     pub fn read(reader: &dyn Reader, range: RangeId) -> Result<RangeState, NodeError> {
-        let applied = Applied::decode(reader.get(&Applied::key(range))?.as_deref())?;
-        let members = reader.get(&local::members_key(range))?;
-        let members = members.map(|stored| Configuration::decode(&stored));
-        let members = members.transpose().map_err(|_| NodeError::Members { range })?;
-        Ok(RangeState { applied, members })
+        Ok(RangeState { applied: metadata::applied(reader, range)?, members: metadata::members(reader, range)? })
     }
 }
 
@@ -102,10 +97,10 @@ pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
 pub fn is_known_by_another_key(data: &dyn Reader, log: &dyn Log, node: u64, key: &[u8]) -> Result<bool, NodeError> {
     let system = RangeState::read(data, SYSTEM_RANGE)?;
     // A node that was killed before its first flush has the records only in its log.
-    let logged = logged_records(log, SYSTEM_RANGE, system.applied.position.index)?;
+    let logged = metadata::logged_nodes(log, system.applied.position.index)?;
     let has_peers = system.members.is_some_and(|members| members.members().len() > 1)
         || logged.iter().any(|record| record.node != node);
-    let mut records = node_records(data)?.into_iter().chain(logged);
+    let mut records = metadata::nodes(data)?.into_iter().chain(logged);
     Ok(has_peers && records.any(|record| record.node == node && !record.key.is_empty() && record.key != key))
 }
 
@@ -151,39 +146,16 @@ impl NodeInfo {
     ///
     /// The data cannot be read.
     pub fn all(reader: &dyn Reader) -> Result<Vec<NodeInfo>, NodeError> {
-        Ok(node_records(reader)?.into_iter().map(NodeInfo::from).collect())
+        Ok(metadata::nodes(reader)?.into_iter().map(NodeInfo::from).collect())
     }
 }
 
 impl From<NodeRecord> for NodeInfo {
     fn from(record: NodeRecord) -> NodeInfo {
-        let NodeRecord {
-            node,
-            incarnation,
-            peer_address,
-            client_address,
-            version,
-            removed_at_ms,
-            proof: _,
-            level: _,
-            key: _,
-            announced: _,
-            announced_tls: _,
-        } = record;
+        let NodeRecord { node, incarnation, peer_address, client_address, version, removed_at_ms, .. } = record;
         let removed_at_ms = (removed_at_ms != 0).then_some(removed_at_ms);
         NodeInfo { node, incarnation, peer_address, client_address, version, removed_at_ms }
     }
-}
-
-pub(super) fn node_records(reader: &dyn Reader) -> Result<Vec<NodeRecord>, NodeError> {
-    let span = system::nodes_span();
-    let mut cursor = reader.scan(&span.start..&span.end, Direction::Forward)?;
-    let mut records = Vec::new();
-    while let Some((_, value)) = cursor.entry() {
-        records.extend(NodeRecord::decode(value).ok());
-        cursor.advance()?;
-    }
-    Ok(records)
 }
 
 #[cfg(test)]

@@ -309,7 +309,7 @@ fn a_block_that_does_not_fit_behind_others_gets_the_next_entry() {
 }
 
 #[test]
-fn too_many_writes_in_flight_are_told_and_so_is_their_end() {
+fn too_many_writes_in_flight_are_reported_and_so_is_their_end() {
     let mut driver = Driver::new();
     let client = driver.connect();
     let value = Bytes::from(vec![b'x'; 600 << 10]);

@@ -567,19 +567,19 @@ fn large_replies_of_many_clients_are_spread_over_turns() {
 }
 
 #[test]
-fn of_a_stranger_one_request_waits_and_no_more() {
+fn only_one_request_of_an_unauthenticated_client_waits() {
     let mut driver = Driver::new();
     let known = driver.connect();
     assert_eq!(driver.settle(known, "CONFIG SET requirepass secret"), "+OK");
     assert_eq!(driver.settle(known, "CLIENT PAUSE 1000 ALL"), "+OK");
     driver.events.clear();
-    let stranger = driver.connect();
-    assert!(driver.node.is_authenticated(known) && !driver.node.is_authenticated(stranger));
-    driver.request(stranger, "AUTH secret");
+    let anonymous = driver.connect();
+    assert!(driver.node.is_authenticated(known) && !driver.node.is_authenticated(anonymous));
+    driver.request(anonymous, "AUTH secret");
     assert_eq!(driver.events, ["pause"]);
     driver.pass(1001);
-    assert_eq!((driver.replies(stranger).as_str(), driver.events.as_slice()), ("+OK", &["pause", "resume"][..]));
-    assert!(driver.node.is_authenticated(stranger));
+    assert_eq!((driver.replies(anonymous).as_str(), driver.events.as_slice()), ("+OK", &["pause", "resume"][..]));
+    assert!(driver.node.is_authenticated(anonymous));
 }
 
 #[test]

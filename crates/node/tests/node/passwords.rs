@@ -85,6 +85,6 @@ fn a_node_that_has_a_password_keeps_one() {
     driver.request_args(client, empty());
     let refusal = driver.replies(client);
     assert!(refusal.starts_with("-ERR CONFIG SET failed") && refusal.contains("let everybody in"), "{refusal}");
-    let stranger = driver.connect();
-    assert_eq!(driver.settle(stranger, "GET k"), "-NOAUTH Authentication required.");
+    let anonymous = driver.connect();
+    assert_eq!(driver.settle(anonymous, "GET k"), "-NOAUTH Authentication required.");
 }

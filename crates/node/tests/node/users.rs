@@ -92,7 +92,7 @@ fn requests_behind_a_transaction_that_changes_users_wait_for_it() {
 }
 
 #[test]
-fn mistakes_are_told_and_change_nothing() {
+fn mistakes_are_reported_and_change_nothing() {
     let (mut driver, chief, _) = with_ann("");
     for (line, reply) in [
         ("ACL SETUSER ann nope", "-ERR Error in ACL SETUSER modifier 'nope': Syntax error"),

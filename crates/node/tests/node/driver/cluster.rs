@@ -73,7 +73,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A node that founded a cluster by itself, and that others can join.
+    /// A node that bootstrapped a cluster by itself, and that others can join.
     pub(crate) fn of_one() -> Cluster {
         let now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
         let mut cluster = Cluster {
@@ -91,7 +91,7 @@ impl Cluster {
         cluster
     }
 
-    /// Three nodes that vote, of which the first has founded the cluster.
+    /// Three nodes that vote, of which the first has bootstrapped the cluster.
     pub(crate) fn of_three() -> Cluster {
         let mut cluster = Cluster::of_one();
         cluster.until("the node leads", |cluster| cluster.leader(USER_RANGE) == Some(1));
@@ -157,16 +157,16 @@ impl Cluster {
     }
 
     /// A node loses power, and starts again, perhaps elsewhere.
-    pub(crate) fn restart(&mut self, id: u64, address: &str, founded: bool) {
-        self.lose_power(id, address, founded, id);
+    pub(crate) fn restart(&mut self, id: u64, address: &str, is_founder: bool) {
+        self.lose_power(id, address, is_founder, id);
     }
 
     /// The same; how much of what was not flushed survives is as `seed` has it.
-    pub(crate) fn lose_power(&mut self, id: u64, address: &str, founded: bool, seed: u64) {
+    pub(crate) fn lose_power(&mut self, id: u64, address: &str, is_founder: bool, seed: u64) {
         let Machine { engine, log, incarnation, .. } = self.machines.remove(&id).unwrap();
         engine.lose_power(seed);
         log.lose_power(seed);
-        self.boot(id, address, founded, (engine, log), incarnation + 1);
+        self.boot(id, address, is_founder, (engine, log), incarnation + 1);
     }
 
     /// Who leads a range and takes commands.

@@ -1,0 +1,261 @@
+//! Requests from operators and from nodes that join. The caller repeats a request while its answer is *pending*.
+
+use bytes::Bytes;
+use dstore_range::{HandOverError, Range, SYSTEM_RANGE};
+use dstore_rpc::NodeId;
+use dstore_storage::layout::system;
+use dstore_storage::{Engine, LogIndex, RangeId, Reader};
+use dstore_wire::Now;
+use dstore_wire::messages::{
+    Administer, Administered, Check, HandOver, Invite, Join, MemberAddress, NodeRecord, Remove,
+};
+
+use super::Controller;
+use super::invitations::{self, Invitations};
+use super::membership::{Membership, Registry};
+use super::planner::{Planner, Target};
+use crate::host::Host;
+use crate::output::Outbox;
+use crate::ranges::Ranges;
+use crate::{NodeError, metadata};
+
+/// Why a request is not carried out.
+pub(super) enum Failure {
+    /// The reason, for the operator.
+    Refused(String),
+    /// This node does not serve the range.
+    NotServed(RangeId),
+    Fatal(NodeError),
+}
+
+impl<T: Into<NodeError>> From<T> for Failure {
+    fn from(error: T) -> Failure {
+        Failure::Fatal(error.into())
+    }
+}
+
+type Answer = Result<Administered, Failure>;
+
+pub(super) fn refuse<T>(why: impl Into<String>) -> Result<T, Failure> {
+    Err(Failure::Refused(why.into()))
+}
+
+fn done(text: impl Into<String>) -> Administered {
+    Administered { done: text.into(), ..Administered::default() }
+}
+
+fn pending(text: impl Into<String>) -> Administered {
+    Administered { pending: true, ..done(text) }
+}
+
+/// An error, with the address of the node to ask instead, if any.
+fn error(error: impl Into<String>, peer_address: &str) -> Administered {
+    Administered { error: error.into(), peer_address: peer_address.to_owned(), ..Administered::default() }
+}
+
+fn served<E: Engine>(range: RangeId, ranges: &mut Ranges<E>) -> Result<&mut Range<E>, Failure> {
+    ranges.served_mut(range).ok_or(Failure::NotServed(range))
+}
+
+impl Controller {
+    /// Handles a request from an operator, or from a node that joins.
+    pub(crate) fn administer(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        request: &Administer,
+        host: &dyn Host,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<Administered, NodeError> {
+        let answer = match request {
+            Administer { hand_over: Some(wanted), .. } => hand_over(now, wanted, self.registry(), ranges),
+            Administer { join: Some(wanted), .. } => {
+                join(now, from, wanted, self.level, &self.membership, host, ranges)
+            }
+            Administer { remove: Some(wanted), .. } => remove(now, wanted, &mut self.membership, ranges, out),
+            Administer { check: Some(wanted), .. } => check(now, wanted, ranges),
+            Administer { invite: Some(wanted), .. } => invite(now, wanted, &self.invitations, ranges),
+            _ => refuse("this version does not know what is asked"),
+        };
+        answer.or_else(|failure| match failure {
+            Failure::Refused(why) => Ok(error(why, "")),
+            Failure::NotServed(range) => Ok(redirect(range, self.registry(), ranges)),
+            Failure::Fatal(error) => Err(error),
+        })
+    }
+}
+
+/// Names the leader to ask instead.
+fn redirect(range: RangeId, registry: &Registry, ranges: &Ranges<impl Engine>) -> Administered {
+    match ranges.leader(range).filter(|leader| *leader != ranges.me()).map(|leader| registry.address(leader.0)) {
+        Some("") => pending("another node leads, and has not said where it is"),
+        Some(address) => error("another node leads", address),
+        None => pending("nobody leads at the moment"),
+    }
+}
+
+/// Hands over all ranges that this node leads.
+fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Ranges<impl Engine>) -> Answer {
+    let me = ranges.me().0;
+    let led = ranges.user_ranges().find(|replica| replica.leads());
+    let is_named = wanted.to != 0 || !wanted.names.is_empty();
+    let to = match is_named.then(|| registry.find(wanted.to, &wanted.names)) {
+        Some(Ok(to)) if led.is_some() && to == me => return refuse(format!("node {me:016x} leads already")),
+        Some(Err(why)) if led.is_some() => return refuse(why),
+        // The leader may know nodes that this node does not.
+        to => to.and_then(Result::ok).map(NodeId),
+    };
+    // If this node leads no user range, the error says which node does.
+    let first = led.or(ranges.user_ranges().next()).map(Range::id);
+    let Some(first) = first else { return refuse(HandOverError::NobodyElse.to_string()) };
+    match ranges.hand_over(now, first, to) {
+        Ok(to) => {
+            for range in ranges.led().into_iter().filter(|range| *range != first) {
+                let _ = ranges.hand_over(now, range, Some(NodeId(to)));
+            }
+            Ok(done(format!("node {me:016x} hands its leadership to node {to:016x}")))
+        }
+        Err(why @ HandOverError::NotLeader { leader: Some(id) }) => Ok(error(why.to_string(), registry.address(id))),
+        Err(why) => refuse(why.to_string()),
+    }
+}
+
+fn join(
+    now: Now,
+    from: NodeId,
+    wanted: &Join,
+    cluster_level: u32,
+    membership: &Membership,
+    host: &dyn Host,
+    ranges: &mut Ranges<impl Engine>,
+) -> Answer {
+    let Join { node, incarnation, peer_address, version, level, key, token } = wanted.clone();
+    let record = NodeRecord { node, incarnation, peer_address, version, level, key, ..NodeRecord::default() };
+    let (registry, applied) = (membership.registry(), applied_record(node, ranges)?);
+    let leader = served(SYSTEM_RANGE, ranges)?;
+    validate_join(&record, cluster_level, registry)?;
+    // A node without a token knows the cluster's secret.
+    if !token.is_empty() {
+        invitations::redeem(now, from, wanted, leader)?;
+    }
+    // Connections with another key have ended once the driver knows the node's own.
+    if applied.is_some() && (token.is_empty() || registry.knows_key(node)) {
+        return Ok(Administered {
+            members: addresses(registry),
+            // Only the joining node itself is told the pass.
+            pass: if from.0 == node { membership.pass() } else { Bytes::new() },
+            secrets: if token.is_empty() { Vec::new() } else { host.secrets() },
+            ..done(format!("node {node:016x} is a member"))
+        });
+    }
+    store_record(now, &record, leader)?;
+    tracing::info!(target: "audit", event = "node joined", what = format!("{node:016x} at {}", record.peer_address));
+    Ok(pending(format!("node {node:016x} joins")))
+}
+
+fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -> Result<(), Failure> {
+    let NodeRecord { node, peer_address, version, level, .. } = record;
+    let taken = registry.members().find(|known| known.peer_address == *peer_address && known.node != *node);
+    if *level < cluster_level {
+        refuse(format!("it runs version {version}, which does not know all that this cluster writes"))
+    } else if !record.is_sound() || peer_address.is_empty() {
+        refuse("a node that joins has an id and an address for its peers")
+    } else if registry.is_removed(*node) {
+        refuse(format!("node {node:016x} was removed from this cluster: it needs a new data directory"))
+    } else if registry.own().peer_address.is_empty() {
+        refuse("this node has no address for peers: start it with --peer-listen and --cluster-secret-file")
+    } else if let Some(NodeRecord { node: owner, .. }) = taken {
+        refuse(format!(
+            "{peer_address} is the address of node {owner:016x}: if that has lost its disk, remove it first (dstore cluster \
+             remove {owner:016x})"
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn remove(
+    now: Now,
+    wanted: &Remove,
+    membership: &mut Membership,
+    ranges: &mut Ranges<impl Engine>,
+    out: &mut Outbox,
+) -> Answer {
+    let status = &served(SYSTEM_RANGE, ranges)?.status();
+    let node = membership.registry().find(wanted.node, &wanted.names).map_err(Failure::Refused)?;
+    let (record, members) = (applied_record(node, ranges)?, addresses(membership.registry()));
+    if record.is_none() && !ranges.has_member(SYSTEM_RANGE, node) {
+        return refuse(format!("there is no node {node:016x} in this cluster"));
+    }
+    if record.as_ref().is_some_and(NodeRecord::is_removed) {
+        let progress = match membership.ranges_to_leave(node, ranges.ids(), ranges, out)? {
+            0 => done(format!("node {node:016x} is removed")),
+            left => pending(format!("node {node:016x} leaves, {left} of {} ranges to go", ranges.ids().len())),
+        };
+        return Ok(Administered { members, node, ..progress });
+    }
+    // Any learner that follows the log counts: it has time to catch up.
+    let target = &Target { voters_max: ranges.resources().limits.voters_max, ..Target::default() };
+    let planner = Planner { now: now.mono, status, target, caught_up_at: LogIndex(0) };
+    if let Some(why) = planner.objection_to_removing(NodeId(node)).filter(|_| !wanted.force) {
+        mark!(RemovalRefused);
+        return refuse(why);
+    }
+    let known = record.or_else(|| membership.registry().get(node).cloned()).unwrap_or_default();
+    let removed = NodeRecord { node, removed_at_ms: now.wall_ms().max(1), ..known };
+    store_record(now, &removed, served(SYSTEM_RANGE, ranges)?)?;
+    tracing::info!(target: "audit", event = "node removed", what = format!("{node:016x}"));
+    Ok(Administered { members, node, ..pending(format!("node {node:016x} leaves")) })
+}
+
+/// Writes an invitation down. Without a token, withdraws all that were not used.
+fn invite(now: Now, wanted: &Invite, invitations: &Invitations, ranges: &mut Ranges<impl Engine>) -> Answer {
+    let data = ranges.engine().clone();
+    let leader = served(SYSTEM_RANGE, ranges)?;
+    if wanted.token.is_empty() {
+        return Ok(done(format!("invitations withdrawn: {}", invitations.withdraw(now, leader))));
+    }
+    Ok(if invitations.invite(now, wanted, &data, leader)? { done("the node is invited") } else { pending("") })
+}
+
+/// Starts a comparison of a range's replicas, or returns the result of one.
+fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
+    let (range, ids) = (RangeId(wanted.range), ranges.ids());
+    if !ids.contains(&range) {
+        return refuse(format!("there is no range {range}"));
+    }
+    let leader = served(range, ranges)?;
+    if wanted.id == 0 {
+        let Some(check) = leader.begin_check(now) else { return Ok(pending("")) };
+        return Ok(Administered { check, ..pending(format!("range {range}: replicas sum up their data")) });
+    }
+    // Leadership may have moved in the meantime.
+    let Some(check) = leader.check_status().filter(|check| check.id == wanted.id) else { return Ok(pending("")) };
+    let text = check.describe(range);
+    let answer = match (check.finished, check.differing().is_empty()) {
+        (false, _) => pending(text),
+        (true, true) => done(text),
+        (true, false) => error(format!("REPLICAS DIFFER: {text}"), ""),
+    };
+    Ok(Administered { check: check.id, ranges: ids.iter().map(|range| range.0).collect(), ..answer })
+}
+
+fn addresses(registry: &Registry) -> Vec<MemberAddress> {
+    let address = |record: &NodeRecord| MemberAddress { node: record.node, peer_address: record.peer_address.clone() };
+    registry.members().map(address).collect()
+}
+
+fn applied_record(node: u64, ranges: &Ranges<impl Engine>) -> Result<Option<NodeRecord>, NodeError> {
+    Ok(metadata::decode(ranges.engine().get(&system::node_key(node))?))
+}
+
+/// Writes a node's record, unless the same write is already in progress.
+fn store_record(now: Now, record: &NodeRecord, leader: &mut Range<impl Engine>) -> Result<(), NodeError> {
+    let key = system::node_key(record.node);
+    let logged: Option<NodeRecord> = metadata::decode(leader.get(&key)?);
+    if logged.is_none_or(|logged| record.is_removed() && !logged.is_removed()) {
+        leader.put(now, metadata::put(key, record));
+    }
+    Ok(())
+}

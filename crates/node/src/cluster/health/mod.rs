@@ -1,0 +1,202 @@
+//! [`Health`]: watches disks and clocks, exchanges reports on them, and moves leadership away from bad ones.
+//!
+//! ```text
+//!  driver: set_space ─┐                         ┌─> hand leadership to a voter with a healthy disk
+//!  oldest log write ──┴─> Disks ─REPORT──> leader ─> refuse growth, if no member has a healthy disk
+//!                           └─> take no entries that grow, stand for no election
+//! ```
+//!
+//! Every node reports the state of its disk to the other members of its ranges, once a second and on every change. A
+//! leader whose disk stalls or is nearly full hands over to a voter that answers, has the log, and has a healthy disk.
+//! Until then Raft commits with the followers' disks, so one slow disk delays no write.
+
+mod clocks;
+mod disks;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_kv::Growth;
+use dstore_raft::{NodeId, PeerStatus, Time};
+use dstore_range::{Range, SYSTEM_RANGE};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::Now;
+use dstore_wire::messages::{REPORT, Report};
+
+use self::clocks::Clocks;
+pub(crate) use self::disks::Disks;
+pub use self::disks::{DiskStatus, Space};
+use super::membership::Registry;
+use crate::output::{Outbox, Output};
+use crate::ranges::Ranges;
+
+/// A large write may take so much longer for each MiB. A healthy disk is faster than that, and another leader would need as long.
+const TIME_PER_MEBIBYTE: Duration = Duration::from_millis(25);
+
+/// Interval between disk reports while nothing changes.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between checks of the disk.
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
+/// Minimum time between attempts to hand over a range because of the disk: a failed attempt costs an election timeout without service.
+const HAND_OVER_INTERVAL: Duration = Duration::from_secs(10);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    disks: Disks,
+    clocks: Clocks,
+    next_check: Time,
+    next_report: Time,
+    /// When the last handover of each range began.
+    handed_over_at: BTreeMap<RangeId, Time>,
+    /// The ranges that this node serves: since when, and which writes they refuse.
+    served: BTreeMap<RangeId, (Time, Option<Growth>)>,
+}
+
+impl Health {
+    pub(crate) fn disks(&self) -> &Disks {
+        &self.disks
+    }
+
+    pub(crate) fn disk_status(&self) -> DiskStatus {
+        let mut served = self.served.iter().filter(|(range, _)| **range != SYSTEM_RANGE);
+        self.disks.status(served.find_map(|(_, (_, refusal))| Some(refusal.as_ref()?.why.clone())))
+    }
+
+    pub(crate) fn set_space(
+        &mut self,
+        now: Now,
+        space: Space,
+        free_bytes: u64,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) {
+        if self.disks.set_space(now.mono, space, free_bytes) {
+            self.report_to_all(now, ranges, out);
+        }
+    }
+
+    /// Handles a member's report on its disk and clock.
+    pub(crate) fn handle_report(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        report: &Report,
+        ranges: &mut Ranges<impl Engine>,
+    ) -> Option<Output> {
+        if self.clocks.suggests_pause(now, from.0, report) {
+            ranges.iter_mut().for_each(Range::drop_lease);
+        }
+        let wants_report = self.clocks.handle_report(now, from.0, report);
+        self.disks.handle_report(now.mono, from, report);
+        self.update_verdicts(now, ranges);
+        // Answer at once: a node should know its clock offset before it is asked to vote.
+        wants_report.then(|| self.report_to(now, from))
+    }
+
+    /// Checks disk and clock, if that is due, and acts on their state.
+    pub(super) fn check(&mut self, now: Now, registry: &Registry, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
+        if now.mono < self.next_check {
+            return;
+        }
+        self.next_check = now.mono + CHECK_INTERVAL;
+        if self.disks.detect_stall(now.mono, overdue_write(now.mono, ranges)) || now.mono >= self.next_report {
+            self.report_to_all(now, ranges, out);
+        }
+        self.update_verdicts(now, ranges);
+        let stray_ms = ranges.iter().map(|replica| replica.verdict().stray_ms(now)).find(|ms| *ms != 0).unwrap_or(0);
+        self.clocks.log_deviation(stray_ms);
+        ranges.iter_mut().for_each(|replica| replica.hold_back(self.disks.is_stalled(), stray_ms != 0));
+        for range in ranges.served() {
+            self.maybe_hand_over(now, range, ranges);
+        }
+        self.update_refusals(now, registry, ranges);
+    }
+
+    /// Gives each range the verdict of its voters' clocks.
+    fn update_verdicts(&self, now: Now, ranges: &mut Ranges<impl Engine>) {
+        let me = ranges.me().0;
+        for replica in ranges.iter_mut() {
+            replica.set_verdict(self.clocks.verdict(now.mono, replica.members().voters(), me));
+        }
+    }
+
+    pub(super) fn report_to_all(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+        self.next_report = now.mono + REPORT_INTERVAL;
+        let others = ranges.nodes().into_iter().map(NodeId).filter(|node| *node != ranges.me());
+        out.extend(others.map(|node| self.report_to(now, node)));
+    }
+
+    /// The report on this node's disk and clock for one node.
+    pub(super) fn report_to(&self, now: Now, to: NodeId) -> Output {
+        let mut report =
+            Report { space: self.disks.space() as u32, stalled: self.disks.is_stalled(), ..Report::default() };
+        self.clocks.fill_report(now, to.0, &mut report);
+        Output::Send { to, method: REPORT.number, body: REPORT.encode(&report) }
+    }
+
+    /// Hands over a range if this node's disk or clock is bad and another voter's are good.
+    fn maybe_hand_over(&mut self, now: Now, range: RangeId, ranges: &mut Ranges<impl Engine>) {
+        let Some(replica) = ranges.get(range) else { return };
+        let stalled = self.disks.is_stalled();
+        let for_disk = stalled || self.disks.space() > Space::Ample;
+        let tried = self.handed_over_at.get(&range).is_some_and(|at| now.mono.since(*at) < HAND_OVER_INTERVAL);
+        if tried || !(for_disk || replica.verdict().stray_ms(now) != 0) {
+            return;
+        }
+        let eligible = |peer: &PeerStatus| {
+            let answers = now.mono.since(peer.heard_at) <= ranges.resources().limits.lease;
+            // If the clock is the only reason, the successor's clock must be right.
+            answers && (for_disk || self.clocks.agrees(now, peer.id.0, replica.verdict()))
+        };
+        let Some(to) = self.disks.successor(now.mono, &replica.status(), eligible) else { return };
+        let Ok(to) = ranges.hand_over(now, range, Some(to)) else { return };
+        let why = if for_disk {
+            mark!(GivenAwayForDisk);
+            if stalled { "this node's disk does not respond" } else { "this node's disk is nearly full" }
+        } else {
+            mark!(GivenAwayForClock);
+            "this node's clock differs from the others'"
+        };
+        tracing::warn!("range {range}: transferring leadership to node {to:016x}, because {why}");
+        self.handed_over_at.insert(range, now.mono);
+    }
+
+    /// Sets which writes are refused in the ranges that are served here.
+    pub(super) fn update_refusals(&mut self, now: Now, registry: &Registry, ranges: &mut Ranges<impl Engine>) {
+        for range in ranges.ids() {
+            let before = self.served.remove(&range);
+            let growth = match ranges.get(range).filter(|replica| replica.serving().is_some()) {
+                Some(replica) => {
+                    let (since, before) = before.unwrap_or((now.mono, None));
+                    let name = |node| registry.name_for_clients(node);
+                    let refusal = self.disks.refusal(now.mono, &replica.status(), since, name);
+                    self.served.insert(range, (since, refusal.clone()));
+                    match (&before, &refusal) {
+                        _ if before == refusal => continue,
+                        (None, Some(new)) => {
+                            tracing::warn!("range {range}: writes that add data are refused: {}", new.why)
+                        }
+                        (Some(_), None) => tracing::info!("range {range}: writes that add data are accepted again"),
+                        _ => {}
+                    }
+                    refusal
+                }
+                None if before.is_some() => None,
+                None => continue,
+            };
+            if let Some(replica) = ranges.get_mut(range) {
+                replica.set_growth(growth);
+            }
+        }
+    }
+}
+
+/// The start of the oldest write to the log, if it has taken too long.
+fn overdue_write(now: Time, ranges: &Ranges<impl Engine>) -> Option<Time> {
+    // A small write may share its sync with a large one, also of another range.
+    let mebibytes = ranges.iter().map(|replica| replica.largest_write_bytes() >> 20).max().unwrap_or(0);
+    let allowed =
+        ranges.resources().limits.disk_stall + TIME_PER_MEBIBYTE * u32::try_from(mebibytes).unwrap_or(u32::MAX);
+    ranges.iter().filter_map(Range::oldest_write).min().filter(|since| now.since(*since) > allowed)
+}

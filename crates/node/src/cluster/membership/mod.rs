@@ -1,0 +1,288 @@
+//! [`Membership`]: which nodes belong to the cluster, where they are, and which of them have left.
+//!
+//! The system range has a record of each node. A node *announces* its record to that range's leader until its own copy has it. So no
+//! answer is needed, and a lost announcement costs a second. Nodes also *greet* each other, which works without a leader: the answer
+//! has all records, and the ranges that a removed node has left.
+
+mod admission;
+mod registry;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dstore_range::SYSTEM_RANGE;
+use dstore_rpc::{Identity, NodeId, Status};
+use dstore_storage::layout::{local, system};
+use dstore_storage::{Engine, RangeId, Reader};
+use dstore_wire::messages::{ANNOUNCE, GREET, Greeted, NodeRecord};
+use dstore_wire::{Now, planted};
+use prost::Message as _;
+
+use self::admission::Pass;
+pub(crate) use self::admission::admits;
+pub(crate) use self::registry::Registry;
+pub use self::registry::{Announced, Member};
+use super::SILENT_AFTER;
+use crate::output::{Caller, Outbox, Output};
+use crate::ranges::Ranges;
+use crate::{NodeError, metadata};
+
+/// See the [module](self).
+#[derive(Default)]
+pub(crate) struct Membership {
+    registry: Registry,
+    pass: Pass,
+    /// This node was removed. It disconnects its clients while it can still answer them: later it no longer knows the leaders.
+    is_leaving: bool,
+    /// The ranges that this node has left, as its peers report.
+    left: BTreeSet<RangeId>,
+    /// This node has left all ranges. Until then it must keep running: its vote may be needed to commit its own removal.
+    has_left_all: bool,
+    is_removal_reported: bool,
+    /// Removed nodes, with the ranges that they have left.
+    departed: BTreeSet<(u64, RangeId)>,
+    /// GREET calls in flight, and the node each is about: this one, or a removed one.
+    greetings: BTreeMap<u64, u64>,
+    last_call: u64,
+    last_greeted: NodeId,
+}
+
+impl Membership {
+    /// The membership at a start. See [`NodeParts`](crate::NodeParts) for the arguments.
+    pub(crate) fn open(
+        own: NodeRecord,
+        founders: &[Member],
+        contacts: &[Member],
+        pass: Bytes,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<Membership, NodeError> {
+        let (engine, log) = (ranges.engine(), &*ranges.resources().log);
+        let pass = Pass::open(engine, pass, !contacts.is_empty())?;
+        let mut records = metadata::nodes(engine)?;
+        records.extend(metadata::logged_nodes(log, metadata::applied(engine, SYSTEM_RANGE)?.position.index)?);
+        let mut registry = Registry::new(own, &records, &[founders, contacts].concat());
+        out.extend(records.iter().filter_map(|record| pin_key(&mut registry, record)));
+        Ok(Membership { registry, pass, ..Membership::default() })
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
+    /// This node's record, to set its addresses. Changes are announced within a second.
+    pub(crate) fn own_record_mut(&mut self) -> &mut NodeRecord {
+        self.registry.own_mut()
+    }
+
+    pub(super) fn pass(&self) -> Bytes {
+        self.pass.0.clone()
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.is_leaving
+    }
+
+    /// True once: when this node has left all ranges, and must stop.
+    pub(crate) fn poll_removed(&mut self) -> bool {
+        self.has_left_all && !std::mem::replace(&mut self.is_removal_reported, true)
+    }
+
+    /// Reads the nodes and the pass from this node's copy of the system range.
+    pub(super) fn refresh(&mut self, ranges: &Ranges<impl Engine>, out: &mut Outbox) -> Result<(), NodeError> {
+        for record in metadata::nodes(ranges.engine())? {
+            self.registry.update(&record);
+            out.extend(pin_key(&mut self.registry, &record).filter(|_| !planted!(ranges, TrustAnyKey)));
+        }
+        if let Some(pass) = ranges.engine().get(&system::pass_key())? {
+            self.pass = Pass(pass);
+        }
+        Ok(())
+    }
+
+    /// Tells the driver which peers were added, moved or removed, and notices this node's own removal.
+    pub(super) fn sync_peers(&mut self, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+        if self.registry.is_removed(ranges.me().0) && !std::mem::replace(&mut self.is_leaving, true) {
+            tracing::warn!("this node is being removed from its cluster and accepts no more clients");
+        }
+        self.has_left_all |= ranges.known().all(|range| self.left.contains(range));
+        self.has_left_all |= planted!(ranges, LeaveAtOnce) && self.is_leaving;
+        let mut needed = ranges.nodes();
+        if ranges.iter().any(|replica| !replica.members().is_member(ranges.me())) {
+            // This copy predates this node's membership, so it does not tell which nodes the range needs.
+            needed.extend(self.registry.all().map(|record| record.node));
+        }
+        let changes = self.registry.peer_changes(&needed).into_iter();
+        out.extend(changes.map(|(node, address)| Output::Peer { node: NodeId(node), address }));
+    }
+
+    /// Announces this node's record, unless the system range has it.
+    pub(super) fn announce(
+        &self,
+        now: Now,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
+        let own = self.registry.own();
+        let body = Bytes::from(own.encode_to_vec());
+        if own.client_address.is_empty() || ranges.engine().get(&system::node_key(own.node))?.as_ref() == Some(&body) {
+            return Ok(());
+        }
+        match ranges.leader(SYSTEM_RANGE) {
+            Some(leader) if leader == ranges.me() => self.record_node(now, own, ranges)?,
+            Some(to) => out.push_back(Output::Send { to, method: ANNOUNCE.number, body }),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Writes a member's record, if this node leads the system range. A record from an earlier start never replaces a later one, and a
+    /// member's key never changes.
+    pub(crate) fn record_node(
+        &self,
+        now: Now,
+        record: &NodeRecord,
+        ranges: &mut Ranges<impl Engine>,
+    ) -> Result<(), NodeError> {
+        // Unapplied entries count: after a crash the data may predate the change that added the node, which may need its vote.
+        let in_a_range = ranges.iter().any(|replica| replica.members().is_member(NodeId(record.node)));
+        let Some(replica) = ranges.served_mut(SYSTEM_RANGE) else { return Ok(()) };
+        let key = system::node_key(record.node);
+        let known: Option<NodeRecord> = metadata::decode(replica.get(&key)?);
+        let mut record = record.clone();
+        if let Some(known) = known.as_ref().filter(|known| !known.key.is_empty()) {
+            record.key.clone_from(&known.key);
+        }
+        let is_newer =
+            |known: NodeRecord| known != record && known.incarnation <= record.incarnation && !known.is_removed();
+        if known.map_or(in_a_range && !self.registry.is_removed(record.node), is_newer) {
+            replica.put(now, metadata::put(key, &record));
+        }
+        Ok(())
+    }
+
+    /// Whether a removed node has left a range for good: the range has recorded the removal, so no leader adds the node
+    /// again, and its members do not include the node. Both are applied, hence committed. So this stays true, and any
+    /// copy of the range may report it, however old.
+    fn is_removal_applied(&self, node: u64, range: RangeId, ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
+        let planted = planted!(ranges, LetGoUnwritten) && self.registry.is_removed(node);
+        if !planted && ranges.engine().get(&local::removed_key(range, node))?.is_none() {
+            return Ok(false);
+        }
+        match metadata::members(ranges.engine(), range)? {
+            Some(members) => Ok(!members.is_member(NodeId(node))),
+            None if planted => Ok(true),
+            None => Err(NodeError::Members { range }),
+        }
+    }
+
+    /// How many of the ranges `among` a removed node has yet to leave for good. This asks their leaders; a later call sees the answers.
+    pub(super) fn ranges_to_leave(
+        &mut self,
+        node: u64,
+        among: impl IntoIterator<Item = RangeId>,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<usize, NodeError> {
+        let mut count = 0;
+        for range in among {
+            let is_known =
+                self.departed.contains(&(node, range)) || (node == ranges.me().0 && self.left.contains(&range));
+            if is_known || self.is_removal_applied(node, range, ranges)? {
+                self.departed.insert((node, range));
+                continue;
+            }
+            count += 1;
+            if let Some(record) = self.registry.get(node).filter(|record| record.is_removed()).cloned() {
+                // This node may have left the range itself and no longer know its leader.
+                let asked = ranges.leader(range).map_or_else(|| self.registry.peers(), |leader| vec![leader]);
+                let asked = asked.into_iter().filter(|peer| *peer != ranges.me());
+                out.extend(asked.map(|peer| self.greet_about(peer, record.clone(), ranges)));
+            }
+        }
+        Ok(count)
+    }
+
+    /// The call that gives a peer this node's record and asks for the others.
+    pub(super) fn greet(&mut self, peer: NodeId, ranges: &Ranges<impl Engine>) -> Output {
+        self.greet_about(peer, self.registry.own().clone(), ranges)
+    }
+
+    fn greet_about(&mut self, to: NodeId, record: NodeRecord, ranges: &Ranges<impl Engine>) -> Output {
+        self.last_call += 1;
+        self.greetings.insert(self.last_call, record.node);
+        let body = GREET.encode(&NodeRecord { proof: self.pass.proof(ranges.me(), to), ..record });
+        let (token, timeout) = (Caller::Membership(self.last_call).token(), ranges.resources().limits.request_timeout);
+        Output::Call { to, token, method: GREET.number, body, timeout }
+    }
+
+    /// Greets peers that may help. A node without a leader may have been removed, or its peers may not know its
+    /// address. A removed node asks all peers whether every range has let it go.
+    pub(super) fn probe_peers(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+        let peers = self.registry.peers();
+        if self.is_leaving {
+            return out.extend(peers.into_iter().map(|peer| self.greet(peer, ranges)));
+        }
+        // A member that does not answer its leader may not know the leader's address.
+        let served = ranges.iter().filter(|replica| replica.serving().is_some());
+        let followers = served.flat_map(|replica| replica.status().peers);
+        let silent = followers.filter(|peer| now.mono.since(peer.heard_at) > SILENT_AFTER).map(|peer| peer.id);
+        out.extend(BTreeSet::from_iter(silent).into_iter().map(|peer| self.greet(peer, ranges)));
+        let next = peers.iter().find(|peer| **peer > self.last_greeted).or(peers.first());
+        if let Some(&peer) = next.filter(|_| ranges.leader(SYSTEM_RANGE).is_none()) {
+            self.last_greeted = peer;
+            out.push_back(self.greet(peer, ranges));
+        }
+    }
+
+    /// Handles a peer's greeting: its own record, or a question about a removed node. A peer that is unknown here may have joined
+    /// while this node was away and may even lead it. If its proof is valid, its messages are accepted and it learns this node's
+    /// address. Records from other nodes are ignored. The result also says whether the peer's messages are accepted.
+    pub(crate) fn handle_greeting(
+        &mut self,
+        now: Now,
+        from: Identity,
+        mut record: NodeRecord,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<(Greeted, bool), NodeError> {
+        let proof = std::mem::take(&mut record.proof);
+        let is_admitted = record.is_own(from)
+            && (admission::is_known(from.node, &self.registry, ranges)
+                || self.pass.verify(from.node, ranges.me(), &proof)
+                || planted!(ranges, BelieveGreetings));
+        if is_admitted {
+            self.registry.update(&record);
+            self.record_node(now, &record, ranges)?;
+            self.sync_peers(ranges, out);
+        }
+        let mut left = Vec::new();
+        for range in ranges.ids() {
+            left.extend(self.is_removal_applied(record.node, range, ranges)?.then_some(range.0));
+        }
+        Ok((Greeted { left, nodes: self.registry.all().cloned().collect() }, is_admitted))
+    }
+
+    /// Takes in the answer to a greeting: the peer's node records, and the ranges that the node in question has left.
+    pub(crate) fn handle_reply(
+        &mut self,
+        call: u64,
+        result: Result<Bytes, Status>,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) {
+        let (Some(about), Ok(greeted)) = (self.greetings.remove(&call), GREET.decode_reply(result)) else { return };
+        greeted.nodes.iter().filter(|record| record.is_sound()).for_each(|record| self.registry.update(record));
+        let left = greeted.left.into_iter().map(RangeId);
+        if about == ranges.me().0 {
+            self.left.extend(left);
+        } else {
+            self.departed.extend(left.map(|range| (about, range)));
+        }
+        self.sync_peers(ranges, out);
+    }
+}
+
+fn pin_key(registry: &mut Registry, record: &NodeRecord) -> Option<Output> {
+    registry.pin_key(record).map(|key| Output::Key { node: NodeId(record.node), key })
+}

@@ -1,0 +1,146 @@
+//! [`Placement`]: moves the members of the ranges that are served here towards the node records, one step of the [`Planner`] at a time.
+//!
+//! A removed node runs until it has left every range *for good*. A range's leader may have an old copy of the system range in which the
+//! node is still a member, and would add it again. So each range records removed nodes itself, and no later leader adds them again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::{NodeId, Time};
+use dstore_range::{Range, SYSTEM_RANGE};
+use dstore_storage::layout::local;
+use dstore_storage::{Engine, LogIndex, Position, RangeId, WriteOp};
+use dstore_wire::messages::NodeRecord;
+use dstore_wire::{Now, planted};
+
+use super::membership::Membership;
+use super::planner::{Planner, Step, Target};
+use crate::output::Outbox;
+use crate::ranges::Ranges;
+use crate::{NodeError, metadata};
+
+/// Interval at which the members of ranges led here are compared with their target.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// The same interval while they differ.
+const ROUND_INTERVAL_BUSY: Duration = Duration::from_millis(100);
+
+/// How long ranges remember the executed requests of a removed node: far longer than the longest request timeout.
+const REMEMBERED_MS: u64 = 3_600_000;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Placement {
+    next_round: Time,
+    /// The commit index of each range in the last round.
+    commits: BTreeMap<RangeId, LogIndex>,
+}
+
+impl Placement {
+    /// Begins a round, if one is due and this node serves a range. Returns the node records.
+    pub(super) fn begin_round(
+        &mut self,
+        now: Now,
+        ranges: &mut Ranges<impl Engine>,
+    ) -> Result<Option<Vec<NodeRecord>>, NodeError> {
+        if now.mono < self.next_round {
+            return Ok(None);
+        }
+        self.next_round = now.mono + ROUND_INTERVAL;
+        let served = ranges.served();
+        if served.is_empty() {
+            return Ok(None);
+        }
+        if ranges.get(SYSTEM_RANGE).is_some_and(|replica| replica.applied().position != Position::default()) {
+            return Ok(Some(metadata::nodes(ranges.engine())?));
+        }
+        // A node that joined gets the system range later, unless it is removed first. Without it, a leader cannot add or remove any
+        // node, itself included.
+        mark!(LeadsUninformed);
+        self.next_round = now.mono + ROUND_INTERVAL_BUSY;
+        for range in served {
+            let Ok(to) = ranges.hand_over(now, range, None) else { continue };
+            tracing::info!(
+                "range {range}: transferring leadership to node {to:016x}, which has the current list of nodes"
+            );
+        }
+        Ok(None)
+    }
+
+    /// Takes the next step for one range.
+    pub(super) fn step(
+        &mut self,
+        now: Now,
+        range: RangeId,
+        records: &[NodeRecord],
+        membership: &mut Membership,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
+        let mut target = Target {
+            nodes: records.iter().map(|record| NodeId(record.node)).collect(),
+            removed: record_removals(now, range, records, ranges)?,
+            kept: Vec::new(),
+            voters_max: ranges.resources().limits.voters_max,
+        };
+        let removed = records.iter().filter(|record| record.is_removed());
+        // Nodes leave the system range last: the leader of a range must be able to read the node records.
+        for record in removed.clone().filter(|record| range == SYSTEM_RANGE && ranges.has_member(range, record.node)) {
+            if membership.ranges_to_leave(record.node, ranges.user_ranges().map(Range::id), ranges, out)? > 0 {
+                target.kept.push(NodeId(record.node));
+            }
+        }
+        let Some(replica) = ranges.get_mut(range) else { return Ok(()) };
+        let status = &replica.status();
+        let caught_up_at = self.commits.insert(range, status.commit).unwrap_or_default();
+        let step = Planner { now: now.mono, status, target: &target, caught_up_at }.next_step();
+        if step != Step::Nothing || !target.kept.is_empty() {
+            self.next_round = now.mono + ROUND_INTERVAL_BUSY;
+        }
+        match step {
+            Step::Nothing | Step::Wait => {}
+            Step::HandOver(to) => {
+                if let Ok(to) = ranges.hand_over(now, range, Some(to)) {
+                    tracing::info!(
+                        "range {range}: this node is being removed and transfers leadership to node {to:016x}"
+                    );
+                }
+            }
+            Step::Change(changes) => match replica.change_members(&changes) {
+                Ok(()) => {
+                    tracing::debug!("range {range}: members are to change: {changes:016x?}");
+                    membership.sync_peers(ranges, out);
+                }
+                Err(refused) => tracing::debug!("range {range}: members do not change yet: {refused}"),
+            },
+        }
+        // The requests of these nodes have timed out everywhere.
+        for record in removed.filter(|record| now.wall_ms() > record.removed_at_ms.saturating_add(REMEMBERED_MS)) {
+            ranges.get_mut(range).map_or(Ok(()), |replica| replica.forget_node(now, record.node))?;
+        }
+        Ok(())
+    }
+}
+
+/// All removed nodes, by the node records or by the range's own records. Those that the range lacks are recorded now.
+fn record_removals(
+    now: Now,
+    range: RangeId,
+    records: &[NodeRecord],
+    ranges: &mut Ranges<impl Engine>,
+) -> Result<BTreeSet<u64>, NodeError> {
+    let span = local::removed_span(range);
+    let recorded = metadata::scan(ranges.engine(), span, usize::MAX, |key, _| local::decode_removed(key))?;
+    let mut removed = BTreeSet::from_iter(recorded);
+    let planted = planted!(ranges, LetGoUnwritten);
+    let Some(replica) = ranges.get_mut(range) else { return Ok(removed) };
+    for record in records {
+        let key = local::removed_key(range, record.node);
+        if record.is_removed() && removed.insert(record.node) && !planted && replica.get(&key)?.is_none() {
+            replica.put(now, WriteOp::Put { key, value: Bytes::new() });
+        } else if !record.is_removed() && removed.contains(&record.node) {
+            mark!(RemovalKnownToRangeAlone);
+        }
+    }
+    Ok(removed)
+}

@@ -1,0 +1,200 @@
+//! [`Planner`]: decides whom a range adds, promotes or removes next. It reads only its own fields, and changes nothing.
+//!
+//! ```text
+//!  (no member) ──has a record──> learner ──has caught up, room among the voters──> voter ──marked as removed──> (no member)
+//! ```
+//!
+//! A leader that is being removed transfers its leadership first. If a learner can replace a leaving voter, both change
+//! in one joint configuration change, so the number of voters never drops.
+//!
+//! A range removes a voter only while a majority of the remaining voters answers.
+
+use std::collections::BTreeSet;
+
+use dstore_raft::{Change, NodeId, PeerStatus, ProgressState, Status, Time};
+use dstore_storage::LogIndex;
+
+use super::SILENT_AFTER;
+
+/// The next step towards a range's target members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// The members are as they should be, or no step is possible now.
+    Nothing,
+    /// A change is in progress.
+    Wait,
+    /// Transfer leadership to another voter, which continues.
+    HandOver(NodeId),
+    /// Change the members.
+    Change(Vec<Change>),
+}
+
+/// Where a range's members should be.
+#[derive(Debug, Default)]
+pub(super) struct Target {
+    /// The nodes with a record in the system range.
+    pub(super) nodes: Vec<NodeId>,
+    /// Nodes that were removed, by those records or by the range's own.
+    pub(super) removed: BTreeSet<u64>,
+    /// Removed nodes that must stay for now.
+    pub(super) kept: Vec<NodeId>,
+    pub(super) voters_max: usize,
+}
+
+/// What a range's leader knows at one moment.
+pub(super) struct Planner<'a> {
+    pub(super) now: Time,
+    pub(super) status: &'a Status,
+    pub(super) target: &'a Target,
+    /// A learner has caught up when it has the log up to here.
+    pub(super) caught_up_at: LogIndex,
+}
+
+impl Planner<'_> {
+    pub(super) fn next_step(&self) -> Step {
+        let configuration = &self.status.configuration;
+        if configuration.is_joint() {
+            return Step::Wait;
+        }
+        let members = configuration.members();
+        let mut ready = self.ready_learners();
+        let leaving = members.iter().copied().filter(|node| self.must_leave(*node));
+        let mut others = leaving.filter(|node| *node != self.status.id);
+        if let Some(step) = others.find_map(|node| self.removal(node)) {
+            return step;
+        }
+        if self.must_leave(self.status.id) {
+            match (self.successor(), ready.next()) {
+                (Some(to), _) => return Step::HandOver(to),
+                // This node is the only voter: another must be added first.
+                (None, Some(learner)) => return Step::Change(vec![Change::AddVoter(learner)]),
+                // No learner yet either: the code below adds one.
+                (None, None) => {}
+            }
+        }
+        let missing = self.target.nodes.iter().filter(|node| !self.is_removed(**node) && !members.contains(node));
+        let new: Vec<Change> = missing.copied().map(Change::AddLearner).collect();
+        if !new.is_empty() {
+            return Step::Change(new);
+        }
+        let room = self.target.voters_max.saturating_sub(configuration.voters().len());
+        let promoted: Vec<Change> = ready.take(room).map(Change::AddVoter).collect();
+        if promoted.is_empty() { Step::Nothing } else { Step::Change(promoted) }
+    }
+
+    /// Why an operator should not remove a node, if the range would be left without a majority.
+    pub(super) fn objection_to_removing(&self, node: NodeId) -> Option<String> {
+        let configuration = &self.status.configuration;
+        if configuration.voters().iter().all(|voter| *voter == node) {
+            let has_copy = configuration.learners().iter().any(|id| *id != node && self.answers(*id));
+            return (!has_copy).then(|| format!("node {:016x} is the only one with the data", node.0));
+        }
+        let (alive, voting) = self.votes_without(node);
+        let needed = voting / 2 + 1;
+        (alive < needed).then(|| {
+            format!(
+                "without node {:016x} only {alive} of {voting} voters answer, and {needed} are needed: bring others back \
+                 first, or say --force",
+                node.0
+            )
+        })
+    }
+
+    /// Removes a node, if a majority of the remaining voters answers. Otherwise the range could commit nothing any more.
+    fn removal(&self, node: NodeId) -> Option<Step> {
+        let (alive, voting) = self.votes_without(node);
+        if self.status.configuration.is_voter(node) && 2 * alive <= voting {
+            mark!(RemovalPutOff);
+            return None;
+        }
+        let promotion = self.replacement(node).map(Change::AddVoter);
+        Some(Step::Change(std::iter::once(Change::Remove(node)).chain(promotion).collect()))
+    }
+
+    /// The learner that gets a node's vote, in the step that removes the node.
+    fn replacement(&self, node: NodeId) -> Option<NodeId> {
+        let voters = self.status.configuration.voters();
+        self.ready_learners().next().filter(|_| voters.contains(&node) && voters.len() <= self.target.voters_max)
+    }
+
+    /// How many voters answer after a node's removal, and how many there are.
+    fn votes_without(&self, node: NodeId) -> (usize, usize) {
+        let others = self.status.configuration.voters().iter().copied().filter(|voter| *voter != node);
+        let voters = others.chain(self.replacement(node));
+        (voters.clone().filter(|voter| self.answers(*voter)).count(), voters.count())
+    }
+
+    /// Learners that can be promoted: they answer and have caught up.
+    fn ready_learners(&self) -> impl Iterator<Item = NodeId> {
+        let learners = self.candidates().filter(|peer| self.status.configuration.learners().contains(&peer.id));
+        let ready = learners.filter(|peer| peer.state == ProgressState::Replicate && peer.matched >= self.caught_up_at);
+        ready.map(|peer| peer.id)
+    }
+
+    /// The best voter to take over from this node.
+    fn successor(&self) -> Option<NodeId> {
+        self.candidates().filter(|peer| peer.is_voter).max_by_key(|peer| peer.matched).map(|peer| peer.id)
+    }
+
+    /// The peers that stay and answer.
+    fn candidates(&self) -> impl Iterator<Item = &PeerStatus> {
+        self.status.peers.iter().filter(|peer| !self.is_removed(peer.id) && self.answers(peer.id))
+    }
+
+    fn is_removed(&self, node: NodeId) -> bool {
+        self.target.removed.contains(&node.0)
+    }
+
+    /// Whether a node must be removed now.
+    fn must_leave(&self, node: NodeId) -> bool {
+        self.is_removed(node) && !self.target.kept.contains(&node)
+    }
+
+    fn answers(&self, node: NodeId) -> bool {
+        let mut peers = self.status.peers.iter().filter(|peer| peer.id == node);
+        node == self.status.id || peers.any(|peer| self.now.since(peer.heard_at) < SILENT_AFTER)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Change::{AddLearner, AddVoter, Remove};
+
+    use super::*;
+    use crate::cluster::testing::{NOW, leader_of};
+
+    /// Asks the planner in a cluster of the nodes 1 to 4, with three voters at most.
+    fn plan<T>(status: &Status, removed: &[u64], ask: impl Fn(Planner<'_>) -> T) -> T {
+        let (nodes, removed) = ((1..=4).map(NodeId).collect(), removed.iter().copied().collect());
+        let target = &Target { nodes, removed, kept: Vec::new(), voters_max: 3 };
+        ask(Planner { now: NOW, status, target, caught_up_at: status.commit })
+    }
+
+    fn step(status: &Status, removed: &[u64]) -> Step {
+        plan(status, removed, |planner| planner.next_step())
+    }
+
+    #[test]
+    fn a_new_node_learns_and_votes_when_it_has_caught_up_and_there_is_room() {
+        assert_eq!(step(&leader_of(&[1, 2], &[], &[]), &[4]), Step::Change(vec![AddLearner(NodeId(3))]));
+        let mut status = leader_of(&[1, 2], &[3, 4], &[]);
+        assert_eq!(step(&status, &[]), Step::Change(vec![AddVoter(NodeId(3))]));
+        status.commit = status.commit.next();
+        assert_eq!(step(&status, &[]), Step::Nothing);
+    }
+
+    #[test]
+    fn a_voter_is_removed_only_if_a_majority_remains_with_its_replacement() {
+        let objects = |status| plan(status, &[], |planner| planner.objection_to_removing(NodeId(3)).is_some());
+        let (enough, too_few) = (leader_of(&[1, 2, 3], &[4], &[2]), leader_of(&[1, 2, 3], &[4], &[2, 4]));
+        assert_eq!(step(&enough, &[3]), Step::Change(vec![Remove(NodeId(3)), AddVoter(NodeId(4))]));
+        assert_eq!(step(&too_few, &[3]), Step::Nothing);
+        assert!(!objects(&enough) && objects(&too_few));
+    }
+
+    #[test]
+    fn a_removed_leader_hands_over_and_a_sole_voter_promotes_a_learner_first() {
+        assert_eq!(step(&leader_of(&[1, 2, 3], &[4], &[3]), &[1]), Step::HandOver(NodeId(2)));
+        assert_eq!(step(&leader_of(&[1], &[2], &[]), &[1]), Step::Change(vec![AddVoter(NodeId(2))]));
+    }
+}

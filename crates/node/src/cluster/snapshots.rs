@@ -1,0 +1,224 @@
+//! Snapshots: a follower that needs entries the log no longer has gets the data instead.
+//!
+//! ```text
+//!  leader                                                    follower
+//!  Ready::snapshots_wanted                                   offer_snapshot ──> Install, taken in beside the data
+//!  freeze, read what is applied in it                        handle_snapshot ──> Raft::step
+//!  Raft::snapshot_produced ──> Output::SendSnapshot ═chunks═>  └─ accepted: Output::Install, log writes held back
+//!  handle_snapshot_sent                                      handle_installed ──> replica as the data has it, writes go on
+//! ```
+//!
+//! What must hold:
+//!
+//! 1. A snapshot's position is read from the same frozen state as its data.
+//! 2. From the moment consensus accepts a snapshot until its data is installed, nothing is applied to or logged for the
+//!    range. The log restarts after the data is in place, never before: a crash in between leaves data ahead of the
+//!    log, which is a normal start.
+//! 3. A node sends one snapshot at a time, and a range receives one at a time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
+use dstore_range::{Applied, entry_id, spans_of};
+use dstore_rpc::{Code, Execution, Status};
+use dstore_storage::layout::local;
+use dstore_storage::snapshot::{Export, Install, Spans};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::messages::SnapshotOpening;
+use dstore_wire::{RaftBody, planted};
+use prost::Message as _;
+
+use super::health::{Disks, Space};
+use crate::output::Output;
+use crate::ranges::Ranges;
+use crate::{NodeError, metadata};
+
+/// Delay before a failed snapshot is sent again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Interval between snapshots for a node with low space.
+const SNAPSHOT_INTERVAL_LOW: Duration = Duration::from_secs(10);
+
+/// The queue of outgoing snapshots.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotQueue {
+    /// Followers that wait for a snapshot, in order.
+    waiting: VecDeque<(RangeId, NodeId)>,
+    /// The range and the receiver of the snapshot that is being sent. Its id is `last_id`.
+    sending: Option<(RangeId, NodeId)>,
+    /// Its data, until the driver takes it.
+    export: Option<Export>,
+    last_id: u64,
+    /// Earliest time of the next attempt.
+    not_before: Time,
+    /// When followers with low space were last sent a snapshot.
+    tried_at: BTreeMap<(RangeId, NodeId), Time>,
+}
+
+impl SnapshotQueue {
+    /// A follower needs entries that the log no longer has.
+    pub(super) fn push(&mut self, range: RangeId, to: NodeId) {
+        if !self.waiting.contains(&(range, to)) {
+            self.waiting.push_back((range, to));
+        }
+    }
+
+    pub(crate) fn sending(&self) -> Option<(RangeId, NodeId)> {
+        self.sending
+    }
+
+    /// Begins the next snapshot in the queue, unless one is being sent.
+    pub(super) fn advance(
+        &mut self,
+        now: Time,
+        disks: &Disks,
+        ranges: &mut Ranges<impl Engine>,
+    ) -> Result<(), NodeError> {
+        while now >= self.not_before
+            && self.sending.is_none()
+            && let Some((range, to)) = self.waiting.pop_front()
+        {
+            if self.may_try(now, (range, to), disks.peer_space(now, to)) {
+                self.produce(range, to, ranges)?;
+            } else if let Some(replica) = ranges.get_mut(range) {
+                // The follower would refuse it now; it asks again later.
+                replica.snapshot_sent(to, false);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether to send a node a snapshot now. With low space it is tried now and then: after deletes it may be small, and
+    /// nothing else removes that node's old data.
+    fn may_try(&mut self, now: Time, follower: (RangeId, NodeId), space: Space) -> bool {
+        self.tried_at.retain(|_, at| now.since(*at) < SNAPSHOT_INTERVAL_LOW);
+        let tries_anyway = space == Space::Low && !self.tried_at.contains_key(&follower);
+        if tries_anyway {
+            self.tried_at.insert(follower, now);
+        }
+        space == Space::Ample || tries_anyway
+    }
+
+    fn produce(&mut self, range: RangeId, to: NodeId, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+        // Applied entries are committed, so a leader that does not serve yet may send them too. A follower ignores a
+        // snapshot from a node that no longer leads.
+        if planted!(ranges, DropSnapshotWish) && ranges.served_mut(range).is_none() {
+            return Ok(());
+        }
+        self.last_id += 1;
+        let export = Export::begin(ranges.engine(), self.last_id, spans(range, planted!(ranges, RequestsStayBehind)));
+        let mut applied = metadata::applied(export.reader(), range)?;
+        if planted!(ranges, SnapshotAtFlushed) {
+            applied = Applied::decode(ranges.engine().get_persisted(&Applied::key(range))?.as_deref())?;
+        }
+        let configuration = metadata::members(export.reader(), range)?.ok_or(NodeError::Members { range })?;
+        let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
+        if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
+            tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
+            (self.sending, self.export) = (Some((range, to)), Some(export));
+        }
+        Ok(())
+    }
+
+    /// Consensus has produced the message that opens the snapshot's stream.
+    pub(super) fn handle_ready(&mut self, range: RangeId, to: NodeId, raft: Bytes) -> Option<Output> {
+        let export = self.export.take_if(|_| self.sending == Some((range, to)))?;
+        let body = SnapshotOpening { raft, id: self.last_id }.encode_to_vec().into();
+        Some(Output::SendSnapshot { to, transfer: self.last_id, body, export })
+    }
+
+    /// The receiver has stored the whole snapshot, or the transfer failed.
+    pub(super) fn handle_sent(
+        &mut self,
+        now: Time,
+        id: u64,
+        result: Result<(), String>,
+        ranges: &mut Ranges<impl Engine>,
+    ) {
+        let Some((range, to)) = self.sending.take_if(|_| id == self.last_id) else { return };
+        let Some(replica) = ranges.get_mut(range) else { return };
+        replica.snapshot_sent(to, result.is_ok());
+        if let Err(why) = result {
+            tracing::warn!("range {range}: node {:016x} did not get the snapshot: {why}", to.0);
+            self.not_before = now + RETRY_AFTER;
+        } else {
+            tracing::info!("range {range}: node {:016x} has the snapshot", to.0);
+        }
+    }
+}
+
+/// The opening of a snapshot that a peer sends.
+pub(crate) struct IncomingSnapshot {
+    id: u64,
+    range: RangeId,
+    meta: SnapshotMeta,
+    message: Message,
+}
+
+impl IncomingSnapshot {
+    pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
+        let SnapshotOpening { raft, id } = SnapshotOpening::decode(body.clone()).ok()?;
+        let raft = RaftBody::decode(raft).ok()?;
+        let (range, message) = (RangeId(raft.range), raft.message(from, to)?);
+        let Body::Snapshot(meta) = &message.body else { return None };
+        Some(IncomingSnapshot { id, range, meta: SnapshotMeta::clone(meta), message })
+    }
+
+    /// Prepares to store the chunks, or refuses them.
+    pub(crate) fn accept(self, space: Space, ranges: &mut Ranges<impl Engine>) -> Result<(RangeId, Install), Status> {
+        let refuse = |code, message: String| Status::new(code, Execution::NotExecuted, message);
+        let (range, spans) = (self.range, spans(self.range, planted!(ranges, RequestsStayBehind)));
+        let Some(replica) = ranges.get_mut(range) else {
+            return Err(refuse(Code::InvalidRequest, format!("there is no range {range} here")));
+        };
+        if replica.is_being_replaced() {
+            mark!(SnapshotRefusedBusy);
+            return Err(refuse(Code::Overloaded, format!("range {range} is being replaced by a snapshot already")));
+        }
+        // With low space, a second copy of the data may still fit. The engine ends a snapshot that does not.
+        if space == Space::Critical {
+            mark!(SnapshotRefusedFull);
+            return Err(refuse(Code::Overloaded, "the disk of this node is nearly full".to_owned()));
+        }
+        let install = replica.offer_snapshot(self.id, spans);
+        Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
+    }
+
+    /// Gives the complete snapshot to its range.
+    pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
+        if let Some(replica) = ranges.get_mut(self.range) {
+            replica.handle_snapshot(now, &self.meta, self.message, install);
+        }
+    }
+}
+
+/// The spans in a range's snapshot. Only a planted bug omits the request records.
+fn spans(range: RangeId, omits_requests: bool) -> Spans {
+    if omits_requests {
+        let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));
+        let spans = spans_of(range);
+        let [before, behind] = requests;
+        let around = spans.iter().flat_map(|span| {
+            let halves = [span.start.clone()..before.clone(), behind.clone()..span.end.clone()];
+            if span.contains(&before) { halves.to_vec() } else { vec![span.clone()] }
+        });
+        return Spans::new(around.collect()).expect("they ascend");
+    }
+    spans_of(range)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::testing::NOW;
+
+    #[test]
+    fn a_follower_with_low_space_is_tried_now_and_then_and_a_full_one_never() {
+        let mut queue = SnapshotQueue::default();
+        let mut may_try = |now, space| queue.may_try(now, (RangeId(1), NodeId(2)), space);
+        assert!(!may_try(NOW, Space::Critical) && may_try(NOW, Space::Low));
+        assert!(!may_try(NOW + RETRY_AFTER, Space::Low) && may_try(NOW + RETRY_AFTER, Space::Ample));
+        assert!(may_try(NOW + SNAPSHOT_INTERVAL_LOW, Space::Low));
+    }
+}

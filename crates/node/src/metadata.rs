@@ -1,0 +1,152 @@
+//! Reads the cluster's records about itself from data and log, for a running node and for offline tools.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_raft::{Configuration, EntryKind};
+use dstore_range::{Applied, Entry, NodeError, SYSTEM_RANGE};
+use dstore_storage::layout::{local, system, tag};
+use dstore_storage::{Direction, EngineError, Log, LogIndex, RangeId, Reader, WriteOp};
+use dstore_wire::kind_of;
+use dstore_wire::messages::{Descriptor, NodeRecord};
+use prost::Message;
+
+/// Bytes of entries per read.
+const READ_BYTES: usize = 1 << 20;
+
+/// The range that holds all user keys in a new cluster.
+pub const USER_RANGE: RangeId = RangeId(1);
+
+/// The ranges that every founder starts with.
+pub(crate) const BOOTSTRAP_RANGES: [RangeId; 2] = [SYSTEM_RANGE, USER_RANGE];
+
+/// The ranges of a node: those with data in its engine, and those that every cluster starts with.
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn ranges_in(data: &dyn Reader) -> Result<BTreeSet<RangeId>, EngineError> {
+    let mut ranges = BTreeSet::from(BOOTSTRAP_RANGES);
+    let mut next = vec![tag::RANGE_LOCAL];
+    let end = [tag::RANGE_LOCAL + 1];
+    loop {
+        let cursor = data.scan(&next..&end, Direction::Forward)?;
+        let Some(range) = cursor.entry().and_then(|(key, _)| local::range_of(key)) else { return Ok(ranges) };
+        ranges.insert(range);
+        next = local::span(range).end;
+    }
+}
+
+/// Decodes up to `records_max` records of a span. Skips those that `decode` does not know, such as a newer version's.
+pub(crate) fn scan<T>(
+    data: &dyn Reader,
+    span: Range<impl AsRef<[u8]>>,
+    records_max: usize,
+    mut decode: impl FnMut(&[u8], &[u8]) -> Option<T>,
+) -> Result<Vec<T>, EngineError> {
+    let mut cursor = data.scan(span.start.as_ref()..span.end.as_ref(), Direction::Forward)?;
+    let mut found = Vec::new();
+    for _ in 0..records_max {
+        let Some((key, value)) = cursor.entry() else { break };
+        found.extend(decode(key, value));
+        cursor.advance()?;
+    }
+    Ok(found)
+}
+
+/// Decodes a record, if there is one and this version can.
+pub(crate) fn decode<M: Message + Default>(stored: Option<Bytes>) -> Option<M> {
+    M::decode(stored?).ok()
+}
+
+/// The operation that stores a record.
+pub(crate) fn put(key: Bytes, record: &impl Message) -> WriteOp {
+    WriteOp::Put { key, value: record.encode_to_vec().into() }
+}
+
+/// How far a range is applied.
+pub(crate) fn applied(data: &dyn Reader, range: RangeId) -> Result<Applied, NodeError> {
+    Applied::decode(data.get(&Applied::key(range))?.as_deref())
+}
+
+/// The members of a range at its applied position; none before anything was applied.
+pub(crate) fn members(data: &dyn Reader, range: RangeId) -> Result<Option<Configuration>, NodeError> {
+    let stored = data.get(&local::members_key(range))?;
+    stored.map(|stored| Configuration::decode(&stored).map_err(|_| NodeError::Members { range })).transpose()
+}
+
+/// The user ranges by their first keys.
+pub(crate) fn range_starts(data: &dyn Reader) -> Result<BTreeMap<Bytes, RangeId>, EngineError> {
+    let descriptors = scan(data, system::descriptors_span(), usize::MAX, |_, value| Descriptor::decode(value).ok())?;
+    Ok(descriptors.into_iter().map(|descriptor| (descriptor.start, RangeId(descriptor.range))).collect())
+}
+
+/// The records of all nodes, including removed ones.
+pub(crate) fn nodes(data: &dyn Reader) -> Result<Vec<NodeRecord>, EngineError> {
+    scan(data, system::nodes_span(), usize::MAX, |_, value| NodeRecord::decode(value).ok())
+}
+
+/// The node records in the entries of the system range after `applied`, oldest first, without removed nodes.
+///
+/// After a crash the data may predate a node's move to another address. The new address is in a log entry, which counts only
+/// once a leader reports it as committed; but finding or becoming the leader may need that very node. So these addresses are
+/// used to connect, and for nothing else. That is safe even if the entry is lost: the node reported the address itself.
+pub(crate) fn logged_nodes(log: &dyn Log, applied: LogIndex) -> Result<Vec<NodeRecord>, NodeError> {
+    let mut records = Vec::new();
+    let Some(status) = log.status(SYSTEM_RANGE) else { return Ok(records) };
+    let mut next = applied.next().max(status.begin.index.next());
+    while next <= status.last.index {
+        let entries = log.entries(SYSTEM_RANGE, next, status.last.index.next(), READ_BYTES).map_err(NodeError::Log)?;
+        let Some(last) = entries.last() else { break };
+        next = last.index.next();
+        let normal = entries.iter().filter(|entry| kind_of(entry.kind.into()) == Some(EntryKind::Normal));
+        // Skips entries that this version cannot decode: applying them will report the error.
+        let ops = normal.filter_map(|entry| Entry::decode(&entry.payload).ok()).flat_map(|entry| entry.ops);
+        records.extend(ops.filter_map(|op| node_written_by(&op)).filter(|record| !record.is_removed()));
+    }
+    Ok(records)
+}
+
+/// The node record that an operation writes, if any.
+pub(crate) fn node_written_by(op: &WriteOp) -> Option<NodeRecord> {
+    let WriteOp::Put { key, value } = op else { return None };
+    system::decode_node(key).and_then(|_| NodeRecord::decode(value.clone()).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::layout::Stamp;
+    use dstore_storage::{self as storage, LogOp, MemoryLog, Term};
+    use dstore_wire::kind_number;
+
+    use super::*;
+
+    fn entry(index: u64, kind: EntryKind, ops: Vec<WriteOp>) -> storage::Entry {
+        let stamp = Stamp::from_u64(index);
+        let payload = if ops.is_empty() { Bytes::new() } else { Entry { stamp, last_stamp: stamp, ops }.encode() };
+        storage::Entry { index: LogIndex(index), term: Term(1), kind: kind_number(kind), payload }
+    }
+
+    fn put(node: u64, address: &str, removed_at_ms: u64) -> WriteOp {
+        let record = NodeRecord { node, peer_address: address.to_owned(), removed_at_ms, ..NodeRecord::default() };
+        WriteOp::Put { key: system::node_key(node), value: record.encode_to_vec().into() }
+    }
+
+    #[test]
+    fn an_address_counts_before_it_is_applied_and_a_removal_does_not() {
+        let log = MemoryLog::new();
+        assert!(logged_nodes(&log, LogIndex::default()).unwrap().is_empty());
+        let other = WriteOp::Put { key: "other".into(), value: "x".into() };
+        let entries = vec![
+            entry(1, EntryKind::Normal, vec![put(1, "applied:1", 0)]),
+            entry(2, EntryKind::Blank, Vec::new()),
+            entry(3, EntryKind::Normal, vec![other, put(2, "b:1", 0), put(3, "c:1", 7)]),
+            entry(4, EntryKind::Normal, vec![put(2, "moved:1", 0)]),
+        ];
+        log.submit(vec![LogOp::Append { range: SYSTEM_RANGE, entries }], Box::new(|result| result.unwrap())).unwrap();
+        let records = logged_nodes(&log, LogIndex(1)).unwrap();
+        let places: Vec<_> = records.iter().map(|record| (record.node, record.peer_address.as_str())).collect();
+        assert_eq!(places, [(2, "b:1"), (2, "moved:1")]);
+    }
+}

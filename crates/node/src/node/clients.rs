@@ -1,0 +1,115 @@
+//! Events from clients' connections, and when the driver should stop reading them.
+
+use bytes::Bytes;
+use dstore_gateway::ClientAddress;
+use dstore_resp::Reply;
+use dstore_storage::Engine;
+use dstore_wire::{Now, ReplyBudget, SessionId};
+
+use super::Node;
+use crate::NodeError;
+
+impl<E: Engine> Node<E> {
+    /// A client connected.
+    pub fn connect(&mut self, now: Now, address: ClientAddress) -> SessionId {
+        let session = self.gateway.connect(now, address);
+        self.drain_gateway(now);
+        session
+    }
+
+    /// A client disconnected. Its requests in flight are still executed.
+    pub fn disconnect(&mut self, session: SessionId) {
+        self.gateway.disconnect(session);
+        self.backups.end(session);
+        self.drain_gateway(self.now);
+    }
+
+    /// Handles a request of a session. Replies come from [`Node::poll_output`] in request order: now, or after [`Node::end_turn`].
+    pub fn handle_request(&mut self, now: Now, id: SessionId, args: Vec<Bytes>) -> Result<(), NodeError> {
+        self.gateway.handle_request(at!(self, now), id, args);
+        self.drain_gateway(now);
+        self.process.take_failure()
+    }
+
+    /// Answers input that is not a valid request, after the replies still owed, then closes the session.
+    pub fn refuse(&mut self, id: SessionId, reply: Reply) {
+        self.gateway.refuse(id, reply);
+        self.drain_gateway(self.now);
+    }
+
+    /// Closes every session after its last reply and takes no further requests: this node is about to stop.
+    pub fn hang_up_all(&mut self) {
+        self.gateway.hang_up_all();
+        self.drain_gateway(self.now);
+    }
+
+    /// Closes the session after its last reply and takes no further requests from it.
+    pub fn hang_up(&mut self, id: SessionId) {
+        self.gateway.hang_up(id);
+        self.drain_gateway(self.now);
+    }
+
+    /// The client has closed its sending side, behind requests that are not read yet.
+    pub fn announce_end_of_input(&mut self, id: SessionId) {
+        self.gateway.announce_end_of_input(id);
+        self.drain_gateway(self.now);
+    }
+
+    /// The client has closed its sending side, and all its requests were read.
+    pub fn end_of_input(&mut self, id: SessionId) {
+        self.gateway.end_of_input(id);
+        self.drain_gateway(self.now);
+    }
+
+    /// The client reads too slowly: its requests wait until [`Node::go_on`].
+    pub fn stall(&mut self, id: SessionId) {
+        self.gateway.stall(id);
+    }
+
+    /// The client has caught up with its replies.
+    pub fn go_on(&mut self, id: SessionId) {
+        self.gateway.go_on(id);
+    }
+
+    /// Whether the client may send commands: it has authenticated, or no password is required.
+    pub fn is_authenticated(&self, id: SessionId) -> bool {
+        self.gateway.is_authenticated(id)
+    }
+
+    /// Whether the gateway reads nothing more from a client for now: too many of its requests wait.
+    pub fn is_paused(&self, id: SessionId) -> bool {
+        self.gateway.is_paused(id)
+    }
+
+    /// Approximate memory held for a client: waiting and queued requests, unsent replies, watched keys.
+    pub fn client_bytes(&self, id: SessionId) -> usize {
+        self.gateway.client_bytes(id)
+    }
+
+    /// Whether the client asked to be evicted last when clients use too much memory.
+    pub fn goes_last(&self, id: SessionId) -> bool {
+        self.gateway.goes_last(id)
+    }
+
+    /// Whether the driver, which has read so many requests in this turn, should end the turn.
+    pub fn is_turn_full(&self, requests: usize) -> bool {
+        self.ranges.is_turn_full(requests, self.gateway.ready_len())
+    }
+
+    /// Whether so many bytes are in flight that no further requests should be read for now.
+    pub fn is_congested(&self) -> bool {
+        let load = self.ranges.load();
+        let most = load.inflight_bytes.max(load.led_unwritten_bytes).max(self.gateway.waiting_bytes());
+        most > self.ranges.resources().limits.inflight_bytes_max
+    }
+
+    /// The memory of replies.
+    pub fn replies(&self) -> &ReplyBudget {
+        &self.ranges.resources().replies
+    }
+
+    /// Whether committed entries wait because the engine is busy.
+    pub fn is_behind(&self) -> bool {
+        self.ranges.is_behind()
+    }
+}

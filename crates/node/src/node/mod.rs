@@ -1,0 +1,347 @@
+//! [`Node`]: its parts, and a turn of the loop. The other files take the events from clients, peers, storage and operators.
+
+/// The time and the rest of the node, for a call of the gateway. A method would borrow the gateway too.
+macro_rules! at {
+    ($node:ident, $now:expr) => {
+        dstore_gateway::At {
+            now: $now,
+            node: &crate::node::NodeView { ranges: &$node.ranges, cluster: &$node.cluster, process: &$node.process },
+        }
+    };
+}
+
+mod clients;
+mod operator;
+mod peers;
+mod storage;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_cache::{Cached, WriteBufferLimits};
+use dstore_gateway::{BackupStep, Facts, Gateway, GatewayParts, Notice, Route};
+use dstore_raft::Time;
+use dstore_range::{Event, LEVEL, SYSTEM_RANGE};
+use dstore_rpc::{Identity, PublicKey};
+use dstore_storage::{Engine, Log, RangeId};
+use dstore_wire::messages::NodeRecord;
+use dstore_wire::{Done, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
+
+use crate::NodeError;
+use crate::answers::Answers;
+use crate::backups::{Backups, Progress};
+use crate::cluster::Controller;
+use crate::cluster::membership::{Member, Membership};
+use crate::host::{Host, Process};
+use crate::metadata::USER_RANGE;
+use crate::output::{Caller, Outbox, Output};
+use crate::ranges::{Ranges, Resources};
+use crate::status::view::NodeView;
+
+/// Interval of the parts' periodic work.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Everything a node is created from.
+pub struct NodeParts<E> {
+    /// The storage engine.
+    pub engine: E,
+    /// The log of all ranges, for reading. Writes leave the node as [`Output::Write`].
+    pub log: Arc<dyn Log>,
+    /// The ids of the cluster, the node and this start.
+    pub identity: Identity,
+    /// The public key of this node.
+    pub key: PublicKey,
+    /// The founding members of the cluster, including this node; empty for a node that joined later.
+    pub founders: Vec<Member>,
+    /// For a node that joined: the members at that time. Later members come from the cluster's own records.
+    pub contacts: Vec<Member>,
+    /// The address that peers reach this node at; empty for a single-node cluster that no node can join.
+    pub peer_address: String,
+    /// At its first start as a member: the pass that the node was given when it joined
+    /// ([`Administered::pass`](crate::Administered::pass)). Otherwise at least 16 new random bytes; a cluster without a
+    /// pass takes these as its pass.
+    pub pass: Bytes,
+    /// Limits.
+    pub limits: NodeLimits,
+    /// Facts about the node for INFO and similar commands.
+    pub facts: Facts,
+    /// The process that the node runs in.
+    pub host: Box<dyn Host>,
+    /// Random seed; must differ at every start.
+    pub seed: u64,
+    /// Another random number, which keys the hash of the cache. Clients must not learn it, and cursors of scans reveal `seed`.
+    pub cache_seed: u64,
+}
+
+/// The core of a node. See the [crate](crate).
+///
+/// # Errors
+///
+/// A [`NodeError`] from any method means that the engine or the log has failed: the node must stop.
+pub struct Node<E> {
+    gateway: Gateway,
+    ranges: Ranges<E>,
+    cluster: Controller,
+    backups: Backups,
+    answers: Answers,
+    process: Process,
+    outputs: Outbox,
+    /// Events from ranges. They are handled after every range has ended its turn.
+    events: Vec<(RangeId, Event)>,
+    /// Time of the last turn or timeout.
+    now: Now,
+    next_tick: Time,
+}
+
+impl<E: Engine> Node<E> {
+    /// Creates a node from the state of engine and log. Later log entries are applied once they are known to be committed.
+    ///
+    /// # Errors
+    ///
+    /// The engine or the log cannot be read, or they do not match.
+    pub fn new(parts: NodeParts<E>, now: Now) -> Result<Self, NodeError> {
+        let NodeParts { engine, log, identity, founders, contacts, limits, facts, seed, .. } = parts;
+        let buffer_limits = WriteBufferLimits {
+            records: limits.write_buffer_records_max,
+            bytes: limits.write_buffer_bytes_max,
+            written_bytes: limits.write_buffer_written_bytes_max,
+        };
+        let engine = Cached::new(engine, limits.cache_bytes_max, buffer_limits, parts.cache_seed);
+        engine.keep_warm(limits.warm_up_records);
+        let replies = ReplyBudget::new(&limits);
+        let resources = Resources { identity, engine, log, limits: limits.clone(), replies: replies.clone(), seed };
+        let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
+        let ranges = Ranges::open(now, resources, &voters)?;
+        let own = NodeRecord {
+            node: identity.node.0,
+            incarnation: identity.incarnation.0,
+            peer_address: parts.peer_address,
+            client_address: facts.client_address.clone(),
+            version: facts.version.to_owned(),
+            level: LEVEL,
+            key: Bytes::copy_from_slice(&parts.key.0),
+            ..NodeRecord::default()
+        };
+        let mut outputs = Outbox::new();
+        let membership = Membership::open(own, &founders, &contacts, parts.pass, &ranges, &mut outputs)?;
+        let spans = [(Bytes::new(), USER_RANGE)].into();
+        Ok(Node {
+            cluster: Controller::open(membership, voters.first().copied(), &ranges, &mut outputs)?,
+            answers: Answers::new(identity, &limits, replies.clone()),
+            gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
+            ranges,
+            backups: Backups::default(),
+            process: Process::new(parts.host, now),
+            outputs,
+            events: Vec::new(),
+            now,
+            next_tick: now.mono,
+        })
+    }
+
+    /// Ends a turn of the loop: runs or forwards the new commands, proposes their effects as one entry, applies and answers commits.
+    pub fn end_turn(&mut self, now: Now) -> Result<(), NodeError> {
+        self.now = now;
+        self.gateway.begin_turn(at!(self, now));
+        self.drain_gateway(now);
+        for range in self.ranges.begin_turn() {
+            if let Some(replica) = self.ranges.get_mut(range) {
+                replica.begin_turn(now)?;
+            }
+            self.drain_range(now, range);
+        }
+        loop {
+            dstore_range::preload_for(self.ranges.engine(), self.gateway.single_commands());
+            while let Some((range, request)) = self.gateway.poll_request(now) {
+                self.submit(now, range, request)?;
+            }
+            for range in self.ranges.end_turn(now)? {
+                self.drain_range(now, range);
+                self.update_route(now, range);
+            }
+            let has_more = self.gateway.end_turn(at!(self, now));
+            self.drain_gateway(now);
+            for (range, event) in std::mem::take(&mut self.events) {
+                self.cluster.handle_event(now, range, event, &mut self.ranges, &mut self.outputs)?;
+            }
+            if !has_more && !self.ranges.is_any_touched() {
+                break;
+            }
+        }
+        if let Some(batch) = self.ranges.poll_write_back(now.mono) {
+            self.outputs.push_back(Output::WriteBack(batch));
+        }
+        if let Some(starts) = self.cluster.end_turn(&mut self.ranges, &mut self.outputs)? {
+            self.gateway.set_ranges(starts);
+        }
+        if self.cluster.membership.is_leaving() {
+            self.gateway.send_away();
+            self.drain_gateway(now);
+        }
+        if self.cluster.membership.poll_removed() {
+            mark!(ToldOfOwnRemoval);
+            self.outputs.push_back(Output::Removed);
+        }
+        self.process.take_failure()
+    }
+
+    /// Passes a request to a range of this node.
+    fn submit(&mut self, now: Now, range: RangeId, request: Request) -> Result<(), NodeError> {
+        match self.ranges.get_mut(range) {
+            Some(replica) => replica.handle_request(now, request)?,
+            None => self.deliver_outcome(now, request.reply_to, request.batch.first, Err(Refused::NotLeader)),
+        }
+        self.drain_range(now, range);
+        Ok(())
+    }
+
+    /// Carries out a range's outputs and passes its outcomes to the gateways.
+    fn drain_range(&mut self, now: Now, range: RangeId) {
+        use dstore_range::Output as FromRange;
+        while let Some(output) = self.ranges.poll_output(range) {
+            let output = match output {
+                FromRange::Outcome(outcome @ Outcome { reply_to: ReplyTo::Peer { request, fetches }, .. }) => {
+                    Output::Answer { request, result: Ok(self.answers.encode(now.mono, outcome, fetches)) }
+                }
+                FromRange::Outcome(Outcome { reply_to, batch, result, .. }) => {
+                    self.deliver_outcome(now, reply_to, batch.first, result);
+                    continue;
+                }
+                FromRange::Event(event) => {
+                    self.events.push((range, event));
+                    continue;
+                }
+                FromRange::Tell(told) => {
+                    self.gateway.hear_range(at!(self, now), told);
+                    continue;
+                }
+                FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
+                FromRange::Send { to, method, body } => Output::Send { to, method, body },
+                FromRange::Install { install, ops } => Output::Install { range, install, ops },
+                FromRange::Checksum(checksum) => Output::Checksum { range, checksum },
+                FromRange::Read(reading) => Output::Read(reading),
+            };
+            self.outputs.push_back(output);
+        }
+    }
+
+    fn deliver_outcome(&mut self, now: Now, reply_to: ReplyTo, first: u64, result: Result<Vec<Done>, Refused>) {
+        if let ReplyTo::Session(session) = reply_to {
+            self.gateway.handle_outcome(at!(self, now), session, first, result);
+        }
+    }
+
+    /// Tells the gateway which node leads a range.
+    fn update_route(&mut self, now: Now, range: RangeId) {
+        if let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
+            let leader = replica.leader().map(|(leader, term)| (leader.0, term));
+            let is_served_here = replica.serving().is_some();
+            self.gateway.set_route(now, range, Route { leader, is_served_here });
+        }
+    }
+
+    /// Carries out the gateway's outputs.
+    fn drain_gateway(&mut self, now: Now) {
+        use dstore_gateway::Output as FromGateway;
+        while let Some(output) = self.gateway.poll_output() {
+            let output = match output {
+                FromGateway::Reply { session, reply, version } => Output::Reply { session, reply, version },
+                FromGateway::Close { session } => Output::Close { session },
+                FromGateway::Pause { session } => Output::Pause { session },
+                FromGateway::Resume { session } => Output::Resume { session },
+                FromGateway::Shutdown => Output::Shutdown,
+                FromGateway::Send { to, method, body } => Output::Send { to, method, body },
+                FromGateway::Call { to, token, method, body, timeout } => {
+                    Output::Call { to, token: Caller::Gateway(token).token(), method, body, timeout }
+                }
+                FromGateway::BackUp { session, step } => {
+                    self.back_up(now, session, step);
+                    continue;
+                }
+                FromGateway::Notice(range, notice) => {
+                    if let Err(error) = self.notify_range(now, self.ranges.me().0, range, notice) {
+                        self.process.fail(error);
+                    }
+                    continue;
+                }
+                FromGateway::Limits(limits) => {
+                    self.ranges.set_command_limits(&limits);
+                    continue;
+                }
+                FromGateway::TellChanges(wanted) => {
+                    self.ranges.report_changes(wanted);
+                    continue;
+                }
+                FromGateway::CountAnew => {
+                    self.ranges.iter_mut().for_each(dstore_range::Range::count_anew);
+                    continue;
+                }
+            };
+            self.outputs.push_back(output);
+        }
+    }
+
+    /// Passes a gateway's notice about its clients to a range.
+    fn notify_range(&mut self, now: Now, node: u64, range: RangeId, notice: Notice) -> Result<(), NodeError> {
+        let replica = self.ranges.get_mut(range).filter(|_| range != SYSTEM_RANGE);
+        match (replica, notice) {
+            (Some(replica), Notice::Leave(origin)) => replica.leave(origin),
+            (Some(replica), Notice::Unblock(unblock)) => replica.unblock(now, node, &unblock),
+            (Some(replica), Notice::Forget(forget)) => return replica.forget(now, node, &forget),
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Carries out a step of a client's backup.
+    fn back_up(&mut self, now: Now, session: SessionId, step: BackupStep) {
+        match self.backups.step(now, session, step, &self.ranges) {
+            Ok(Progress::Reply(reply)) => self.gateway.backed_up(at!(self, now), session, reply),
+            Ok(Progress::Read(read)) => self.outputs.push_back(Output::BackUp(read)),
+            Err(error) => self.process.fail(error),
+        }
+    }
+
+    /// Runs everything that is due. The caller then calls [`Node::end_turn`].
+    pub fn handle_timeout(&mut self, now: Now) -> Result<(), NodeError> {
+        self.now = now;
+        let is_congested = self.is_congested();
+        self.ranges.catch_up()?;
+        for range in self.ranges.due(now.mono) {
+            if let Some(replica) = self.ranges.get_mut(range) {
+                replica.handle_timeout(now, is_congested)?;
+            }
+            self.drain_range(now, range);
+        }
+        self.gateway.handle_timeout(at!(self, now));
+        self.cluster.handle_timeout(now, &mut self.ranges, &mut self.outputs)?;
+        if now.mono >= self.next_tick {
+            self.next_tick = now.mono + TICK_INTERVAL;
+            self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
+            self.backups.end_silent(now.mono);
+            self.ranges.engine().keep_house();
+            self.gateway.keep_house(now);
+            self.answers.expire(now.mono);
+        }
+        self.drain_gateway(now);
+        self.process.take_failure()
+    }
+
+    /// Time until [`Node::handle_timeout`] has work.
+    pub fn poll_timeout(&self, now: Now) -> Duration {
+        self.gateway.poll_timeout(now).min(self.ranges.poll_timeout(now.mono)).min(TICK_INTERVAL)
+    }
+
+    /// The next output for the driver to carry out.
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// Plants a bug for the simulator to find.
+    #[cfg(feature = "planted")]
+    pub fn plant(&mut self, bug: dstore_wire::Planted) {
+        self.ranges.plant(bug);
+        self.gateway.plant(bug);
+    }
+}

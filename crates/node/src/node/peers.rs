@@ -1,0 +1,274 @@
+//! Events from other nodes: each message, call and snapshot is admitted, decoded, and passed to its part.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_gateway::Notice;
+use dstore_raft::Body;
+use dstore_range::SYSTEM_RANGE;
+use dstore_rpc::{Code, Execution, Identity, NodeId, RequestId, Status};
+use dstore_storage::snapshot::Install;
+use dstore_storage::{Engine, LogIndex, RangeId};
+use dstore_wire::channels::CLIENTS;
+use dstore_wire::large_answer::{DISCARD, FETCH};
+use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
+use dstore_wire::overview::OVERVIEW;
+use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request};
+use prost::Message as _;
+
+use super::Node;
+use crate::NodeError;
+use crate::cluster::membership::admits;
+use crate::cluster::snapshots::IncomingSnapshot;
+use crate::output::{Caller, Output};
+
+impl<E: Engine> Node<E> {
+    fn admits(&self, peer: NodeId) -> bool {
+        admits(peer, self.cluster.registry(), &self.ranges)
+    }
+
+    /// Whether this node knows the key of another: from then on, nobody else can speak in that node's name.
+    pub fn knows_key(&self, node: NodeId) -> bool {
+        self.cluster.registry().knows_key(node.0)
+    }
+
+    /// Handles a one-way message. The connection has authenticated `peer`. Invalid messages and messages from non-members are ignored.
+    pub fn handle_message(&mut self, now: Now, peer: Identity, method: u32, body: Bytes) -> Result<(), NodeError> {
+        let from = peer.node;
+        if !self.admits(from) {
+            return Ok(());
+        }
+        match method {
+            number if number == messages::RAFT.number => return self.handle_raft(now, from, body),
+            number if number == messages::RETAIN.number => {
+                if let Ok(retain) = messages::Retain::decode(body)
+                    && let Some(replica) = self.ranges.get_mut(RangeId(retain.range))
+                    && replica.leader().is_some_and(|(leader, term)| leader.0 == from.0 && term.0 == retain.term)
+                {
+                    replica.note_unneeded(now.mono, LogIndex(retain.index));
+                }
+            }
+            number if number == messages::ANNOUNCE.number => {
+                if let Ok(record) = messages::NodeRecord::decode(body)
+                    && record.is_own(peer)
+                {
+                    self.cluster.membership.record_node(now, &record, &mut self.ranges)?;
+                }
+            }
+            number if number == messages::REPORT.number => {
+                if let Ok(report) = messages::Report::decode(body)
+                    && self.cluster.registry().get(from.0).is_some()
+                {
+                    self.outputs.extend(self.cluster.health.handle_report(now, from, &report, &mut self.ranges));
+                }
+            }
+            number if number == messages::SUM.number => {
+                if let Ok(sum) = messages::Sum::decode(body)
+                    && let Some(replica) = self.ranges.get_mut(RangeId(sum.range))
+                {
+                    replica.note_sum(from.0, &sum);
+                }
+            }
+            number if number == messages::UNBLOCK.number => {
+                if let Ok(unblock) = messages::Unblock::decode(body) {
+                    self.notify_range(now, from.0, RangeId(unblock.range), Notice::Unblock(unblock))?;
+                }
+            }
+            number if number == messages::FORGET.number => {
+                if let Ok(forget) = messages::Forget::decode(body)
+                    && forget.is_own(peer)
+                {
+                    self.notify_range(now, from.0, RangeId(forget.range), Notice::Forget(forget))?;
+                }
+            }
+            number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
+            number if number == WORKING.number => self.gateway.handle_working(now, &decode(body)),
+            number if number == DISCARD.number => self.answers.discard(from.0, decode(body)),
+            _ if self.gateway.handle_message(now, peer, method, &body) => self.drain_gateway(now),
+            _ => {
+                mark!(UnknownMessage);
+                tracing::debug!("node {from} sent message {method}, which this version does not know");
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_raft(&mut self, now: Now, from: NodeId, body: Bytes) -> Result<(), NodeError> {
+        let Ok(body) = RaftBody::decode(body) else { return Ok(()) };
+        let range = RangeId(body.range);
+        let Some(message) = body.message(from, self.ranges.me()) else { return Ok(()) };
+        if let Body::Append { entries, .. } = &message.body {
+            let is_backlogged = self.ranges.load().unwritten_bytes > self.ranges.resources().limits.inflight_bytes_max;
+            if !self.cluster.health.disks().has_room_for(entries) || (is_backlogged && !entries.is_empty()) {
+                // To consensus, the message looks lost. Heartbeats pace the leader's retries.
+                return Ok(());
+            }
+        }
+        if let Some(replica) = self.ranges.get_or_create(now, range)? {
+            replica.handle_message(now, message);
+        }
+        Ok(())
+    }
+
+    /// A gateway names the slow batches that it waits for. The answer names those that are in progress.
+    fn handle_awaited(&mut self, now: Now, from: NodeId, awaited: &Awaited) {
+        self.answers.renew(now.mono, from.0, awaited);
+        let Some(replica) = self.ranges.get_mut(RangeId(awaited.range)) else { return };
+        replica.renew(now, from.0, awaited);
+        let working = replica.working_on(now, from.0, awaited);
+        if !working.connections.is_empty() {
+            let body = working.encode_to_vec().into();
+            self.outputs.push_back(Output::Send { to: from, method: WORKING.number, body });
+        }
+    }
+
+    /// Handles a call. The connection has authenticated `from`. The answer follows as [`Output::Answer`], now or later.
+    pub fn handle_call(
+        &mut self,
+        now: Now,
+        from: Identity,
+        request: RequestId,
+        method: u32,
+        body: Bytes,
+    ) -> Result<(), NodeError> {
+        let result = match method {
+            number if number == messages::EXECUTE.number => match messages::EXECUTE.decode_request(body) {
+                Ok(execute) => return self.execute_for(now, from, request, execute),
+                Err(status) => Err(status),
+            },
+            number if number == FETCH.number => FETCH
+                .decode_request(body)
+                .map(|fetch| self.answers.fetch(now.mono, from.node.0, &fetch).encode_to_vec().into()),
+            number if number == messages::ADMINISTER.number => match messages::ADMINISTER.decode_request(body) {
+                Ok(administer) => {
+                    let (host, ranges, out) = (self.process.host(), &mut self.ranges, &mut self.outputs);
+                    Ok(self.cluster.administer(now, from.node, &administer, host, ranges, out)?.encode_to_vec().into())
+                }
+                Err(status) => Err(status),
+            },
+            number if number == messages::GREET.number => match messages::GREET.decode_request(body) {
+                Ok(record) => {
+                    let (ranges, out) = (&mut self.ranges, &mut self.outputs);
+                    let (greeted, is_member) =
+                        self.cluster.membership.handle_greeting(now, from, record, ranges, out)?;
+                    if is_member {
+                        self.gateway.peer_started(from);
+                    }
+                    Ok(greeted.encode_to_vec().into())
+                }
+                Err(status) => Err(status),
+            },
+            number if number == CLIENTS.number && self.admits(from.node) => {
+                let told = self.gateway.clients_asked(at!(self, now), body);
+                self.drain_gateway(now);
+                told
+            }
+            number if number == OVERVIEW.number && self.admits(from.node) => self.overview_for(now, body),
+            _ => {
+                mark!(UnknownCall);
+                let message = format!("there is no method {method} here");
+                Err(Status::new(Code::UnknownMethod, Execution::NotExecuted, message))
+            }
+        };
+        self.outputs.push_back(Output::Answer { request, result });
+        Ok(())
+    }
+
+    /// Executes a batch for another node's gateway.
+    fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
+        let range = RangeId(execute.range);
+        let Execute { term, epoch, incarnation, connection, fetches, .. } = execute;
+        let is_congested = self.is_congested();
+        // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
+        let has_left = self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(range, from.node.0);
+        let refused = if has_left || !self.admits(from.node) {
+            Refused::NotLeader
+        } else if range == SYSTEM_RANGE || !execute.is_own(from) {
+            Refused::Stale
+        } else if let Some(replica) = self.ranges.get_mut(range) {
+            if let Some(batch) = execute.batch(now.mono) {
+                let origin = Origin { node: from.node.0, incarnation, connection };
+                let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));
+                let asked = Request { reply_to, origin, is_remembered: true, batch };
+                replica.handle_remote_request(now, asked, (term, epoch), is_congested)?;
+                self.drain_range(now, range);
+                return self.process.take_failure();
+            }
+            Refused::Stale
+        } else {
+            Refused::NotLeader
+        };
+        let result = Ok(Executed::encode_refusal(refused));
+        self.outputs.push_back(Output::Answer { request, result });
+        Ok(())
+    }
+
+    /// Answers another node's request for the overview.
+    fn overview_for(&self, now: Now, body: Bytes) -> Result<Bytes, Status> {
+        let asked = OVERVIEW.decode_request(body)?;
+        let failed = |error: NodeError| Status::new(Code::Unavailable, Execution::Executed, error.to_string());
+        self.overview(now, asked.after_s).map(|overview| overview.encode_to_vec().into()).map_err(failed)
+    }
+
+    /// A call that this node made has ended.
+    pub fn handle_reply(&mut self, now: Now, token: u64, result: Result<Bytes, Status>) -> Result<(), NodeError> {
+        match Caller::of(token) {
+            Caller::Gateway(call) => {
+                self.gateway.handle_reply(at!(self, now), call, result);
+                self.drain_gateway(now);
+            }
+            Caller::Membership(call) => {
+                self.cluster.membership.handle_reply(call, result, &self.ranges, &mut self.outputs);
+            }
+        }
+        self.process.take_failure()
+    }
+
+    /// A connection that this node dialed to a peer is up or down.
+    pub fn handle_link(&mut self, now: Now, peer: NodeId, is_up: bool) {
+        if is_up {
+            self.cluster.handle_link_up(now, peer, &mut self.ranges, &mut self.outputs);
+        } else {
+            self.cluster.handle_link_down(now, peer, &mut self.ranges);
+        }
+        self.gateway.handle_link(now, peer.0, is_up);
+        self.drain_gateway(now);
+    }
+
+    /// A peer wants to send a snapshot; its stream begins with `body`. The chunks go into the returned `Install`, off the loop.
+    ///
+    /// # Errors
+    ///
+    /// The snapshot is not wanted now, is invalid, or there is no disk space for it.
+    pub fn offer_snapshot(&mut self, from: NodeId, body: &Bytes) -> Result<(RangeId, Install), Status> {
+        let invalid = |why: &str| Status::new(Code::InvalidRequest, Execution::NotExecuted, why.to_owned());
+        if !self.admits(from) {
+            return Err(invalid("only members send snapshots"));
+        }
+        let snapshot = IncomingSnapshot::decode(from, self.ranges.me(), body);
+        let snapshot = snapshot.ok_or_else(|| invalid("a snapshot's opening cannot be read"))?;
+        snapshot.accept(self.cluster.health.disks().space(), &mut self.ranges)
+    }
+
+    /// A snapshot has arrived completely. `body` is the opening of its stream; `install` holds its data.
+    pub fn handle_snapshot(&mut self, now: Now, from: NodeId, body: &Bytes, install: Install) {
+        if let Some(snapshot) = IncomingSnapshot::decode(from, self.ranges.me(), body) {
+            snapshot.deliver(now.mono, install, &mut self.ranges);
+        }
+    }
+
+    /// The receiver has stored the whole snapshot, or the transfer failed.
+    pub fn handle_snapshot_sent(
+        &mut self,
+        now: Now,
+        transfer: u64,
+        result: Result<(), String>,
+    ) -> Result<(), NodeError> {
+        self.cluster.handle_snapshot_sent(now, transfer, result, &mut self.ranges)
+    }
+}
+
+/// Decodes a message about batches. An invalid one names no batch.
+fn decode<M: prost::Message + Default>(body: Bytes) -> M {
+    M::decode(body).unwrap_or_default()
+}

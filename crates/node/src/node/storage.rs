@@ -1,0 +1,98 @@
+//! Events from log, engine and the threads that work on them.
+
+use dstore_range::ReadDone;
+use dstore_storage::snapshot::SpanSum;
+use dstore_storage::{Engine, EngineError, LogIndex, RangeId};
+use dstore_wire::Now;
+
+use super::Node;
+use crate::NodeError;
+use crate::backups::BackupDone;
+use crate::cluster::health::Space;
+#[cfg(doc)]
+use crate::output::Output;
+
+impl<E: Engine> Node<E> {
+    /// The writes of a range up to `ticket` are durable.
+    pub fn handle_durable(&mut self, now: Now, range: RangeId, ticket: u64) {
+        if let Some(replica) = self.ranges.get_mut(range) {
+            replica.handle_durable(now.mono, ticket);
+        }
+    }
+
+    /// The engine was flushed: after a power loss each range has at least these entries. Cuts the log up to where no member needs it.
+    pub fn handle_flushed(&mut self, now: Now, persisted: &[(RangeId, LogIndex)]) {
+        for (range, index) in persisted {
+            if let Some(replica) = self.ranges.get_mut(*range) {
+                replica.handle_flushed(now.mono, *index);
+            }
+        }
+    }
+
+    /// The read that [`Output::Read`] asked for has finished or failed.
+    pub fn handle_read(&mut self, now: Now, done: ReadDone) -> Result<(), NodeError> {
+        let range = done.range();
+        if let Some(replica) = self.ranges.get_mut(range) {
+            replica.handle_read(now, done)?;
+        }
+        self.drain_range(now, range);
+        self.process.take_failure()
+    }
+
+    /// The checksum that [`Output::Checksum`] asked for has finished.
+    pub fn handle_checksum(
+        &mut self,
+        _now: Now,
+        range: RangeId,
+        result: Result<SpanSum, EngineError>,
+    ) -> Result<(), NodeError> {
+        self.ranges.get_mut(range).map_or(Ok(()), |replica| replica.handle_checksum(result))
+    }
+
+    /// A staged snapshot has replaced the data of a range.
+    pub fn handle_installed(
+        &mut self,
+        _now: Now,
+        range: RangeId,
+        result: Result<(), EngineError>,
+    ) -> Result<(), NodeError> {
+        self.ranges.get_mut(range).map_or(Ok(()), |replica| replica.handle_installed(result))
+    }
+
+    /// The batch that [`Output::WriteBack`] handed to the engine is written, or has failed.
+    pub fn handle_written_back(&mut self, now: Now, result: Result<(), EngineError>) -> Result<(), NodeError> {
+        self.ranges.handle_written_back(now.mono, result)
+    }
+
+    /// Writes the applied entries that the engine lacks, unless the engine is busy. Blocks on the engine: only for a node that no longer serves.
+    pub fn write_back_all(&self) -> Result<(), NodeError> {
+        match self.ranges.engine().write_back_all() {
+            Ok(()) | Err(EngineError::Busy(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Changes the size of the cache of records.
+    pub fn set_cache_bytes(&self, bytes_max: usize) {
+        self.ranges.engine().set_cache_bytes(bytes_max);
+    }
+
+    /// Sets the free space on the filesystem of log and data.
+    pub fn set_space(&mut self, now: Now, space: Space, free_bytes: u64) {
+        self.cluster.health.set_space(now, space, free_bytes, &self.ranges, &mut self.outputs);
+    }
+
+    /// The storage engine.
+    pub fn engine(&self) -> &E {
+        self.ranges.engine().inner()
+    }
+
+    /// The piece of a backup that [`Output::BackUp`] asked for was read.
+    pub fn handle_backed_up(&mut self, now: Now, done: BackupDone) -> Result<(), NodeError> {
+        let session = done.session;
+        let reply = self.backups.take(now, done)?;
+        self.gateway.backed_up(at!(self, now), session, reply);
+        self.drain_gateway(now);
+        self.process.take_failure()
+    }
+}

@@ -1,0 +1,421 @@
+//! INFO: Redis's sections and fields, so that existing tools work, plus `dstore_` fields and a `raft` section. Figures
+//! are for this node, except the key counts, which are for the cluster. Fields of Redis features that do not exist here
+//! have the constant value of a Redis that does not use them.
+
+use bytes::Bytes;
+use dstore_gateway::{Figures, Neighbour, REDIS_VERSION, Surroundings};
+use dstore_kv::Shared;
+use dstore_resp::{CommandId, Reply, help};
+use dstore_storage::layout::library::{self, Table};
+use dstore_storage::layout::{key, local};
+use dstore_storage::{Engine, EngineStats};
+use dstore_wire::{DATABASES, Now};
+
+use super::NodeStatus;
+use super::view::NodeView;
+use crate::ranges::Ranges;
+use crate::{NodeError, metadata};
+
+/// INFO counts at most this many records of the expiry index. Bounds how long it blocks the loop.
+const EXPIRES_MAX: usize = 10_000;
+/// INFO counts up to this many scripts.
+const SCRIPTS_MAX: usize = 10_000;
+
+type Lines = fn(&Info<'_>) -> Vec<String>;
+
+/// The sections in order: (title, shown by default, shown by `all`, fields).
+const SECTIONS: &[(&str, bool, bool, Lines)] = &[
+    ("Server", true, true, server_lines),
+    ("Clients", true, true, clients_lines),
+    ("Memory", true, true, memory_lines),
+    ("Persistence", true, true, persistence_lines),
+    ("Stats", true, true, stats_lines),
+    ("Replication", true, true, replication_lines),
+    ("Raft", true, true, raft_lines),
+    ("CPU", true, true, cpu_lines),
+    ("Modules", true, false, |_| Vec::new()),
+    ("Commandstats", false, true, |info| info.clients.command_lines.clone()),
+    ("Errorstats", true, true, |info| info.clients.error_lines.clone()),
+    ("Latencystats", false, true, |info| info.clients.latency_lines.clone()),
+    ("Cluster", true, true, |_| vec!["cluster_enabled:0".to_owned()]),
+    ("Keyspace", true, true, keyspace_lines),
+];
+
+/// Keys with an expiry in one database, as far as they were counted.
+#[derive(Clone, Copy, Debug, Default)]
+struct Expires {
+    keys: u64,
+    left_ms: u128,
+}
+
+/// The data that INFO prints.
+struct Info<'a> {
+    clients: &'a Figures<'a>,
+    now: Now,
+    uptime_s: u64,
+    engine: EngineStats,
+    status: NodeStatus,
+    inflight_bytes: usize,
+    /// The size of the data that `maxmemory` limits, as far as this node knows it.
+    data_bytes: u64,
+    peak_bytes: u64,
+    shared: Shared,
+    expires: [Expires; DATABASES as usize],
+    /// The numbers of stored scripts and functions.
+    scripts: [usize; 2],
+    /// The other members that are up.
+    others: Vec<Neighbour>,
+}
+
+/// INFO [section ...]
+pub(super) fn info(
+    node: &NodeView<'_, impl Engine>,
+    now: Now,
+    args: &[Bytes],
+    clients: &Figures<'_>,
+) -> Result<Reply, NodeError> {
+    let has = |wanted: &str| args[1..].iter().any(|name| name.eq_ignore_ascii_case(wanted.as_bytes()));
+    let (everything, all, default) = (has("everything"), has("all"), args.len() == 1 || has("default"));
+    let info = collect(node, now, clients)?;
+    let mut sections = Vec::new();
+    for (title, by_default, in_all, lines) in SECTIONS {
+        if everything || (all && *in_all) || (default && *by_default) || has(title) {
+            sections.push(lines(&info).iter().fold(format!("# {title}\r\n"), |text, line| text + line + "\r\n"));
+        }
+    }
+    Ok(Reply::Text(sections.join("\r\n").into()))
+}
+
+fn collect<'a>(node: &NodeView<'_, impl Engine>, now: Now, clients: &'a Figures<'a>) -> Result<Info<'a>, NodeError> {
+    let mut status = node.status()?;
+    for member in status.members.iter_mut().filter(|_| clients.on_tls_port) {
+        if let Some(record) = node.cluster.registry().get(member.node) {
+            member.client_address = record.address_for_client(true).to_owned();
+        }
+    }
+    node.process.record_memory(status.usage.resident_bytes);
+    let scan = |table| metadata::scan(node.ranges.engine(), library::span(table), SCRIPTS_MAX, |_, _| Some(()));
+    let mut others = node.neighbours(clients.on_tls_port);
+    others.retain(|other| node.cluster.is_connected(other.node));
+    Ok(Info {
+        clients,
+        now,
+        uptime_s: node.process.uptime_s(now),
+        engine: node.ranges.engine().stats(),
+        inflight_bytes: node.ranges.load().inflight_bytes,
+        data_bytes: node.ranges.iter().filter_map(|replica| replica.data_bytes()).sum(),
+        peak_bytes: node.process.peak_bytes(),
+        shared: node.shared(),
+        expires: count_expires(now, node.ranges)?,
+        scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
+        others,
+        status,
+    })
+}
+
+/// MEMORY, except MEMORY USAGE, which is evaluated over the data.
+pub(super) fn memory(
+    node: &NodeView<'_, impl Engine>,
+    command: CommandId,
+    clients: &Figures<'_>,
+) -> Result<Reply, NodeError> {
+    let text = |text: String| Reply::Text(Bytes::from(text));
+    let waiting = clients.waiting_bytes + node.ranges.load().inflight_bytes;
+    Ok(match command {
+        CommandId::MemoryDoctor => text(format!(
+            "Memory is bounded: {waiting} bytes of requests and writes are under way, of \
+                 {} at most. See INFO memory, and the limits in the configuration.\n",
+            node.ranges.resources().limits.inflight_bytes_max
+        )),
+        CommandId::MemoryPurge => Reply::OK,
+        CommandId::MemoryMallocStats => text("The allocator of this node tells nothing; see INFO memory.\n".to_owned()),
+        CommandId::MemoryStats => memory_stats(node, waiting, clients)?,
+        _ => help(CommandId::Memory),
+    })
+}
+
+/// MEMORY STATS: Redis's fields that mean something here.
+fn memory_stats(node: &NodeView<'_, impl Engine>, waiting: usize, clients: &Figures<'_>) -> Result<Reply, NodeError> {
+    let status = node.status()?;
+    let resident = status.usage.resident_bytes;
+    let keys: u64 = status.keys.iter().sum();
+    let data = node.ranges.engine().stats().memory_bytes;
+    let fields = [
+        ("peak.allocated", node.process.peak_bytes().max(resident)),
+        ("total.allocated", resident),
+        ("startup.allocated", 0),
+        ("replication.backlog", 0),
+        ("clients.slaves", 0),
+        ("clients.normal", clients.client_bytes as u64),
+        ("aof.buffer", waiting as u64),
+        ("overhead.total", resident.saturating_sub(data)),
+        ("keys.count", keys),
+        ("dataset.bytes", data),
+    ];
+    let field = |(name, value): (&'static str, u64)| (Reply::bulk_static(name), Reply::Integer(value.cast_signed()));
+    Ok(Reply::Map(fields.into_iter().map(field).collect()))
+}
+
+/// Counts the keys with an expiry, soonest first.
+fn count_expires(now: Now, ranges: &Ranges<impl Engine>) -> Result<[Expires; DATABASES as usize], NodeError> {
+    let mut expires = [Expires::default(); DATABASES as usize];
+    let mut left = EXPIRES_MAX;
+    for replica in ranges.user_ranges() {
+        metadata::scan(ranges.engine(), local::expiry_span(replica.id()), left, |index_key, _| {
+            left -= 1;
+            let (deadline_ms, data_key) = local::decode_expiry(index_key)?;
+            // A longer data key is left from a deleted value, not a key of its own.
+            let decoded = key::decode(data_key).ok().filter(|decoded| decoded.sub.is_empty())?;
+            let of_db = expires.get_mut(usize::from(decoded.db))?;
+            of_db.keys += 1;
+            of_db.left_ms += u128::from(deadline_ms.saturating_sub(now.wall_ms()));
+            Some(())
+        })?;
+    }
+    Ok(expires)
+}
+
+fn clients_lines(info: &Info<'_>) -> Vec<String> {
+    vec![
+        format!("connected_clients:{}", info.clients.clients),
+        "cluster_connections:0".to_owned(),
+        format!("maxclients:{}", info.clients.facts.clients_max),
+        "client_recent_max_input_buffer:0".to_owned(),
+        "client_recent_max_output_buffer:0".to_owned(),
+        format!("blocked_clients:{}", info.clients.blocked),
+        format!("tracking_clients:{}", info.clients.tracking[0]),
+        format!("pubsub_clients:{}", info.clients.listeners),
+        "clients_in_timeout_table:0".to_owned(),
+    ]
+}
+
+fn cpu_lines(info: &Info<'_>) -> Vec<String> {
+    let (sys, user) = (info.status.usage.system_us, info.status.usage.user_us);
+    let times = [("sys", sys), ("user", user), ("sys_children", 0), ("user_children", 0)];
+    times.map(|(name, us)| format!("used_cpu_{name}:{}.{:06}", us / 1_000_000, us % 1_000_000)).into()
+}
+
+fn server_lines(info: &Info<'_>) -> Vec<String> {
+    let (facts, now, uptime) = (info.clients.facts, info.now, info.uptime_s);
+    let mut lines = vec![
+        format!("redis_version:{REDIS_VERSION}"),
+        "redis_git_sha1:00000000".to_owned(),
+        "redis_git_dirty:0".to_owned(),
+        "redis_build_id:0".to_owned(),
+        "redis_mode:standalone".to_owned(),
+        format!("dstore_version:{}", facts.version),
+        format!("dstore_node_id:{}", facts.node_id),
+        format!("os:{}", std::env::consts::OS),
+        format!("arch_bits:{}", usize::BITS),
+        "monotonic_clock:POSIX clock_gettime".to_owned(),
+        "multiplexing_api:epoll".to_owned(),
+        format!("process_id:{}", facts.pid),
+        "process_supervised:no".to_owned(),
+        // The node id, padded to the forty digits that tools expect.
+        format!("run_id:{:0>40}", facts.node_id),
+        format!("tcp_port:{}", facts.port),
+        format!("server_time_usec:{}", now.wall_us),
+        format!("uptime_in_seconds:{uptime}"),
+        format!("uptime_in_days:{}", uptime / 86_400),
+        "hz:10".to_owned(),
+        "configured_hz:10".to_owned(),
+        format!("lru_clock:{}", (now.wall_us / 1_000_000) & 0xff_ffff),
+        "executable:".to_owned(),
+        "config_file:".to_owned(),
+        "io_threads_active:0".to_owned(),
+    ];
+    lines.extend(facts.listeners.iter().enumerate().map(|(place, (name, address))| {
+        format!("listener{place}:name={name},bind={},port={}", address.ip(), address.port())
+    }));
+    lines
+}
+
+/// Formats bytes as Redis does: `1.50M`.
+fn human(bytes: u64) -> String {
+    const UNITS: [(&str, u64); 4] = [("T", 1 << 40), ("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10)];
+    match UNITS.iter().find(|(_, unit)| bytes >= *unit) {
+        Some((name, unit)) => format!("{:.2}{name}", bytes as f64 / *unit as f64),
+        None => format!("{bytes}B"),
+    }
+}
+
+fn memory_lines(info: &Info<'_>) -> Vec<String> {
+    let resident = info.status.usage.resident_bytes;
+    let peak = info.peak_bytes;
+    let percent = if peak == 0 { 0.0 } else { resident as f64 * 100.0 / peak as f64 };
+    vec![
+        format!("used_memory:{resident}"),
+        format!("used_memory_human:{}", human(resident)),
+        format!("used_memory_rss:{resident}"),
+        format!("used_memory_rss_human:{}", human(resident)),
+        format!("used_memory_peak:{peak}"),
+        format!("used_memory_peak_human:{}", human(peak)),
+        format!("used_memory_peak_perc:{percent:.2}%"),
+        format!("used_memory_dataset:{}", info.data_bytes),
+        "used_memory_lua:0".to_owned(),
+        "used_memory_scripts:0".to_owned(),
+        format!("number_of_cached_scripts:{}", info.scripts[0]),
+        format!("number_of_functions:{}", info.scripts[1]),
+        format!("maxmemory:{}", info.shared.data_bytes_max),
+        format!("maxmemory_human:{}", human(info.shared.data_bytes_max)),
+        format!("maxmemory_policy:{}", info.shared.policy.name()),
+        "mem_fragmentation_ratio:1.00".to_owned(),
+        "mem_not_counted_for_evict:0".to_owned(),
+        "mem_clients_slaves:0".to_owned(),
+        format!("mem_clients_normal:{}", info.clients.client_bytes),
+        format!("mem_aof_buffer:{}", info.inflight_bytes),
+        "mem_allocator:jemalloc".to_owned(),
+        "active_defrag_running:0".to_owned(),
+        "lazyfree_pending_objects:0".to_owned(),
+        "lazyfreed_objects:0".to_owned(),
+        format!("dstore_inflight_bytes:{}", info.inflight_bytes),
+    ]
+}
+
+fn persistence_lines(info: &Info<'_>) -> Vec<String> {
+    let constant = [
+        "loading:0",
+        "async_loading:0",
+        "current_cow_size:0",
+        "rdb_changes_since_last_save:0",
+        "rdb_bgsave_in_progress:0",
+        "rdb_last_bgsave_status:ok",
+        "rdb_last_bgsave_time_sec:-1",
+        "rdb_current_bgsave_time_sec:-1",
+        "aof_enabled:1",
+        "aof_rewrite_in_progress:0",
+        "aof_rewrite_scheduled:0",
+        "aof_last_rewrite_time_sec:-1",
+        "aof_current_rewrite_time_sec:-1",
+        "aof_last_bgrewrite_status:ok",
+        "aof_last_write_status:ok",
+    ];
+    let mut lines: Vec<String> = constant.map(str::to_owned).into();
+    // An acknowledged write is on disk, so nothing is newer than the last save.
+    lines.push(format!("rdb_last_save_time:{}", info.now.wall_us / 1_000_000));
+    lines.push(format!("aof_current_size:{}", info.status.log.bytes));
+    lines.push(format!("dstore_log_bytes:{}", info.status.log.bytes));
+    let disk = &info.status.disk;
+    lines.push(format!("dstore_disk_space:{}", disk.space));
+    lines.extend(disk.free_bytes.map(|bytes| format!("dstore_disk_free_bytes:{bytes}")));
+    lines.push(format!("dstore_disk_stalled:{}", u8::from(disk.stalled)));
+    lines.push(format!("dstore_growth_refused:{}", u8::from(disk.refuses.is_some())));
+    let (engine, cache) = (&info.engine, &info.status.cache);
+    lines.extend([
+        format!("dstore_data_disk_bytes:{}", engine.disk_bytes),
+        format!("dstore_data_unflushed_bytes:{}", engine.unflushed_bytes),
+        format!("dstore_data_memory_bytes:{}", engine.memory_bytes),
+        format!("dstore_data_in_cache:{}", cache.data.name()),
+        format!("dstore_cache_used_bytes:{}", cache.bytes),
+        format!("dstore_cache_limit_bytes:{}", cache.bytes_max),
+        format!("dstore_data_compaction_pending_bytes:{}", engine.compaction_pending_bytes),
+        format!("dstore_data_writes_refused_busy:{}", engine.busy_total),
+    ]);
+    lines
+}
+
+fn stats_lines(info: &Info<'_>) -> Vec<String> {
+    let (stats, counts) = (&info.status.stats, info.clients.counts);
+    let mut lines = vec![
+        format!("total_connections_received:{}", counts.connections),
+        format!("total_commands_processed:{}", counts.commands),
+        format!("instantaneous_ops_per_sec:{}", info.clients.per_second),
+        format!("total_error_replies:{}", counts.errors),
+        format!("expired_keys:{}", stats.expired_keys),
+        format!("evicted_keys:{}", stats.evicted_keys),
+        format!("dstore_rehearsals:{}", stats.rehearsals),
+        format!("keyspace_hits:{}", info.clients.hits),
+        format!("keyspace_misses:{}", info.clients.misses),
+        format!("dstore_log_entries:{}", stats.entries),
+        format!("dstore_log_entry_bytes:{}", stats.entry_bytes),
+        format!("dstore_slowlog_slower_than_usec:{}", info.clients.slow_log_slower_us),
+    ];
+    let [channels, patterns, shard_channels] = info.clients.channels;
+    let [_, tracked, copies, prefixes] = info.clients.tracking;
+    lines.extend([
+        format!("tracking_total_keys:{tracked}"),
+        format!("tracking_total_items:{copies}"),
+        format!("tracking_total_prefixes:{prefixes}"),
+        format!("pubsub_channels:{channels}"),
+        format!("pubsub_patterns:{patterns}"),
+        format!("pubsubshard_channels:{shard_channels}"),
+    ]);
+    let zero = [
+        "rejected_connections",
+        "sync_full",
+        "sync_partial_ok",
+        "sync_partial_err",
+        "evicted_clients",
+        "latest_fork_usec",
+        "total_forks",
+        "migrate_cached_sockets",
+        "unexpected_error_replies",
+    ];
+    lines.extend(zero.map(|name| format!("{name}:0")));
+    lines
+}
+
+fn replication_lines(info: &Info<'_>) -> Vec<String> {
+    // Clients look here for the node that takes writes: every node does.
+    let offset = info.status.user_range().map_or(0, |range| range.applied);
+    let mut lines = vec!["role:master".to_owned(), format!("connected_slaves:{}", info.others.len())];
+    for (at, other) in info.others.iter().enumerate() {
+        let (host, port) = other.client_address.rsplit_once(':').unwrap_or_default();
+        let host = host.trim_matches(['[', ']']);
+        lines.push(format!("slave{at}:ip={host},port={port},state=online,offset={offset},lag=0"));
+    }
+    lines.extend([
+        "master_failover_state:no-failover".to_owned(),
+        format!("master_replid:{:0>40}", info.clients.facts.node_id),
+        format!("master_replid2:{:0>40}", 0),
+        format!("master_repl_offset:{offset}"),
+        "second_repl_offset:-1".to_owned(),
+        "repl_backlog_active:0".to_owned(),
+        "repl_backlog_size:0".to_owned(),
+        "repl_backlog_first_byte_offset:0".to_owned(),
+        "repl_backlog_histlen:0".to_owned(),
+    ]);
+    lines
+}
+
+fn keyspace_lines(info: &Info<'_>) -> Vec<String> {
+    let used = info.status.keys.iter().enumerate().filter(|(_, keys)| **keys > 0);
+    let lines = used.map(|(db, keys)| {
+        let Expires { keys: expires, left_ms } = info.expires[db];
+        let avg_ttl = left_ms.checked_div(u128::from(expires)).unwrap_or(0);
+        format!("db{db}:keys={keys},expires={},avg_ttl={avg_ttl}", expires.min(*keys))
+    });
+    lines.collect()
+}
+
+fn raft_lines(info: &Info<'_>) -> Vec<String> {
+    let status = &info.status;
+    let mut lines = vec![format!("raft_cluster:{}", status.cluster), format!("raft_node:{:016x}", status.node)];
+    if let Some(range) = status.user_range() {
+        let leader = range.leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
+        lines.extend([
+            format!("raft_role:{}", range.role),
+            format!("raft_term:{}", range.term),
+            format!("raft_leader:{leader}"),
+            format!("raft_serving:{}", u8::from(range.is_serving)),
+            format!("raft_commit:{}", range.commit),
+            format!("raft_applied:{}", range.applied),
+            format!("raft_last:{}", range.last),
+            format!("raft_log_entries:{}", range.last - range.begin),
+        ]);
+    }
+    lines.push(format!("raft_log_bytes:{}", info.status.log.bytes));
+    lines.push(format!("raft_members:{}", status.members.len()));
+    for (at, member) in status.members.iter().enumerate() {
+        let (peer, client) = (&member.peer_address, &member.client_address);
+        let part = member.part.name();
+        let snapshot = if member.is_receiving_snapshot { ",snapshot=1" } else { "" };
+        let leaving = if member.is_leaving { ",leaving=1" } else { "" };
+        let node = member.node;
+        lines
+            .push(format!("raft_member{at}:id={node:016x},peer={peer},client={client},part={part}{snapshot}{leaving}"));
+    }
+    let removed: Vec<String> = status.removed.iter().map(|node| format!("{node:016x}")).collect();
+    lines.push(format!("raft_removed:{}", removed.join(",")));
+    lines
+}

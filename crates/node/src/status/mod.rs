@@ -1,0 +1,156 @@
+//! [`NodeStatus`]: the status of a node, for operators.
+
+mod info;
+pub(crate) mod overview;
+pub(crate) mod view;
+
+use dstore_cache::CacheStatus;
+use dstore_range::{CheckStatus, SYSTEM_RANGE};
+use dstore_resp::Kind;
+use dstore_rpc::ClusterId;
+use dstore_storage::{PowerHistogram, RangeId};
+use dstore_wire::DATABASES;
+
+use crate::cluster::health::DiskStatus;
+use crate::host::{LogUse, Usage};
+
+/// A node's status at one moment.
+#[derive(Clone, Debug)]
+pub struct NodeStatus {
+    /// The cluster's id.
+    pub cluster: ClusterId,
+    /// This node's id.
+    pub node: u64,
+    /// Its ranges.
+    pub ranges: Vec<RangeStatus>,
+    /// The members of the cluster, including those that are being removed.
+    pub members: Vec<MemberStatus>,
+    /// Nodes that were removed.
+    pub removed: Vec<u64>,
+    /// Client requests that wait for a leader.
+    pub requests_held: usize,
+    /// Whether this node is being removed and disconnects its clients.
+    pub is_leaving: bool,
+    /// Number of connected clients.
+    pub clients: usize,
+    /// Keys per database, including expired keys that are not deleted yet.
+    pub keys: [u64; DATABASES as usize],
+    /// Counters since the start.
+    pub stats: Stats,
+    /// Microseconds from a command's arrival to its reply, by the number of its [`Kind`]. Without the wait of blocked commands.
+    pub command_us: [PowerHistogram; Kind::ALL.len()],
+    /// Microseconds from the proposal of entries to their commit, on the leader.
+    pub commit_us: PowerHistogram,
+    /// Memory and processor time of the process.
+    pub usage: Usage,
+    /// The state of the cache of records.
+    pub cache: CacheStatus,
+    /// The state of the disk.
+    pub disk: DiskStatus,
+    /// The size of the log.
+    pub log: LogUse,
+}
+
+/// A range's replica on this node.
+#[derive(Clone, Debug)]
+pub struct RangeStatus {
+    /// The range's id.
+    pub range: RangeId,
+    /// This replica's role: `leader`, `follower`, `candidate`.
+    pub role: &'static str,
+    /// Its term.
+    pub term: u64,
+    /// The leader, if known.
+    pub leader: Option<u64>,
+    /// Whether this node leads the range and executes commands.
+    pub is_serving: bool,
+    /// The commit index.
+    pub commit: u64,
+    /// The last applied entry.
+    pub applied: u64,
+    /// The last entry of the log.
+    pub last: u64,
+    /// The last entry of the log that is durable here.
+    pub durable: u64,
+    /// The entry before the first one in the log.
+    pub begin: u64,
+    /// On the leader: the last durable entry of each other member.
+    pub matched: Vec<(u64, u64)>,
+    /// On the leader: the last comparison of replicas.
+    pub check: Option<CheckStatus>,
+    /// The members whose replicas were found to differ.
+    pub suspects: Vec<u64>,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug)]
+pub struct MemberStatus {
+    /// Its id.
+    pub node: u64,
+    /// The address for peers.
+    pub peer_address: String,
+    /// The address for clients; empty until the node has announced it.
+    pub client_address: String,
+    /// The node's version; empty until the node has announced it.
+    pub version: String,
+    /// Its role in the first range of user data, as far as this node knows.
+    pub part: Part,
+    /// Whether this node is sending it a snapshot.
+    pub is_receiving_snapshot: bool,
+    /// Whether it was removed but still belongs to a range.
+    pub is_leaving: bool,
+}
+
+/// A node's membership in a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// A voting member of every range. A new one counts when the change of members is complete.
+    Voter,
+    /// A member that receives the log but does not vote.
+    Learner,
+    /// Not a member (yet, or any more).
+    None,
+}
+
+impl Part {
+    /// The name used in INFO.
+    pub fn name(self) -> &'static str {
+        match self {
+            Part::Voter => "voter",
+            Part::Learner => "learner",
+            Part::None => "none",
+        }
+    }
+}
+
+impl NodeStatus {
+    /// The first range of user data.
+    pub fn user_range(&self) -> Option<&RangeStatus> {
+        self.ranges.iter().find(|range| range.range != SYSTEM_RANGE)
+    }
+}
+
+/// Counters since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stats {
+    /// Clients accepted.
+    pub connections: u64,
+    /// Commands executed, including those inside EXEC.
+    pub commands: u64,
+    /// Error replies.
+    pub errors: u64,
+    /// Log entries proposed.
+    pub entries: u64,
+    /// Bytes of their payloads.
+    pub entry_bytes: u64,
+    /// Keys removed after they expired.
+    pub expired_keys: u64,
+    /// Keys evicted because the data had reached `maxmemory`.
+    pub evicted_keys: u64,
+    /// Batches, and sweeps for expired keys, that had to wait for data to be read into memory.
+    pub rehearsals: u64,
+    /// Comparisons of the replicas of ranges led here.
+    pub checks: u64,
+    /// Comparisons that found a difference.
+    pub checks_failed: u64,
+}

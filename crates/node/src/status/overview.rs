@@ -1,0 +1,52 @@
+//! A node's overview, for the web console of any node.
+
+use dstore_storage::Engine;
+use dstore_wire::Now;
+use dstore_wire::overview::{KeyFigure, MemberOverview, Overview, RangeOverview};
+
+use super::view::NodeView;
+use super::{MemberStatus, NodeStatus, RangeStatus};
+
+/// Keys of each kind in an overview.
+const KEYS_MAX: usize = 10;
+
+/// The overview, without the figures that the gateway adds.
+pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeStatus) -> Overview {
+    let NodeStatus { ranges, members, removed, requests_held, clients, keys, usage, disk, .. } = status;
+    Overview {
+        version: node.cluster.registry().own().version.clone(),
+        clients: clients as u64,
+        requests_held: requests_held as u64,
+        resident_bytes: usage.resident_bytes,
+        disk_free_bytes: disk.free_bytes,
+        disk_space: disk.space.to_string(),
+        disk_stalled: disk.stalled,
+        growth_refused: disk.refuses.unwrap_or_default(),
+        keys: keys.iter().sum(),
+        ranges: ranges.iter().map(range).collect(),
+        members: members.into_iter().map(member).collect(),
+        removed,
+        busy_keys: highest(node.ranges.user_ranges().flat_map(|replica| replica.busy_keys(now)).collect()),
+        large_keys: highest(node.ranges.user_ranges().flat_map(dstore_range::Range::large_keys).collect()),
+        uptime_s: node.process.uptime_s(now),
+        ..Overview::default()
+    }
+}
+
+fn highest(mut keys: Vec<KeyFigure>) -> Vec<KeyFigure> {
+    keys.sort_by(|a, b| b.figure.cmp(&a.figure).then_with(|| a.name.cmp(&b.name)));
+    keys.truncate(KEYS_MAX);
+    keys
+}
+
+fn range(range: &RangeStatus) -> RangeOverview {
+    let (role, leader, suspects) = (range.role.to_owned(), range.leader.unwrap_or(0), range.suspects.clone());
+    let RangeStatus { range, term, commit, applied, .. } = *range;
+    RangeOverview { range: range.0, role, term, leader, commit, applied, suspects }
+}
+
+fn member(member: MemberStatus) -> MemberOverview {
+    let MemberStatus { node, peer_address, client_address, part, is_receiving_snapshot, is_leaving, .. } = member;
+    let part = part.name().to_owned();
+    MemberOverview { node, peer_address, client_address, part, is_receiving_snapshot, is_leaving }
+}

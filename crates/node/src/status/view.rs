@@ -1,0 +1,195 @@
+//! [`NodeView`]: a read-only view of a node without its gateway. It answers the gateway's questions, and collects the status.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use dstore_gateway::{Figures, Neighbour, Replication, Surroundings};
+use dstore_kv::Shared;
+use dstore_raft::{NodeId, Role};
+use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
+use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId};
+use dstore_wire::messages::{Awaited, NodeRecord};
+use dstore_wire::{DATABASES, Now};
+
+use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, info};
+use crate::NodeError;
+use crate::cluster::Controller;
+use crate::host::Process;
+use crate::ranges::Ranges;
+
+/// See the [module](self). One is built for each request, so it stays small.
+pub(crate) struct NodeView<'a, E> {
+    pub(crate) ranges: &'a Ranges<E>,
+    pub(crate) cluster: &'a Controller,
+    pub(crate) process: &'a Process,
+}
+
+impl<E: Engine> Surroundings for NodeView<'_, E> {
+    fn describe(&self, now: Now, command: CommandId, args: &[Bytes], clients: &Figures<'_>) -> Reply {
+        let described = match command {
+            CommandId::Info => info::info(self, now, args, clients),
+            _ => info::memory(self, command, clients),
+        };
+        described.unwrap_or_else(|error| {
+            let reply = Reply::error(format!("ERR the data cannot be read: {error}"));
+            self.process.fail(error);
+            reply
+        })
+    }
+
+    fn refuses(&self, range: RangeId, command: &CommandSpec) -> Option<String> {
+        self.ranges.get(range)?.refuses(command)
+    }
+
+    fn neighbours(&self, on_tls_port: bool) -> Vec<Neighbour> {
+        let keys = self.ranges.user_ranges().next();
+        let leader = keys.and_then(|replica| replica.leader()).map(|(leader, _)| leader.0);
+        let own = self.cluster.registry().own();
+        let neighbour = |record: &NodeRecord| {
+            let record = if record.node == own.node { own } else { record };
+            // For this node, the address that a client has reached is better than that for peers, unless that is a name.
+            let is_useful = record.node != own.node || has_public_name(&own.peer_address);
+            let peer_address = if is_useful { &*record.peer_address } else { "" };
+            let client_address = reachable(record.address_for_client(on_tls_port), peer_address);
+            Neighbour { node: record.node, client_address, leads: leader == Some(record.node) }
+        };
+        self.cluster.registry().members().map(neighbour).collect()
+    }
+
+    fn shared(&self) -> Shared {
+        self.ranges.user_ranges().next().map_or_else(Shared::default, |replica| replica.shared().clone())
+    }
+
+    fn user_changes(&self) -> Option<u64> {
+        let replica = self.ranges.user_ranges().next()?;
+        (replica.applied().position.index > LogIndex(0)).then(|| replica.shared().user_changes)
+    }
+
+    fn replication(&self, range: RangeId) -> Replication {
+        let Some(replica) = self.ranges.get(range) else { return Replication::default() };
+        let serves = replica.serving().is_some();
+        let matched = || replica.status().peers.iter().map(|peer| peer.matched.0).collect();
+        Replication {
+            majority: replica.members().voters().len() as u64 / 2,
+            last: replica.last_index().0,
+            matched: serves.then(matched),
+        }
+    }
+
+    fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited {
+        let replica = self.ranges.get(RangeId(awaited.range));
+        replica.map(|replica| replica.working_on(now, self.ranges.me().0, awaited)).unwrap_or_default()
+    }
+
+    fn orders_messages(&self) -> bool {
+        self.cluster.level() >= ORDERED_MESSAGES
+    }
+}
+
+/// Whether the host of an address is a name that other machines may know.
+fn has_public_name(address: &str) -> bool {
+    address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
+}
+
+/// The address to reach a node at. A node that listens on all addresses is reached at the host of its peer address.
+fn reachable(client_address: &str, peer_address: &str) -> String {
+    let everywhere = client_address.parse::<SocketAddr>().ok().filter(|address| address.ip().is_unspecified());
+    match (everywhere, peer_address.rsplit_once(':')) {
+        (Some(address), Some((host, _))) => format!("{host}:{}", address.port()),
+        _ => client_address.to_owned(),
+    }
+}
+
+impl<E: Engine> NodeView<'_, E> {
+    /// The node's current status, without its clients.
+    pub(crate) fn status(&self) -> Result<NodeStatus, NodeError> {
+        let registry = self.cluster.registry();
+        let belongs = |record: &&NodeRecord| {
+            let id = NodeId(record.node);
+            !record.is_removed() || self.ranges.iter().any(|replica| replica.members().is_member(id))
+        };
+        let members = registry.all().filter(belongs).map(|record| self.member_status(record)).collect();
+        let removed = registry.all().filter(|record| !belongs(record)).map(|record| record.node).collect();
+        let mut keys = [0; DATABASES as usize];
+        let (mut stats, mut commit_us) = (Stats::default(), PowerHistogram::default());
+        for replica in self.ranges.iter() {
+            for (db, keys) in (0..).zip(&mut keys).filter(|_| replica.id() != SYSTEM_RANGE) {
+                *keys += replica.key_count(db)?;
+            }
+            let RangeCounts { entries, entry_bytes, expired_keys, evicted_keys, rehearsals, checks, checks_failed } =
+                replica.counts();
+            commit_us.add(replica.commit_times());
+            stats.entries += entries;
+            stats.entry_bytes += entry_bytes;
+            stats.expired_keys += expired_keys;
+            stats.evicted_keys += evicted_keys;
+            stats.rehearsals += rehearsals;
+            stats.checks += checks;
+            stats.checks_failed += checks_failed;
+        }
+        Ok(NodeStatus {
+            cluster: self.ranges.resources().identity.cluster,
+            node: self.ranges.me().0,
+            ranges: self.ranges.iter().map(Self::range_status).collect::<Result<_, _>>()?,
+            members,
+            removed,
+            requests_held: 0,
+            clients: 0,
+            is_leaving: self.cluster.membership.is_leaving(),
+            keys,
+            stats,
+            command_us: Default::default(),
+            commit_us,
+            usage: self.process.host().usage(),
+            cache: self.ranges.engine().cache_status(),
+            disk: self.cluster.health.disk_status(),
+            log: self.process.host().log(),
+        })
+    }
+
+    fn member_status(&self, record: &NodeRecord) -> MemberStatus {
+        let id = NodeId(record.node);
+        let keys = self.ranges.user_ranges().next();
+        // Only then can the others do without the voters that there were before.
+        let votes = self.ranges.iter().all(|replica| replica.members().is_settled_voter(id));
+        let part = match keys.map(|replica| replica.members().is_member(id)) {
+            Some(true) if votes => Part::Voter,
+            Some(true) => Part::Learner,
+            _ => Part::None,
+        };
+        let sending = self.cluster.snapshots.sending();
+        MemberStatus {
+            node: record.node,
+            peer_address: record.peer_address.clone(),
+            client_address: record.address_for_client(false).to_owned(),
+            version: record.version.clone(),
+            part,
+            is_receiving_snapshot: keys.is_some_and(|replica| sending == Some((replica.id(), id))),
+            is_leaving: record.is_removed(),
+        }
+    }
+
+    fn range_status(replica: &Range<E>) -> Result<RangeStatus, NodeError> {
+        let status = replica.status();
+        Ok(RangeStatus {
+            range: replica.id(),
+            role: match status.role {
+                Role::Leader => "leader",
+                Role::Follower => "follower",
+                Role::PreCandidate | Role::Candidate => "candidate",
+            },
+            term: status.term.0,
+            leader: status.leader.map(|leader| leader.0),
+            is_serving: replica.serving().is_some(),
+            commit: status.commit.0,
+            applied: replica.applied().position.index.0,
+            last: status.last.index.0,
+            durable: status.durable.0,
+            begin: status.base.index.0,
+            matched: status.peers.iter().map(|peer| (peer.id.0, peer.matched.0)).collect(),
+            check: replica.check_status().cloned(),
+            suspects: replica.suspects()?.into_iter().collect(),
+        })
+    }
+}
