@@ -12,48 +12,44 @@
 //!                    Driver::carry_out        ──> replies, calls and messages to peers, Log::submit, Platform::start
 //! ```
 //!
+//! The driver only passes events between the core and these parts. A part never calls the core: it returns what must happen.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `clients` | client connections: decoding, encoding, connection limits, backpressure, the memory budget |
+//! | `peers` | connections to other nodes: admission, presence, duplicate-node detection |
+//! | `log` | submissions to the log, the schedule of flushes, the progress of the replay |
+//! | `snapshots` | snapshot transfers in both directions |
+//! | `status` | the overviews that the web console collects from all nodes |
+//! | `shutdown` | the phases of an orderly shutdown, and the first fatal error |
+//!
 //! The server and the simulator run the same driver: the server on epoll, RocksDB, threads and the machine's clocks,
 //! the simulator on simulated sockets, disks and clocks. The differences are in a [`Platform`], a type parameter.
 //!
 //! Invariants: everything here runs on the loop's thread and never blocks, neither on a disk nor on a peer; a [`Job`]
-//! does that.
-//! Time is an argument or [`Platform::now`].
+//! does that. Time is an argument or [`Platform::now`].
 //!
 //! Read [`Driver`] first, then [`Platform`].
 
-mod admission;
-mod budget;
-mod door;
-mod doubts;
+mod clients;
 mod driver;
-mod fatal;
-mod handshakes;
-mod job;
-mod mail;
-mod names;
+mod log;
+mod peers;
 #[cfg(feature = "planted")]
 mod planted;
 mod platform;
 pub mod ports;
-mod presence;
-mod replay;
+mod shutdown;
 mod snapshots;
-mod standing;
-mod survey;
+mod status;
 
-pub use admission::PeerAdmission;
-pub use door::Door;
-pub use driver::clients::RedisConnection;
-pub use driver::listen::{KEEPALIVE, PLACES_BESIDE_CLIENTS, listen_for_clients, listen_for_peers, loop_config};
-pub use driver::{Driver, Parts};
-pub use fatal::Fatal;
-pub use job::{Job, STEP_BYTES, Step, flush, persisted};
-pub use mail::{Knock, Look, Mail, Timer};
-pub use names::node_text;
+pub use clients::{ClientLimits, KEEPALIVE};
+pub use driver::{Driver, PLACES_BESIDE_CLIENTS, Parts, Timer, listen_for_clients, listen_for_peers, loop_config};
+pub use log::{Replay, flush, persisted};
+pub use peers::{PeerAdmission, node_text};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
-pub use platform::Platform;
-pub use replay::Replay;
-pub use snapshots::{Carriage, News, Taker};
-pub use standing::Standing;
-pub use survey::{Survey, Surveyed};
+pub use platform::{Job, Mail, Platform, STEP_BYTES, Step};
+pub use shutdown::Fatal;
+pub use snapshots::{SnapshotDone, SnapshotJob, SnapshotLimits, Staging};
+pub use status::{Callback, ClusterOverview, DriverStatus, OverviewRequest};

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use dstore_node::SessionId;
+use dstore_resp::{ProtocolVersion, Reply, encode};
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,14 +22,56 @@ pub enum Planted {
 
 impl Planted {
     /// The bugs in sockets and the client protocol.
-    pub const DOOR: [Planted; 4] =
+    pub const OF_CLIENTS: [Planted; 4] =
         [Planted::LoseRestOfWrite, Planted::TakeRequestAgain, Planted::DropReplyOfSlowReader, Planted::InheritSession];
 }
 
-/// State of the planted bug.
+/// The planted bug, if any, and its state.
 #[derive(Default)]
-pub(crate) struct Spoiled {
-    pub(crate) bug: Option<Planted>,
-    pub(crate) requests: Vec<(SessionId, Vec<Bytes>)>,
-    pub(crate) sessions: Vec<SessionId>,
+pub(crate) struct PlantedState {
+    bug: Option<Planted>,
+    output_high_bytes: usize,
+    requests: Vec<(SessionId, Vec<Bytes>)>,
+    sessions: Vec<SessionId>,
+}
+
+impl PlantedState {
+    pub(crate) fn new(output_high_bytes: usize) -> PlantedState {
+        PlantedState { output_high_bytes, ..PlantedState::default() }
+    }
+
+    pub(crate) fn plant(&mut self, bug: Planted) {
+        self.bug = Some(bug);
+    }
+
+    pub(crate) fn has(&self, bug: Planted) -> bool {
+        self.bug == Some(bug)
+    }
+
+    /// Remembers the request at which a session's connection was paused.
+    pub(crate) fn keep_request(&mut self, session: SessionId, request: Option<Vec<Bytes>>) {
+        self.requests.extend(request.filter(|_| self.has(Planted::TakeRequestAgain)).map(|args| (session, args)));
+    }
+
+    pub(crate) fn take_requests(&mut self) -> Vec<(SessionId, Vec<Bytes>)> {
+        std::mem::take(&mut self.requests)
+    }
+
+    pub(crate) fn drops_reply(&self, unsent_bytes: usize, reply: &Reply, version: ProtocolVersion) -> bool {
+        let mut bytes = Vec::new();
+        if self.has(Planted::DropReplyOfSlowReader) {
+            encode(reply, version, &mut bytes);
+        }
+        unsent_bytes + bytes.len() > self.output_high_bytes && !bytes.is_empty()
+    }
+
+    /// Whether to keep the session of a closed connection for the next client.
+    pub(crate) fn keeps_session(&mut self, session: SessionId) -> bool {
+        self.sessions.extend(self.has(Planted::InheritSession).then_some(session));
+        self.has(Planted::InheritSession)
+    }
+
+    pub(crate) fn take_session(&mut self) -> Option<SessionId> {
+        self.sessions.pop()
+    }
 }

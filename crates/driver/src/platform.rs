@@ -1,12 +1,28 @@
 //! [`Platform`]: the environment of a driver, except for its sockets and the log.
+//!
+//! Work that may block on a disk or take long is a [`Job`]. The loop hands it over with [`Platform::start`] and gets the result as
+//! [`Mail`]. The executor calls [`Job::step`] until the job is done. Jobs are independent: they may run in any order and concurrently.
+
+use std::time::Duration;
 
 use dstore_net::{Mailbox, Target};
-use dstore_node::{Now, Output};
+use dstore_node::{
+    Attempt, BackupDone, BackupRead, LogIn, NodeError, Now, Output, ReadDone, Reading, Space, WriteBack,
+};
 use dstore_rpc::service::{Incoming, Origin, Outcome};
-use dstore_storage::Engine;
+use dstore_storage::snapshot::{Checksum, SpanSum};
+use dstore_storage::{Engine, EngineError, LogError, LogIndex, RangeId};
 
-use crate::job::Job;
-use crate::mail::Mail;
+use crate::log::flush;
+use crate::snapshots::{SnapshotDone, SnapshotJob};
+use crate::status::{Callback, DriverStatus, OverviewRequest};
+
+/// Bytes of data per step of a checksum.
+pub const STEP_BYTES: usize = 1 << 20;
+
+/// Pause after each step of a checksum: it is not urgent, and clients read from the same disk. This limits it to 200 MB
+/// per second for one range.
+const CHECKSUM_PAUSE: Duration = Duration::from_millis(5);
 
 /// The clocks, engine and threads of a node: real ones in the server, simulated ones in the simulator.
 pub trait Platform: Sized + 'static {
@@ -35,14 +51,83 @@ pub trait Platform: Sized + 'static {
     /// # Errors
     ///
     /// Returns the request if it is for the node.
-    fn answer(&mut self, origin: &Origin, incoming: Incoming) -> Result<Option<Outcome>, Incoming> {
-        let _ = origin;
+    fn answer(&mut self, _origin: &Origin, incoming: Incoming) -> Result<Option<Outcome>, Incoming> {
         Err(incoming)
     }
 
     /// Called with each output of the core before it is carried out. The simulator records it, and changes it to imitate later versions.
     #[inline]
-    fn see(&mut self, output: &mut Output) {
-        let _ = output;
+    fn see(&mut self, _output: &mut Output) {}
+}
+
+/// Work to run off the loop.
+pub enum Job<E> {
+    /// Write a batch of the write buffer to the engine. One at a time.
+    WriteBack(WriteBack),
+    /// Read data for a client, a sweep or consensus.
+    Read(Reading),
+    /// Flush the engine, so that the log can be cut. One at a time.
+    Flush(E),
+    /// Compute the checksum of a range's data.
+    Checksum(RangeId, Checksum),
+    /// Read a piece of a backup.
+    BackUp(BackupRead),
+    /// Read, store or install a snapshot.
+    Snapshot(SnapshotJob),
+}
+
+/// The result of one step of a job.
+pub enum Step<E> {
+    /// The job is done; send this to the loop.
+    Done(Mail),
+    /// The job continues after a pause.
+    Pause(Job<E>, Duration),
+}
+
+impl<E: Engine> Job<E> {
+    /// Runs the job, or a part of it that processes about `bytes` of data if the job can be split.
+    pub fn step(self, bytes: usize) -> Step<E> {
+        Step::Done(match self {
+            Job::WriteBack(write_back) => Mail::WrittenBack(write_back.run()),
+            Job::Read(reading) => Mail::Read(reading.run()),
+            Job::Flush(engine) => Mail::Flushed(flush(&engine)),
+            Job::Checksum(range, mut checksum) => match checksum.step(bytes) {
+                Ok(None) => return Step::Pause(Job::Checksum(range, checksum), CHECKSUM_PAUSE),
+                Ok(Some(sum)) => Mail::Checksum(range, Ok(sum)),
+                Err(error) => Mail::Checksum(range, Err(error)),
+            },
+            Job::BackUp(read) => Mail::BackedUp(Box::new(read.run())),
+            Job::Snapshot(job) => Mail::Snapshot(Box::new(job.run())),
+        })
     }
+}
+
+/// A message from another thread to the loop.
+pub enum Mail {
+    /// The log writes of a range up to this ticket are durable, or have failed.
+    Durable(RangeId, u64, Result<(), LogError>),
+    /// The node was asked to stop.
+    Stop,
+    /// Free space on the disk, as a level and in bytes.
+    Space(Space, u64),
+    /// Space is short, and a frozen view keeps removed data on the disk.
+    SpaceHeld,
+    /// The result of a flush: the entry up to which each range is durable in the engine.
+    Flushed(Result<Vec<(RangeId, LogIndex)>, NodeError>),
+    /// The result of a write-back.
+    WrittenBack(Result<(), EngineError>),
+    /// The checksum of a range's data.
+    Checksum(RangeId, Result<SpanSum, EngineError>),
+    /// The result of a read.
+    Read(ReadDone),
+    /// Progress of a snapshot. Boxed because it is large and other mail is frequent.
+    Snapshot(Box<SnapshotDone>),
+    /// A piece of a client's backup.
+    BackedUp(Box<BackupDone>),
+    /// A monitoring request for the node's status.
+    Status(Callback<DriverStatus>),
+    /// The web console wants to know how all nodes are.
+    Overview(Box<OverviewRequest>),
+    /// An attempt to log in to the web console.
+    LogIn(Box<Attempt>, Callback<LogIn>),
 }

@@ -40,7 +40,7 @@ pub fn exit_code(cause: &(dyn std::error::Error + 'static)) -> Option<u8> {
     use dstore_storage::{EngineError, LogError};
     if let Some(fatal) = cause.downcast_ref::<Fatal>() {
         return Some(match fatal {
-            Fatal::Removed { .. } | Fatal::Copy { .. } => EXIT_REMOVED,
+            Fatal::Removed { .. } | Fatal::Duplicate { .. } => EXIT_REMOVED,
             // The node never served, as after any other refusal to start.
             Fatal::Foreign { .. } => EXIT_REFUSED,
             _ => EXIT_FATAL,

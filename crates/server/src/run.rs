@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use dstore_driver::{
-    Carriage, Door, Driver, Fatal, KEEPALIVE, Mail, PLACES_BESIDE_CLIENTS, Parts, PeerAdmission, Replay, Survey,
-    listen_for_clients, listen_for_peers, loop_config,
+    ClientLimits, Driver, Fatal, KEEPALIVE, Mail, OverviewRequest, PLACES_BESIDE_CLIENTS, Parts, PeerAdmission, Replay,
+    SnapshotLimits, listen_for_clients, listen_for_peers, loop_config,
 };
 use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
@@ -71,7 +71,6 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let Opened { engine, log, replay, node } = open(config, shares.tables, &dir, &founded)?;
     let (rpc, admission) = open_rpc(config, &founded, &*log)?;
 
-    let door = door(config);
     let driver = Driver::new(Parts {
         platform: Machine { founders: founded.tells.clone(), workers: Workers::new(config.memory_bytes_max) },
         node,
@@ -79,12 +78,12 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         rpc,
         admission,
         peer_port: founded.peer_listen.map(|address| address.port()),
-        carriage: Carriage {
+        snapshot_limits: SnapshotLimits {
             bytes_per_second: config.cluster.snapshot_bytes_per_second,
             chunk_bytes_max: log.payload_bytes_max() + BODY_OVERHEAD_BYTES,
         },
         identity: founded.identity,
-        door,
+        client_limits: client_limits(config),
         replay: Some(replay),
         unflushed_bytes_max: config.log_bytes_max / 2,
         now: Instant::now(),
@@ -95,7 +94,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         listen_for_peers(&mut event_loop, &Address::Tcp(address))
             .with_context(|| format!("cannot listen for peers on {address}"))?;
     }
-    let open = open_client_ports(&mut event_loop, config, &door, certificates.as_ref())?;
+    let open = open_client_ports(&mut event_loop, config, certificates.as_ref())?;
     let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
     let watcher = watch_space(config, &dir, log.clone(), reclaimer, huge_pages, event_loop.mailbox())?;
     stop_on_signal(event_loop.mailbox())?;
@@ -161,8 +160,8 @@ fn listeners(config: &Config) -> Vec<(&'static str, SocketAddr)> {
 }
 
 /// The limits for clients.
-fn door(config: &Config) -> Door {
-    Door {
+fn client_limits(config: &Config) -> ClientLimits {
+    ClientLimits {
         clients_max: config.clients_max,
         request_bytes_max: config.request_bytes_max,
         value_bytes_max: config.value_bytes_max,
@@ -180,14 +179,14 @@ fn ways_to_ask(node: Mailbox<Mail>, certificates: Option<Certificates>) -> admin
         let mail = match question {
             Question::Snapshot => {
                 let tls_certificate_expires_at = certificates.as_ref().map(Certificates::expires_at);
-                Mail::Look(Box::new(move |standing| {
-                    let snapshot = admin::Snapshot { tls_certificate_expires_at, ..admin::Snapshot::of(&standing) };
+                Mail::Status(Box::new(move |status| {
+                    let snapshot = admin::Snapshot { tls_certificate_expires_at, ..admin::Snapshot::of(&status) };
                     tell(News::Snapshot(Box::new(snapshot)));
                 }))
             }
-            Question::Survey(after_s, users) => {
-                let tell = Box::new(move |surveyed| tell(News::Survey(Box::new(surveyed))));
-                Mail::Survey(Box::new(Survey { after_s, users, tell }))
+            Question::Overview(after_s, users) => {
+                let done = Box::new(move |cluster| tell(News::Overview(Box::new(cluster))));
+                Mail::Overview(Box::new(OverviewRequest { after_s, users, done }))
             }
             Question::LogIn(id, attempt) => {
                 Mail::LogIn(Box::new(attempt), Box::new(move |answer| tell(News::LogIn(id, answer))))
@@ -451,12 +450,11 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Fa
 fn open_client_ports(
     event_loop: &mut EventLoop<Driver<Machine>>,
     config: &Config,
-    door: &Door,
     certificates: Option<&Certificates>,
 ) -> anyhow::Result<Vec<(&'static str, SocketAddr)>> {
     let open = |(name, address): (&'static str, SocketAddr)| {
         let tls = certificates.filter(|_| name == WITH_TLS).map(Certificates::server);
-        let local = listen_for_clients(event_loop, &Address::Tcp(address), door, tls)
+        let local = listen_for_clients(event_loop, &Address::Tcp(address), tls)
             .with_context(|| format!("cannot listen on {address}"))?;
         Ok((name, local.unwrap_or(address)))
     };

@@ -76,9 +76,9 @@ impl Workers {
             }
             Job::WriteBack(_) => self.write_back.start(job, false, mailbox),
             Job::Flush(_) => self.flusher.start(job, false, mailbox),
-            Job::Sum { .. } => self.sums.start(job, false, mailbox),
+            Job::Checksum(..) => self.sums.start(job, false, mailbox),
             Job::BackUp(_) => self.backups.start(job, false, mailbox),
-            Job::Export { .. } | Job::Take { .. } | Job::Install { .. } => self.snapshots.start(job, false, mailbox),
+            Job::Snapshot(_) => self.snapshots.start(job, false, mailbox),
         }
     }
 
@@ -155,7 +155,7 @@ impl Shared {
                     return Some(Mail::Read(done));
                 }
                 Step::Done(mail) => return Some(mail),
-                Step::Rest(rest_of_job, pause) => {
+                Step::Pause(rest_of_job, pause) => {
                     job = rest_of_job;
                     std::thread::sleep(pause);
                 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use dstore_driver::{Carriage, Fatal, Parts, PeerAdmission};
+use dstore_driver::{Fatal, Parts, PeerAdmission, SnapshotLimits};
 use dstore_node::{
     Administer, Applied, Facts, Join, Member, Node, NodeLimits, NodeParts, SYSTEM_RANGE, Space, USER_RANGE, spans_of,
 };
@@ -336,16 +336,16 @@ impl Machine {
         let now = around.instant();
         let comfort = Comfort::draw(&mut self.random.fork());
         let (log, identity) = (self.log.clone(), self.identity());
-        let parts = |door| Parts {
+        let parts = |client_limits| Parts {
             platform: SimPlatform::new(around.now(), settings.chunk_bytes, self.newer),
             node,
             rpc: Rpc::new(config, admission.shared(), seed, now),
             admission,
             peer_port: None,
-            carriage: Carriage { bytes_per_second: 0, chunk_bytes_max: log.payload_bytes_max() },
+            snapshot_limits: SnapshotLimits { bytes_per_second: 0, chunk_bytes_max: log.payload_bytes_max() },
             log,
             identity,
-            door,
+            client_limits,
             replay: None,
             unflushed_bytes_max: UNFLUSHED_BYTES_MAX,
             now,

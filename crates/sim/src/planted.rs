@@ -17,7 +17,7 @@ pub enum Bug {
 impl Bug {
     /// Every bug: those of the core, then those of the client protocol.
     pub fn all() -> impl Iterator<Item = Bug> {
-        CoreBug::ALL.into_iter().map(Bug::Core).chain(DriverBug::DOOR.into_iter().map(Bug::Driver))
+        CoreBug::ALL.into_iter().map(Bug::Core).chain(DriverBug::OF_CLIENTS.into_iter().map(Bug::Driver))
     }
 
     /// The driver's bug, if it is one.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use dstore_driver::{Job, Mail, Platform, Step};
+use dstore_driver::{Job, Mail, Platform, SnapshotJob, Step};
 use dstore_net::{Address, Mailbox, Target};
 use dstore_node::{Now, Output};
 use dstore_rpc::NodeId;
@@ -61,8 +61,8 @@ impl SimPlatform {
     /// Runs one of the waiting jobs, or a part of it. Returns its name, and whether it was to replace data.
     pub fn work(&mut self, number: usize) -> (&'static str, bool) {
         let mut job = self.jobs.swap_remove(number);
-        let said = (name_of(&job), matches!(job, Job::Install { .. }));
-        if let Job::Export { export, .. } = &mut job {
+        let said = (name_of(&job), matches!(job, Job::Snapshot(SnapshotJob::Install(..))));
+        if let Job::Snapshot(SnapshotJob::Export(_, export)) = &mut job {
             export.set_chunk_bytes(self.chunk_bytes);
         }
         match job.step(self.chunk_bytes) {
@@ -72,7 +72,7 @@ impl SimPlatform {
                     let _ = mailbox.post(mail);
                 }
             }
-            Step::Rest(job, _) => self.jobs.push(job),
+            Step::Pause(job, _) => self.jobs.push(job),
         }
         said
     }
@@ -174,11 +174,11 @@ fn name_of<E>(job: &Job<E>) -> &'static str {
         Job::WriteBack(_) => "the write buffer is written back",
         Job::Read(_) => "what was not in memory is read",
         Job::Flush(_) => "the engine is flushed",
-        Job::Sum { .. } => "a part of the data is summed up",
-        Job::Export { .. } => "a chunk is read",
+        Job::Checksum(..) => "a part of the data is summed up",
+        Job::Snapshot(SnapshotJob::Export(..)) => "a chunk is read",
         Job::BackUp(_) => "a piece is read for a backup",
-        Job::Take { .. } => "a part of a snapshot is taken in",
-        Job::Install { .. } => "a snapshot replaces the data",
+        Job::Snapshot(SnapshotJob::Stage(..)) => "a part of a snapshot is taken in",
+        Job::Snapshot(SnapshotJob::Install(..)) => "a snapshot replaces the data",
     }
 }
 

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dstore_driver::{Door, Driver, Fatal, Job, Mail, Parts, listen_for_clients, listen_for_peers, loop_config};
+use dstore_driver::{
+    ClientLimits, Driver, Fatal, Job, Mail, Parts, SnapshotJob, listen_for_clients, listen_for_peers, loop_config,
+};
 use dstore_net::sys::sim::SimWorld;
 use dstore_net::{EventLoop, LoopError};
 use dstore_node::{Host, LogUse, Node, Now, Space, Usage};
@@ -120,9 +122,9 @@ impl Process {
         (machine, name): (Machine, String),
         comfort: Comfort,
         now: Instant,
-        parts: impl FnOnce(Door) -> Parts<SimPlatform>,
+        parts: impl FnOnce(ClientLimits) -> Parts<SimPlatform>,
     ) -> Process {
-        let door = Door {
+        let client_limits = ClientLimits {
             clients_max: 1000,
             request_bytes_max: 64 << 20,
             value_bytes_max: 32 << 20,
@@ -132,12 +134,13 @@ impl Process {
         };
         let (world, poller) = SimWorld::new(now);
         world.disturb(comfort.disturbed);
-        let config =
-            dstore_net::LoopConfig { read_buffer_bytes: comfort.read_buffer_bytes, ..loop_config(door.clients_max) };
-        let mut event_loop = EventLoop::with_poller(config, Driver::new(parts(door)), Box::new(poller));
+        let config = dstore_net::LoopConfig {
+            read_buffer_bytes: comfort.read_buffer_bytes,
+            ..loop_config(client_limits.clients_max)
+        };
+        let mut event_loop = EventLoop::with_poller(config, Driver::new(parts(client_limits)), Box::new(poller));
         listen_for_peers(&mut event_loop, &sockets::peers()).expect("simulated sockets can be listened on");
-        listen_for_clients(&mut event_loop, &sockets::clients(), &door, None)
-            .expect("simulated sockets can be listened on");
+        listen_for_clients(&mut event_loop, &sockets::clients(), None).expect("simulated sockets can be listened on");
         Process { event_loop, sockets: Sockets::new(world, machine, comfort.client_room), sent: 0, name }
     }
 
@@ -182,7 +185,12 @@ impl Process {
 
     /// Whether one of them installs a snapshot.
     pub fn lets_snapshot_in(&self) -> bool {
-        self.event_loop.peek().platform().jobs().iter().any(|job| matches!(job, Job::Install { .. }))
+        self.event_loop
+            .peek()
+            .platform()
+            .jobs()
+            .iter()
+            .any(|job| matches!(job, Job::Snapshot(SnapshotJob::Install(..))))
     }
 
     /// Whether one of them reads for a client, a sweep, or consensus.

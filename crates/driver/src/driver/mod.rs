@@ -1,103 +1,76 @@
-//! [`Driver`]: the application of a node's event loop, and its parts. Each file of this module has what it does about one thing; [`turn`] calls
-//! them all.
+//! [`Driver`]: passes events between the core and the other parts of a node's event loop.
+//!
+//! Input is passed to the core as it is read: from sockets in [`sockets`], mail and timers here. At the end of the turn the core
+//! processes all of it, and its outputs are carried out until there are none.
 
-mod budget;
-pub(crate) mod clients;
-pub(crate) mod listen;
-mod peers;
-#[cfg(feature = "planted")]
-mod planted;
-mod snapshots;
-mod standing;
-mod stopping;
-mod survey;
-mod turn;
+mod sockets;
 
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dstore_net::{ConnectionConfig, ConnectionId, ListenerId, Mailbox, Net, TimerId};
-use dstore_node::{Announced, Node, Now, SessionId};
-use dstore_rpc::NodeId;
-use dstore_rpc::driver::Rpc;
-use dstore_storage::Log;
+use dstore_net::{Application, Net, TimerId};
+use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked};
+use dstore_rpc::driver::{Rpc, RpcTimer, end_of_turn, on_timer};
+use dstore_rpc::service::Answer;
+use dstore_rpc::{CallOptions, TraceId};
+use dstore_storage::{Log, LogOp, RangeId};
 
-use crate::admission::PeerAdmission;
-use crate::budget::Budget;
-use crate::door::{Door, limits_of_strangers};
-use crate::doubts::Doubts;
-use crate::fatal::Fatal;
-use crate::handshakes::Handshakes;
-use crate::job::Job;
-use crate::mail::Mail;
-use crate::platform::Platform;
-use crate::ports;
-use crate::presence::Presence;
-use crate::replay::Replay;
-use crate::snapshots::{Carriage, Snapshots};
-use crate::survey::Surveying;
+pub use self::sockets::{PLACES_BESIDE_CLIENTS, listen_for_clients, listen_for_peers, loop_config};
+use crate::clients::{ClientLimits, Clients};
+use crate::log::{NodeLog, Replay};
+use crate::peers::{PeerAdmission, Peers};
+#[cfg(feature = "planted")]
+use crate::planted::{Planted, PlantedState};
+use crate::platform::{Job, Mail, Platform};
+use crate::shutdown::{Fatal, Shutdown, ShutdownStep};
+use crate::snapshots::{Action, SnapshotLimits, Snapshots};
+use crate::status::{ClusterOverview, DriverStatus, OVERVIEW_TIMEOUT, OverviewCollector, OverviewRequest};
+
+/// Maximum rounds of follow-up work in one turn. The rest is done in the next turn, without delay.
+const ROUNDS_MAX: usize = 16;
 
 /// The application of a node's event loop: the core with its inputs and outputs.
 pub struct Driver<P: Platform> {
-    pub(crate) platform: P,
-    pub(crate) node: Node<P::Engine>,
-    pub(crate) log: Arc<dyn Log>,
-    pub(crate) rpc: Rpc<Driver<P>>,
-    pub(crate) admission: PeerAdmission,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) identity: dstore_rpc::Identity,
-    pub(crate) started: Instant,
-    pub(crate) decoder_limits: dstore_resp::Limits,
-    pub(crate) mailbox: Option<Mailbox<Mail>>,
-    /// Bytes logged since the last flush began, and the limit that starts the next.
-    pub(crate) unflushed_bytes: usize,
-    pub(crate) unflushed_bytes_max: usize,
-    /// When the running flush began.
-    pub(crate) flushing: Option<Instant>,
-    /// Set until the log entries found at the start are applied.
-    pub(crate) replay: Option<Replay>,
-    /// The connection of each session, by session slot.
-    pub(crate) connections: Vec<Option<ConnectionId>>,
-    /// The limits of connections before authentication.
-    pub(crate) strangers: Rc<ConnectionConfig>,
-    /// The memory budget of all clients.
-    pub(crate) budget: Budget,
-    /// Client requests in this turn.
-    pub(crate) requests: usize,
-    /// The time of the last read, by the loop's clock and by the core's.
-    pub(crate) read_time: Option<(Instant, Now)>,
-    /// A session is stalled while it has more unsent output than this.
-    pub(crate) output_high_bytes: usize,
-    /// Connections paused because too many writes are in flight.
-    pub(crate) stalled: Vec<(ConnectionId, SessionId)>,
-    /// The first listener for clients.
-    pub(crate) clients_listener: Option<ListenerId>,
-    pub(crate) handshakes: Handshakes,
-    /// The port for other nodes.
-    pub(crate) peer_port: Option<u16>,
-    pub(crate) timer: Option<TimerId>,
-    /// Which peers are connected.
-    pub(crate) presence: Presence,
-    /// Peers that belong to another cluster.
-    pub(crate) foreign: BTreeSet<NodeId>,
-    /// Reports from peers that this node runs on a copied directory.
-    pub(crate) doubts: Doubts,
-    /// The survey in progress, and the number of surveys so far.
-    pub(crate) surveying: Option<Surveying>,
-    pub(crate) surveys: u64,
-    /// Whether the core has input that [`Node::end_turn`] has not processed.
-    pub(crate) pending: bool,
-    /// The phase of the shutdown, if the node is stopping.
-    pub(crate) stopping: Option<Stopping>,
-    /// Whether the node was removed from its cluster.
-    pub(crate) was_removed: bool,
-    /// The first fatal error. After it, nothing is answered any more.
-    pub(crate) fatal: Option<Fatal>,
+    platform: P,
+    node: Node<P::Engine>,
+    log: NodeLog,
+    clients: Clients,
+    peers: Peers<Self>,
+    snapshots: Snapshots,
+    overviews: OverviewCollector,
+    shutdown: Shutdown,
+    turn: Turn,
+    started: Instant,
     #[cfg(feature = "planted")]
-    pub(crate) spoiled: crate::planted::Spoiled,
+    planted: PlantedState,
+}
+
+/// The state of the current turn.
+struct Turn {
+    /// Whether the core has input that [`Node::end_turn`] has not processed.
+    has_input: bool,
+    /// Client requests so far.
+    requests: usize,
+    /// The time of the last read, by the loop's clock and by the core's.
+    read_time: Option<(Instant, Now)>,
+    /// Begins the next turn if no input does.
+    timer: Option<TimerId>,
+}
+
+/// Timers of the loop.
+pub enum Timer {
+    /// The core has work.
+    Node,
+    /// The connections to peers have work.
+    Rpc(RpcTimer),
+    /// This transfer may read more: see [`SnapshotLimits::bytes_per_second`].
+    Transfer(u64),
+}
+
+impl From<RpcTimer> for Timer {
+    fn from(timer: RpcTimer) -> Timer {
+        Timer::Rpc(timer)
+    }
 }
 
 /// The parts that [`Driver::new`] needs.
@@ -114,12 +87,12 @@ pub struct Parts<P: Platform> {
     pub admission: PeerAdmission,
     /// The port for peers, if any.
     pub peer_port: Option<u16>,
-    /// Settings for snapshots.
-    pub carriage: Carriage,
+    /// Limits for snapshots.
+    pub snapshot_limits: SnapshotLimits,
     /// The node's identity.
     pub identity: dstore_rpc::Identity,
     /// Limits for clients.
-    pub door: Door,
+    pub client_limits: ClientLimits,
     /// The log entries missing in the data at the start, if they are worth logging.
     pub replay: Option<Replay>,
     /// Log bytes after which the engine is flushed.
@@ -131,57 +104,26 @@ pub struct Parts<P: Platform> {
 impl<P: Platform> Driver<P> {
     /// Creates the application; its loop is not running yet.
     pub fn new(parts: Parts<P>) -> Driver<P> {
-        let door = parts.door;
-        // Entries found at a restart count too. Otherwise a node that is killed repeatedly would find more each time.
-        let unflushed_bytes = parts.replay.as_ref().map_or(0, Replay::bytes);
-        let budget = Budget::new(door.clients_bytes_max, door.cache_bytes, parts.node.replies().clone());
         Driver {
+            clients: Clients::new(parts.client_limits, parts.peer_port, parts.node.replies().clone()),
             platform: parts.platform,
             node: parts.node,
-            log: parts.log,
-            rpc: parts.rpc,
-            admission: parts.admission,
-            snapshots: Snapshots::new(parts.carriage),
-            identity: parts.identity,
+            log: NodeLog::new(parts.log, parts.unflushed_bytes_max, parts.replay),
+            peers: Peers::new(parts.identity, parts.rpc, parts.admission),
+            snapshots: Snapshots::new(parts.snapshot_limits),
+            overviews: OverviewCollector::default(),
+            shutdown: Shutdown::default(),
+            turn: Turn { has_input: true, requests: 0, read_time: None, timer: None },
             started: parts.now,
-            decoder_limits: dstore_resp::Limits {
-                bulk_bytes_max: door.value_bytes_max,
-                request_bytes_max: door.request_bytes_max,
-            },
-            mailbox: None,
-            unflushed_bytes: usize::try_from(unflushed_bytes).unwrap_or(usize::MAX),
-            unflushed_bytes_max: parts.unflushed_bytes_max,
-            flushing: None,
-            replay: parts.replay,
-            connections: Vec::new(),
-            strangers: Rc::new(limits_of_strangers()),
-            budget,
-            requests: 0,
-            read_time: None,
-            output_high_bytes: door.output_high_bytes,
-            stalled: Vec::new(),
-            clients_listener: None,
-            handshakes: Handshakes::default(),
-            peer_port: parts.peer_port,
-            timer: None,
-            presence: Presence::default(),
-            foreign: BTreeSet::new(),
-            doubts: Doubts::default(),
-            surveying: None,
-            surveys: 0,
-            stopping: None,
-            was_removed: false,
-            pending: true,
-            fatal: None,
             #[cfg(feature = "planted")]
-            spoiled: crate::planted::Spoiled::default(),
+            planted: PlantedState::new(parts.client_limits.output_high_bytes),
         }
     }
 
-    /// Sets the address that other nodes tell clients, once it is known.
-    pub fn set_local_address(&mut self, address: SocketAddr) {
-        self.rpc.set_answer_to_others(ports::clients_belong_to(address.port()));
-        self.node.set_client_address(address);
+    /// Plants a bug.
+    #[cfg(feature = "planted")]
+    pub fn plant(&mut self, bug: Planted) {
+        self.planted.plant(bug);
     }
 
     /// Sets the names and ports that clients are told for this node.
@@ -206,45 +148,308 @@ impl<P: Platform> Driver<P> {
 
     /// Takes the fatal error, if any: for callers that do not wait for the loop to end.
     pub fn take_fatal(&mut self) -> Option<Fatal> {
-        self.fatal.take()
+        self.shutdown.take_fatal()
     }
 
     /// Consumes the driver after its loop has ended. Returns the reason if it stopped by itself, and the platform.
     pub fn into_end(self) -> (Option<Fatal>, P) {
-        let removed = self.was_removed.then_some(Fatal::Removed { cluster: self.identity.cluster });
-        let fatal = self.fatal.or(removed);
+        let fatal = self.shutdown.into_reason();
         // After a failure, do not wait for the engine; the log has everything.
         let unwritten = if fatal.is_none() { self.node.write_back_all().err() } else { None };
         (fatal.or(unwritten.map(Fatal::Node)), self.platform)
     }
 
+    /// Calls the core and carries out its immediate outputs. The rest follows at the end of the turn.
+    fn try_drive(&mut self, net: &mut Net<Self>, call: impl FnOnce(&mut Node<P::Engine>) -> Result<(), NodeError>) {
+        if self.shutdown.fatal().is_some() {
+            return;
+        }
+        self.turn.has_input = true;
+        match call(&mut self.node) {
+            Ok(()) => self.carry_out(net),
+            Err(error) => self.fail(net, error),
+        }
+    }
+
+    /// The same for a call that cannot fail.
+    fn drive(&mut self, net: &mut Net<Self>, call: impl FnOnce(&mut Node<P::Engine>)) {
+        self.try_drive(net, |node| {
+            call(node);
+            Ok(())
+        });
+    }
+
+    /// Makes sure that a turn follows: for input that may reach the core after the end of this turn.
+    fn wake(&self, net: &mut Net<Self>) {
+        if let Some(timer) = self.turn.timer {
+            net.update_timer(timer, net.now());
+        }
+    }
+
+    /// Carries out the core's outputs.
+    fn carry_out(&mut self, net: &mut Net<Self>) {
+        while let Some(mut output) = self.node.poll_output() {
+            self.platform.see(&mut output);
+            match output {
+                Output::Reply { session, reply, version } => {
+                    #[cfg(feature = "planted")]
+                    if let Some(id) = self.clients.connection(session)
+                        && self.planted.drops_reply(net.output_len(id), &reply, version)
+                    {
+                        continue;
+                    }
+                    if self.clients.reply(net, session, &reply, version) {
+                        // Until the client has caught up: see `RedisConnection::on_output_low`.
+                        self.node.stall(session);
+                    }
+                }
+                Output::Close { session } => self.clients.connection(session).into_iter().for_each(|id| net.close(id)),
+                Output::Pause { session } => self.clients.connection(session).into_iter().for_each(|id| net.pause(id)),
+                Output::Resume { session } => self.clients.resume(net, session, self.node.is_authenticated(session)),
+                Output::Write { range, ticket, ops } => self.write(net, range, ticket, ops),
+                Output::Send { to, method, body } => {
+                    // Dropped if the peer is away or slow; consensus resends what is still needed.
+                    self.peers.rpc().send_raw(net.now(), to, method, body, TraceId(0));
+                }
+                Output::Call { to, token, method, body, timeout } => {
+                    let options = CallOptions::deadline(net.now() + timeout);
+                    self.peers.rpc().call_raw(net.now(), to, method, body, options, move |driver, net, result| {
+                        let now = driver.platform.now();
+                        driver.try_drive(net, |node| node.handle_reply(now, token, result));
+                        driver.wake(net);
+                    });
+                }
+                Output::Answer { request, result } => {
+                    self.peers.rpc().answer(net.now(), Answer { request, result });
+                }
+                Output::SendSnapshot { to, transfer, body, export } => {
+                    let action = self.snapshots.send(self.peers.rpc(), net.now(), to, transfer, body, export);
+                    self.carry_out_snapshot(net, action);
+                }
+                Output::Install { range, install, ops } => {
+                    let action = self.snapshots.install(net.now(), range, *install, ops);
+                    self.carry_out_snapshot(net, Some(action));
+                }
+                Output::BackUp(read) => self.start(net, Job::BackUp(read)),
+                Output::Checksum { range, checksum } => self.start(net, Job::Checksum(range, checksum)),
+                Output::WriteBack(write_back) => self.start(net, Job::WriteBack(write_back)),
+                Output::Read(reading) => self.start(net, Job::Read(reading)),
+                Output::Peer { node, address } => {
+                    let address = address.as_deref().map(|address| (address, self.platform.target(address)));
+                    self.peers.set_address(net.now(), node, address);
+                }
+                Output::Key { node, key } => self.peers.rpc().set_key(net.now(), node, key),
+                Output::Invitations(secrets) => self.peers.rpc().set_invitations(secrets),
+                Output::Shutdown => {
+                    tracing::info!("stopping on request of a client (SHUTDOWN)");
+                    self.begin_shutdown(net);
+                }
+                Output::Removed => {
+                    self.shutdown.set_removed(self.peers.identity().cluster);
+                    self.begin_shutdown(net);
+                }
+            }
+        }
+    }
+
+    fn carry_out_snapshot(&mut self, net: &mut Net<Self>, action: Option<Action>) {
+        let Some(action) = action else { return };
+        let now = self.platform.now();
+        match action {
+            Action::Start(job) => return self.start(net, Job::Snapshot(job)),
+            Action::SetTimer(transfer, at) => {
+                net.insert_timer(at, Timer::Transfer(transfer));
+                return;
+            }
+            Action::Fail(error) => return self.fail(net, NodeError::from(error)),
+            Action::Sent(transfer, end) => self.try_drive(net, |node| node.handle_snapshot_sent(now, transfer, end)),
+            Action::Received(offer, install) => {
+                self.drive(net, |node| node.handle_snapshot(now, offer.from, &offer.body, install));
+            }
+            Action::Installed(range, result) => self.try_drive(net, |node| node.handle_installed(now, range, result)),
+        }
+        self.wake(net);
+    }
+
+    fn write(&mut self, net: &mut Net<Self>, range: RangeId, ticket: u64, ops: Vec<LogOp>) {
+        let mailbox = net.mailbox();
+        // Fails only if the loop has ended, and then nothing is acknowledged any more.
+        let done = move |result| drop(mailbox.post(Mail::Durable(range, ticket, result)));
+        if let Err(error) = self.log.submit(ops, done) {
+            self.fail(net, error);
+        }
+    }
+
     /// Starts a job off the loop.
-    pub(crate) fn start(&mut self, net: &mut Net<Self>, job: Job<P::Engine>) {
-        let mailbox = self.mailbox.get_or_insert_with(|| net.mailbox());
-        if let Err(error) = self.platform.start(job, mailbox) {
+    fn start(&mut self, net: &mut Net<Self>, job: Job<P::Engine>) {
+        if let Err(error) = self.platform.start(job, &net.mailbox()) {
             self.fail(net, Fatal::Thread(error));
         }
     }
 
     /// Records a failure after which nothing may be acknowledged, and ends the loop.
-    pub(crate) fn fail(&mut self, net: &mut Net<Self>, fatal: impl Into<Fatal>) {
-        let fatal = fatal.into();
-        tracing::error!("stopping: {fatal}");
-        self.fatal.get_or_insert(fatal);
+    fn fail(&mut self, net: &mut Net<Self>, fatal: impl Into<Fatal>) {
+        self.shutdown.fail(fatal.into());
         net.stop(Duration::ZERO);
     }
 
-    /// The connection of a client.
-    pub(crate) fn connection(&self, session: SessionId) -> Option<ConnectionId> {
-        self.connections.get(session.slot()).copied().flatten()
+    fn begin_shutdown(&mut self, net: &mut Net<Self>) {
+        if !self.shutdown.has_begun() {
+            self.shutdown.begin(net.now(), self.node.hand_over(self.platform.now()));
+            let action = self.snapshots.cancel_all(self.peers.rpc(), net.now());
+            self.carry_out_snapshot(net, action);
+        }
+    }
+
+    fn arm_timer(&mut self, net: &mut Net<Self>) {
+        let has_more = self.turn.has_input && self.shutdown.fatal().is_none();
+        let deadline = net.now() + if has_more { Duration::ZERO } else { self.node.poll_timeout(self.platform.now()) };
+        if !self.turn.timer.is_some_and(|timer| net.update_timer(timer, deadline)) {
+            self.turn.timer = Some(net.insert_timer(deadline, Timer::Node));
+        }
+    }
+
+    fn status(&self, now: Instant) -> DriverStatus {
+        let (clients_closed, handshakes_failed) = self.clients.failures();
+        DriverStatus {
+            identity: self.peers.identity(),
+            uptime: now - self.started,
+            fatal: self.shutdown.fatal().map(ToString::to_string),
+            clients_closed,
+            handshakes_failed,
+            connected: self.peers.connected(),
+            core: self.node.status(),
+        }
+    }
+
+    /// Asks the core and all connected peers for their overviews.
+    fn collect_overviews(&mut self, now: Instant, OverviewRequest { after_s, users, done }: OverviewRequest) {
+        let (identity, peers) = (self.peers.identity(), self.peers.connected());
+        let own = self.node.overview(self.platform.now(), after_s).map_err(|error| error.to_string());
+        let users = users.iter().map(|name| (name.clone(), self.node.viewer(name))).collect();
+        let own = ClusterOverview { identity, nodes: [(identity.node, own)].into(), users };
+        let round = self.overviews.begin(own, peers.len(), done);
+        for node in peers {
+            let options = CallOptions::deadline(now + OVERVIEW_TIMEOUT);
+            self.peers.rpc().call(
+                now,
+                node,
+                OVERVIEW,
+                &OverviewAsked { after_s },
+                options,
+                move |driver, _, answer| {
+                    driver.overviews.handle_answer(round, node, answer);
+                },
+            );
+        }
     }
 }
 
-/// The phase of a shutdown.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Stopping {
-    /// Transferring leadership, until this time at the latest.
-    HandingOver(Instant),
-    /// Finishing client requests, which still needs the peers; until this time at the latest.
-    Draining(Instant),
+impl<P: Platform> Application for Driver<P> {
+    type Mail = Mail;
+    type Timer = Timer;
+
+    fn on_start(&mut self, net: &mut Net<Self>) {
+        end_of_turn(self, net);
+        self.arm_timer(net);
+    }
+
+    fn on_mail(&mut self, net: &mut Net<Self>, mail: Mail) {
+        let now = self.platform.now();
+        match mail {
+            Mail::Durable(range, ticket, Ok(())) => self.drive(net, |node| node.handle_durable(now, range, ticket)),
+            #[cfg(feature = "planted")]
+            Mail::Durable(range, ticket, Err(_)) if self.planted.has(Planted::IgnoreFailedSync) => {
+                self.drive(net, |node| node.handle_durable(now, range, ticket));
+            }
+            Mail::Durable(_, _, Err(error)) => self.fail(net, error),
+            Mail::Stop => {
+                self.begin_shutdown(net);
+                self.drive(net, |_| ());
+            }
+            Mail::Flushed(Ok(persisted)) => {
+                self.log.handle_flushed(net.now(), &persisted);
+                self.drive(net, |node| node.handle_flushed(now, &persisted));
+            }
+            Mail::Flushed(Err(error)) => self.fail(net, error),
+            Mail::Snapshot(done) => {
+                let action = self.snapshots.handle_done(self.peers.rpc(), net.now(), *done);
+                self.carry_out_snapshot(net, action);
+            }
+            Mail::BackedUp(done) => self.try_drive(net, |node| node.handle_backed_up(now, *done)),
+            Mail::Status(done) => done(self.status(net.now())),
+            Mail::Overview(request) => self.collect_overviews(net.now(), *request),
+            Mail::LogIn(attempt, done) => done(self.node.log_in(now, &attempt)),
+            Mail::Read(done) => self.try_drive(net, |node| node.handle_read(now, done)),
+            Mail::WrittenBack(result) => self.try_drive(net, |node| node.handle_written_back(now, result)),
+            Mail::Checksum(range, result) => self.try_drive(net, |node| node.handle_checksum(now, range, result)),
+            Mail::SpaceHeld => tracing::warn!("the space of removed data is held by {}", self.node.frozen_for()),
+            Mail::Space(level, free_bytes) => self.drive(net, |node| node.set_space(now, level, free_bytes)),
+        }
+    }
+
+    fn on_timer(&mut self, net: &mut Net<Self>, _: TimerId, timer: Timer) {
+        match timer {
+            Timer::Node => {
+                self.turn.timer = None;
+                let now = self.platform.now();
+                self.try_drive(net, |node| node.handle_timeout(now));
+            }
+            Timer::Rpc(_) => on_timer(self, net),
+            Timer::Transfer(transfer) => {
+                let action = self.snapshots.handle_timeout(net.now(), transfer);
+                self.carry_out_snapshot(net, action);
+            }
+        }
+    }
+
+    fn turn_is_full(&self) -> bool {
+        self.node.is_turn_full(self.turn.requests)
+    }
+
+    fn end_of_turn(&mut self, net: &mut Net<Self>) {
+        let requests = std::mem::take(&mut self.turn.requests);
+        for _ in 0..ROUNDS_MAX {
+            if self.turn.has_input && self.shutdown.fatal().is_none() {
+                self.turn.has_input = false;
+                match self.node.end_turn(self.platform.now()) {
+                    Ok(()) => self.carry_out(net),
+                    Err(error) => self.fail(net, error),
+                }
+            }
+            end_of_turn(self, net);
+            if !self.turn.has_input {
+                break;
+            }
+        }
+        if self.clients.has_throttled() && !self.node.is_congested() {
+            self.clients.unthrottle(net, |session| self.node.is_paused(session));
+            #[cfg(feature = "planted")]
+            for (session, request) in self.planted.take_requests() {
+                if self.clients.connection(session).is_some() {
+                    let now = self.platform.now();
+                    self.try_drive(net, |node| node.handle_request(now, session, request));
+                }
+            }
+        }
+        let in_core = |session| (self.node.client_bytes(session), self.node.goes_last(session));
+        if let Some(cache_bytes) = self.clients.enforce_budget(net, requests, in_core) {
+            self.node.set_cache_bytes(cache_bytes);
+        }
+        if self.log.poll_flush(net.now()) {
+            self.start(net, Job::Flush(self.node.engine().clone()));
+        }
+        self.log.report_replay(net.now(), |range| self.node.reach(range));
+        self.arm_timer(net);
+        if self.shutdown.has_begun() {
+            match self.shutdown.advance(net.now(), self.node.leads(), !self.clients.is_empty()) {
+                Some(ShutdownStep::DrainClients) => {
+                    self.node.hang_up_all();
+                    self.carry_out(net);
+                }
+                Some(ShutdownStep::StopLoop(linger)) => net.stop(linger),
+                None => {}
+            }
+        }
+    }
 }

@@ -3,19 +3,18 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use dstore_rpc::NodeId;
-use dstore_storage::RangeId;
+use dstore_rpc::driver::{Host, Rpc};
 use dstore_storage::snapshot::{Install, InstallError};
 
-use super::sending::TELL_EVERY;
-use crate::names::node_text;
+use super::{Offer, Progress, SnapshotJob};
+use crate::peers::node_text;
 
 /// Size of the length field before each chunk.
 const LENGTH_BYTES: usize = 4;
 
 /// Why receiving a snapshot failed.
 #[derive(Debug, thiserror::Error)]
-pub enum TakeError {
+pub enum ReceiveError {
     /// Its data is invalid, or there is no disk space for it.
     #[error(transparent)]
     Install(#[from] InstallError),
@@ -36,85 +35,65 @@ pub enum TakeError {
 }
 
 /// A snapshot being received.
-pub(crate) struct Incoming {
-    pub(crate) from: NodeId,
-    pub(crate) range: RangeId,
-    /// The opening of its stream.
-    pub(crate) body: Bytes,
+pub(super) struct Incoming {
     /// None while a job has it.
-    taker: Option<Taker>,
+    staging: Option<Staging>,
     /// Pieces received since the job started. Bounded by the stream's window.
     pieces: Vec<Bytes>,
     /// Whether the sender has sent everything.
     is_ended: bool,
-    bytes: u64,
-    begun: Instant,
-    told: Instant,
+    progress: Progress,
 }
 
 impl Incoming {
-    /// Begins to receive a snapshot.
-    pub(crate) fn new((from, range, body): (NodeId, RangeId, Bytes), taker: Taker, now: Instant) -> Incoming {
-        let taker = Some(taker);
-        Incoming { from, range, body, taker, pieces: Vec::new(), is_ended: false, bytes: 0, begun: now, told: now }
+    pub(super) fn new(now: Instant, install: Install, chunk_bytes_max: usize) -> Incoming {
+        let staging = Some(Staging { install, chunks: Chunks::new(chunk_bytes_max) });
+        Incoming { staging, pieces: Vec::new(), is_ended: false, progress: Progress::new(now) }
     }
 
     /// Adds a piece; `is_last` marks the end of the stream.
-    pub(crate) fn come(&mut self, piece: Bytes, is_last: bool) {
+    pub(super) fn push(&mut self, piece: Bytes, is_last: bool) {
         self.is_ended |= is_last;
         self.pieces.extend(Some(piece).filter(|piece| !piece.is_empty()));
     }
 
-    /// The next work for a job, if there is any and none is running.
-    ///
-    /// # Errors
-    ///
-    /// The sender ended the stream before the snapshot was complete.
-    pub(crate) fn next_work(&mut self, now: Instant) -> Result<Option<(Taker, Vec<Bytes>)>, TakeError> {
-        let Some(taker) = self.taker.take() else { return Ok(None) };
+    /// The job that stores the waiting pieces, unless one is running. Fails if the stream ended before the snapshot was complete.
+    pub(super) fn next_job(
+        &mut self,
+        rpc: &mut Rpc<impl Host>,
+        now: Instant,
+        offer: &Offer,
+    ) -> Result<Option<SnapshotJob>, ReceiveError> {
+        let Some(staging) = self.staging.take() else { return Ok(None) };
         if self.pieces.is_empty() {
-            let next = taker.install.next_number();
-            self.taker = Some(taker);
-            return if self.is_ended { Err(TakeError::CutShort { next }) } else { Ok(None) };
+            let next = staging.install.next_number();
+            self.staging = Some(staging);
+            return if self.is_ended { Err(ReceiveError::CutShort { next }) } else { Ok(None) };
         }
-        let pieces = std::mem::take(&mut self.pieces);
-        self.bytes += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
-        self.tell(now);
-        Ok(Some((taker, pieces)))
+        let bytes = self.pieces.iter().map(Bytes::len).sum();
+        rpc.stream_consumed(now, offer.stream, bytes);
+        if let Some((mib, seconds)) = self.progress.add(now, bytes) {
+            let from = node_text(offer.from);
+            tracing::info!("range {}: {mib} MiB of a snapshot taken in from node {from} in {seconds} s", offer.range);
+        }
+        Ok(Some(SnapshotJob::Stage(offer.stream, staging, std::mem::take(&mut self.pieces))))
     }
 
     /// A job has finished and returns the destination.
-    pub(crate) fn give_back(&mut self, taker: Taker) {
-        self.taker = Some(taker);
-    }
-
-    fn tell(&mut self, now: Instant) {
-        if now.saturating_duration_since(self.told) >= TELL_EVERY {
-            self.told = now;
-            tracing::info!(
-                "range {}: {} MiB of a snapshot taken in from node {} in {} s",
-                self.range,
-                self.bytes >> 20,
-                node_text(self.from),
-                now.saturating_duration_since(self.begun).as_secs()
-            );
-        }
+    pub(super) fn give_back(&mut self, staging: Staging) {
+        self.staging = Some(staging);
     }
 }
 
 /// Stores a snapshot piece by piece.
-pub struct Taker {
+pub struct Staging {
     install: Install,
     chunks: Chunks,
 }
 
-impl Taker {
-    pub(crate) fn new(install: Install, chunk_bytes_max: usize) -> Taker {
-        Taker { install, chunks: Chunks::new(chunk_bytes_max) }
-    }
-
+impl Staging {
     /// Stores pieces. True if they included the last chunk.
-    pub(crate) fn take(&mut self, pieces: &[Bytes]) -> Result<bool, TakeError> {
+    pub(super) fn store(&mut self, pieces: &[Bytes]) -> Result<bool, ReceiveError> {
         for piece in pieces {
             self.chunks.push(piece);
             while let Some(chunk) = self.chunks.next()? {
@@ -126,7 +105,7 @@ impl Taker {
         Ok(false)
     }
 
-    pub(crate) fn into_install(self) -> Install {
+    pub(super) fn into_install(self) -> Install {
         self.install
     }
 }
@@ -151,12 +130,12 @@ impl Chunks {
         self.buffer.extend_from_slice(piece);
     }
 
-    fn next(&mut self) -> Result<Option<Vec<u8>>, TakeError> {
+    fn next(&mut self) -> Result<Option<Vec<u8>>, ReceiveError> {
         let rest = &self.buffer[self.at..];
         let Some((length, rest)) = rest.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > self.chunk_bytes_max {
-            return Err(TakeError::LargeChunk { bytes: length, bytes_max: self.chunk_bytes_max });
+            return Err(ReceiveError::LargeChunk { bytes: length, bytes_max: self.chunk_bytes_max });
         }
         let Some(chunk) = rest.get(..length) else { return Ok(None) };
         let chunk = chunk.to_vec();

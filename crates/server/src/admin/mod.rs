@@ -24,7 +24,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dstore_driver::Surveyed;
+use dstore_driver::ClusterOverview;
 use dstore_net::{
     Address, Application, ConnectionConfig, ConnectionId, Context, Decoded, ListenerConfig, LoopConfig, LoopThread,
     Mailbox, Net, Protocol, TimerId, TlsServer,
@@ -55,7 +55,7 @@ pub enum Question {
     /// How is this node?
     Snapshot,
     /// How are all nodes? With the time after which samples are wanted, and the users to look up.
-    Survey(u64, Vec<Bytes>),
+    Overview(u64, Vec<Bytes>),
     /// Is this password right? Asked for this connection.
     LogIn(ConnectionId, Attempt),
 }
@@ -70,7 +70,7 @@ pub enum News {
     /// The status of the node.
     Snapshot(Box<Snapshot>),
     /// The status of all nodes.
-    Survey(Box<Surveyed>),
+    Overview(Box<ClusterOverview>),
     /// The answer to an attempt to log in.
     LogIn(ConnectionId, LogIn),
 }
@@ -79,7 +79,7 @@ pub enum News {
 #[derive(Clone, Copy)]
 enum Timer {
     /// The node has not answered the questions of these requests.
-    Patience(Topic),
+    Timeout(Topic),
     /// An attempt to log in has waited long enough, or the node has not answered it.
     LogIn(ConnectionId),
 }
@@ -130,7 +130,7 @@ enum Topic {
     /// The status of this node.
     Snapshot,
     /// The status of all nodes.
-    Survey,
+    Overview,
 }
 
 /// What the node must be asked before a request can be answered.
@@ -144,11 +144,11 @@ enum Needs {
 struct Line {
     requests: Vec<(ConnectionId, Asked)>,
     /// A timeout that runs while requests wait.
-    patience: Option<TimerId>,
+    timeout: Option<TimerId>,
 }
 
 /// An attempt to log in.
-struct Knock {
+struct PendingLogIn {
     asked: Asked,
     attempt: Attempt,
     /// Whether it pauses because of wrong passwords. Otherwise it waits for the node.
@@ -166,7 +166,7 @@ struct Desk {
     console: Console,
     /// By the number of their [`Topic`].
     waiting: [Line; 2],
-    attempts: BTreeMap<ConnectionId, Knock>,
+    attempts: BTreeMap<ConnectionId, PendingLogIn>,
 }
 
 /// A snapshot and its encoded metrics.
@@ -188,9 +188,9 @@ impl Application for Desk {
                 self.known = Some(Known { at: net.now(), snapshot: *snapshot, metrics: None });
                 self.answer_waiting(net, Topic::Snapshot, None);
             }
-            News::Survey(surveyed) => {
-                self.console.learn(net.now(), *surveyed);
-                self.answer_waiting(net, Topic::Survey, None);
+            News::Overview(cluster) => {
+                self.console.learn(net.now(), *cluster);
+                self.answer_waiting(net, Topic::Overview, None);
             }
             News::LogIn(id, answer) => self.let_in(net, id, answer),
         }
@@ -198,15 +198,15 @@ impl Application for Desk {
 
     fn on_timer(&mut self, net: &mut Net<Self>, _: TimerId, timer: Timer) {
         match timer {
-            Timer::Patience(topic) => {
-                self.waiting[topic as usize].patience = None;
+            Timer::Timeout(topic) => {
+                self.waiting[topic as usize].timeout = None;
                 self.answer_waiting(net, topic, Some(&silent()));
             }
             Timer::LogIn(id) => match self.attempts.remove(&id) {
-                Some(Knock { asked, attempt, is_pausing: true, .. }) => {
-                    self.knock(net, id, asked, Attempt { has_waited: true, ..attempt });
+                Some(PendingLogIn { asked, attempt, is_pausing: true, .. }) => {
+                    self.try_log_in(net, id, asked, Attempt { has_waited: true, ..attempt });
                 }
-                Some(Knock { asked, .. }) => answer_late(net, id, &silent(), &asked.0),
+                Some(PendingLogIn { asked, .. }) => answer_late(net, id, &silent(), &asked.0),
                 None => {}
             },
         }
@@ -223,7 +223,7 @@ impl Desk {
         let step = self.console.begin(now, request, *from);
         match step {
             Some(Step::Answer(response)) => return Ok(response),
-            Some(Step::Survey) if self.node.is_some() => return Err(Needs::Status(Topic::Survey)),
+            Some(Step::Overview) if self.node.is_some() => return Err(Needs::Status(Topic::Overview)),
             Some(Step::LogIn(attempt)) if self.node.is_some() => return Err(Needs::Password(attempt)),
             _ => {}
         }
@@ -246,14 +246,14 @@ impl Desk {
         }
         let question = match topic {
             Topic::Snapshot => Question::Snapshot,
-            Topic::Survey => {
+            Topic::Overview => {
                 let (after_s, users) = self.console.question();
-                Question::Survey(after_s, users)
+                Question::Overview(after_s, users)
             }
         };
         if self.put(question) {
-            let timer = net.insert_timer(net.now() + ANSWER_WITHIN, Timer::Patience(topic));
-            self.waiting[topic as usize].patience = Some(timer);
+            let timer = net.insert_timer(net.now() + ANSWER_WITHIN, Timer::Timeout(topic));
+            self.waiting[topic as usize].timeout = Some(timer);
         } else {
             // The node's loop has ended, so the process is about to end.
             self.answer_waiting(net, topic, Some(&Response::text(503, "the node is stopping\n")));
@@ -267,14 +267,14 @@ impl Desk {
 
     /// Answers the waiting requests: from what is known now, or all with `instead`.
     fn answer_waiting(&mut self, net: &mut Net<Self>, topic: Topic, instead: Option<&Response>) {
-        let Line { requests, patience } = std::mem::take(&mut self.waiting[topic as usize]);
-        if let Some(timer) = patience {
+        let Line { requests, timeout } = std::mem::take(&mut self.waiting[topic as usize]);
+        if let Some(timer) = timeout {
             net.remove_timer(timer);
         }
         for (id, (request, from)) in requests {
             let response = match (instead, &mut self.known) {
                 (Some(instead), _) => instead.clone(),
-                (None, _) if topic == Topic::Survey => self.console.show(net.now(), &request, from),
+                (None, _) if topic == Topic::Overview => self.console.show(net.now(), &request, from),
                 (None, Some(known)) => known.answer(&request.path),
                 (None, None) => Response::text(503, "nothing is known\n"),
             };
@@ -283,21 +283,21 @@ impl Desk {
     }
 
     /// Has the node check a password.
-    fn knock(&mut self, net: &mut Net<Self>, id: ConnectionId, asked: Asked, attempt: Attempt) {
+    fn try_log_in(&mut self, net: &mut Net<Self>, id: ConnectionId, asked: Asked, attempt: Attempt) {
         if !self.put(Question::LogIn(id, attempt.clone())) {
             return answer_late(net, id, &Response::text(503, "the node is stopping\n"), &asked.0);
         }
         let timer = net.insert_timer(net.now() + ANSWER_WITHIN, Timer::LogIn(id));
-        self.attempts.insert(id, Knock { asked, attempt, is_pausing: false, timer });
+        self.attempts.insert(id, PendingLogIn { asked, attempt, is_pausing: false, timer });
     }
 
     /// The node has checked a password, or wants the client to wait because of wrong ones.
     fn let_in(&mut self, net: &mut Net<Self>, id: ConnectionId, answer: LogIn) {
-        let Some(Knock { asked, attempt, timer, .. }) = self.attempts.remove(&id) else { return };
+        let Some(PendingLogIn { asked, attempt, timer, .. }) = self.attempts.remove(&id) else { return };
         net.remove_timer(timer);
         if let LogIn::Wait(pause) = answer {
             let timer = net.insert_timer(net.now() + pause, Timer::LogIn(id));
-            self.attempts.insert(id, Knock { asked, attempt, is_pausing: true, timer });
+            self.attempts.insert(id, PendingLogIn { asked, attempt, is_pausing: true, timer });
             return;
         }
         let (request, from) = asked;
@@ -346,7 +346,7 @@ impl Protocol<Desk> for Watcher {
                     Ok(response) => respond(cx.net, id, &response, asked.0.keep_alive),
                     Err(Needs::Password(attempt)) => {
                         cx.pause();
-                        desk.knock(cx.net, id, asked, attempt);
+                        desk.try_log_in(cx.net, id, asked, attempt);
                     }
                     Err(Needs::Status(topic)) => {
                         cx.pause();

@@ -1,6 +1,6 @@
 //! The status of a node for monitoring. Plain data; as JSON it is `/status`.
 
-use dstore_driver::Standing;
+use dstore_driver::DriverStatus;
 use dstore_node::{MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE};
 use dstore_resp::Kind;
 use dstore_rpc::NodeId;
@@ -136,21 +136,21 @@ pub struct MemberSnapshot {
 
 impl Snapshot {
     /// The snapshot for a node's status.
-    pub fn of(standing: &Standing) -> Snapshot {
+    pub fn of(driver: &DriverStatus) -> Snapshot {
         let own = Snapshot {
             version: env!("CARGO_PKG_VERSION"),
-            cluster: standing.identity.cluster.to_string(),
-            node: node_text(standing.identity.node),
-            incarnation: standing.identity.incarnation.0,
-            uptime_s: standing.uptime.as_secs(),
-            fatal: standing.fatal.clone(),
-            clients_closed_total: standing.clients_closed,
-            tls_handshakes_failed_total: standing.handshakes_failed,
+            cluster: driver.identity.cluster.to_string(),
+            node: node_text(driver.identity.node),
+            incarnation: driver.identity.incarnation.0,
+            uptime_s: driver.uptime.as_secs(),
+            fatal: driver.fatal.clone(),
+            clients_closed_total: driver.clients_closed,
+            tls_handshakes_failed_total: driver.handshakes_failed,
             ..Snapshot::default()
         };
-        match &standing.status {
+        match &driver.core {
             Ok(status) => {
-                let members = status.members.iter().map(|member| member_of(standing, member)).collect();
+                let members = status.members.iter().map(|member| member_of(driver, member)).collect();
                 Snapshot { members, ..with_status(own, status) }
             }
             Err(error) => Snapshot { fatal: own.fatal.or_else(|| Some(error.to_string())), ..own },
@@ -207,13 +207,13 @@ impl Snapshot {
     }
 }
 
-fn member_of(standing: &Standing, member: &MemberStatus) -> MemberSnapshot {
+fn member_of(driver: &DriverStatus, member: &MemberStatus) -> MemberSnapshot {
     let node = NodeId(member.node);
     MemberSnapshot {
         node: node_text(node),
         peer_address: member.peer_address.clone(),
         client_address: member.client_address.clone(),
-        connected: node == standing.identity.node || standing.connected.contains(&node),
+        connected: node == driver.identity.node || driver.connected.contains(&node),
     }
 }
 

@@ -22,7 +22,7 @@ impl Application for Node {
         self.looks += 1;
         let news = match question {
             Question::Snapshot => News::Snapshot(Box::new(snapshot::sample())),
-            Question::Survey(..) => News::Survey(Box::new(console::tests::surveyed())),
+            Question::Overview(..) => News::Overview(Box::new(console::tests::cluster())),
             Question::LogIn(id, attempt) => News::LogIn(id, console::tests::log_in(&attempt)),
         };
         desk.post(news).unwrap();

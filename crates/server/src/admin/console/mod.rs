@@ -22,7 +22,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dstore_driver::Surveyed;
+use dstore_driver::ClusterOverview;
 use dstore_node::{Attempt, LogIn, Viewer};
 use serde::Deserialize;
 
@@ -45,7 +45,7 @@ pub(super) enum Step {
     /// Send this.
     Answer(Response),
     /// Ask all nodes, then call [`Console::show`].
-    Survey,
+    Overview,
     /// Check this password, then call [`Console::let_in`].
     LogIn(Attempt),
 }
@@ -64,14 +64,14 @@ pub(super) struct Console {
     has_tls: bool,
     sessions: Sessions,
     history: History,
-    surveyed: Option<(Instant, Surveyed)>,
+    cluster: Option<(Instant, ClusterOverview)>,
 }
 
 impl Console {
     /// A console on this port.
     pub(super) fn new(port: u16, has_tls: bool) -> Console {
         let cookie = format!("dstore-{port}");
-        Console { cookie, has_tls, sessions: Sessions::default(), history: History::default(), surveyed: None }
+        Console { cookie, has_tls, sessions: Sessions::default(), history: History::default(), cluster: None }
     }
 
     /// Begins to answer a request; none if it is not for the console.
@@ -87,8 +87,8 @@ impl Console {
             (Method::Get, "/icon.svg") => file("image/svg+xml", include_str!("web/icon.svg")),
             (Method::Get, "/console/state") => {
                 let is_fresh = |at: Instant| now.saturating_duration_since(at) < SURVEY_LASTS;
-                let is_known = self.surveyed.as_ref().is_some_and(|(at, _)| is_fresh(*at));
-                Some(if is_known { Step::Answer(self.show(now, request, from)) } else { Step::Survey })
+                let is_known = self.cluster.as_ref().is_some_and(|(at, _)| is_fresh(*at));
+                Some(if is_known { Step::Answer(self.show(now, request, from)) } else { Step::Overview })
             }
             (Method::Post, "/console/login") => Some(match serde_json::from_slice(&request.body) {
                 Ok(Credentials { name, password }) if request.is_json => Step::LogIn(Attempt {
@@ -117,35 +117,35 @@ impl Console {
     }
 
     /// All nodes have answered, or did not in time.
-    pub(super) fn learn(&mut self, now: Instant, mut surveyed: Surveyed) {
-        for (node, answer) in &mut surveyed.nodes {
+    pub(super) fn learn(&mut self, now: Instant, mut cluster: ClusterOverview) {
+        for (node, answer) in &mut cluster.nodes {
             if let Ok(overview) = answer {
                 self.history.add(*node, std::mem::take(&mut overview.samples));
             }
         }
-        self.surveyed = Some((now, surveyed));
+        self.cluster = Some((now, cluster));
     }
 
     /// The state as JSON, if the user may look.
     pub(super) fn show(&mut self, now: Instant, request: &Request, from: IpAddr) -> Response {
         let token = self.token(request);
-        let Some((_, surveyed)) = &self.surveyed else { return error(503, "nothing is known yet") };
+        let Some((_, cluster)) = &self.cluster else { return error(503, "nothing is known yet") };
         let session = token.and_then(|token| self.sessions.look_up(now, token));
         let has_session = session.is_some();
         let viewer = match session {
-            // A user that was changed in any way must log in again. One that has logged in since the survey was not looked up in it.
+            // A user that was changed in any way must log in again. One that has logged in since the overview was not looked up in it.
             Some(viewer) => {
-                let is_unchanged = surveyed.users.get(viewer.name()).is_none_or(|user| user.as_ref() == Some(viewer));
+                let is_unchanged = cluster.users.get(viewer.name()).is_none_or(|user| user.as_ref() == Some(viewer));
                 is_unchanged.then_some(viewer)
             }
-            None => surveyed.users.get(&b"default"[..]).and_then(Option::as_ref).filter(|user| user.is_open()),
+            None => cluster.users.get(&b"default"[..]).and_then(Option::as_ref).filter(|user| user.is_open()),
         };
         match viewer {
             Some(viewer) if viewer.is_open() && !is_local(request, from) => error(401, NO_PASSWORD),
             Some(viewer) if viewer.may_look() => {
                 let after_s =
                     request.query.strip_prefix("after=").and_then(|after_s| after_s.parse().ok()).unwrap_or(0);
-                let page = Page::new(surveyed, &self.history, (viewer, has_session), after_s);
+                let page = Page::new(cluster, &self.history, (viewer, has_session), after_s);
                 Response::new(200, JSON, serde_json::to_vec(&page).expect("plain data has a JSON form"))
             }
             _ => error(401, ""),

@@ -1,6 +1,6 @@
 //! [`Page`]: what the web console shows, as the JSON that its script fetches once a second.
 
-use dstore_driver::Surveyed;
+use dstore_driver::ClusterOverview;
 use dstore_node::{KeyFigure, Overview, RangeOverview, SYSTEM_RANGE, Viewer};
 use dstore_rpc::NodeId;
 use serde::Serialize;
@@ -92,13 +92,13 @@ struct Key {
 impl Page {
     /// The page for a user, with the points of its charts after a time.
     pub(super) fn new(
-        surveyed: &Surveyed,
+        cluster: &ClusterOverview,
         history: &History,
         (viewer, has_session): (&Viewer, bool),
         after_s: u64,
     ) -> Page {
-        let status = judge(&asked(surveyed));
-        let answers = || surveyed.nodes.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
+        let status = judge(&asked(cluster));
+        let answers = || cluster.nodes.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
         let named: Vec<(String, &Overview)> =
             answers().map(|(node, told)| (node_text(node)[..4].to_owned(), told)).collect();
         let sum = |figure: fn(&Overview) -> u64| answers().map(|(_, overview)| figure(overview)).sum();
@@ -108,16 +108,16 @@ impl Page {
         Page {
             user: String::from_utf8_lossy(viewer.name()).into_owned(),
             has_session,
-            cluster: surveyed.identity.cluster.to_string(),
-            here: node_text(surveyed.identity.node),
+            cluster: cluster.identity.cluster.to_string(),
+            here: node_text(cluster.identity.node),
             verdict: status.verdict,
             summary: status.summary.clone(),
             warnings: warnings(&status, &named),
             commands_per_second: sum(|overview| overview.commands_per_second),
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
-            nodes: nodes(&status, surveyed),
-            ranges: ranges(surveyed),
+            nodes: nodes(&status, cluster),
+            ranges: ranges(cluster),
             points: history.after(after_s),
             slow,
             busy_keys: keys(answers().flat_map(|(_, overview)| &overview.busy_keys), viewer, |a, b| a + b),
@@ -127,8 +127,8 @@ impl Page {
 }
 
 /// The answers in the form of `dstore cluster status`, whose verdict and words the page shares.
-fn asked(surveyed: &Surveyed) -> Vec<Asked> {
-    let members = || surveyed.nodes.values().flatten().flat_map(|overview| &overview.members);
+fn asked(cluster: &ClusterOverview) -> Vec<Asked> {
+    let members = || cluster.nodes.values().flatten().flat_map(|overview| &overview.members);
     let one = |(node, answer): (&NodeId, &Result<Overview, String>)| {
         let member =
             members().filter(|member| member.node == node.0).max_by_key(|member| !member.client_address.is_empty());
@@ -136,13 +136,13 @@ fn asked(surveyed: &Surveyed) -> Vec<Asked> {
             "" => member.peer_address.clone(),
             address => address.to_owned(),
         });
-        let answer = answer.as_ref().map(|overview| info(surveyed, *node, overview)).map_err(Clone::clone);
+        let answer = answer.as_ref().map(|overview| info(cluster, *node, overview)).map_err(Clone::clone);
         Asked { node: node_text(*node), address: address.unwrap_or_default(), answer }
     };
-    surveyed.nodes.iter().map(one).collect()
+    cluster.nodes.iter().map(one).collect()
 }
 
-fn info(surveyed: &Surveyed, node: NodeId, overview: &Overview) -> NodeInfo {
+fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInfo {
     let users = overview.ranges.iter().find(|range| range.range != SYSTEM_RANGE.0).cloned().unwrap_or_default();
     let RangeOverview { role, term, leader, commit, applied, .. } = users;
     let member = |member: &dstore_node::MemberOverview| Member {
@@ -154,7 +154,7 @@ fn info(surveyed: &Surveyed, node: NodeId, overview: &Overview) -> NodeInfo {
         leaving: member.is_leaving,
     };
     NodeInfo {
-        cluster: surveyed.identity.cluster.to_string(),
+        cluster: cluster.identity.cluster.to_string(),
         node: node_text(node),
         version: overview.version.clone(),
         role,
@@ -171,9 +171,9 @@ fn info(surveyed: &Surveyed, node: NodeId, overview: &Overview) -> NodeInfo {
     }
 }
 
-fn nodes(status: &ClusterStatus, surveyed: &Surveyed) -> Vec<Node> {
+fn nodes(status: &ClusterStatus, cluster: &ClusterOverview) -> Vec<Node> {
     let row = |node: &crate::cluster::status::NodeStatus| {
-        let overview = surveyed.nodes.iter().find(|(id, _)| node_text(**id) == node.node);
+        let overview = cluster.nodes.iter().find(|(id, _)| node_text(**id) == node.node);
         let overview = overview.and_then(|(_, answer)| answer.as_ref().ok());
         let leads = |overview: &Overview| overview.ranges.iter().filter(|range| range.role == "leader").count();
         Node {
@@ -197,9 +197,9 @@ fn nodes(status: &ClusterStatus, surveyed: &Surveyed) -> Vec<Node> {
 }
 
 /// Each range as the replica with the highest term sees it.
-fn ranges(surveyed: &Surveyed) -> Vec<Range> {
+fn ranges(cluster: &ClusterOverview) -> Vec<Range> {
     let replicas: Vec<&RangeOverview> =
-        surveyed.nodes.values().flatten().flat_map(|overview| &overview.ranges).collect();
+        cluster.nodes.values().flatten().flat_map(|overview| &overview.ranges).collect();
     let mut ids: Vec<u64> = replicas.iter().map(|replica| replica.range).collect();
     ids.sort_unstable();
     ids.dedup();

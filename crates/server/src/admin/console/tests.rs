@@ -26,7 +26,7 @@ pub fn ann() -> Viewer {
 }
 
 /// Node 3 of three does not answer.
-pub fn surveyed() -> Surveyed {
+pub fn cluster() -> ClusterOverview {
     let member = |node: u64| MemberOverview {
         node,
         peer_address: format!("10.0.0.{node}:7379"),
@@ -65,7 +65,7 @@ pub fn surveyed() -> Surveyed {
         (NodeId(3), Err("no connection".to_owned())),
     ]);
     let identity = Identity { cluster: ClusterId(7), node: NodeId(2), incarnation: Incarnation(1) };
-    Surveyed { identity, nodes, users: users([ann(), user("default", &["on", ">other", "+@all", "~*"])]) }
+    ClusterOverview { identity, nodes, users: users([ann(), user("default", &["on", ">other", "+@all", "~*"])]) }
 }
 
 fn users<const N: usize>(users: [Viewer; N]) -> BTreeMap<Bytes, Option<Viewer>> {
@@ -81,9 +81,9 @@ pub fn log_in(attempt: &Attempt) -> LogIn {
     }
 }
 
-fn console(surveyed: Surveyed) -> (Console, Instant) {
+fn console(cluster: ClusterOverview) -> (Console, Instant) {
     let (mut console, now) = (Console::new(7201, true), Instant::now());
-    console.learn(now, surveyed);
+    console.learn(now, cluster);
     (console, now)
 }
 
@@ -102,7 +102,7 @@ fn session(console: &mut Console, now: Instant, viewer: Viewer) -> Request {
 
 #[test]
 fn a_page_tells_of_all_nodes_and_shows_the_keys_that_its_user_may_read() {
-    let (mut console, now) = console(surveyed());
+    let (mut console, now) = console(cluster());
     let request = session(&mut console, now, ann());
     let page = json(&console.show(now, &request, SOMEBODY));
     assert_eq!((&page["user"], &page["verdict"], &page["clients"]), (&"ann".into(), &"degraded".into(), &3.into()));
@@ -123,9 +123,9 @@ fn a_page_tells_of_all_nodes_and_shows_the_keys_that_its_user_may_read() {
 
 #[test]
 fn replicas_that_differ_are_one_urgent_warning_and_a_lost_node_is_removed_before_another_joins() {
-    let mut surveyed = surveyed();
-    surveyed.nodes.values_mut().flatten().for_each(|overview| overview.ranges[1].suspects = vec![2]);
-    let (mut console, now) = console(surveyed);
+    let mut cluster = cluster();
+    cluster.nodes.values_mut().flatten().for_each(|overview| overview.ranges[1].suspects = vec![2]);
+    let (mut console, now) = console(cluster);
     let request = session(&mut console, now, ann());
     let page = json(&console.show(now, &request, SOMEBODY));
     let [differ, lost] = &page["warnings"].as_array().unwrap()[..] else { panic!("{page}") };
@@ -138,15 +138,15 @@ const HIDDEN_KEY: &str = "(hidden from you)";
 
 #[test]
 fn a_session_ends_when_its_user_is_changed_or_logs_out() {
-    let (mut console, now) = console(surveyed());
+    let (mut console, now) = console(cluster());
     let request = session(&mut console, now, ann());
     let changed = user("ann", &["on", ">new", "+@read", "+info", "%R~app:*"]);
-    console.learn(now, Surveyed { users: users([changed]), ..surveyed() });
+    console.learn(now, ClusterOverview { users: users([changed]), ..cluster() });
     assert_eq!(console.show(now, &request, SOMEBODY).status, 401);
-    console.learn(now, Surveyed { users: BTreeMap::from([(ann().name().clone(), None)]), ..surveyed() });
+    console.learn(now, ClusterOverview { users: BTreeMap::from([(ann().name().clone(), None)]), ..cluster() });
     assert_eq!(console.show(now, &request, SOMEBODY).status, 401, "deleted");
-    console.learn(now, Surveyed { users: BTreeMap::new(), ..surveyed() });
-    assert_eq!(console.show(now, &request, SOMEBODY).status, 200, "the survey began before the login");
+    console.learn(now, ClusterOverview { users: BTreeMap::new(), ..cluster() });
+    assert_eq!(console.show(now, &request, SOMEBODY).status, 200, "the overview began before the login");
     let logout = Request { method: Method::Post, path: "/console/logout".to_owned(), ..request.clone() };
     assert!(console.begin(now, &logout, SOMEBODY).is_none(), "a form of another site cannot send JSON");
     assert!(console.begin(now, &Request { is_json: true, ..logout }, SOMEBODY).is_some());
@@ -155,7 +155,7 @@ fn a_session_ends_when_its_user_is_changed_or_logs_out() {
 
 #[test]
 fn nobody_looks_without_a_password_except_on_the_machine_of_a_node_that_wants_none() {
-    let (mut console, now) = console(surveyed());
+    let (mut console, now) = console(cluster());
     let at = |host: &str| Request { host: host.to_owned(), ..Request::default() };
     assert_eq!(console.show(now, &at("127.0.0.1:7201"), HERE).status, 401);
     let refusal = |answer| console.let_in(now, &at("10.0.0.1:7201"), SOMEBODY, answer);
@@ -166,7 +166,7 @@ fn nobody_looks_without_a_password_except_on_the_machine_of_a_node_that_wants_no
         let response = refusal(answer);
         assert_eq!((response.status, response.cookie), (403, None));
     }
-    console.learn(now, Surveyed { users: users([open()]), ..surveyed() });
+    console.learn(now, ClusterOverview { users: users([open()]), ..cluster() });
     for host in ["127.0.0.1:7201", "localhost:7201", "[::1]:7201", "[::1]"] {
         assert_eq!(console.show(now, &at(host), HERE).status, 200, "{host}");
     }
@@ -178,12 +178,12 @@ fn nobody_looks_without_a_password_except_on_the_machine_of_a_node_that_wants_no
 #[test]
 fn each_problem_is_a_warning_with_advice_and_urgent_ones_come_first() {
     let change = |node: u64, change: fn(&mut Overview)| {
-        let mut surveyed = surveyed();
-        let follower = surveyed.nodes[&NodeId(2)].clone();
-        surveyed.nodes.insert(NodeId(3), follower);
-        let Some(Ok(overview)) = surveyed.nodes.get_mut(&NodeId(node)) else { panic!("it answers") };
+        let mut cluster = cluster();
+        let follower = cluster.nodes[&NodeId(2)].clone();
+        cluster.nodes.insert(NodeId(3), follower);
+        let Some(Ok(overview)) = cluster.nodes.get_mut(&NodeId(node)) else { panic!("it answers") };
         change(overview);
-        let (mut console, now) = console(surveyed);
+        let (mut console, now) = console(cluster);
         let request = session(&mut console, now, ann());
         let page = json(&console.show(now, &request, SOMEBODY));
         let warnings = page["warnings"].as_array().unwrap().clone();

@@ -1,29 +1,109 @@
-//! [`Replay`]: the part of the log that the data does not include when a node starts.
+//! [`NodeLog`]: submits writes to the log, and decides when the engine is flushed so that the log can be cut.
 //!
+//! A start must [`Replay`] the part of the log that the data does not include.
 //! `log_bytes_max` bounds this part: the data is flushed when half of that has been logged, and entries found at a restart count
 //! towards the next flush. The loop applies them as soon as they are known to be committed, while clients already wait.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dstore_node::{Applied, NodeError, ranges_in};
-use dstore_storage::{Log, LogIndex, RangeId, Reader, SegmentLog};
+use dstore_storage::{Engine, Log, LogError, LogIndex, LogOp, RangeId, Reader, SegmentLog};
 
 /// Interval between checks of the progress.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum time between log lines about the progress; a shorter replay is not logged.
-const SAY_INTERVAL: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The log that all ranges of the node share, and how far the engine's files are behind it.
+pub(crate) struct NodeLog {
+    log: Arc<dyn Log>,
+    /// Bytes logged since the last flush began, and the limit that starts the next.
+    unflushed_bytes: usize,
+    unflushed_bytes_max: usize,
+    flushing_since: Option<Instant>,
+    /// Set until the entries found at the start are applied.
+    replay: Option<Replay>,
+}
+
+impl NodeLog {
+    pub(crate) fn new(log: Arc<dyn Log>, unflushed_bytes_max: usize, replay: Option<Replay>) -> NodeLog {
+        // Entries found at a restart count too. Otherwise a node that is killed repeatedly would find more each time.
+        let unflushed_bytes = replay.as_ref().map_or(0, |replay| usize::try_from(replay.bytes).unwrap_or(usize::MAX));
+        NodeLog { log, unflushed_bytes, unflushed_bytes_max, flushing_since: None, replay }
+    }
+
+    /// Submits writes. The log's thread calls `done` when they are durable or have failed.
+    pub(crate) fn submit(
+        &mut self,
+        ops: Vec<LogOp>,
+        done: impl FnOnce(Result<(), LogError>) + Send + 'static,
+    ) -> Result<(), LogError> {
+        for op in &ops {
+            if let LogOp::Append { entries, .. } = op {
+                self.unflushed_bytes += entries.iter().map(|entry| entry.payload.len()).sum::<usize>();
+            }
+        }
+        self.log.submit(ops, Box::new(done))
+    }
+
+    /// Whether the caller must start a flush: the log has grown enough, and none is running.
+    pub(crate) fn poll_flush(&mut self, now: Instant) -> bool {
+        let is_due = self.flushing_since.is_none() && self.unflushed_bytes >= self.unflushed_bytes_max;
+        if is_due {
+            (self.flushing_since, self.unflushed_bytes) = (Some(now), 0);
+        }
+        is_due
+    }
+
+    pub(crate) fn handle_flushed(&mut self, now: Instant, persisted: &[(RangeId, LogIndex)]) {
+        if let Some(since) = self.flushing_since.take() {
+            tracing::debug!("flushed the data in {} ms: {persisted:?}", (now - since).as_millis());
+        }
+    }
+
+    /// Logs the progress of the replay: see [`Replay::check`].
+    pub(crate) fn report_replay(&mut self, now: Instant, reach: impl Fn(RangeId) -> Option<(LogIndex, LogIndex)>) {
+        let Some((line, is_done)) = self.replay.as_mut().map(|replay| replay.check(now, reach)) else { return };
+        if let Some(line) = line {
+            tracing::info!("{line}");
+        }
+        self.replay.take_if(|_| is_done);
+    }
+}
+
+/// Flushes the engine. Returns up to which entry each range would survive a power loss now.
+///
+/// # Errors
+///
+/// The disk failed: the node must stop.
+pub fn flush<E: Engine>(engine: &E) -> Result<Vec<(RangeId, LogIndex)>, NodeError> {
+    engine.flush()?;
+    persisted(engine)
+}
+
+/// Up to which entry each range would survive a power loss now.
+///
+/// # Errors
+///
+/// The disk failed: the node must stop.
+pub fn persisted<E: Engine>(engine: &E) -> Result<Vec<(RangeId, LogIndex)>, NodeError> {
+    let applied = |range| {
+        let applied = Applied::decode(engine.get_persisted(&Applied::key(range))?.as_deref())?;
+        Ok((range, applied.position.index))
+    };
+    ranges_in(engine)?.into_iter().map(applied).collect()
+}
 
 /// The log entries that are missing in the data at a start.
 #[derive(Debug)]
 pub struct Replay {
     started: Instant,
     ranges: Vec<Behind>,
-    entries: u64,
     bytes: u64,
-    /// The number of applied entries at the last check, and its time.
-    seen: (u64, Instant),
-    /// The same for the last log line.
-    said: (u64, Instant),
+    checked: Instant,
+    /// The number of applied entries in the last log line, and its time.
+    reported: (u64, Instant),
 }
 
 /// A range whose data is behind its log.
@@ -51,37 +131,28 @@ impl Replay {
             let bytes = log.payload_bytes_behind(range, applied);
             ranges.push(Behind { range, applied, last, bytes });
         }
-        let entries = ranges.iter().map(Behind::entries).sum();
         let bytes = ranges.iter().map(|behind| behind.bytes).sum();
-        Ok(Replay { started: now, ranges, entries, bytes, seen: (0, now), said: (0, now) })
-    }
-
-    /// Bytes of the missing entries.
-    pub fn bytes(&self) -> u64 {
-        self.bytes
+        Ok(Replay { started: now, ranges, bytes, checked: now, reported: (0, now) })
     }
 
     /// Describes the work for the log.
     pub fn text(&self) -> String {
-        if self.entries == 0 {
-            return "nothing to replay".to_owned();
-        }
         let text = |behind: &Behind| {
             let Behind { range, bytes, .. } = behind;
             format!("{} entries of {bytes} bytes in range {range}", behind.entries())
         };
         let ranges: Vec<String> = self.ranges.iter().filter(|behind| behind.entries() > 0).map(text).collect();
-        format!("to replay: {}", ranges.join(", "))
+        if ranges.is_empty() { "nothing to replay".to_owned() } else { format!("to replay: {}", ranges.join(", ")) }
     }
 
     /// Checks the progress. `reach` returns a range's last applied entry and the last entry of its log. Returns a line
     /// to log, if any, and whether the replay is complete.
-    pub fn look(
+    fn check(
         &mut self,
         now: Instant,
         reach: impl Fn(RangeId) -> Option<(LogIndex, LogIndex)>,
     ) -> (Option<String>, bool) {
-        if now.saturating_duration_since(self.seen.1) < LOOK_INTERVAL {
+        if now.saturating_duration_since(self.checked) < CHECK_INTERVAL {
             return (None, false);
         }
         let (mut done, mut left) = (0, 0);
@@ -92,20 +163,20 @@ impl Replay {
             done += applied.min(last).0.saturating_sub(behind.applied.0);
             left += last.0.saturating_sub(applied.0);
         }
-        self.seen = (done, now);
+        self.checked = now;
         let took = now.saturating_duration_since(self.started);
         if left == 0 {
             let line = format!("replayed {done} entries, {} bytes at most, in {} ms", self.bytes, took.as_millis());
             return ((done > 0).then_some(line), true);
         }
-        if now.saturating_duration_since(self.said.1) < SAY_INTERVAL || (self.said.0 == done && done > 0) {
+        if now.saturating_duration_since(self.reported.1) < REPORT_INTERVAL || (self.reported.0 == done && done > 0) {
             return (None, false);
         }
-        let is_stuck = self.said == (0, self.started) && done == 0;
+        let is_stuck = self.reported == (0, self.started) && done == 0;
         if done == 0 && !is_stuck {
             return (None, false);
         }
-        self.said = (done, now);
+        self.reported = (done, now);
         let line = if is_stuck {
             format!("{left} entries wait until a leader says that they are decided")
         } else {
@@ -125,7 +196,7 @@ impl Behind {
 #[allow(clippy::disallowed_methods)] // any instant will do
 mod tests {
     use dstore_node::USER_RANGE;
-    use dstore_storage::log::{Entry, LogOp};
+    use dstore_storage::log::{Entry, MemoryLog};
     use dstore_storage::{Bytes, MemoryEngine, Position, SegmentOptions, Term, WriteOp};
 
     use super::*;
@@ -146,9 +217,20 @@ mod tests {
     }
 
     #[test]
+    fn replayed_entries_count_towards_a_flush_and_one_flush_runs_at_a_time() {
+        let now = Instant::now();
+        let mut log = NodeLog::new(Arc::new(MemoryLog::new()), 300, Some(replay(now)));
+        assert!(log.poll_flush(now));
+        log.unflushed_bytes = 300;
+        assert!(!log.poll_flush(now));
+        log.handle_flushed(now, &[]);
+        assert!(log.poll_flush(now));
+    }
+
+    #[test]
     fn what_is_to_be_replayed_is_what_the_log_has_beyond_the_data() {
         let replay = replay(Instant::now());
-        assert_eq!(replay.bytes(), 300);
+        assert_eq!(replay.bytes, 300);
         assert_eq!(replay.text(), "to replay: 60 entries of 300 bytes in range 1");
     }
 
@@ -160,17 +242,17 @@ mod tests {
         };
         let after = |ms| started + Duration::from_millis(ms);
         let mut short = replay(started);
-        let (line, done) = short.look(after(300), at(105, 110));
+        let (line, done) = short.check(after(300), at(105, 110));
         assert_eq!((line.as_deref(), done), (Some("replayed 60 entries, 300 bytes at most, in 300 ms"), true));
 
         let mut long = replay(started);
-        assert_eq!(long.look(after(500), at(50, 100)), (None, false));
-        assert_eq!(long.look(after(1100), at(60, 100)), (Some("replaying: 20 of 60 entries".to_owned()), false));
-        assert_eq!(long.look(after(1900), at(70, 100)), (None, false), "once a second at most");
-        assert_eq!(long.look(after(2200), at(70, 100)), (Some("replaying: 30 of 60 entries".to_owned()), false));
-        assert_eq!(long.look(after(3300), at(70, 100)), (None, false), "nothing new");
+        assert_eq!(long.check(after(500), at(50, 100)), (None, false));
+        assert_eq!(long.check(after(1100), at(60, 100)), (Some("replaying: 20 of 60 entries".to_owned()), false));
+        assert_eq!(long.check(after(1900), at(70, 100)), (None, false), "once a second at most");
+        assert_eq!(long.check(after(2200), at(70, 100)), (Some("replaying: 30 of 60 entries".to_owned()), false));
+        assert_eq!(long.check(after(3300), at(70, 100)), (None, false), "nothing new");
         // A new leader truncated the log.
-        assert!(long.look(after(4400), at(80, 80)).1);
+        assert!(long.check(after(4400), at(80, 80)).1);
     }
 
     #[test]
@@ -178,8 +260,8 @@ mod tests {
         let started = Instant::now();
         let mut replay = replay(started);
         let waiting = |_| Some((LogIndex(40), LogIndex(100)));
-        let line = replay.look(started + Duration::from_secs(2), waiting).0;
+        let line = replay.check(started + Duration::from_secs(2), waiting).0;
         assert_eq!(line.as_deref(), Some("60 entries wait until a leader says that they are decided"));
-        assert_eq!(replay.look(started + Duration::from_secs(4), waiting).0, None);
+        assert_eq!(replay.check(started + Duration::from_secs(4), waiting).0, None);
     }
 }

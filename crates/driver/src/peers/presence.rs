@@ -5,24 +5,24 @@ use std::time::{Duration, Instant};
 
 use dstore_rpc::{CloseReason, NodeId};
 
-use crate::names::node_text;
+use super::node_text;
 
 /// Time for a peer to connect for the first time before its absence is logged: it may still be starting.
 const FIRST_REPORT: Duration = Duration::from_secs(3);
 
 /// Number of refused connections to remember, so that a repeated attempt is not logged again.
-const STRANGERS_MAX: usize = 64;
+const REFUSALS_MAX: usize = 64;
 
 /// The connection state of all peers.
 #[derive(Default)]
-pub(crate) struct Presence {
+pub(super) struct Presence {
     /// Whether any peer has ever connected.
     met_anybody: bool,
     peers: BTreeMap<NodeId, Peer>,
-    /// Whether any peer is [`State::Doubtful`].
-    doubts: bool,
+    /// Whether any peer is [`State::Unconfirmed`].
+    has_unconfirmed: bool,
     /// The last refused hosts, with the reasons.
-    strangers: VecDeque<(String, String)>,
+    refusals: VecDeque<(String, String)>,
 }
 
 struct Peer {
@@ -35,12 +35,12 @@ struct Peer {
 enum State {
     /// Not connected yet.
     Expected,
-    Here,
+    Up,
     /// Disconnected, and logged with this reason.
-    Away(String),
+    Down(String),
     /// Connected again after it had refused this node, for this reason. It may do so once more: the end that dials is the first to consider the
     /// connection established.
-    Doubtful(String),
+    Unconfirmed(String),
 }
 
 /// How the reason begins when a peer refuses this node.
@@ -54,50 +54,50 @@ impl Peer {
 
 impl Presence {
     /// Sets the address at which a peer is expected.
-    pub(crate) fn expect(&mut self, now: Instant, node: NodeId, address: &str) {
+    pub(super) fn expect(&mut self, now: Instant, node: NodeId, address: &str) {
         let new = || Peer { address: String::new(), since: now, state: State::Expected };
         let peer = self.peers.entry(node).or_insert_with(new);
         address.clone_into(&mut peer.address);
     }
 
     /// Removes a peer: the end of its connection is not logged as a loss.
-    pub(crate) fn forget(&mut self, node: NodeId) {
+    pub(super) fn forget(&mut self, node: NodeId) {
         self.peers.remove(&node);
     }
 
     /// Whether any peer is or was connected.
-    pub(crate) fn met_anybody(&self) -> bool {
+    pub(super) fn met_anybody(&self) -> bool {
         self.met_anybody
     }
 
     /// A connection to a peer is up. Returns the line to log, if any.
-    pub(crate) fn up(&mut self, node: NodeId) -> Option<String> {
+    pub(super) fn up(&mut self, node: NodeId) -> Option<String> {
         self.met_anybody = true;
         let peer = self.peers.get_mut(&node)?;
-        match std::mem::replace(&mut peer.state, State::Here) {
-            State::Away(why) | State::Doubtful(why) if why.starts_with(REFUSED) => {
-                (peer.state, self.doubts) = (State::Doubtful(why), true);
+        match std::mem::replace(&mut peer.state, State::Up) {
+            State::Down(why) | State::Unconfirmed(why) if why.starts_with(REFUSED) => {
+                (peer.state, self.has_unconfirmed) = (State::Unconfirmed(why), true);
                 None
             }
-            State::Away(_) | State::Doubtful(_) => Some(peer.is_back(node)),
-            State::Expected | State::Here => None,
+            State::Down(_) | State::Unconfirmed(_) => Some(peer.is_back(node)),
+            State::Expected | State::Up => None,
         }
     }
 
     /// A peer has sent something, so it accepts this node. Returns the line to log, if any.
-    pub(crate) fn heard(&mut self, node: NodeId) -> Option<String> {
-        if !self.doubts {
+    pub(super) fn heard(&mut self, node: NodeId) -> Option<String> {
+        if !self.has_unconfirmed {
             return None;
         }
-        let peer = self.peers.get_mut(&node).filter(|peer| matches!(peer.state, State::Doubtful(_)))?;
-        peer.state = State::Here;
+        let peer = self.peers.get_mut(&node).filter(|peer| matches!(peer.state, State::Unconfirmed(_)))?;
+        peer.state = State::Up;
         let line = peer.is_back(node);
-        self.doubts = self.peers.values().any(|peer| matches!(peer.state, State::Doubtful(_)));
+        self.has_unconfirmed = self.peers.values().any(|peer| matches!(peer.state, State::Unconfirmed(_)));
         Some(line)
     }
 
     /// A connection to a peer has ended or failed. Returns the line to log, if any.
-    pub(crate) fn down(&mut self, now: Instant, node: NodeId, reason: &CloseReason) -> Option<String> {
+    pub(super) fn down(&mut self, now: Instant, node: NodeId, reason: &CloseReason) -> Option<String> {
         let peer = self.peers.get_mut(&node)?;
         let text = reason.to_string();
         let why = text.strip_prefix("connection lost: ").unwrap_or(&text);
@@ -105,27 +105,27 @@ impl Presence {
         let line = match &peer.state {
             // This node closed it.
             _ if matches!(reason, CloseReason::Local(_)) => return None,
-            State::Here => format!("lost {who}: {why}"),
-            State::Away(before) | State::Doubtful(before) if before == why || !reason.is_incompatible() => {
-                peer.state = State::Away(before.clone());
+            State::Up => format!("lost {who}: {why}"),
+            State::Down(before) | State::Unconfirmed(before) if before == why || !reason.is_incompatible() => {
+                peer.state = State::Down(before.clone());
                 return None;
             }
             State::Expected if !reason.is_incompatible() && now < peer.since + FIRST_REPORT => return None,
-            State::Expected | State::Away(_) | State::Doubtful(_) => format!("no connection with {who}: {why}"),
+            State::Expected | State::Down(_) | State::Unconfirmed(_) => format!("no connection with {who}: {why}"),
         };
-        peer.state = State::Away(why.to_owned());
+        peer.state = State::Down(why.to_owned());
         Some(line)
     }
 
     /// An incoming connection was refused. Returns the line to log, if any.
-    pub(crate) fn refused(&mut self, host: &str, why: &str) -> Option<String> {
-        let stranger = (host.to_owned(), why.to_owned());
-        if self.strangers.contains(&stranger) {
+    pub(super) fn refused(&mut self, host: &str, why: &str) -> Option<String> {
+        let refusal = (host.to_owned(), why.to_owned());
+        if self.refusals.contains(&refusal) {
             return None;
         }
-        self.strangers.push_back(stranger);
-        if self.strangers.len() > STRANGERS_MAX {
-            self.strangers.pop_front();
+        self.refusals.push_back(refusal);
+        if self.refusals.len() > REFUSALS_MAX {
+            self.refusals.pop_front();
         }
         Some(format!("refused a peer at {host}: {why}"))
     }
@@ -200,13 +200,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_is_named_once_for_each_reason() {
+    fn a_refused_host_is_named_once_for_each_reason() {
         let (mut presence, _) = presence();
         assert!(presence.refused("10.0.0.9", "no secret").is_some());
         assert!(presence.refused("10.0.0.9", "no secret").is_none());
         assert!(presence.refused("10.0.0.9", "another cluster").is_some());
         assert!(presence.refused("10.0.0.8", "no secret").is_some());
         (0..1000).for_each(|host| drop(presence.refused(&host.to_string(), "no secret")));
-        assert!(presence.strangers.len() <= STRANGERS_MAX);
+        assert!(presence.refusals.len() <= REFUSALS_MAX);
     }
 }

@@ -18,6 +18,8 @@ use std::time::{Duration, Instant};
 use dstore_net::ConnectionId;
 use dstore_node::ReplyBudget;
 
+use super::LoggedCount;
+
 /// At least this fraction (1/STEP) of the budget may be added before the next count, however little remains.
 const STEP: usize = 32;
 
@@ -29,7 +31,7 @@ const REQUEST_OVERHEAD_BYTES: u64 = 512;
 
 /// A client counts as having stopped reading if its socket has been full for so long. That includes slow readers:
 /// the socket takes more only when a third of its buffer is free, which can be a megabyte.
-pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(1);
+pub(super) const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// When a reply has waited so long for memory, clients that hold it are closed even if they still read.
 const SHORTAGE_MAX: Duration = Duration::from_secs(10);
@@ -37,19 +39,16 @@ const SHORTAGE_MAX: Duration = Duration::from_secs(10);
 /// Interval between counts while a reply waits for memory.
 const SHORTAGE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Minimum time between log lines about closed clients.
-const LINE_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The memory budget for clients, and how much of it is in use.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(super) struct Budget {
     bytes_max: usize,
     /// The size of the cache of records while clients use little.
     cache_bytes: usize,
     /// Memory currently taken from the cache for clients.
     taken_bytes: usize,
-    /// What the loop had gathered at the last count.
-    gathered_then: u64,
+    /// Bytes that the loop had buffered in total at the last count.
+    buffered_then: u64,
     /// The memory of replies, and how much of it was used at the last count.
     replies: ReplyBudget,
     reply_bytes_then: usize,
@@ -57,10 +56,8 @@ pub(crate) struct Budget {
     /// Requests since the last count.
     requests: u64,
     /// Growth in bytes until the next count.
-    patience: u64,
-    /// Clients closed since the start, and when that was last logged.
-    closed: u64,
-    last_line: Option<Instant>,
+    headroom: u64,
+    closed: LoggedCount,
 }
 
 /// A reply that waits for memory.
@@ -72,25 +69,24 @@ struct Wait {
 }
 
 impl Budget {
-    pub(crate) fn new(bytes_max: usize, cache_bytes: usize, replies: ReplyBudget) -> Budget {
+    pub(super) fn new(bytes_max: usize, cache_bytes: usize, replies: ReplyBudget) -> Budget {
         Budget {
             bytes_max,
             cache_bytes,
             taken_bytes: 0,
-            gathered_then: 0,
+            buffered_then: 0,
             replies,
             reply_bytes_then: 0,
             wait: None,
             requests: 0,
-            patience: patience(bytes_max, 0),
-            closed: 0,
-            last_line: None,
+            headroom: headroom(bytes_max, 0),
+            closed: LoggedCount::default(),
         }
     }
 
-    /// Whether clients may use too much memory by now, so that it must be counted. `gathered` is [`Net::gathered_bytes`](dstore_net::Net::gathered_bytes),
+    /// Whether clients may use too much memory by now, so that it must be counted. `buffered` is [`Net::gathered_bytes`](dstore_net::Net::gathered_bytes),
     /// `requests` the number of requests since the last call.
-    pub(crate) fn is_due(&mut self, now: Instant, gathered: u64, requests: usize) -> bool {
+    pub(super) fn is_due(&mut self, now: Instant, buffered: u64, requests: usize) -> bool {
         self.requests += requests as u64;
         self.wait = self.replies.shortage().map(|shortage| {
             let new = Wait { ticket: shortage.ticket, since: now, next_count: now + SHORTAGE_INTERVAL };
@@ -100,12 +96,12 @@ impl Budget {
             wait.next_count = now + SHORTAGE_INTERVAL;
             return true;
         }
-        gathered - self.gathered_then + self.requests * REQUEST_OVERHEAD_BYTES >= self.patience
+        buffered - self.buffered_then + self.requests * REQUEST_OVERHEAD_BYTES >= self.headroom
             || self.replies.used_bytes().abs_diff(self.reply_bytes_then) >= self.bytes_max / CACHE_STEPS
     }
 
     /// The clients to close so that the rest fit into the budget, or so that a waiting reply gets its memory.
-    pub(crate) fn surplus(&self, now: Instant, mut shares: Vec<Share>, used: usize) -> Vec<Share> {
+    pub(super) fn surplus(&self, now: Instant, mut shares: Vec<Share>, used: usize) -> Vec<Share> {
         let bytes_max = self.bytes_max + self.replies.used_bytes().min(self.bytes_max);
         let Some((wait, shortage)) = self.wait.zip(self.replies.shortage()).filter(|_| used <= bytes_max) else {
             return surplus(shares, used, bytes_max);
@@ -125,29 +121,24 @@ impl Budget {
         surplus(shares, used, used.saturating_sub(shortage.bytes))
     }
 
-    /// Notes that a client is closed. Returns a line for the log, unless there was one a moment ago.
-    pub(crate) fn close(&mut self, now: Instant, share: &Share, peer: &str, used: usize) -> Option<String> {
-        self.closed += 1;
-        if self.last_line.is_some_and(|last| now - last < LINE_INTERVAL) {
-            return None;
-        }
-        self.last_line = Some(now);
-        Some(format!(
+    /// Counts and logs a client that is closed.
+    pub(super) fn note_closed(&mut self, now: Instant, share: &Share, peer: &str, used: usize) {
+        let Some(closed) = self.closed.add(now) else { return };
+        tracing::warn!(
             "closed client {peer}: it took {} KiB of memory, {} of them unread replies, and all clients together {} KiB, which leaves \
-             too little of their share of memory_bytes_max, {} KiB; {} closed for that since the start",
+             too little of their share of memory_bytes_max, {} KiB; {closed} closed for that since the start",
             share.bytes >> 10,
             share.unread_bytes >> 10,
             used >> 10,
             self.bytes_max >> 10,
-            self.closed,
-        ))
+        );
     }
 
     /// Ends a count. Returns the new size of the cache of records if it changes. It changes only in large steps: each step evicts
     /// records or lets the cache refill.
-    pub(crate) fn counted(&mut self, gathered: u64, used: usize) -> Option<usize> {
-        (self.gathered_then, self.requests) = (gathered, 0);
-        self.patience = patience(self.bytes_max, used);
+    pub(super) fn counted(&mut self, buffered: u64, used: usize) -> Option<usize> {
+        (self.buffered_then, self.requests) = (buffered, 0);
+        self.headroom = headroom(self.bytes_max, used);
         self.reply_bytes_then = self.replies.used_bytes();
         let step = self.bytes_max / CACHE_STEPS;
         let taken = used.max(self.reply_bytes_then) / step * step;
@@ -156,27 +147,27 @@ impl Budget {
     }
 
     /// Clients closed since the start because all together used too much memory.
-    pub(crate) fn closed(&self) -> u64 {
-        self.closed
+    pub(super) fn closed(&self) -> u64 {
+        self.closed.total
     }
 }
 
 /// Half of the remaining budget, so that the budget is not exceeded by much even if all new memory stays.
-fn patience(bytes_max: usize, used: usize) -> u64 {
+fn headroom(bytes_max: usize, used: usize) -> u64 {
     (bytes_max.saturating_sub(used) / 2).max(bytes_max / STEP) as u64
 }
 
 /// The memory of one client.
 #[derive(Debug)]
-pub(crate) struct Share<Id = ConnectionId> {
-    pub(crate) id: Id,
+pub(super) struct Share<Id = ConnectionId> {
+    pub(super) id: Id,
     /// The client asked to be evicted last (CLIENT NO-EVICT).
-    pub(crate) goes_last: bool,
+    pub(super) goes_last: bool,
     /// The client has stopped reading: see [`STUCK_AFTER`].
-    pub(crate) is_stuck: bool,
-    pub(crate) bytes: usize,
+    pub(super) is_stuck: bool,
+    pub(super) bytes: usize,
     /// The part of it that is unread replies.
-    pub(crate) unread_bytes: usize,
+    pub(super) unread_bytes: usize,
 }
 
 /// The clients to close so that the rest fit into `bytes_max`: see the [module](self).
