@@ -419,10 +419,10 @@ mod tests {
     use dstore_rpc::NodeId;
 
     use super::*;
-    use crate::identity::Standing;
+    use crate::identity::Membership;
 
     fn new(node: u64) -> Identity {
-        Identity { node: NodeId(node), standing: Standing::New }
+        Identity { node: NodeId(node), membership: Membership::New }
     }
 
     #[test]

@@ -31,12 +31,12 @@ pub struct Identity {
     /// The node's id. Never 0.
     pub node: NodeId,
     /// Its membership state.
-    pub standing: Standing,
+    pub membership: Membership,
 }
 
 /// The membership state of a node.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Standing {
+pub enum Membership {
     /// It has an id, which peers may have stored, but no cluster.
     New,
     /// It has stored the plan of this cluster. The other founders may not have done so yet.
@@ -75,17 +75,17 @@ pub struct Founder {
 impl Identity {
     /// Encodes the file.
     pub fn encode(&self) -> String {
-        let (standing, plan, joined) = match &self.standing {
-            Standing::New => (StandingName::New, None, None),
-            Standing::Planned(plan) => (StandingName::Planned, Some(plan), None),
-            Standing::Member(plan) => (StandingName::Member, Some(plan), None),
-            Standing::Joined(plan) => (StandingName::Joined, None, Some(plan)),
-            Standing::Recovering(plan) => (StandingName::Recovering, Some(plan), None),
-            Standing::Restoring => (StandingName::Restoring, None, None),
-            Standing::Removed(_) => (StandingName::Removed, None, None),
+        let (membership, plan, joined) = match &self.membership {
+            Membership::New => (MembershipName::New, None, None),
+            Membership::Planned(plan) => (MembershipName::Planned, Some(plan), None),
+            Membership::Member(plan) => (MembershipName::Member, Some(plan), None),
+            Membership::Joined(plan) => (MembershipName::Joined, None, Some(plan)),
+            Membership::Recovering(plan) => (MembershipName::Recovering, Some(plan), None),
+            Membership::Restoring => (MembershipName::Restoring, None, None),
+            Membership::Removed(_) => (MembershipName::Removed, None, None),
         };
-        let cluster = match &self.standing {
-            Standing::Removed(cluster) => Some(*cluster),
+        let cluster = match &self.membership {
+            Membership::Removed(cluster) => Some(*cluster),
             _ => plan.or(joined).map(|plan| plan.cluster),
         };
         let forms = |plan: Option<&Plan>| {
@@ -94,7 +94,7 @@ impl Identity {
         };
         let form = Form {
             format: FORMAT,
-            standing,
+            membership,
             node_id: node_text(self.node),
             cluster_id: cluster.map(|cluster| cluster.to_string()),
             founders: forms(plan),
@@ -125,19 +125,19 @@ impl Identity {
             Some(cluster) => Plan::of(cluster, node, nodes),
             None => Err(damaged("nodes without a cluster")),
         };
-        let standing = match (form.standing, &form.founders[..], &form.contacts[..]) {
-            (StandingName::New, [], []) if cluster.is_none() => Standing::New,
-            (StandingName::Restoring, [], []) if cluster.is_none() => Standing::Restoring,
-            (StandingName::Planned, founders, []) => Standing::Planned(plan(founders)?),
-            (StandingName::Member, founders, []) => Standing::Member(plan(founders)?),
-            (StandingName::Recovering, founders, []) => Standing::Recovering(plan(founders)?),
-            (StandingName::Joined, [], contacts) => Standing::Joined(plan(contacts)?),
-            (StandingName::Removed, [], []) => {
-                Standing::Removed(cluster.ok_or_else(|| damaged("removed from no cluster"))?)
+        let membership = match (form.membership, &form.founders[..], &form.contacts[..]) {
+            (MembershipName::New, [], []) if cluster.is_none() => Membership::New,
+            (MembershipName::Restoring, [], []) if cluster.is_none() => Membership::Restoring,
+            (MembershipName::Planned, founders, []) => Membership::Planned(plan(founders)?),
+            (MembershipName::Member, founders, []) => Membership::Member(plan(founders)?),
+            (MembershipName::Recovering, founders, []) => Membership::Recovering(plan(founders)?),
+            (MembershipName::Joined, [], contacts) => Membership::Joined(plan(contacts)?),
+            (MembershipName::Removed, [], []) => {
+                Membership::Removed(cluster.ok_or_else(|| damaged("removed from no cluster"))?)
             }
             _ => return Err(damaged("standing, cluster and nodes contradict each other")),
         };
-        Ok(Identity { node, standing })
+        Ok(Identity { node, membership })
     }
 }
 
@@ -197,7 +197,8 @@ pub enum IdentityError {
 #[serde(deny_unknown_fields)]
 struct Form {
     format: u32,
-    standing: StandingName,
+    #[serde(rename = "standing")]
+    membership: MembershipName,
     node_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster_id: Option<String>,
@@ -209,7 +210,7 @@ struct Form {
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum StandingName {
+enum MembershipName {
     New,
     Planned,
     Member,
@@ -237,12 +238,15 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        let removed = Standing::Removed(ClusterId(9));
-        let with_plan = [Standing::Planned, Standing::Member, Standing::Joined, Standing::Recovering];
-        let standings =
-            with_plan.map(|standing| standing(plan())).into_iter().chain([Standing::New, Standing::Restoring, removed]);
-        for standing in standings {
-            let identity = Identity { node: NodeId(1), standing };
+        let removed = Membership::Removed(ClusterId(9));
+        let with_plan = [Membership::Planned, Membership::Member, Membership::Joined, Membership::Recovering];
+        let memberships = with_plan.map(|membership| membership(plan())).into_iter().chain([
+            Membership::New,
+            Membership::Restoring,
+            removed,
+        ]);
+        for membership in memberships {
+            let identity = Identity { node: NodeId(1), membership };
             let text = identity.encode();
             assert_eq!(Identity::decode(&text), Ok(identity), "{text}");
         }
@@ -256,16 +260,16 @@ mod tests {
 
     #[test]
     fn contradictions_are_damage() {
-        let sound = Identity { node: NodeId(1), standing: Standing::Member(plan()) }.encode();
+        let sound = Identity { node: NodeId(1), membership: Membership::Member(plan()) }.encode();
         let twice = sound.replace("ffffffffffffffff", "0000000000000001");
-        let stranger = sound.replacen("0000000000000001", "0000000000000003", 1);
+        let non_member = sound.replacen("0000000000000001", "0000000000000003", 1);
         let zero = sound.replace("0000000000000001", "0000000000000000");
         let short = sound.replace("0000000000000001", "1");
         let new = sound.replace("\"member\"", "\"new\"");
         let more = format!("{sound}\nmore = 1");
         let joined = sound.replace("\"member\"", "\"joined\"");
         let removed = sound.replace("\"member\"", "\"removed\"");
-        for damaged in ["form", "format = 2", &twice, &stranger, &zero, &short, &new, &more, &joined, &removed] {
+        for damaged in ["form", "format = 2", &twice, &non_member, &zero, &short, &new, &more, &joined, &removed] {
             assert!(matches!(Identity::decode(damaged), Err(IdentityError::Damaged(_))), "{damaged}");
         }
     }

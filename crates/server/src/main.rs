@@ -33,7 +33,7 @@ mod integrity;
 mod journal;
 mod machine;
 mod memory;
-mod outsider;
+mod non_member;
 mod ports;
 mod private;
 mod progress;

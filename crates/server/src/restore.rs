@@ -25,7 +25,7 @@ use crate::console::say;
 use crate::data_dir::DataDir;
 use crate::debug::recover::write;
 use crate::founding::plan_alone;
-use crate::identity::{Identity, Standing, node_text};
+use crate::identity::{Identity, Membership, node_text};
 use crate::progress::Line;
 
 #[derive(Args)]
@@ -92,7 +92,7 @@ impl Restore {
         let Choice { name, manifest, .. } = &choice;
         let mut dir = self.empty_directory()?;
         let (node, plan) = plan_alone("")?;
-        dir.set_identity(Identity { node, standing: Standing::Restoring })?;
+        dir.set_identity(Identity { node, membership: Membership::Restoring })?;
         let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
         let mut line = Line::new();
         let (mut entries, mut keys, mut state_ms) = (0, 0, 0);
@@ -106,7 +106,7 @@ impl Restore {
         drop((engine, line));
         // Opening writes a manifest without the earlier states. No log would show that a truncated one has fallen back to them.
         drop(RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?);
-        dir.set_identity(Identity { node, standing: Standing::Member(plan.clone()) })?;
+        dir.set_identity(Identity { node, membership: Membership::Member(plan.clone()) })?;
         say(&format!(
             "The state of {} UTC is restored: {} keys, from the backup {name} ({}) and {} log entries.\n\
              It is node {} of the new cluster {}. Start it, without --peers; then let new nodes join it:\n  \
@@ -125,9 +125,9 @@ impl Restore {
     /// Opens the data directory. Removes what an interrupted restore has left.
     fn empty_directory(&self) -> anyhow::Result<DataDir> {
         let dir = DataDir::open(&self.data_dir)?;
-        match dir.identity().map(|identity| &identity.standing) {
+        match dir.identity().map(|identity| &identity.membership) {
             None => {}
-            Some(Standing::Restoring) => {
+            Some(Membership::Restoring) => {
                 for path in [dir.engine_dir(), dir.log_dir()] {
                     fs::remove_dir_all(&path).with_context(|| format!("cannot empty {}", path.display()))?;
                 }

@@ -16,7 +16,7 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment};
 
 /// Timeout for an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before it asks the node that it was redirected to.
 const REDIRECTED_AFTER: Duration = Duration::from_millis(20);
 /// Delay before it repeats a request that is in progress.
@@ -25,7 +25,7 @@ const PENDING_AFTER: Duration = Duration::from_millis(200);
 const REFUSED_AFTER: Duration = Duration::from_millis(400);
 
 /// Base of the local ids for the nodes it asks, whose real ids it does not know.
-const STRANGERS: u64 = 1 << 48;
+const UNIDENTIFIED: u64 = 1 << 48;
 
 /// Repeats one request. See the [module](self).
 pub struct Asker {
@@ -102,7 +102,7 @@ impl Asker {
             }
         }
         let wait = match self.waiting {
-            Some(_) => PATIENCE,
+            Some(_) => TIMEOUT,
             None => self.next_at.saturating_duration_since(now).max(Duration::from_millis(1)),
         };
         let peers = self.peers.poll_timeout().map(|at| at.saturating_duration_since(now));
@@ -120,12 +120,12 @@ impl Asker {
         };
         self.asked += 1;
         // Use a new connection for each request.
-        let stranger = NodeId(STRANGERS + self.asked);
-        self.peers.remove_peer(now, NodeId(STRANGERS + self.asked - 1));
-        self.peers.set_stranger(now, stranger, &address);
+        let unidentified = NodeId(UNIDENTIFIED + self.asked);
+        self.peers.remove_peer(now, NodeId(UNIDENTIFIED + self.asked - 1));
+        self.peers.set_unidentified(now, unidentified, &address);
         let body = Bytes::from(self.question.encode_to_vec());
         self.waiting = Some(self.asked);
-        self.peers.call(now, stranger, self.asked, (ADMINISTER.number, body), PATIENCE);
+        self.peers.call(now, unidentified, self.asked, (ADMINISTER.number, body), TIMEOUT);
     }
 
     fn heard(&mut self, now: Instant, answer: Result<Administered, String>) {

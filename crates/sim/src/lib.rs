@@ -26,6 +26,7 @@ pub mod machine;
 pub mod narrow;
 pub mod nemesis;
 pub mod network;
+pub mod non_member;
 pub mod peers;
 #[cfg(feature = "planted")]
 pub mod planted;
@@ -35,7 +36,6 @@ pub mod random;
 pub mod run;
 pub mod shrink;
 pub mod sockets;
-pub mod stranger;
 pub mod time;
 pub mod total;
 pub mod trace;

@@ -16,11 +16,11 @@ use dstore_storage::{Caching, Direction, Engine, Log, LogIndex, MemoryEngine, Me
 
 use crate::asker::Asker;
 use crate::network::Machine as MachineId;
+use crate::non_member::NonMember;
 use crate::peers::{Peers, node_of};
 use crate::platform::SimPlatform;
 use crate::process::{Comfort, Core, Input, NoHost, Process, Surroundings};
 use crate::random::Random;
-use crate::stranger::Stranger;
 use crate::time::{Clock, Moment};
 
 /// The ranges of a node.
@@ -55,7 +55,7 @@ pub struct ClusterSettings {
 
 /// The membership state of a machine, according to its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Membership {
     /// Not switched on yet.
     Absent,
     /// Has an id and asks to join.
@@ -105,7 +105,7 @@ pub struct Machine {
     /// Its clocks.
     pub clock: Clock,
     /// Its membership state.
-    pub standing: Standing,
+    pub membership: Membership,
     /// Its address for peers.
     pub address: String,
     /// The members when it joined.
@@ -116,9 +116,9 @@ pub struct Machine {
     pub process: Option<Process>,
     /// Runs in place of a node before it is a member, or on the operator's machine.
     pub asker: Option<Asker>,
-    /// Runs on the machine of an outsider.
-    pub stranger: Option<Stranger>,
-    /// Input for the asker or stranger since its last turn.
+    /// Runs on the machine of a non-member.
+    pub non_member: Option<NonMember>,
+    /// Input for the asker or non-member since its last turn.
     pub inbox: Vec<Input>,
     /// Number of pauses in progress.
     pub pauses: u32,
@@ -169,13 +169,13 @@ impl Machine {
             engine: Arc::new(MemoryEngine::new()),
             log: Arc::new(MemoryLog::new()),
             clock,
-            standing: Standing::Absent,
+            membership: Membership::Absent,
             address: format!("n{}:1", id + 1),
             contacts: Vec::new(),
             told: None,
             process: None,
             asker: None,
-            stranger: None,
+            non_member: None,
             inbox: Vec::new(),
             pauses: 0,
             owes: false,
@@ -218,7 +218,7 @@ impl Machine {
         #[cfg(feature = "planted")]
         (self.turned_at = around.moment);
         self.has_power = true;
-        if self.standing == Standing::New {
+        if self.membership == Membership::New {
             self.ask_to_join(settings, around);
             return Ok(());
         }
@@ -270,7 +270,7 @@ impl Machine {
         let peers = Peers::new(config.clone(), seed, self.id);
         let (_, seed) = self.rpc_config(settings);
         let guise = Peers::new(Config { identity: guise, ..config }, seed, self.id);
-        self.stranger = Some(Stranger::new(own, betrays, (peers, guise), self.random.fork(), members, around));
+        self.non_member = Some(NonMember::new(own, betrays, (peers, guise), self.random.fork(), members, around));
     }
 
     /// The node has been accepted as a member: starts it as one.
@@ -287,7 +287,7 @@ impl Machine {
         };
         self.contacts = answer.members.iter().map(member).filter(|member| member.node != node_of(self.id)).collect();
         self.told = Some(answer.pass).filter(|pass| !pass.is_empty());
-        self.standing = Standing::Member;
+        self.membership = Membership::Member;
         self.run(settings, around)
     }
 
@@ -451,7 +451,7 @@ impl Machine {
     pub fn lose_disk(&mut self) {
         self.crash();
         (self.engine, self.log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
-        self.standing = Standing::Lost;
+        self.membership = Membership::Lost;
     }
 
     /// Makes all later disk writes fail until the process has ended.
@@ -467,7 +467,7 @@ impl Machine {
 
     /// Whether a process is running on it.
     pub fn is_up(&self) -> bool {
-        self.process.is_some() || self.asker.is_some() || self.stranger.is_some()
+        self.process.is_some() || self.asker.is_some() || self.non_member.is_some()
     }
 
     /// The members of a range, according to the data on this machine.

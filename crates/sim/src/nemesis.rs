@@ -42,7 +42,7 @@ kinds! {
     Flap,
     /// Links have very little bandwidth.
     Clog,
-    /// An outsider with the cluster's secret sends arbitrary messages.
+    /// A non-member with the cluster's secret sends arbitrary messages.
     Stranger,
     /// A disk stalls.
     Stall,
@@ -131,7 +131,7 @@ pub enum Fault {
     Slow(Vec<(Machine, Machine)>, Quality),
     /// Blocks links in every other period of this length.
     Flap(Vec<(Machine, Machine)>, Moment),
-    /// An outsider sends arbitrary messages to all members.
+    /// A non-member sends arbitrary messages to all members.
     Stranger,
     /// A disk syncs nothing for a while.
     Stall(Machine),

@@ -190,7 +190,7 @@ impl Peers {
     }
 
     /// Adds a node of which only the address is known. `name` is a local id for it.
-    pub fn set_stranger(&mut self, now: Instant, name: NodeId, address: &str) {
+    pub fn set_unidentified(&mut self, now: Instant, name: NodeId, address: &str) {
         self.add_peer(now, name, address, None);
     }
 

@@ -196,7 +196,7 @@ fn run_to_verdict(options: Options) -> Outcome {
 
 /// After the faults: waits until clients, members and replicas have come to rest, and compares the replicas.
 fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_error_ms: u64) {
-    let patience = request_timeout + SETTLING;
+    let timeout = request_timeout + SETTLING;
     // A deadline set by one clock may be compared with another.
     let sweep_max = SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI;
     // Each step runs only if the previous one succeeded.
@@ -204,7 +204,7 @@ fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_err
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
         && {
             // Operations of clients that have left take effect now or never.
-            world.run(world.now + patience, |_| false);
+            world.run(world.now + timeout, |_| false);
             world.read_everything(habits);
             reach(world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
         }

@@ -19,7 +19,7 @@ const REMOVED_TOGETHER: usize = 100;
 /// Time after the end of a load for replies that are still missing.
 const LAST_REPLIES: Duration = Duration::from_secs(5);
 /// A chore gives up after so long without a reply.
-const CHORE_PATIENCE: Duration = Duration::from_secs(15);
+const CHORE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -217,7 +217,7 @@ impl Chore {
     }
 
     fn is_silent(&self) -> bool {
-        self.heard.elapsed() > CHORE_PATIENCE
+        self.heard.elapsed() > CHORE_TIMEOUT
     }
 
     /// Appends one command, and returns the number of the key behind its last one.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use dstore_node::{Administer, Administered, Check, HandOver, Invite, Remove, SYSTEM_RANGE};
 
 use crate::config::PeerAddress;
-use crate::outsider::{Outsider, Silence};
+use crate::non_member::{NonMember, Silence};
 use crate::secrets;
 use crate::token::JoinToken;
 
@@ -68,7 +68,7 @@ struct Unanswered {
 
 /// An operator with the secret of a cluster and the addresses of some of its nodes.
 pub struct Operator {
-    outsider: Outsider,
+    non_member: NonMember,
     /// The given addresses, and those learned since.
     peers: Vec<PeerAddress>,
     /// The node that was responsible last time.
@@ -82,7 +82,7 @@ impl Operator {
     ///
     /// The file contains no secret.
     pub fn new(peers: Vec<PeerAddress>, secret_file: &Path) -> anyhow::Result<Operator> {
-        Ok(Operator { outsider: Outsider::new(secrets::read(secret_file)?)?, peers, at_work: None })
+        Ok(Operator { non_member: NonMember::new(secrets::read(secret_file)?)?, peers, at_work: None })
     }
 
     /// Asks the leader to transfer its leadership. Returns a description of the result.
@@ -225,7 +225,7 @@ impl Operator {
     ) -> anyhow::Result<Result<Administered, (PeerAddress, Silence)>> {
         let mut at = peer;
         for _ in 0..=HOPS_MAX {
-            match self.outsider.ask(&at, request) {
+            match self.non_member.ask(&at, request) {
                 Ok((_, answer)) if answer.peer_address.is_empty() => {
                     self.at_work = Some(at);
                     return Ok(Ok(answer));

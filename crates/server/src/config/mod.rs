@@ -95,7 +95,7 @@ impl Settings {
         let listen = self.listen.clone().or_else(usual).map(|listen| listen.look_up("listen")).transpose()?;
         let requirepass = self.password()?;
         if requirepass.is_none() && self.protected_mode.unwrap_or(true) {
-            let of_tls = tls_listen.filter(|_| tls.as_ref().is_some_and(|tls| !tls.keeps_strangers_out()));
+            let of_tls = tls_listen.filter(|_| tls.as_ref().is_some_and(|tls| !tls.authenticates_clients()));
             listen.into_iter().chain(of_tls).try_for_each(check_exposure)?;
         }
         let Some(data_dir) = self.data_dir else {

@@ -15,7 +15,7 @@ use super::describe;
 use super::directory::Directory;
 use super::page::Page;
 use crate::data_dir::Look;
-use crate::identity::{FORMAT, Standing, node_text};
+use crate::identity::{FORMAT, Membership, node_text};
 
 /// Memory for the inspection; a scan needs little.
 const MEMORY_BYTES: usize = 64 << 20;
@@ -129,27 +129,27 @@ fn print_identity(page: &mut Page, look: &Look) -> anyhow::Result<bool> {
         }
     };
     writeln!(page, "node         {}, {start}, format {FORMAT}", node_text(identity.node))?;
-    let (plan, standing, part) = match &identity.standing {
-        Standing::New => {
+    let (plan, membership, part) = match &identity.membership {
+        Membership::New => {
             writeln!(page, "standing     new: of no cluster yet")?;
             return Ok(look.incarnation().is_ok());
         }
-        Standing::Restoring => {
+        Membership::Restoring => {
             writeln!(page, "standing     BEING RESTORED: run `dstore restore` again, to the end")?;
             return Ok(look.incarnation().is_ok());
         }
-        Standing::Removed(cluster) => {
+        Membership::Removed(cluster) => {
             writeln!(page, "cluster      {cluster}, removed: a member no more")?;
             return Ok(look.incarnation().is_ok());
         }
-        Standing::Planned(plan) => (plan, "planned", "founder"),
-        Standing::Member(plan) => (plan, "member", "founder"),
-        Standing::Joined(plan) => (plan, "joined", "contact"),
-        Standing::Recovering(plan) => {
+        Membership::Planned(plan) => (plan, "planned", "founder"),
+        Membership::Member(plan) => (plan, "member", "founder"),
+        Membership::Joined(plan) => (plan, "joined", "contact"),
+        Membership::Recovering(plan) => {
             (plan, "BEING RECOVERED: run `dstore debug recover` again, to the end", "founder")
         }
     };
-    writeln!(page, "cluster      {}, {standing}", plan.cluster)?;
+    writeln!(page, "cluster      {}, {membership}", plan.cluster)?;
     for node in &plan.founders {
         let address = if node.address.is_empty() { "nowhere, alone" } else { &node.address };
         writeln!(page, "{part}      {} at {address}", node_text(node.node))?;

@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::config::PeerAddress;
-use crate::outsider::{Outsider, Silence};
+use crate::non_member::{NonMember, Silence};
 use crate::secrets;
 
 /// Time to establish a connection.
@@ -20,9 +20,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// The system provides no random numbers.
 pub fn living(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
-    let outsider = &Outsider::new(secrets::draw()?)?;
+    let non_member = &NonMember::new(secrets::draw()?)?;
     let answers: Vec<bool> = std::thread::scope(|scope| {
-        let ask = |address| scope.spawn(move || answers(outsider, address));
+        let ask = |address| scope.spawn(move || answers(non_member, address));
         let asked: Vec<_> = addresses.iter().map(ask).collect();
         // If a thread has panicked, the result is unknown: treat the node as running.
         asked.into_iter().map(|thread| thread.join().unwrap_or(true)).collect()
@@ -30,12 +30,12 @@ pub fn living(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
     Ok(addresses.iter().zip(answers).filter(|(_, answers)| *answers).map(|(address, _)| address.clone()).collect())
 }
 
-fn answers(outsider: &Outsider, address: &PeerAddress) -> bool {
+fn answers(non_member: &NonMember, address: &PeerAddress) -> bool {
     let found = address.look_up().unwrap_or_default();
     if !found.iter().any(|address| TcpStream::connect_timeout(address, CONNECT_TIMEOUT).is_ok()) {
         return false;
     }
-    !matches!(outsider.meet(address), Err(Silence::NoNode))
+    !matches!(non_member.meet(address), Err(Silence::NoNode))
 }
 
 #[cfg(test)]

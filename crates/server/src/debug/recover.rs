@@ -24,7 +24,7 @@ use crate::config::PeerAddress;
 use crate::console::say;
 use crate::data_dir::{DataDir, Look};
 use crate::founding;
-use crate::identity::{Identity, Plan, Standing, node_text};
+use crate::identity::{Identity, Membership, Plan, node_text};
 
 /// Delay before a batch that a busy engine refused is written again.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
@@ -104,14 +104,14 @@ impl RecoverOptions {
 
 /// A node's cluster, and its founders if this node was one of them.
 fn cluster_of(identity: &Identity) -> anyhow::Result<(&Plan, Vec<u64>)> {
-    match &identity.standing {
-        Standing::Member(plan) | Standing::Recovering(plan) => {
+    match &identity.membership {
+        Membership::Member(plan) | Membership::Recovering(plan) => {
             Ok((plan, plan.founders.iter().map(|founder| founder.node.0).collect()))
         }
         // The data alone tells the members.
-        Standing::Joined(plan) => Ok((plan, Vec::new())),
-        Standing::Removed(_) => bail!("node {} was removed from its cluster", node_text(identity.node)),
-        Standing::New | Standing::Planned(_) | Standing::Restoring => {
+        Membership::Joined(plan) => Ok((plan, Vec::new())),
+        Membership::Removed(_) => bail!("node {} was removed from its cluster", node_text(identity.node)),
+        Membership::New | Membership::Planned(_) | Membership::Restoring => {
             bail!("node {} is not a member of a cluster yet", node_text(identity.node))
         }
     }
@@ -163,7 +163,7 @@ fn carry_out(
     let mut dir = DataDir::open(&path)?;
     ensure!(dir.identity() == Some(identity), "{} was used by another process meanwhile", path.display());
     let address = old.address_of(identity.node).to_owned();
-    dir.set_identity(Identity { node: identity.node, standing: Standing::Recovering(old) })?;
+    dir.set_identity(Identity { node: identity.node, membership: Membership::Recovering(old) })?;
     let (node, plan) = founding::plan_alone(&address)?;
 
     let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
@@ -177,7 +177,7 @@ fn carry_out(
     // The log may only restart after durable data.
     engine.flush()?;
     submit(&log, ops)?;
-    dir.set_identity(Identity { node, standing: Standing::Member(plan.clone()) })?;
+    dir.set_identity(Identity { node, membership: Membership::Member(plan.clone()) })?;
     Ok((node, plan))
 }
 

@@ -17,7 +17,7 @@ use crate::space;
 /// Time for measuring.
 const MEASURE_FOR: Duration = Duration::from_millis(2000);
 /// The disk is given up after this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// More syncs would tell nothing new.
 const SYNCS_MAX: u64 = 5000;
 /// A small entry of the log.
@@ -54,7 +54,7 @@ impl Measurement {
 
     pub(super) fn judge(self, stall: Duration) -> Finding {
         let dir = self.dir.display();
-        match self.result.recv_timeout(PATIENCE) {
+        match self.result.recv_timeout(TIMEOUT) {
             Ok(Ok(syncs)) => judge_syncs(&syncs, stall),
             Ok(Err(error)) => Finding::wrong(
                 "disk speed",
@@ -63,7 +63,7 @@ impl Measurement {
             ),
             Err(_) => Finding::wrong(
                 "disk speed",
-                format!("no answer within {} s", PATIENCE.as_secs()),
+                format!("no answer within {} s", TIMEOUT.as_secs()),
                 format!("the disk of {dir} hangs: look at the kernel's log (dmesg), and replace it"),
             ),
         }

@@ -19,7 +19,7 @@ use crate::ports;
 /// Time for each question to another node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Nodes that have not answered all questions by then are given up.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 /// A node whose clock differs by more from those of most others does not lead.
 const CLOCKS_APART_MAX: Duration = Duration::from_secs(2);
 /// Synchronised clocks are much closer.
@@ -63,7 +63,7 @@ pub(super) fn ask_peers(config: &Config) -> Peers {
         });
     }
     drop(tell);
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     let next = || answers.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
     let mut peers: Vec<Peer> = std::iter::from_fn(next).collect();
     for address in others.iter().map(ToString::to_string) {

@@ -13,7 +13,7 @@ use super::gathering::Heard;
 use super::wire::{Tell, founders};
 use crate::config::PeerAddress;
 use crate::identity::Founder;
-use crate::outsider::Silence;
+use crate::non_member::Silence;
 use crate::random;
 
 /// Time for one request, including the connection.

@@ -30,8 +30,8 @@ use super::founded::{Founded, members};
 use super::place::{Place, local_address, read_secrets};
 use crate::config::{ClusterConfig, PeerAddress};
 use crate::data_dir::DataDir;
-use crate::identity::{Founder, Identity, Plan, Standing, node_text};
-use crate::outsider::{Outsider, Silence};
+use crate::identity::{Founder, Identity, Membership, Plan, node_text};
+use crate::non_member::{NonMember, Silence};
 use crate::token::JoinToken;
 use crate::{random, secrets};
 
@@ -65,11 +65,11 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
         Some(identity) => identity.node,
         None => {
             let node = NodeId(random::nonzero_u64()?);
-            dir.set_identity(Identity { node, standing: Standing::New })?;
+            dir.set_identity(Identity { node, membership: Membership::New })?;
             node
         }
     };
-    let mut outsider = Outsider::of(secrets, node, dir.key().clone());
+    let mut non_member = NonMember::of(secrets, node, dir.key().clone());
     let join = Join {
         node: node.0,
         incarnation: dir.incarnation().0,
@@ -85,7 +85,7 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
     let begun = Instant::now();
     let (plan, pass, told) = loop {
         let peer = way.next();
-        let answer = outsider.ask(&peer, &request).map_err(|silence| match silence {
+        let answer = non_member.ask(&peer, &request).map_err(|silence| match silence {
             Silence::OtherSecret if invitation.is_none() => silence,
             Silence::OtherSecret if begun.elapsed() > NEWS_TAKE => Silence::UnknownToken,
             Silence::OtherSecret => Silence::Refuses("it does not know the token yet".to_owned()),
@@ -109,7 +109,7 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
     }
     let others = plan.founders.len() - 1;
     tracing::info!("joined cluster {} as node {}, beside {others} others", plan.cluster, node_text(node));
-    dir.set_identity(Identity { node, standing: Standing::Joined(plan.clone()) })?;
+    dir.set_identity(Identity { node, membership: Membership::Joined(plan.clone()) })?;
     let (dir, founded) = start_joined(dir, plan, config)?;
     // Clusters of older versions have no pass.
     let pass = if pass.is_empty() { founded.pass.clone() } else { pass };
@@ -134,7 +134,7 @@ pub(super) fn start_joined(
     let mut now = contacts.clone();
     now.founders[own].address.clone_from(&place.address);
     if now != contacts {
-        dir.set_identity(Identity { node, standing: Standing::Joined(now.clone()) })?;
+        dir.set_identity(Identity { node, membership: Membership::Joined(now.clone()) })?;
     }
     let founded = Founded { contacts: members(&now, node, &contacts), ..Founded::new(&dir, node, &now, place)? };
     Ok((dir, founded))

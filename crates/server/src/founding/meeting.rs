@@ -18,7 +18,7 @@ use super::gathering::{Gathering, Heard, Step};
 use super::wire::{Tell, founders};
 use crate::config::PeerAddress;
 use crate::data_dir::DataDir;
-use crate::identity::{self, Plan, Standing};
+use crate::identity::{self, Membership, Plan};
 use crate::random;
 
 /// The cluster id of nodes without a cluster.
@@ -57,11 +57,13 @@ pub(super) struct Meeting {
 /// [`super::gathering::FoundingError`].
 pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, Plan)> {
     let own = dir.identity().context("a founder has an id")?.clone();
-    let planned = match own.standing {
-        Standing::Planned(plan) | Standing::Member(plan) => Some(plan),
-        Standing::New | Standing::Joined(_) | Standing::Recovering(_) | Standing::Restoring | Standing::Removed(_) => {
-            None
-        }
+    let planned = match own.membership {
+        Membership::Planned(plan) | Membership::Member(plan) => Some(plan),
+        Membership::New
+        | Membership::Joined(_)
+        | Membership::Recovering(_)
+        | Membership::Restoring
+        | Membership::Removed(_) => None,
     };
     let identity = Identity { cluster: UNFOUNDED, node: own.node, incarnation: dir.incarnation() };
     let config = Config::new(identity, meeting.secrets, dir.key().clone());
@@ -121,7 +123,7 @@ impl Table {
             step = match step {
                 Step::Wait => return None,
                 Step::Write(plan) => {
-                    if let Err(error) = self.note(Standing::Planned(plan.clone())) {
+                    if let Err(error) = self.note(Membership::Planned(plan.clone())) {
                         return Some(Err(error));
                     }
                     let next = self.gathering.handle_written(plan);
@@ -133,7 +135,7 @@ impl Table {
                     }
                     next
                 }
-                Step::Found(plan) => return Some(self.note(Standing::Member(plan.clone())).map(|()| plan)),
+                Step::Found(plan) => return Some(self.note(Membership::Member(plan.clone())).map(|()| plan)),
             };
         }
     }
@@ -158,8 +160,8 @@ impl Table {
         }
     }
 
-    fn note(&mut self, standing: Standing) -> anyhow::Result<()> {
-        Ok(self.dir.set_identity(identity::Identity { node: self.node, standing })?)
+    fn note(&mut self, membership: Membership) -> anyhow::Result<()> {
+        Ok(self.dir.set_identity(identity::Identity { node: self.node, membership })?)
     }
 
     fn report(&self, net: &mut Net<Table>, next: Duration) {
@@ -245,7 +247,7 @@ mod tests {
 
     use super::*;
     use crate::identity::Founder;
-    use crate::outsider::Silence;
+    use crate::non_member::Silence;
 
     const SECRET: &[u8] = b"a secret of all founders";
 
@@ -259,7 +261,7 @@ mod tests {
     fn open(path: &Path, node: u64) -> DataDir {
         let mut dir = DataDir::open(path).unwrap();
         if dir.identity().is_none() {
-            dir.set_identity(identity::Identity { node: NodeId(node), standing: Standing::New }).unwrap();
+            dir.set_identity(identity::Identity { node: NodeId(node), membership: Membership::New }).unwrap();
         }
         dir
     }
@@ -291,8 +293,8 @@ mod tests {
         for _ in peers {
             let (own, plan) = ended.recv().unwrap();
             let plan = plan.unwrap();
-            let standing = DataDir::open(&paths[own]).unwrap().identity().unwrap().standing.clone();
-            assert_eq!(standing, Standing::Member(plan.clone()));
+            let membership = DataDir::open(&paths[own]).unwrap().identity().unwrap().membership.clone();
+            assert_eq!(membership, Membership::Member(plan.clone()));
             members.push(Member::start(&peers[own], 10 + own as u64, plan.clone()));
             plans.push(plan);
         }
@@ -364,7 +366,9 @@ mod tests {
         let peers = free_peers(2);
         let plan = plan_of(5, &peers);
         let mut first = open(&paths[0], 10);
-        first.set_identity(identity::Identity { node: NodeId(10), standing: Standing::Planned(plan.clone()) }).unwrap();
+        first
+            .set_identity(identity::Identity { node: NodeId(10), membership: Membership::Planned(plan.clone()) })
+            .unwrap();
         let (tell, ended) = channel();
         start(&tell, first, &peers, 0);
         start(&tell, open(&paths[1], 11), &peers, 1);

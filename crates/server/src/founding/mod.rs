@@ -62,7 +62,7 @@ use self::place::{Place, local_address, own_place, read_secrets};
 pub use self::wire::Founders;
 use crate::config::{ClusterConfig, PeerAddress};
 use crate::data_dir::DataDir;
-use crate::identity::{Founder, Identity, Plan, Standing};
+use crate::identity::{Founder, Identity, Membership, Plan};
 use crate::random;
 
 /// Makes the node of `dir` a member of the cluster given by `config`, or finds that it already is one. Waits without
@@ -73,20 +73,20 @@ use crate::random;
 /// The settings and the directories of this node or its peers contradict each other; the cluster refuses the node; or
 /// it was removed, then the error is a [`Fatal`].
 pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
-    let standing = dir.identity().map(|identity| identity.standing.clone());
-    match standing {
-        Some(Standing::Member(plan)) => rejoin(dir, plan, config),
-        Some(Standing::Joined(contacts)) => joining::start_joined(dir, contacts, config),
-        Some(Standing::Removed(cluster)) => Err(Fatal::Removed { cluster }.into()),
-        Some(Standing::Recovering(_)) => bail!(
+    let membership = dir.identity().map(|identity| identity.membership.clone());
+    match membership {
+        Some(Membership::Member(plan)) => rejoin(dir, plan, config),
+        Some(Membership::Joined(contacts)) => joining::start_joined(dir, contacts, config),
+        Some(Membership::Removed(cluster)) => Err(Fatal::Removed { cluster }.into()),
+        Some(Membership::Recovering(_)) => bail!(
             "`dstore debug recover` was interrupted on data directory {}: run it again, to the end",
             dir.path().display()
         ),
-        Some(Standing::Restoring) => bail!(
+        Some(Membership::Restoring) => bail!(
             "`dstore restore` was interrupted on data directory {}: run it again, to the end",
             dir.path().display()
         ),
-        Some(Standing::New) | None if !config.join.is_empty() => joining::join(dir, config),
+        Some(Membership::New) | None if !config.join.is_empty() => joining::join(dir, config),
         None if config.peers.is_empty() => found_alone(dir, config),
         _ if config.peers.is_empty() => bail!(
             "data directory {} belongs to a cluster that is still to be founded, or to be joined: start it with --peers or \
@@ -104,7 +104,7 @@ pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, F
 /// The write failed.
 pub fn note_removed(dir: &mut DataDir, cluster: ClusterId) -> anyhow::Result<()> {
     let node = dir.identity().map(|identity| identity.node).context("a member has an identity")?;
-    Ok(dir.set_identity(Identity { node, standing: Standing::Removed(cluster) })?)
+    Ok(dir.set_identity(Identity { node, membership: Membership::Removed(cluster) })?)
 }
 
 /// Creates the ids of a new node and a new cluster with only this founder.
@@ -122,7 +122,7 @@ pub fn plan_alone(address: &str) -> anyhow::Result<(NodeId, Plan)> {
 fn found_alone(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
     let place = Place::of(config.peer_listen.as_ref(), "", config)?;
     let (node, plan) = plan_alone(&place.address)?;
-    dir.set_identity(Identity { node, standing: Standing::Member(plan.clone()) })?;
+    dir.set_identity(Identity { node, membership: Membership::Member(plan.clone()) })?;
     let founded = Founded { founders: members(&plan, node, &plan), ..Founded::new(&dir, node, &plan, place)? };
     Ok((dir, founded))
 }
@@ -135,11 +135,11 @@ fn found_together(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(D
         Some(identity) => identity.node,
         None => {
             let node = NodeId(random::nonzero_u64()?);
-            dir.set_identity(Identity { node, standing: Standing::New })?;
+            dir.set_identity(Identity { node, membership: Membership::New })?;
             node
         }
     };
-    if let Some(Identity { standing: Standing::Planned(plan), .. }) = dir.identity() {
+    if let Some(Identity { membership: Membership::Planned(plan), .. }) = dir.identity() {
         check_plan(plan, node, own, config, dir.path())?;
     }
     let (dir, plan) =
@@ -200,7 +200,7 @@ fn rejoin(mut dir: DataDir, plan: Plan, config: &ClusterConfig) -> anyhow::Resul
     kept.founders[own].address.clone_from(&place.address);
     // `--peers` overrides the stored addresses only while it is given.
     if kept != plan && config.peers.is_empty() {
-        dir.set_identity(Identity { node, standing: Standing::Member(kept) })?;
+        dir.set_identity(Identity { node, membership: Membership::Member(kept) })?;
     }
     let founded = Founded { founders: members(&now, node, &plan), ..Founded::new(&dir, node, &now, place)? };
     Ok((dir, founded))
@@ -277,7 +277,7 @@ mod tests {
         let founders = vec![founder(1, "127.0.0.1:7101"), founder(2, "127.0.0.1:7102")];
         let plan = Plan { cluster: ClusterId(5), founders };
         let mut dir = DataDir::open(path).unwrap();
-        dir.set_identity(Identity { node: NodeId(2), standing: Standing::Member(plan) }).unwrap();
+        dir.set_identity(Identity { node: NodeId(2), membership: Membership::Member(plan) }).unwrap();
         dir
     }
 
@@ -332,23 +332,23 @@ mod tests {
         let file = scratch.path().join("secret");
         write_secret(&file, "0123456789abcdef");
         let dir = scratch.path().join("data");
-        let plan = match member_of_two(&dir).identity().unwrap().standing.clone() {
-            Standing::Member(plan) => plan,
+        let plan = match member_of_two(&dir).identity().unwrap().membership.clone() {
+            Membership::Member(plan) => plan,
             _ => unreachable!("it was made a member"),
         };
-        let begun = |standing| {
+        let begun = |membership| {
             let mut dir = DataDir::open(&dir).unwrap();
-            dir.set_identity(Identity { node: NodeId(2), standing }).unwrap();
+            dir.set_identity(Identity { node: NodeId(2), membership }).unwrap();
             dir
         };
         let secret = format!("cluster_secret_file = {:?}", file.display().to_string());
-        for standing in [Standing::New, Standing::Planned(plan.clone())] {
-            let error = found(begun(standing), &config("")).unwrap_err().to_string();
+        for membership in [Membership::New, Membership::Planned(plan.clone())] {
+            let error = found(begun(membership), &config("")).unwrap_err().to_string();
             assert!(error.contains("--peers or --join"), "{error}");
         }
         for (peers, own) in [(["127.0.0.1:7101", "127.0.0.1:7103"], 1), (["127.0.0.1:7101", "127.0.0.1:7102"], 0)] {
             let text = format!("{secret}\npeers = {peers:?}\npeer_listen = {:?}", peers[own]);
-            let error = found(begun(Standing::Planned(plan.clone())), &config(&text)).unwrap_err().to_string();
+            let error = found(begun(Membership::Planned(plan.clone())), &config(&text)).unwrap_err().to_string();
             assert!(error.contains("127.0.0.1:7101,127.0.0.1:7102, this node being 127.0.0.1:7102"), "{error}");
         }
     }

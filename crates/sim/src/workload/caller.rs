@@ -12,7 +12,7 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 
 /// Timeout for an answer, in addition to the requested waiting time.
-const PATIENCE: Moment = 8 * SECOND;
+const TIMEOUT: Moment = 8 * SECOND;
 /// The mean pause between an answer and the next request.
 const THINK_MEAN: Moment = 60 * MILLI;
 
@@ -153,7 +153,7 @@ impl<T: Errand> Visitor for Caller<T> {
         }
         self.actions.push_back(ClientAction::Send(request.into()));
         self.connection.iter_mut().for_each(|connection| connection.is_asked = true);
-        self.due = now + 2 * wait + PATIENCE;
+        self.due = now + 2 * wait + TIMEOUT;
         if self.errand.may_leave() && self.random.one_in(50) {
             self.due = now + self.random.below(50 * MILLI);
         }

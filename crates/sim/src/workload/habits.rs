@@ -51,7 +51,7 @@ pub struct Habits {
     /// Share of turns in which the client disconnects, even if replies are pending, in thousandths.
     pub leave_permille: u64,
     /// Timeout for a reply.
-    pub patience: Moment,
+    pub timeout: Moment,
     /// Number of workers, which exchange jobs. None if databases are cleared.
     pub workers: usize,
     /// Number of clients that follow changes. None if databases are cleared.
@@ -114,7 +114,7 @@ impl Habits {
             watch_permille: *random.pick(&[0, 50, 200]),
             read_permille: *random.pick(&[300, 500, 700]),
             leave_permille: *random.pick(&[0, 10, 40]),
-            patience: *random.pick(&[2 * SECOND, 7 * SECOND, 20 * SECOND]),
+            timeout: *random.pick(&[2 * SECOND, 7 * SECOND, 20 * SECOND]),
             workers: 0,
             watchers: 0,
             cachers: 0,

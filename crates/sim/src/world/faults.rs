@@ -99,7 +99,7 @@ impl World {
                 self.count(Kind::Flap);
                 self.flap(pairs, period, until);
             }
-            Fault::Stranger => self.let_stranger_speak(until),
+            Fault::Stranger => self.let_non_member_speak(until),
             members @ (Fault::Join | Fault::Remove(_) | Fault::Wipe(_) | Fault::Move(_) | Fault::HandOver(_)) => {
                 self.strike_members(&members, until);
             }
@@ -241,7 +241,7 @@ impl World {
             }
             Ending::Sluggish(machine) => self.machines[machine].slowness = 1,
             Ending::Pause(machine) => self.resume(machine),
-            Ending::Stranger => self.silence_stranger(),
+            Ending::Stranger => self.silence_non_member(),
         }
     }
 }

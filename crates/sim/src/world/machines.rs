@@ -7,7 +7,7 @@ use dstore_storage::EngineError;
 use super::event::{Ending, Event};
 use super::state::World;
 use crate::audit::audit;
-use crate::machine::{CrashAt, Death, RANGES, Standing};
+use crate::machine::{CrashAt, Death, Membership, RANGES};
 use crate::network::Machine as MachineId;
 use crate::process::Surroundings;
 use crate::time::{MICRO, MILLI, Moment, SECOND};
@@ -41,8 +41,8 @@ impl World {
         if machine.asker.is_some() {
             return self.turn_asker(number);
         }
-        if machine.stranger.is_some() {
-            return self.turn_stranger(number);
+        if machine.non_member.is_some() {
+            return self.turn_non_member(number);
         }
         let Some(process) = machine.process.as_mut() else { return };
         let now = self.now;
@@ -296,11 +296,11 @@ impl World {
     pub(super) fn start(&mut self, number: MachineId) {
         let machine = &mut self.machines[number];
         machine.crash_at = None;
-        if machine.is_up() || !matches!(machine.standing, Standing::New | Standing::Member) {
+        if machine.is_up() || !matches!(machine.membership, Membership::New | Membership::Member) {
             return;
         }
         self.trace.note(self.now, format_args!("{} starts", machine.name()));
-        self.unmask_stranger(number);
+        self.unmask_non_member(number);
         self.network.revive(self.now, number);
         self.say_where_others_are(number);
         let machine = &mut self.machines[number];

@@ -8,7 +8,7 @@ use dstore_node::{Administer, HandOver, Remove};
 use super::event::{Ending, Event};
 use super::operator::Errand;
 use super::state::World;
-use crate::machine::{RANGES, Standing};
+use crate::machine::{Membership, RANGES};
 use crate::nemesis::{Fault, Kind};
 use crate::network::Machine as MachineId;
 use crate::peers::node_of;
@@ -21,14 +21,14 @@ const MEMBERS_MAX: usize = 6;
 impl World {
     /// Machines that are switched on and have not left.
     pub(super) fn present(&self) -> Vec<MachineId> {
-        let here = |standing| matches!(standing, Standing::New | Standing::Member);
-        self.machines.iter().filter(|machine| here(machine.standing)).map(|machine| machine.id).collect()
+        let here = |membership| matches!(membership, Membership::New | Membership::Member);
+        self.machines.iter().filter(|machine| here(machine.membership)).map(|machine| machine.id).collect()
     }
 
     /// Nodes that belong to the cluster and are to stay.
     pub(super) fn members(&self) -> Vec<MachineId> {
         let stays = |machine: &MachineId| {
-            self.machines[*machine].standing == Standing::Member && !self.operator.doomed.contains(machine)
+            self.machines[*machine].membership == Membership::Member && !self.operator.doomed.contains(machine)
         };
         self.present().into_iter().filter(stays).collect()
     }
@@ -103,7 +103,7 @@ impl World {
     fn switch_on(&mut self, address: Option<String>) {
         let here = self.present().len() - self.operator.doomed.iter().filter(|it| self.present().contains(it)).count();
         let machines = 0..self.settings.machines;
-        let Some(number) = machines.into_iter().find(|number| self.machines[*number].standing == Standing::Absent)
+        let Some(number) = machines.into_iter().find(|number| self.machines[*number].membership == Membership::Absent)
         else {
             return;
         };
@@ -112,7 +112,7 @@ impl World {
         }
         self.count(Kind::Join);
         let machine = &mut self.machines[number];
-        machine.standing = Standing::New;
+        machine.membership = Membership::New;
         if let Some(address) = address {
             machine.address = address;
         }
@@ -135,7 +135,7 @@ impl World {
         self.machines[number].lose_disk();
         #[cfg(feature = "planted")]
         if self.settings.planted == Some(crate::planted::Bug::Core(dstore_node::Planted::SameIdOnNewDisk)) {
-            self.machines[number].standing = Standing::New;
+            self.machines[number].membership = Membership::New;
             return self.start(number);
         }
         self.network.set_name(&self.machines[number].address, None);
@@ -260,7 +260,7 @@ impl World {
             let errand = self.operator.errand;
             self.errand_is_over();
             if let Some(Errand::Remove(gone)) = errand
-                && self.machines[gone].standing == Standing::Lost
+                && self.machines[gone].membership == Membership::Lost
             {
                 self.replace(gone);
             }
@@ -297,7 +297,7 @@ impl World {
             return self.fail(format!("n{} was told that it was removed, and nobody had asked for that", number + 1));
         }
         self.crash(number, false);
-        self.machines[number].standing = Standing::Removed;
+        self.machines[number].membership = Membership::Removed;
     }
 
     /// Whether all members are running and know each other's addresses.
@@ -346,7 +346,7 @@ impl World {
         let members = self.write_back_members();
         let wanted = self.settings.limits.voters_max.min(members.len());
         self.operator.errand.is_none()
-            && self.machines.iter().all(|machine| machine.standing != Standing::New)
+            && self.machines.iter().all(|machine| machine.membership != Membership::New)
             && self.members_agree().is_some_and(|voters| voters.iter().all(|voters| *voters >= wanted))
     }
 }

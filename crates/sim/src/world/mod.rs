@@ -9,9 +9,9 @@ mod event;
 mod faults;
 mod machines;
 mod members;
+mod non_member;
 mod operator;
 mod state;
-mod strangers;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -19,7 +19,7 @@ use std::time::Instant;
 use dstore_node::USER_RANGE;
 
 use crate::audit::audit;
-use crate::machine::{ClusterSettings, Machine, RANGES, Standing, draw_clock};
+use crate::machine::{ClusterSettings, Machine, Membership, RANGES, draw_clock};
 use crate::narrow::Narrow;
 use crate::nemesis::Temper;
 use crate::network::{Arrival, End, Machine as MachineId, Network, StreamId};
@@ -63,7 +63,7 @@ impl World {
         random: &mut Random,
         (epoch, narrow): (Instant, Narrow),
     ) -> World {
-        // The last two machines belong to the operator and to an outsider.
+        // The last two machines belong to the operator and to a non-member.
         let machines = settings.machines + 2;
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
         let others = [habits.workers, habits.watchers, habits.cachers, habits.publishers];
@@ -112,7 +112,7 @@ impl World {
         };
         for machine in founders {
             let at = world.timing.below(200 * MILLI);
-            world.machines[machine].standing = Standing::Member;
+            world.machines[machine].membership = Membership::Member;
             world.name(machine);
             world.push(at, Event::End(Ending::Crash(machine)));
             world.flush_later(machine);
@@ -215,13 +215,15 @@ impl World {
     /// Describes the state of every node and client, for the report of a cluster that does not recover.
     pub fn situation(&self) -> String {
         let mut text = String::new();
-        for machine in self.machines.iter().filter(|machine| machine.standing != Standing::Absent || machine.is_up()) {
-            text += &format!("\n    {} {:?} at {}: ", machine.name(), machine.standing, machine.address);
+        for machine in
+            self.machines.iter().filter(|machine| machine.membership != Membership::Absent || machine.is_up())
+        {
+            text += &format!("\n    {} {:?} at {}: ", machine.name(), machine.membership, machine.address);
             if let Some(asker) = &machine.asker {
                 text += &format!("asks for {:?}", asker.question());
                 continue;
             }
-            if machine.stranger.is_some() {
+            if machine.non_member.is_some() {
                 text += "says anything";
                 continue;
             }

@@ -77,10 +77,11 @@ fn a_new_node_among_members_founds_nothing() {
     for part in ["10.0.0.2:7101 was node 0000000000000002 of cluster 00000000000000000000000000000009", "removed"] {
         assert!(lost.contains(part), "{part} is missing in: {lost}");
     }
-    for stranger in [told(member(9)), told(Heard::Member { cluster: ClusterId(9), founders: plan(9, &[1]).founders })] {
+    for non_member in [told(member(9)), told(Heard::Member { cluster: ClusterId(9), founders: plan(9, &[1]).founders })]
+    {
         assert!(
-            stranger.contains("10.0.0.1:7101 is a member of cluster 0000000000000000000000000000000"),
-            "{stranger}"
+            non_member.contains("10.0.0.1:7101 is a member of cluster 0000000000000000000000000000000"),
+            "{non_member}"
         );
     }
 }

@@ -60,7 +60,7 @@ impl Client {
                 }
             }
         }
-        self.due = now + self.random.between(self.habits.patience / 2, self.habits.patience);
+        self.due = now + self.random.between(self.habits.timeout / 2, self.habits.timeout);
         if self.task == Task::Work && self.random.permille(self.habits.leave_permille) {
             self.due = now + self.random.below(50 * MILLI);
         }

@@ -1,4 +1,4 @@
-//! The outsider with the cluster's secret: when it speaks, and which messages it overhears.
+//! The non-member with the cluster's secret: when it speaks, and which messages it overhears.
 
 use super::event::{Ending, Event};
 use super::state::World;
@@ -10,13 +10,13 @@ use crate::process::Surroundings;
 use crate::time::Moment;
 
 impl World {
-    /// The outsider's machine, after the operator's.
-    fn strangers_machine(&self) -> MachineId {
+    /// The non-member's machine, after the operator's.
+    fn non_member_machine(&self) -> MachineId {
         self.settings.machines + 1
     }
 
-    pub(super) fn let_stranger_speak(&mut self, until: Moment) {
-        let number = self.strangers_machine();
+    pub(super) fn let_non_member_speak(&mut self, until: Moment) {
+        let number = self.non_member_machine();
         let members: Vec<(MachineId, String)> =
             self.members().into_iter().map(|member| (member, self.machines[member].address.clone())).collect();
         if members.is_empty() || self.machines[number].is_up() {
@@ -46,35 +46,37 @@ impl World {
         self.push(until, Event::End(Ending::Stranger));
     }
 
-    pub(super) fn turn_stranger(&mut self, number: MachineId) {
-        let Some(guise) = self.machines[number].stranger.as_ref().map(|stranger| stranger.guise()) else { return };
+    pub(super) fn turn_non_member(&mut self, number: MachineId) {
+        let Some(guise) = self.machines[number].non_member.as_ref().map(|non_member| non_member.guise()) else {
+            return;
+        };
         let knows =
             |machine: &&Machine| machine.process.as_ref().is_some_and(|process| process.core().knows_key(guise));
         let wary = self.machines.iter().filter(knows).map(|machine| node_of(machine.id)).collect();
         let processes = self.machines.iter_mut().filter_map(|machine| machine.process.as_mut());
         let overheard: Vec<_> = processes.flat_map(|process| process.said_lately()).collect();
         let machine = &mut self.machines[number];
-        let Some(stranger) = machine.stranger.as_mut() else { return };
-        stranger.overhear(overheard);
+        let Some(non_member) = machine.non_member.as_mut() else { return };
+        non_member.overhear(overheard);
         let inputs = std::mem::take(&mut machine.inbox);
         let (network, trace) = (&mut self.network, &mut self.trace);
         let mut around = Surroundings { moment: self.now, clock: &machine.clock, network, trace };
-        let next = stranger.turn(inputs, &wary, &mut around);
+        let next = non_member.turn(inputs, &wary, &mut around);
         self.turn_at(number, next);
     }
 
     /// A node starts. If somebody speaks in its name, that ends: the others would take the node for a copy.
-    pub(super) fn unmask_stranger(&mut self, node: MachineId) {
-        let stranger = self.machines[self.strangers_machine()].stranger.as_ref();
-        if stranger.is_some_and(|stranger| stranger.betrays == Some(node)) {
-            self.silence_stranger();
+    pub(super) fn unmask_non_member(&mut self, node: MachineId) {
+        let non_member = self.machines[self.non_member_machine()].non_member.as_ref();
+        if non_member.is_some_and(|non_member| non_member.betrays == Some(node)) {
+            self.silence_non_member();
         }
     }
 
-    pub(super) fn silence_stranger(&mut self) {
-        let number = self.strangers_machine();
+    pub(super) fn silence_non_member(&mut self) {
+        let number = self.non_member_machine();
         self.network.crash(self.now, number, false);
-        self.machines[number].stranger = None;
+        self.machines[number].non_member = None;
         self.machines[number].inbox.clear();
     }
 }

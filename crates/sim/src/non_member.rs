@@ -1,4 +1,4 @@
-//! [`Stranger`]: an outsider with the cluster's secret that sends arbitrary messages, calls and streams to all members:
+//! [`NonMember`]: a non-member with the cluster's secret that sends arbitrary messages, calls and streams to all members:
 //! invented ones, and modified copies of real ones.
 //!
 //! Sometimes it is a *hostile member*: it has the key of a node that is down, and speaks in the name of that node. In this name it says only
@@ -22,7 +22,7 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment};
 
 /// Timeout of its calls; nothing depends on the answers.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The mean time between its messages.
 const PAUSE_MEAN: Moment = 4 * MILLI;
@@ -32,7 +32,7 @@ const PAUSE_MEAN: Moment = 4 * MILLI;
 const OF_ITSELF: [u32; 3] = [4, 7, 17];
 
 /// Sends arbitrary messages. See the [module](self).
-pub struct Stranger {
+pub struct NonMember {
     peers: Peers,
     /// Its connections in the name of a member.
     guise: Peers,
@@ -45,8 +45,8 @@ pub struct Stranger {
     calls: u64,
 }
 
-impl Stranger {
-    /// Creates a stranger that knows the addresses of these members. `own` is its id and the number of its start; `guise` connects in the
+impl NonMember {
+    /// Creates a non-member that knows the addresses of these members. `own` is its id and the number of its start; `guise` connects in the
     /// name of a member.
     pub fn new(
         own: (NodeId, u64),
@@ -55,7 +55,7 @@ impl Stranger {
         mut random: Random,
         members: &[(Machine, String)],
         around: &Surroundings<'_>,
-    ) -> Stranger {
+    ) -> NonMember {
         let now = around.clock.instant(around.moment);
         members.iter().for_each(|(member, address)| peers.set_peer(now, node_of(*member), address));
         let mut babble = Babble::new(random.number());
@@ -63,7 +63,7 @@ impl Stranger {
         let record = own_record(own);
         (0..4).for_each(|_| babble.hear(18, &record));
         let members = members.iter().map(|(member, address)| (node_of(*member), address.clone())).collect();
-        Stranger { peers, guise, babble, random, members, betrays, next: around.moment, calls: 0 }
+        NonMember { peers, guise, babble, random, members, betrays, next: around.moment, calls: 0 }
     }
 
     /// Records messages between members.
@@ -76,7 +76,7 @@ impl Stranger {
         self.guise.own_node()
     }
 
-    /// Runs one turn of its loop. Returns when the next one is due. `wary` are the nodes that know the key of its [`Stranger::guise`]: it
+    /// Runs one turn of its loop. Returns when the next one is due. `wary` are the nodes that know the key of its [`NonMember::guise`]: it
     /// tries to fool only these.
     pub fn turn(&mut self, inputs: Vec<Input>, wary: &BTreeSet<NodeId>, around: &mut Surroundings<'_>) -> Moment {
         let now = around.clock.instant(around.moment);
@@ -107,7 +107,7 @@ impl Stranger {
                 Way::Message => drop(peers.send(now, to, method, body)),
                 Way::Call => {
                     self.calls += 1;
-                    peers.call(now, to, self.calls, (method, body), PATIENCE);
+                    peers.call(now, to, self.calls, (method, body), TIMEOUT);
                 }
                 Way::Stream => drop(peers.open(now, to, method, body)),
             }

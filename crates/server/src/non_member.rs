@@ -20,7 +20,7 @@ use crate::ports::Told;
 use crate::{ports, random};
 
 /// Time for one request, besides connecting.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a peer did not answer, as the end of a sentence that begins with its address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,7 +86,7 @@ impl Silence {
 
 /// A caller outside the cluster with its secret.
 #[derive(Debug)]
-pub struct Outsider {
+pub struct NonMember {
     secrets: Secrets,
     /// A random id, or that of a node that does not run yet, so its connections replace no other node's.
     id: NodeId,
@@ -97,19 +97,19 @@ pub struct Outsider {
     meant: BTreeMap<PeerAddress, PeerAddress>,
 }
 
-impl Outsider {
+impl NonMember {
     /// Creates a caller with these secrets.
     ///
     /// # Errors
     ///
     /// The system provides no random numbers.
-    pub fn new(secrets: Secrets) -> anyhow::Result<Outsider> {
-        Ok(Outsider::of(secrets, NodeId(random::nonzero_u64()?), KeyPair::new(random::bytes()?)))
+    pub fn new(secrets: Secrets) -> anyhow::Result<NonMember> {
+        Ok(NonMember::of(secrets, NodeId(random::nonzero_u64()?), KeyPair::new(random::bytes()?)))
     }
 
     /// Creates a caller for a node that wants to join.
-    pub fn of(secrets: Secrets, id: NodeId, key: KeyPair) -> Outsider {
-        Outsider { secrets, id, key, cluster: None, meant: BTreeMap::new() }
+    pub fn of(secrets: Secrets, id: NodeId, key: KeyPair) -> NonMember {
+        NonMember { secrets, id, key, cluster: None, meant: BTreeMap::new() }
     }
 
     /// Calls the node at `peer`, which may also be its client address. Blocks. Returns the answer and the cluster's id.
@@ -154,10 +154,10 @@ impl Outsider {
     ///
     /// It does not report one.
     pub fn meet(&self, peer: &PeerAddress) -> Result<ClusterId, Silence> {
-        let mut stranger = self.client(ClusterId(0), peer)?;
-        match stranger.connect() {
+        let mut probe = self.client(ClusterId(0), peer)?;
+        match probe.connect() {
             Ok(_) => Err(Silence::Unfounded),
-            Err(status) => match Silence::of(stranger.refused(), &status.to_string()) {
+            Err(status) => match Silence::of(probe.refused(), &status.to_string()) {
                 Silence::OtherCluster(cluster) => Ok(cluster),
                 silence => Err(silence),
             },
@@ -166,7 +166,7 @@ impl Outsider {
 
     fn ask_in(&self, cluster: ClusterId, peer: &PeerAddress, request: &Administer) -> Result<Administered, Silence> {
         let mut client = self.client(cluster, peer)?;
-        let options = CallOptions::deadline(Instant::now() + PATIENCE);
+        let options = CallOptions::deadline(Instant::now() + TIMEOUT);
         client.call(ADMINISTER, request, options).map_err(|status: Status| match status.code {
             Code::UnknownMethod => Silence::OtherVersion(status.message),
             _ => Silence::of(client.refused(), &status.to_string()),
