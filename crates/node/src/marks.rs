@@ -19,7 +19,7 @@ dstore_raft::list_marks! {
     LeadsUninformed => "a node leads a range and does not have the system range",
     MovedNodeHeard => "a node says that it is somewhere else",
     ToldOfOwnRemoval => "a node hears that all ranges have let it go",
-    StrangerNotHeard => "one who is no member speaks as one, and is not heard",
+    StrangerNotHeard => "a message from a non-member is ignored",
     MemberProven => "a member that was not known shows that it is one",
     AnswerKept => "an answer is too large for one message, and is kept until its gateway fetches it",
     UnknownMessage => "a message comes that this version does not know",

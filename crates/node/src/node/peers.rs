@@ -159,9 +159,9 @@ impl<E: Engine> Node<E> {
                 Err(status) => Err(status),
             },
             number if number == CLIENTS.number && self.admits(from.node) => {
-                let told = self.gateway.clients_asked(at!(self, now), body);
+                let answer = self.gateway.clients_asked(at!(self, now), body);
                 self.drain_gateway(now);
-                told
+                answer
             }
             number if number == OVERVIEW.number && self.admits(from.node) => self.overview_for(now, body),
             _ => {

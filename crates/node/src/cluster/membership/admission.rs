@@ -74,3 +74,17 @@ pub(crate) fn admits(node: NodeId, registry: &Registry, ranges: &Ranges<impl Eng
     }
     known || planted!(ranges, HearStrangers)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_holds_for_one_pass_one_sender_and_one_receiver() {
+        let (pass, other) = (Pass(vec![1; 16].into()), Pass(vec![2; 16].into()));
+        let [a, b, c] = [1, 2, 3].map(NodeId);
+        let proof = pass.proof(a, b);
+        assert!(pass.verify(a, b, &proof) && !other.verify(a, b, &proof));
+        assert!([(b, a), (c, b), (a, c)].into_iter().all(|(from, to)| !pass.verify(from, to, &proof)));
+    }
+}
