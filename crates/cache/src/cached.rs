@@ -1,33 +1,8 @@
-//! [`Cached`]: an engine with a cache of small records in front of point reads, and a buffer for applied writes.
-//!
-//! Reading a cached record costs a hash lookup instead of a search through the engine's memtable and files. Writes
-//! benefit too, since they read the record they replace.
-//!
-//! Applied operations *gather* in memory. When there are enough, they *settle*: the engine gets them as one batch
-//! sorted by key, with one operation per key however often it was written. That is much cheaper for the engine than
-//! random writes. Another thread does it ([`WriteBack`]) while new operations gather.
-//!
-//! ```text
-//!  apply ──> gathered ──full──> settling ──WriteBack::run──> engine
-//!    └─────> cache, if it has the key or all user data
-//!  read  ──> cache ──> gathered ──> settling ──> engine
-//! ```
-//!
-//! After a start, the same thread loads all user data into the cache, if it fits: see [`warm_up`].
-//!
-//! No data is lost this way: on a power failure the engine loses what it has not flushed anyway, and the log still has
-//! it. Each batch includes the applied state of every range, so the engine is always at an exact log position of each.
-//!
-//! All reads and writes of a node's engine go through this type and see the gathered operations. Code that bypasses it
-//! (a flush, a test of a power loss) sees an earlier state.
-//!
-//! Invariants: for any key, gathered is newer than settling, and settling is newer than or equal to the engine. The
-//! cache has the newest of them. The engine gets operations in the order in which they were applied: no write overtakes
-//! a settling batch. A refused write changes nothing.
+//! [`Cached`]: holds the engine, the record cache and the write buffer, and keeps them consistent across threads.
 
 #[cfg(test)]
 mod tests;
-mod warm_up;
+mod write_back;
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -36,27 +11,16 @@ use bytes::Bytes;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
 
-use crate::records::{Coverage, Known, Records, VALUE_BYTES_MAX};
-use crate::write_buffer::{Gathered, Layers, Merged};
+pub use self::write_back::WriteBack;
+use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
+use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
-/// An engine with a cache and a write buffer.
+/// An engine with a record cache and a write buffer. Clones share all three.
 pub struct Cached<E> {
     shared: Arc<Shared<E>>,
-    buffer_limits: WriteBufferLimits,
 }
 
-/// How much may gather; the settling batch may hold as much again.
-#[derive(Clone, Copy, Debug)]
-pub struct WriteBufferLimits {
-    /// Number of records; 0: no gathering.
-    pub records: usize,
-    /// Bytes of their keys and values.
-    pub bytes: usize,
-    /// The same, including records that were replaced since. The log has to keep all of them.
-    pub written_bytes: usize,
-}
-
-/// State shared by the loop, the settling thread, and a thread that installs a snapshot.
+/// Shared by the loop, the write-back thread, and a thread that installs a snapshot.
 struct Shared<E> {
     engine: E,
     /// Held while a thread other than the loop writes to the engine. Locked before `state`.
@@ -65,63 +29,22 @@ struct Shared<E> {
 }
 
 struct State {
-    /// Cached records, including the knowledge that a key is absent.
-    records: Records,
-    gathered: Arc<Gathered>,
-    /// Being written to the engine, or written but not yet confirmed to the loop.
-    settling: Arc<Gathered>,
-    /// A write_back is in progress and its result has not been reported.
-    asked: bool,
+    records: RecordCache,
+    buffer: WriteBuffer,
+    /// A [`WriteBack`] was handed out, and its result has not been reported.
+    is_writing_back: bool,
     /// A snapshot is being installed: no other write may reach the engine.
-    installing: bool,
-    /// Records that one step of a warm-up loads; 0: no warm-up.
+    is_installing: bool,
+    /// Records that one step of the warm-up loads; 0: no warm-up.
     warm_up_records: usize,
-    /// Counts the writes to the engine that were made without `writing`.
-    direct_writes: u64,
     engine_writes: EngineWrites,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
 }
 
-/// Counts how often operations have left the layers above the engine, or bypassed them.
+/// Counts the writes to the engine. A record that was read from the engine at another count may be outdated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EngineWrites(u64);
-
-/// The state of the cache of records, for operators.
-#[derive(Clone, Copy, Debug)]
-pub struct CacheStatus {
-    /// How much of the user data it has.
-    pub data: DataInCache,
-    /// The memory in use.
-    pub bytes: u64,
-    /// The memory that it may use now.
-    pub bytes_max: u64,
-}
-
-/// How much of the user data the cache of records has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DataInCache {
-    /// It is being loaded, as after a start.
-    Loading,
-    /// It has all records but the longest. Only these and scans need the engine.
-    All,
-    /// The data does not fit.
-    Part,
-}
-
-impl DataInCache {
-    /// Every value.
-    pub const EVERY: [DataInCache; 3] = [DataInCache::Loading, DataInCache::All, DataInCache::Part];
-
-    /// The word that operators see.
-    pub fn name(self) -> &'static str {
-        match self {
-            DataInCache::Loading => "loading",
-            DataInCache::All => "all",
-            DataInCache::Part => "part",
-        }
-    }
-}
 
 /// Loads cached records into the processor's caches. It holds the cache's lock: drop it before any other call.
 pub struct Preloader<'a>(MutexGuard<'a, State>);
@@ -139,140 +62,41 @@ impl Preloader<'_> {
     }
 }
 
-/// Work for another thread: a batch of gathered operations for the engine, and the next step of a warm-up.
-pub struct WriteBack {
-    work: Arc<dyn Settle>,
-}
-
-impl WriteBack {
-    /// Writes the batch. Then report the result to the node: `Node::handle_written_back`.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`Engine::write`]. Nothing was written then.
-    pub fn run(self) -> Result<(), EngineError> {
-        self.work.settle()
-    }
-}
-
-impl std::fmt::Debug for WriteBack {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("WriteBack")
-    }
-}
-
 impl<E> Clone for Cached<E> {
     fn clone(&self) -> Cached<E> {
-        Cached { shared: self.shared.clone(), buffer_limits: self.buffer_limits }
-    }
-}
-
-trait Settle: Send + Sync {
-    fn settle(&self) -> Result<(), EngineError>;
-}
-
-impl<E: Engine> Settle for Shared<E> {
-    fn settle(&self) -> Result<(), EngineError> {
-        let _writing = lock(&self.writing);
-        self.write_settling()?;
-        self.warm_up();
-        Ok(())
-    }
-}
-
-impl<E: Engine> Shared<E> {
-    /// The caller holds `writing`.
-    fn write_settling(&self) -> Result<(), EngineError> {
-        // Read it again: a snapshot may have replaced parts of it since the write_back was created.
-        let (settling, cleared) = {
-            let mut state = lock(&self.state);
-            (state.settling.clone(), state.records.take_cleared())
-        };
-        drop(cleared);
-        if settling.is_empty() {
-            return Ok(());
-        }
-        let batch = settling.ops();
-        self.engine.write(&batch)?;
-        let settled = {
-            let mut state = lock(&self.state);
-            state.engine_writes.0 += 1;
-            std::mem::take(&mut state.settling)
-        };
-        // Frees the memory here instead of on the loop.
-        drop((batch, settling, settled));
-        Ok(())
-    }
-}
-
-impl State {
-    /// The layers above the engine, newest first.
-    fn layers(&self) -> Layers {
-        [&self.gathered, &self.settling].into_iter().filter(|layer| !layer.is_empty()).cloned().collect()
-    }
-
-    /// Empties the cache, and begins a warm-up.
-    fn reset_cache(&mut self) {
-        self.records.clear();
-        if self.warm_up_records > 0 {
-            self.records.begin_warm_up();
-            // The warm-up only finds the records that are in the engine.
-            self.layers().iter().rev().flat_map(|layer| layer.ops()).for_each(|op| self.note(&op));
-        }
-    }
-
-    /// Tells the cache of an operation.
-    fn note(&mut self, op: &WriteOp) {
-        match op {
-            WriteOp::Put { key, value } => self.records.update(Known::unless_long(key, value)),
-            WriteOp::Delete { key } => self.records.update(Known::new(key, None)),
-            // Range deletes are rare and mostly cover a whole database. Clearing the cache is cheaper than searching it.
-            WriteOp::DeleteRange { .. } => self.reset_cache(),
-        }
-    }
-
-    /// No write may overtake a settling batch.
-    fn check_settled(&self) -> Result<(), EngineError> {
-        if !self.settling.is_empty() {
-            return Err(EngineError::Busy("what gathered before is on its way into the engine".to_owned()));
-        }
-        Ok(())
-    }
-
-    /// Moves the gathered operations to `settling`, if the previous batch has settled.
-    fn begin_to_settle(&mut self) -> Result<(), EngineError> {
-        self.check_settled()?;
-        // The next batch will be about as large; reserving avoids rehashing.
-        let next = Arc::new(Gathered::with_capacity(self.gathered.len()));
-        self.settling = std::mem::replace(&mut self.gathered, next);
-        Ok(())
+        Cached { shared: self.shared.clone() }
     }
 }
 
 impl<E: Engine> Cached<E> {
-    /// Wraps `engine` with a cache of at most `bytes_max` bytes and a buffer of up to `buffer_limits`. Clients must not know `seed`.
+    /// Wraps `engine` with a record cache of at most `bytes_max` bytes and a write buffer. Clients must not know `seed`.
     pub fn new(engine: E, bytes_max: usize, buffer_limits: WriteBufferLimits, seed: u64) -> Cached<E> {
         let state = State {
-            records: Records::new(bytes_max, seed),
-            gathered: Arc::default(),
-            settling: Arc::default(),
-            asked: false,
-            installing: false,
+            records: RecordCache::new(bytes_max, seed),
+            buffer: WriteBuffer::new(buffer_limits),
+            is_writing_back: false,
+            is_installing: false,
             warm_up_records: 0,
-            direct_writes: 0,
             engine_writes: EngineWrites::default(),
             #[cfg(feature = "planted")]
             planted: None,
         };
-        Cached { shared: Arc::new(Shared { engine, writing: Mutex::new(()), state: Mutex::new(state) }), buffer_limits }
+        Cached { shared: Arc::new(Shared { engine, writing: Mutex::new(()), state: Mutex::new(state) }) }
     }
 
-    /// Loads all user data into the cache if it fits, so many records with each [`WriteBack`]. Does so again whenever
-    /// the cache was cleared. With 0, the cache only gets what is read.
+    /// Loads all user data into the cache if it fits, so many records with each [`WriteBack`], and later the spans of each snapshot.
+    /// With 0, this does nothing: the cache only gets what is read.
+    ///
+    /// # Panics
+    ///
+    /// If operations are buffered.
     pub fn keep_warm(&self, records_at_once: usize) {
         let mut state = self.state();
-        state.warm_up_records = records_at_once;
-        state.reset_cache();
+        assert!(state.buffer.is_empty(), "the warm-up would miss the buffered records");
+        if records_at_once > 0 {
+            state.warm_up_records = records_at_once;
+            state.records.begin_loading();
+        }
     }
 
     /// Plants a bug for the simulator to find.
@@ -281,19 +105,19 @@ impl<E: Engine> Cached<E> {
         self.state().planted = Some(bug);
     }
 
-    /// The engine itself, without the cache and the gathered operations. For reads only.
+    /// The engine itself, without the cache and the write buffer. For reads only.
     pub fn inner(&self) -> &E {
         &self.shared.engine
     }
 
-    /// Freezes the engine alone. Unlike [`Engine::freeze`], this does not make the next write copy all that has gathered.
+    /// Freezes the engine alone. Unlike [`Engine::freeze`], this does not make the next write copy the write buffer.
     pub fn freeze_inner(&self) -> (Box<dyn Reader + Send + Sync>, EngineWrites) {
-        // Taken first: a batch that settles in between then makes the view count as outdated.
+        // Taken first: a batch that is written back in between then makes the view count as outdated.
         let writes = self.state().engine_writes;
         (self.shared.engine.freeze(Caching::Keep), writes)
     }
 
-    /// Whether what was seen in a view of [`Cached::freeze_inner`] is certainly what a read would find now.
+    /// Whether a view of [`Cached::freeze_inner`] certainly shows these keys and spans as a read would find them now.
     pub fn is_current<'a>(
         &self,
         frozen_at: EngineWrites,
@@ -301,14 +125,12 @@ impl<E: Engine> Cached<E> {
         mut spans: impl Iterator<Item = Range<&'a [u8]>>,
     ) -> bool {
         let state = self.state();
-        let layers = [&state.gathered, &state.settling];
-        let mut is_hidden = || {
-            keys.any(|key| layers.iter().any(|layer| layer.get(key).is_some()))
-                || spans.any(|span| layers.iter().any(|layer| layer.has_any_in(&span)))
-        };
-        state.engine_writes == frozen_at
-            && !state.installing
-            && (planted!(state, AnswerWithoutGathered) || !is_hidden())
+        if state.engine_writes != frozen_at || state.is_installing {
+            return false;
+        }
+        let is_hidden =
+            keys.any(|key| state.buffer.get(key).is_some()) || spans.any(|span| state.buffer.has_any_in(&span));
+        !is_hidden || planted!(state, AnswerWithoutGathered)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -324,19 +146,15 @@ impl<E: Engine> Cached<E> {
     /// Loads what writes of these keys replace into the processor's caches.
     pub fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
         let state = self.state();
-        state.gathered.preload(keys.clone());
-        state.records.preload(|load| keys.for_each(|key| load(key)));
+        state.buffer.preload(keys.clone());
+        if state.records.is_worth_preloading() {
+            state.records.preload(|load| keys.for_each(|key| load(key)));
+        }
     }
 
     /// What the cache holds now.
     pub fn cache_status(&self) -> CacheStatus {
-        let records = &self.state().records;
-        let data = match records.coverage() {
-            Coverage::Before(_) => DataInCache::Loading,
-            Coverage::Whole => DataInCache::All,
-            Coverage::Partial => DataInCache::Part,
-        };
-        CacheStatus { data, bytes: records.bytes() as u64, bytes_max: records.bytes_max() as u64 }
+        self.state().records.status()
     }
 
     /// Changes the size of the cache.
@@ -344,95 +162,52 @@ impl<E: Engine> Cached<E> {
         self.state().records.resize(bytes_max);
     }
 
-    /// Makes room for `records` more records of `bytes` bytes in total. If they are too many, nothing else gathers with them.
-    /// False if nothing gathers at all: write them with [`Engine::write`] instead.
+    /// Makes room for `records` more records of `bytes` bytes in total. If they are too many, nothing else is buffered with them.
+    /// False if there is no write buffer: write them with [`Engine::write`] instead.
     ///
     /// # Errors
     ///
-    /// [`EngineError::Busy`]: the previous batch has not settled yet.
+    /// [`EngineError::Busy`]: the previous batch is not written back yet.
     pub fn make_room(&self, records: usize, bytes: usize) -> Result<bool, EngineError> {
-        if self.buffer_limits.records == 0 {
-            return Ok(false);
-        }
-        let mut state = self.state();
-        let (len, gathered_bytes) = (state.gathered.len(), state.gathered.bytes());
-        let is_full = len + records > self.buffer_limits.records || gathered_bytes + bytes > self.buffer_limits.bytes;
-        if is_full && len > 0 {
-            state.begin_to_settle()?;
-        }
-        Ok(true)
+        self.state().buffer.make_room(records, bytes)
     }
 
     /// Adds operations that there is room for. They become visible at once. Range deletes are not allowed.
     pub fn buffer(&self, ops: impl Iterator<Item = WriteOp>) {
-        let mut state = self.state();
-        let State { records, gathered, .. } = &mut *state;
-        let gathered = Arc::make_mut(gathered);
-        let mut is_full = false;
-        for op in ops {
-            // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
-            let known = match op {
-                // It settles at once, and copying all of a very long value would stop the loop.
-                WriteOp::Put { key, value } if gathered.bytes() + value.len() > self.buffer_limits.bytes => {
-                    is_full = true;
-                    records.update(Known::elsewhere(&key));
-                    gathered.add((key, Some(value)));
-                    continue;
-                }
-                WriteOp::Put { key, value } => Known::new(&key, Some(&value)),
-                WriteOp::Delete { key } => Known::new(&key, None),
-                WriteOp::DeleteRange { .. } => panic!("what is removed by range goes to the engine at once"),
-            };
-            gathered.add(known.share());
-            records.update(known);
-        }
-        let max = self.buffer_limits;
-        if is_full || gathered.len() > max.records || gathered.written_bytes() > max.written_bytes {
-            // If it is busy, a later call does it.
-            let _busy = state.begin_to_settle();
-        }
+        let State { records, buffer, .. } = &mut *self.state();
+        buffer.add(ops, |record| records.update(record));
     }
 
-    /// Called once a second. Starts to settle the gathered operations, unless they are being replaced all the time: the engine
-    /// would then get the same keys again and again.
+    /// Called once a second. Starts a write-back, unless the buffered operations are being replaced all the time: the engine would then
+    /// get the same keys again and again.
     pub fn keep_house(&self) {
-        let stays = self.state().gathered.stays_another_second();
-        if !stays {
-            self.settle_soon();
-        }
+        self.state().buffer.tick();
     }
 
-    /// Starts to settle the gathered operations, unless the previous batch is still settling.
-    fn settle_soon(&self) {
-        // If it is busy, a later call does it.
-        let _busy = self.state().begin_to_settle();
-    }
-
-    /// The batch to write to the engine, if there is one and no thread has it yet.
+    /// Work for the write-back thread, if there is some and the previous work is done.
     pub fn poll_write_back(&self) -> Option<WriteBack> {
         let mut state = self.state();
-        let warms_up = matches!(state.records.coverage(), Coverage::Before(_));
-        if state.asked || (state.settling.is_empty() && !state.records.has_cleared() && !warms_up) {
+        if state.is_writing_back || (state.buffer.outgoing().is_none() && !state.records.has_work()) {
             return None;
         }
-        state.asked = true;
-        Some(WriteBack { work: self.shared.clone() })
+        state.is_writing_back = true;
+        Some(WriteBack::new(self.shared.clone()))
     }
 
-    /// The write_back was written or has failed.
+    /// The [`WriteBack`] is done or has failed.
     pub fn handle_written_back(&self) {
-        self.state().asked = false;
+        self.state().is_writing_back = false;
     }
 
-    /// Writes all gathered operations to the engine and waits for it.
+    /// Writes all buffered operations to the engine and waits for it.
     ///
     /// # Errors
     ///
     /// The errors of [`Engine::write`].
     pub fn write_back_all(&self) -> Result<(), EngineError> {
         let _writing = lock(&self.shared.writing);
-        self.shared.write_settling()?;
-        if self.state().gathered.is_empty() { Ok(()) } else { self.write(&[]) }
+        self.shared.write_outgoing()?;
+        if self.state().buffer.is_empty() { Ok(()) } else { self.write(&[]) }
     }
 }
 
@@ -440,8 +215,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Stages snapshot records into the engine, bypassing the cache, then clears it. The staged spans are neither read nor
-/// written meanwhile; gathered operations in them are discarded.
+/// Stages the records of a snapshot in the engine. Its commit discards the buffered operations and cached records of its spans, and has
+/// them warmed up again. These spans are neither read nor written meanwhile; all others are served as usual.
 struct CachedStage<E> {
     stage: Box<dyn Stage>,
     spans: Spans,
@@ -456,20 +231,18 @@ impl<E: Engine> Stage for CachedStage<E> {
     fn commit(self: Box<Self>, ops: &[WriteOp]) -> Result<(), EngineError> {
         let CachedStage { stage, spans, shared } = *self;
         let _writing = lock(&shared.writing);
-        lock(&shared.state).installing = true;
+        lock(&shared.state).is_installing = true;
         let result = stage.commit(ops);
         let mut state = lock(&shared.state);
-        state.installing = false;
+        state.is_installing = false;
         state.engine_writes.0 += 1;
-        if result.is_ok() {
-            let State { gathered, settling, .. } = &mut *state;
-            for layer in [gathered, settling].map(Arc::make_mut) {
-                layer.retain(|key| !spans.contain(key));
-                ops.iter().for_each(|op| layer.forget(op));
-            }
-        }
-        state.reset_cache();
-        result
+        // After an error the data is as it was, or the node stops.
+        result?;
+        state.buffer.discard(&spans, ops);
+        let coverage = if planted!(state, KeepCoverage) { DataInCache::All } else { DataInCache::Loading };
+        spans.iter().for_each(|span| state.records.invalidate(&span.start..&span.end, coverage));
+        ops.iter().for_each(|op| state.records.apply(op));
+        Ok(())
     }
 }
 
@@ -480,35 +253,26 @@ type Found = Result<Option<Bytes>, EngineError>;
 type Begun<'a> = Result<Box<dyn Cursor + 'a>, EngineError>;
 
 impl<E: Engine> Cached<E> {
-    /// Looks a key up in the cache and the gathered operations, then with `read` in the engine.
+    /// Looks a key up in the cache and the write buffer, then with `read` in the engine.
     fn get_with(&self, key: &[u8], read: impl FnOnce(&E) -> Found) -> Found {
-        {
+        let read_at = {
             let state = self.state();
-            if let Some(known) = state.records.get(key) {
-                return Ok(known);
+            if let Some(value) = state.records.get(key) {
+                return Ok(value);
             }
-            if let Some(known) = state.gathered.get(key).or_else(|| state.settling.get(key)) {
-                return Ok(known.clone());
+            if let Some(value) = state.buffer.get(key) {
+                return Ok(value.clone());
             }
-        }
+            state.engine_writes
+        };
         let value = read(&self.shared.engine)?;
         if value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
-            self.state().records.insert(Known::new(key, value.as_deref()));
+            let mut state = self.state();
+            if state.engine_writes == read_at {
+                state.records.insert(Record::new(key, value.as_deref()));
+            }
         }
         Ok(value)
-    }
-
-    /// A scan of the engine with the unsettled operations on top.
-    fn scan_with<'a>(
-        &'a self,
-        range: Range<&[u8]>,
-        direction: Direction,
-        below: impl FnOnce(&'a E) -> Begun<'a>,
-    ) -> Begun<'a> {
-        let mut layers = self.state().layers();
-        layers.retain(|layer| layer.has_any_in(&range));
-        let below = below(&self.shared.engine)?;
-        if layers.is_empty() { Ok(below) } else { Merged::scan(below, layers, range, direction) }
     }
 }
 
@@ -518,11 +282,14 @@ impl<E: Engine> Reader for Cached<E> {
     }
 
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {
-        self.scan_with(range.clone(), direction, |engine| engine.scan(range, direction))
+        let layers = self.state().buffer.layers();
+        layers.over_scan(self.shared.engine.scan(range.clone(), direction)?, range, direction)
     }
 
     fn preload(&self, keys: &[&[u8]]) {
-        self.state().records.preload(|load| keys.iter().for_each(|key| load(key)));
+        if let Some(records) = self.preloader() {
+            records.preload(|load| keys.iter().for_each(|key| load(key)));
+        }
     }
 
     fn try_get(&self, key: &[u8]) -> Found {
@@ -530,47 +297,45 @@ impl<E: Engine> Reader for Cached<E> {
     }
 
     fn try_scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {
-        self.scan_with(range.clone(), direction, |engine| engine.try_scan(range, direction))
+        let layers = self.state().buffer.layers();
+        layers.over_scan(self.shared.engine.try_scan(range.clone(), direction)?, range, direction)
     }
 }
 
 impl<E: Engine> Engine for Cached<E> {
-    /// Writes to the engine at once, in one batch with the gathered operations.
+    /// Writes to the engine at once, in one batch with the buffered operations.
     fn write(&self, ops: &[WriteOp]) -> Result<(), EngineError> {
         let mut state = self.state();
-        if state.installing {
-            return Err(EngineError::Busy("a snapshot is being let in".to_owned()));
+        if state.is_installing {
+            return Err(EngineError::Busy("a snapshot is being installed".to_owned()));
         }
-        state.check_settled()?;
-        let mut batch = state.gathered.ops();
-        batch.extend_from_slice(ops);
-        self.shared.engine.write(&batch)?;
-        state.gathered = Arc::default();
+        state.buffer.drain(|mut batch| {
+            batch.extend_from_slice(ops);
+            self.shared.engine.write(&batch)
+        })?;
         state.engine_writes.0 += 1;
-        state.direct_writes += 1;
-        // The cache knows what had gathered.
+        let deletes_range = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { .. });
         for op in ops {
-            if !(planted!(state, KeepDeletedRange) && matches!(op, WriteOp::DeleteRange { .. })) {
-                state.note(op);
+            if !(planted!(state, KeepDeletedRange) && deletes_range(op)) {
+                state.records.apply(op);
             }
+        }
+        if state.warm_up_records > 0 && ops.iter().any(deletes_range) {
+            // The data that is left may fit now.
+            state.records.begin_loading();
         }
         Ok(())
     }
 
     fn snapshot(&self) -> Box<dyn Reader + Send + Sync + '_> {
-        // Taken before the engine's snapshot: what settles in between is then in both, not in neither.
-        let layers = self.state().layers();
-        let below = self.shared.engine.snapshot();
-        if layers.is_empty() { below } else { Box::new(Merged { below, layers }) }
+        let layers = self.state().buffer.layers();
+        layers.over_view(self.shared.engine.snapshot())
     }
 
     fn freeze(&self, caching: Caching) -> Box<dyn Reader + Send + Sync> {
-        let layers = self.state().layers();
+        let layers = self.state().buffer.layers();
         let below = self.shared.engine.freeze(caching);
-        if planted!(self.state(), FreezeWithoutGathered) {
-            return below;
-        }
-        if layers.is_empty() { below } else { Box::new(Merged { below, layers }) }
+        if planted!(self.state(), FreezeWithoutGathered) { below } else { layers.over_view(below) }
     }
 
     fn stage(&self, spans: &Spans) -> Result<Box<dyn Stage>, EngineError> {

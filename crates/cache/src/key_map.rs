@@ -242,11 +242,7 @@ mod tests {
     use dstore_storage::RangeId;
 
     use super::*;
-
-    fn random(state: &mut u64) -> u64 {
-        *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        *state >> 33
-    }
+    use crate::tests::random;
 
     fn random_key(state: &mut u64) -> Bytes {
         let range = RangeId(random(state) % 2);

@@ -1,6 +1,28 @@
 //! A node's record cache and write buffer, in front of its storage engine. All ranges of the node share them.
 //!
-//! Read [`Cached`] first.
+//! ```text
+//!  apply ──> write buffer: active ──full──> outgoing ──WriteBack::run──> engine
+//!    └─────> record cache, if it has the key or covers its span <──warm-up──┘
+//!  read  ──> record cache ──> write buffer ──> engine
+//! ```
+//!
+//! Reading a cached record costs a hash lookup instead of a search through the engine's memtable and files. Writes benefit too, since
+//! they read the record they replace.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `cached` | [`Cached`], the type to read first: the engine, the parts below, and their locks. [`WriteBack`] is its work for another thread |
+//! | `record_cache` | small records by key; the spans that it has completely; the spans whose records are stale |
+//! | `write_buffer` | applied operations that the engine lacks; views and scans with them on top |
+//! | `warm_up` | one step of loading a span into the record cache |
+//! | `key_map` | [`KeyMap`], the table of the write buffer and of a range's overlay |
+//!
+//! Invariants: the record cache answers with the newest state of a key, or not at all. The engine gets operations in the order in which
+//! they were applied. A refused write changes nothing.
+//!
+//! Buffering loses no data: on a power failure the engine loses what it has not flushed anyway, and the log still has it. Each batch
+//! includes the applied state of every range, so the engine is always at an exact log position of each. Code that bypasses [`Cached`]
+//! (a flush, a test of a power loss) sees such an earlier state.
 
 /// Whether the simulator has planted this bug. Always false without the feature `planted`.
 macro_rules! planted {
@@ -15,8 +37,19 @@ macro_rules! planted {
 
 mod cached;
 mod key_map;
-mod records;
+mod record_cache;
+mod warm_up;
 mod write_buffer;
 
-pub use cached::{CacheStatus, Cached, DataInCache, EngineWrites, Preloader, WriteBack, WriteBufferLimits};
+pub use cached::{Cached, EngineWrites, Preloader, WriteBack};
 pub use key_map::KeyMap;
+pub use record_cache::{CacheStatus, DataInCache};
+pub use write_buffer::WriteBufferLimits;
+
+#[cfg(test)]
+mod tests {
+    pub(crate) fn random(state: &mut u64) -> u64 {
+        *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        *state >> 33
+    }
+}

@@ -1,262 +1,170 @@
-//! [`Gathered`]: applied operations that the engine does not have yet; and [`Merged`], a view of an engine with them on
-//! top.
+//! [`WriteBuffer`]: applied operations that the engine does not have yet.
+//!
+//! Operations enter the *active* layer. When that is full, the buffer *rotates*: the layer becomes the *outgoing* one, and another thread
+//! writes it back as one batch, sorted by key, with one operation per key however often it was written. That is much cheaper for the
+//! engine than random writes.
+//!
+//! Invariant: for any key, active is newer than outgoing, and outgoing is newer than or equal to the engine.
 
-use std::cmp::Ordering;
-use std::ops::{Bound, Range};
+mod layer;
+mod merged;
+
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_storage::{Cursor, Direction, EngineError, Reader, WriteOp};
+use dstore_storage::snapshot::Spans;
+use dstore_storage::{EngineError, WriteOp};
 
-use crate::key_map::{Bounds, KeyMap};
+use self::layer::Layer;
+pub(crate) use self::merged::Layers;
+use crate::record_cache::Record;
 
-/// Gathered operations settle after so long, however often they are replaced.
+/// Operations are written back after so long, however often they are replaced.
 pub(crate) const STAYS_SECONDS_MAX: usize = 10;
 
-/// The newest operation on each key.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Gathered {
-    /// `None` means deleted.
-    records: KeyMap<Option<Bytes>>,
-    /// Bytes of keys and values. Not reduced by [`Gathered::retain`] and [`Gathered::forget`].
-    bytes: usize,
-    /// Bytes of everything that was added, including operations replaced since.
-    written_bytes: usize,
-    /// How long it has stayed: see [`Gathered::stays_another_second`].
-    seconds: usize,
+/// How much the write buffer takes. The batch that is being written back may hold as much again.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteBufferLimits {
+    /// Number of records; 0: nothing is buffered.
+    pub records: usize,
+    /// Bytes of their keys and values.
+    pub bytes: usize,
+    /// The same, including records that were replaced since. The log has to keep all of them.
+    pub written_bytes: usize,
 }
 
-impl Gathered {
-    /// Creates an empty buffer with capacity for `records` records.
-    pub(crate) fn with_capacity(records: usize) -> Gathered {
-        Gathered { records: KeyMap::with_capacity(records), ..Gathered::default() }
+/// See the [module](self). Scans and frozen views share its layers; a change copies a shared layer first.
+pub(crate) struct WriteBuffer {
+    limits: WriteBufferLimits,
+    active: Arc<Layer>,
+    /// How long `active` has stayed.
+    seconds: usize,
+    outgoing: Arc<Layer>,
+}
+
+impl WriteBuffer {
+    pub(crate) fn new(limits: WriteBufferLimits) -> WriteBuffer {
+        WriteBuffer { limits, active: Arc::default(), seconds: 0, outgoing: Arc::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.records.is_empty()
+        self.active.is_empty() && self.outgoing.is_empty()
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.records.len()
-    }
-
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(crate) fn written_bytes(&self) -> usize {
-        self.written_bytes
-    }
-
+    /// The newest operation on a key: `Some(None)` if it is deleted.
+    #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
-        self.records.get(key)
+        self.active.get(key).or_else(|| self.outgoing.get(key))
     }
 
-    /// See [`KeyMap::preload`].
+    pub(crate) fn has_any_in(&self, span: &Range<&[u8]>) -> bool {
+        self.active.has_any_in(span) || self.outgoing.has_any_in(span)
+    }
+
+    /// The operations as they are now.
+    pub(crate) fn layers(&self) -> Layers {
+        Layers::new([&self.active, &self.outgoing])
+    }
+
+    /// Makes the processor load the operations that writes of these keys replace.
     pub(crate) fn preload<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) {
-        self.records.preload(keys);
+        self.active.preload(keys);
     }
 
-    /// Adds a record; without a value, it is deleted.
-    pub(crate) fn add(&mut self, (key, value): (Bytes, Option<Bytes>)) {
-        let key_bytes = key.len();
-        let bytes = |value: &Option<Bytes>| key_bytes + value.as_ref().map_or(0, Bytes::len);
-        self.written_bytes += bytes(&value);
-        self.bytes += bytes(&value);
-        self.bytes -= self.records.replace(key, value).as_ref().map_or(0, bytes);
+    /// See [`Cached::make_room`](crate::Cached::make_room).
+    #[inline]
+    pub(crate) fn make_room(&mut self, records: usize, bytes: usize) -> Result<bool, EngineError> {
+        let WriteBuffer { active, limits, .. } = self;
+        if !active.is_empty() && (active.len() + records > limits.records || active.bytes() + bytes > limits.bytes) {
+            self.check_written_back()?;
+            self.maybe_rotate();
+        }
+        Ok(self.limits.records > 0)
     }
 
-    /// Called once a second. Whether the operations should not settle yet, since they are being replaced all the time.
-    pub(crate) fn stays_another_second(self: &mut Arc<Gathered>) -> bool {
+    /// Adds puts and deletes, and passes the record of each to `cache`.
+    pub(crate) fn add(&mut self, ops: impl Iterator<Item = WriteOp>, mut cache: impl FnMut(Record)) {
+        let (active, limits) = (Arc::make_mut(&mut self.active), self.limits);
+        let mut is_full = false;
+        for op in ops {
+            // One copy serves both, and is freed when the key is written again. So a key that is written often takes no more room.
+            let record = match op {
+                // It is written back at once, and copying all of a very long value would stop the loop.
+                WriteOp::Put { key, value } if active.bytes() + value.len() > limits.bytes => {
+                    is_full = true;
+                    cache(Record::elsewhere(&key));
+                    active.add((key, Some(value)));
+                    continue;
+                }
+                WriteOp::Put { key, value } => Record::new(&key, Some(&value)),
+                WriteOp::Delete { key } => Record::new(&key, None),
+                WriteOp::DeleteRange { .. } => panic!("a range deletion cannot be buffered"),
+            };
+            active.add(record.share());
+            cache(record);
+        }
+        if is_full || active.len() > limits.records || active.written_bytes() > limits.written_bytes {
+            self.maybe_rotate();
+        }
+    }
+
+    /// Called once a second. Rotates, unless the operations are being replaced all the time.
+    pub(crate) fn tick(&mut self) {
         let seconds = self.seconds + 1;
         // Each second has replaced as much as there is, on average.
-        let is_hot = !self.is_empty() && self.written_bytes > self.bytes * (seconds + 1);
-        let stays = is_hot && seconds < STAYS_SECONDS_MAX;
-        if stays {
-            // If this copies them, the next write would have.
-            Arc::make_mut(self).seconds = seconds;
-        }
-        stays
-    }
-
-    /// All operations, sorted by key.
-    pub(crate) fn ops(&self) -> Vec<WriteOp> {
-        let op = |(key, value): (&Bytes, &Option<Bytes>)| match value.clone() {
-            Some(value) => WriteOp::Put { key: key.clone(), value },
-            None => WriteOp::Delete { key: key.clone() },
-        };
-        self.records.sorted().into_iter().map(op).collect()
-    }
-
-    /// Keeps only the keys for which `keeps` is true.
-    pub(crate) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
-        self.records.retain(keeps);
-    }
-
-    /// Drops the operations that `op`, already written to the engine, replaces.
-    pub(crate) fn forget(&mut self, op: &WriteOp) {
-        match op {
-            WriteOp::Put { key, .. } | WriteOp::Delete { key } => drop(self.records.remove(key)),
-            WriteOp::DeleteRange { start, end } => self.records.retain(|key| key < &start[..] || key >= &end[..]),
-        }
-    }
-
-    /// Whether there is an operation in a range of keys.
-    pub(crate) fn has_any_in(&self, range: &Range<&[u8]>) -> bool {
-        let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));
-        range.start < range.end && self.nearest(bounds, Direction::Forward).is_some()
-    }
-
-    /// The first operation within the bounds, or the last for a backward scan.
-    fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, &Option<Bytes>)> {
-        self.records.nearest(bounds, direction)
-    }
-}
-
-/// The layers above an engine, newest first.
-pub(crate) type Layers = Vec<Arc<Gathered>>;
-
-/// A view of an engine with gathered operations on top.
-pub(crate) struct Merged<R: ?Sized> {
-    pub(crate) layers: Layers,
-    pub(crate) below: R,
-}
-
-impl Merged<dyn Reader> {
-    /// Merges `layers` over `below`, a scan of the engine over the same range.
-    pub(crate) fn scan<'a>(
-        below: Box<dyn Cursor + 'a>,
-        layers: Layers,
-        range: Range<&[u8]>,
-        direction: Direction,
-    ) -> Result<Box<dyn Cursor + 'a>, EngineError> {
-        if range.start >= range.end {
-            return Ok(below);
-        }
-        let whole =
-            (Bound::Included(Bytes::copy_from_slice(range.start)), Bound::Excluded(Bytes::copy_from_slice(range.end)));
-        let mut above = Above { layers, direction, left: whole, effect: None };
-        above.find();
-        let mut cursor = MergedCursor { below, above, shows_above: false };
-        cursor.find()?;
-        Ok(Box::new(cursor))
-    }
-}
-
-impl Reader for Merged<Box<dyn Reader + Send + Sync + '_>> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        match self.layers.iter().find_map(|layer| layer.get(key)) {
-            Some(value) => Ok(value.clone()),
-            None => self.below.get(key),
-        }
-    }
-
-    fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {
-        Merged::scan(self.below.scan(range.clone(), direction)?, self.layers.clone(), range, direction)
-    }
-}
-
-/// A merged scan of several layers; for each key the newest layer wins.
-struct Above {
-    layers: Layers,
-    direction: Direction,
-    /// The bounds of what is still to be scanned.
-    left: (Bound<Bytes>, Bound<Bytes>),
-    /// The current operation.
-    effect: Option<(Bytes, Option<Bytes>)>,
-}
-
-impl Above {
-    /// Moves to the next operation within the remaining bounds.
-    fn find(&mut self) {
-        let left = (self.left.0.as_ref().map(|key| &key[..]), self.left.1.as_ref().map(|key| &key[..]));
-        let found = self.layers.iter().filter_map(|layer| layer.nearest(left, self.direction));
-        // If two layers have the same key, the first one found is kept, which is the newer.
-        let nearest = found.reduce(|best, other| match self.direction {
-            Direction::Forward if other.0 < best.0 => other,
-            Direction::Backward if other.0 > best.0 => other,
-            _ => best,
-        });
-        self.effect = nearest.map(|(key, value)| (key.clone(), value.clone()));
-    }
-
-    fn advance(&mut self) {
-        let Some((key, _)) = self.effect.take() else { return };
-        match self.direction {
-            Direction::Forward => self.left.0 = Bound::Excluded(key),
-            Direction::Backward => self.left.1 = Bound::Excluded(key),
-        }
-        if !self.is_over() {
-            self.find();
-        }
-    }
-
-    /// Whether nothing can be left. `BTreeMap::range` panics on bounds that exclude the same key twice.
-    fn is_over(&self) -> bool {
-        match (&self.left.0, &self.left.1) {
-            (Bound::Included(start) | Bound::Excluded(start), Bound::Included(end) | Bound::Excluded(end)) => {
-                start >= end
-            }
-            _ => false,
-        }
-    }
-}
-
-struct MergedCursor<'a> {
-    below: Box<dyn Cursor + 'a>,
-    above: Above,
-    /// Whether the current entry is the operation above; otherwise it is the entry below.
-    shows_above: bool,
-}
-
-impl MergedCursor<'_> {
-    /// Compares the next operation above with the next entry below, in scan direction.
-    fn order(&self) -> Ordering {
-        match (&self.above.effect, self.below.entry()) {
-            (None, _) => Ordering::Greater,
-            (Some(_), None) => Ordering::Less,
-            (Some((above, _)), Some((below, _))) => match self.above.direction {
-                Direction::Forward => above[..].cmp(below),
-                Direction::Backward => below.cmp(&above[..]),
-            },
-        }
-    }
-
-    /// Skips deleted entries.
-    fn find(&mut self) -> Result<(), EngineError> {
-        loop {
-            let order = self.order();
-            self.shows_above = order.is_le();
-            let is_deleted = matches!(self.above.effect, Some((_, None)));
-            if !self.shows_above || !is_deleted {
-                return Ok(());
-            }
-            self.pass_above(order)?;
-        }
-    }
-
-    fn pass_above(&mut self, order: Ordering) -> Result<(), EngineError> {
-        self.above.advance();
-        if order.is_eq() { self.below.advance() } else { Ok(()) }
-    }
-}
-
-impl Cursor for MergedCursor<'_> {
-    fn entry(&self) -> Option<(&[u8], &[u8])> {
-        if !self.shows_above {
-            return self.below.entry();
-        }
-        let (key, value) = self.above.effect.as_ref().expect("it is shown");
-        Some((key, value.as_ref().expect("what is deleted was passed over")))
-    }
-
-    fn advance(&mut self) -> Result<(), EngineError> {
-        if self.shows_above {
-            let order = self.order();
-            self.pass_above(order)?;
+        let is_hot = !self.active.is_empty() && self.active.written_bytes() > self.active.bytes() * (seconds + 1);
+        if is_hot && seconds < STAYS_SECONDS_MAX {
+            self.seconds = seconds;
         } else {
-            self.below.advance()?;
+            self.maybe_rotate();
         }
-        self.find()
+    }
+
+    /// Rotates, unless the previous batch is not written yet. A later call does it then.
+    pub(crate) fn maybe_rotate(&mut self) {
+        if self.outgoing.is_empty() {
+            // The next batch will be about as large; reserving avoids rehashing.
+            let next = Arc::new(Layer::with_capacity(self.active.len()));
+            (self.outgoing, self.seconds) = (std::mem::replace(&mut self.active, next), 0);
+        }
+    }
+
+    /// The batch to write back, if there is one.
+    #[inline]
+    pub(crate) fn outgoing(&self) -> Option<&Arc<Layer>> {
+        Some(&self.outgoing).filter(|layer| !layer.is_empty())
+    }
+
+    /// The engine has the outgoing batch.
+    pub(crate) fn drop_outgoing(&mut self) {
+        self.outgoing = Arc::default();
+    }
+
+    /// Passes all operations to `write`, and drops them if it succeeds.
+    pub(crate) fn drain(
+        &mut self,
+        write: impl FnOnce(Vec<WriteOp>) -> Result<(), EngineError>,
+    ) -> Result<(), EngineError> {
+        self.check_written_back()?;
+        write(self.active.ops())?;
+        (self.active, self.seconds) = (Arc::default(), 0);
+        Ok(())
+    }
+
+    /// Drops the operations that a snapshot of `spans`, with `ops` on top, has replaced.
+    pub(crate) fn discard(&mut self, spans: &Spans, ops: &[WriteOp]) {
+        for layer in [&mut self.active, &mut self.outgoing].map(Arc::make_mut) {
+            layer.retain(|key| !spans.contain(key));
+            ops.iter().for_each(|op| layer.forget(op));
+        }
+    }
+
+    /// No write may overtake the outgoing batch.
+    fn check_written_back(&self) -> Result<(), EngineError> {
+        match self.outgoing() {
+            Some(_) => Err(EngineError::Busy("the write buffer is being written back".to_owned())),
+            None => Ok(()),
+        }
     }
 }

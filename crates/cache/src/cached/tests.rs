@@ -1,13 +1,16 @@
 //! [`Cached`] answers like an engine without a cache.
 
+mod spans;
+
 use dstore_storage::MemoryEngine;
 
 use super::*;
+use crate::tests::random;
 use crate::write_buffer::STAYS_SECONDS_MAX;
 
 const BYTES_MAX: usize = 2 << 20;
 
-/// A small cache in which so many records may gather.
+/// A small cache in which so many records may be buffered.
 fn small(records: usize) -> Cached<MemoryEngine> {
     Cached::new(
         MemoryEngine::new(),
@@ -15,11 +18,6 @@ fn small(records: usize) -> Cached<MemoryEngine> {
         WriteBufferLimits { records, bytes: BYTES_MAX, written_bytes: 4 * BYTES_MAX },
         1,
     )
-}
-
-fn random(state: &mut u64) -> u64 {
-    *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    *state >> 33
 }
 
 fn key(state: &mut u64) -> Bytes {
@@ -42,9 +40,9 @@ fn random_op(state: &mut u64) -> WriteOp {
 }
 
 #[test]
-fn records_settle_within_a_second_unless_they_are_replaced_all_the_time() {
-    // After how many seconds records settle, if so many keys are written in turn, 100 times a second, for so many seconds.
-    let settle_after = |keys: usize, seconds: usize| {
+fn records_are_written_back_within_a_second_unless_they_are_replaced_all_the_time() {
+    // After how many seconds records are written back, if so many keys are written in turn, 100 times a second, for so many seconds.
+    let written_after = |keys: usize, seconds: usize| {
         let cached = small(10_000);
         (1..100).find(|second| {
             for write in (0..100).filter(|_| *second <= seconds) {
@@ -55,12 +53,12 @@ fn records_settle_within_a_second_unless_they_are_replaced_all_the_time() {
             run_write_back(&cached).is_some()
         })
     };
-    assert_eq!(settle_after(90, 99), Some(1));
-    assert_eq!(settle_after(40, 99), Some(STAYS_SECONDS_MAX));
-    assert_eq!(settle_after(40, 1), Some(2));
+    assert_eq!(written_after(90, 99), Some(1));
+    assert_eq!(written_after(40, 99), Some(STAYS_SECONDS_MAX));
+    assert_eq!(written_after(40, 1), Some(2));
 }
 
-/// Runs a write_back as the settling thread does.
+/// Runs a write-back as its thread does.
 fn run_write_back(cached: &Cached<MemoryEngine>) -> Option<Result<(), EngineError>> {
     let write_back = cached.poll_write_back()?;
     assert!(cached.poll_write_back().is_none(), "one at a time");
@@ -106,7 +104,7 @@ fn the_cache_never_differs_from_the_engine() {
 }
 
 #[test]
-fn what_gathers_is_seen_as_if_the_engine_had_it() {
+fn the_write_buffer_is_seen_as_if_the_engine_had_it() {
     for seed in 0..60 {
         let mut state = seed;
         let cached = small([0, 1, 10, 50][(seed % 4) as usize]);
@@ -126,7 +124,7 @@ fn what_gathers_is_seen_as_if_the_engine_had_it() {
                 cached.handle_written_back();
             }
             if random(&mut state).is_multiple_of(50) {
-                cached.settle_soon();
+                cached.state().buffer.maybe_rotate();
             }
             let key = key(&mut state);
             assert_eq!(cached.get(&key).unwrap(), plain.get(&key).unwrap(), "seed {seed}");
@@ -153,7 +151,7 @@ fn what_gathers_is_seen_as_if_the_engine_had_it() {
 }
 
 #[test]
-fn each_key_that_gathers_reaches_the_engine_once_and_with_all_others() {
+fn each_buffered_key_reaches_the_engine_once_and_with_all_others() {
     let cached = small(3);
     let put = |key: &'static str, value: &'static str| {
         apply(&cached, WriteOp::Put { key: key.into(), value: value.into() }).unwrap();
@@ -172,7 +170,7 @@ fn each_key_that_gathers_reaches_the_engine_once_and_with_all_others() {
 }
 
 #[test]
-fn a_key_that_is_written_often_settles_only_so_that_the_log_can_be_cut() {
+fn a_key_that_is_written_often_is_written_back_only_so_that_the_log_can_be_cut() {
     let cached = small(10);
     let put = || apply(&cached, WriteOp::Put { key: "k".into(), value: vec![7; BYTES_MAX / 4 - 1].into() });
     (0..16).for_each(|_| put().unwrap());
@@ -182,18 +180,18 @@ fn a_key_that_is_written_often_settles_only_so_that_the_log_can_be_cut() {
 }
 
 #[test]
-fn nothing_is_written_past_what_settles() {
+fn no_write_overtakes_the_outgoing_batch() {
     let cached = small(1);
     let put = |key: &'static str| WriteOp::Put { key: key.into(), value: "1".into() };
     let range = WriteOp::DeleteRange { start: "k10".into(), end: "k11".into() };
     apply(&cached, put("k10")).unwrap();
     apply(&cached, put("k20")).unwrap();
-    // The first is settling, the second is gathered.
+    // The first is outgoing, the second is active.
     assert!(matches!(cached.write(std::slice::from_ref(&range)), Err(EngineError::Busy(_))));
     assert!(matches!(apply(&cached, put("k30")), Err(EngineError::Busy(_))));
     cached.inner().refuse_writes(1);
     assert!(matches!(run_write_back(&cached), Some(Err(EngineError::Busy(_)))));
-    assert_eq!(cached.get(b"k10").unwrap(), Some("1".into()), "it still settles");
+    assert_eq!(cached.get(b"k10").unwrap(), Some("1".into()), "it is still buffered");
     run_write_back(&cached).unwrap().unwrap();
     assert!(run_write_back(&cached).is_none());
     cached.write(&[range]).unwrap();
@@ -202,12 +200,12 @@ fn nothing_is_written_past_what_settles() {
 }
 
 #[test]
-fn a_snapshot_replaces_what_has_gathered_in_its_spans_and_nothing_else() {
+fn a_snapshot_replaces_buffered_operations_in_its_spans_and_nothing_else() {
     let cached = small(100);
     let put = |key: &'static str| WriteOp::Put { key: key.into(), value: "old".into() };
-    for settles in [["k10", "k11", "k41"], ["k10", "k20", "k40"]] {
-        cached.settle_soon();
-        settles.into_iter().for_each(|key| apply(&cached, put(key)).unwrap());
+    for layer in [["k10", "k11", "k41"], ["k10", "k20", "k40"]] {
+        cached.state().buffer.maybe_rotate();
+        layer.into_iter().for_each(|key| apply(&cached, put(key)).unwrap());
     }
     let write_back = cached.poll_write_back().unwrap();
     let spans = Spans::new(vec![Bytes::from("k10")..Bytes::from("k30")]).unwrap();
@@ -224,13 +222,13 @@ fn a_snapshot_replaces_what_has_gathered_in_its_spans_and_nothing_else() {
 }
 
 #[test]
-fn what_gathers_is_not_persisted_by_a_flush_of_the_engine_alone() {
+fn the_write_buffer_is_not_persisted_by_a_flush_of_the_engine_alone() {
     let cached = small(100);
     let put = |value: &'static str| WriteOp::Put { key: "applied".into(), value: value.into() };
     apply(&cached, put("1")).unwrap();
     cached.write_back_all().unwrap();
     apply(&cached, put("2")).unwrap();
-    // Flushes as the flusher does, which ignores gathered operations.
+    // Flushes as the flusher does, which ignores buffered operations.
     cached.inner().flush().unwrap();
     assert_eq!(cached.get(b"applied").unwrap(), Some("2".into()));
     assert_eq!(cached.get_persisted(b"applied").unwrap(), Some("1".into()));
@@ -239,12 +237,12 @@ fn what_gathers_is_not_persisted_by_a_flush_of_the_engine_alone() {
 }
 
 #[test]
-fn what_gathers_is_bounded_in_records_and_in_bytes_however_busy_the_engine_is() {
+fn the_write_buffer_is_bounded_in_records_and_in_bytes_however_busy_the_engine_is() {
     let cached = small(10);
     let put = |key: usize, bytes: usize| WriteOp::Put { key: key.to_string().into(), value: vec![7; bytes].into() };
     cached.inner().refuse_writes(1000);
     let taken = (0..30).filter(|key| apply(&cached, put(*key, 10)).is_ok()).count();
-    assert_eq!(taken, 20, "as many settle as gather");
+    assert_eq!(taken, 20, "ten in each layer");
     let many = small(usize::MAX);
     many.inner().refuse_writes(1000);
     let (half, key_bytes) = (BYTES_MAX / 2, 1);
@@ -264,5 +262,5 @@ fn what_gathers_is_bounded_in_records_and_in_bytes_however_busy_the_engine_is() 
     alone.inner().refuse_writes(1000);
     assert!(alone.make_room(100, BYTES_MAX + 1).unwrap(), "alone, anything has room");
     alone.buffer((0..100).map(|key| put(key, 1)));
-    assert!(alone.poll_write_back().is_some(), "it settles at once");
+    assert!(alone.poll_write_back().is_some(), "it is written back at once");
 }

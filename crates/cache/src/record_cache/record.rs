@@ -1,4 +1,6 @@
-//! [`Known`]: a record as the cache holds it. Key and value share one allocation.
+//! [`Record`]: a record as the cache holds it. Key and value share one allocation.
+
+use std::cell::Cell;
 
 use bytes::Bytes;
 use dstore_storage::join;
@@ -15,12 +17,17 @@ const LINE_BYTES: usize = 64;
 /// So much of a record is loaded in advance. The processor notices by itself that a longer one is read in order.
 const LOADED_BYTES_MAX: usize = 640;
 
+/// A record that is used often survives this many rounds of eviction without a use.
+const USES_MAX: u8 = 3;
+
 /// The cached state of a key.
-pub(crate) struct Known {
+pub(crate) struct Record {
     /// The key followed by its value.
     block: Bytes,
     key_len: u32,
     presence: Presence,
+    /// Recent lookups, for eviction.
+    uses: Cell<u8>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,51 +40,77 @@ enum Presence {
     Elsewhere,
 }
 
-impl Known {
+impl Record {
     /// Copies a record, since the caller's slices may keep a larger buffer alive. Without a value, the key is absent.
-    pub(crate) fn new(key: &[u8], value: Option<&[u8]>) -> Known {
+    #[inline]
+    pub(crate) fn new(key: &[u8], value: Option<&[u8]>) -> Record {
         let key_len = u32::try_from(key.len()).expect("keys are bounded far below 4 GiB");
         let presence = if value.is_some() { Presence::Here } else { Presence::Absent };
-        Known { block: join(&[key, value.unwrap_or_default()]), key_len, presence }
+        Record { block: join(&[key, value.unwrap_or_default()]), key_len, presence, uses: Cell::new(0) }
     }
 
     /// Copies a record, but no value that the cache would refuse.
-    pub(crate) fn unless_long(key: &[u8], value: &[u8]) -> Known {
-        if value.len() > VALUE_BYTES_MAX { Known::elsewhere(key) } else { Known::new(key, Some(value)) }
+    pub(crate) fn unless_long(key: &[u8], value: &[u8]) -> Record {
+        if value.len() > VALUE_BYTES_MAX { Record::elsewhere(key) } else { Record::new(key, Some(value)) }
     }
 
     /// A record that exists, without its value.
-    pub(crate) fn elsewhere(key: &[u8]) -> Known {
-        Known { presence: Presence::Elsewhere, ..Known::new(key, None) }
+    pub(crate) fn elsewhere(key: &[u8]) -> Record {
+        Record { presence: Presence::Elsewhere, ..Record::new(key, None) }
     }
 
+    #[inline]
     pub(crate) fn key(&self) -> &[u8] {
         &self.block[..self.key_len as usize]
     }
 
     /// Key and value, in this record's memory.
+    #[inline]
     pub(crate) fn share(&self) -> (Bytes, Option<Bytes>) {
         (self.block.slice(..self.key_len as usize), self.value())
     }
 
+    #[inline]
     fn value(&self) -> Option<Bytes> {
         (self.presence == Presence::Here).then(|| self.block.slice(self.key_len as usize..))
     }
 
     /// The answer to a lookup: `Some(None)` if the key is absent, `None` if its value is elsewhere.
+    #[inline]
     pub(super) fn answer(&self) -> Option<Option<Bytes>> {
         (self.presence != Presence::Elsewhere).then(|| self.value())
     }
 
+    #[inline]
     pub(super) fn is_absent(&self) -> bool {
         self.presence == Presence::Absent
     }
 
+    #[inline]
     pub(super) fn value_bytes(&self) -> usize {
         self.block.len() - self.key_len as usize
     }
 
+    #[inline]
+    pub(super) fn count_use(&self) {
+        if self.uses.get() < USES_MAX {
+            self.uses.set(self.uses.get() + 1);
+        }
+    }
+
+    /// False if it has no use left.
+    pub(super) fn take_use(&self) -> bool {
+        self.uses.replace(self.uses.get().saturating_sub(1)) > 0
+    }
+
+    /// Becomes `new` but keeps its uses. Returns the old record.
+    #[inline]
+    pub(super) fn replace(&mut self, new: Record) -> Record {
+        std::mem::replace(self, Record { uses: self.uses.clone(), ..new })
+    }
+
     /// Its memory. The allocator rounds sizes up by an eighth on average.
+    #[inline]
     pub(super) fn memory_bytes(&self) -> usize {
         self.block.len() + self.block.len() / 8 + BLOCK_OVERHEAD_BYTES
     }
