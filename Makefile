@@ -16,7 +16,7 @@ CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
 .PHONY: lint check e2e test-upgrade check-packages
-.PHONY: test-disks bench-reads
+.PHONY: test-disks bench-reads bench-instructions
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
@@ -59,6 +59,8 @@ help:
 	@echo "make bench-cold           one node on a disk with every cache empty; as root"
 	@echo "make bench-cluster        three nodes beside three of etcd"
 	@echo "make bench-single, bench-cluster or bench-large with BASE=PROGRAM   beside another build of dstore"
+	@echo "make bench-cluster BASE=PROGRAM SYNC_MS=2 ROUND_TRIP_MS=1   the same with a slower disk and network"
+	@echo "make bench-instructions [BASE=PROGRAM]   instructions for each SET and GET, counted by callgrind"
 	@echo "make bench-reads          what a read costs by lease and by read-index"
 	@echo "make bench-net            the network framework beside tokio, a bare epoll loop and DelayQueue"
 	@echo "make bench-raft           consensus in memory beside the raft crate"
@@ -248,6 +250,11 @@ bench-cluster: test-packages build
 
 bench-reads: test-packages build
 	@scripts/bench-reads $(CARGO_TARGET_DIR)/release/dstore
+
+bench-instructions: check-packages
+	@scripts/need valgrind
+	cargo build --profile quick --locked -p dstore-server
+	@scripts/bench-instructions $(CARGO_TARGET_DIR)/quick/dstore $(BASE)
 
 bench-net: packages
 	cargo run $(CARGO_FLAGS) -p dstore-bench-net

@@ -6,10 +6,12 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use dstore_testkit::client::pack;
 use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::process::dstore_program;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::load::{Client, System};
+use crate::slow::Delays;
 
 /// The nodes.
 pub(crate) struct Nodes {
@@ -18,15 +20,13 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    /// Nodes of another build.
-    pub(crate) fn of_program(program: &Path) -> Nodes {
-        Nodes::of(Plan::new("bench-base").program(program))
-    }
-
-    fn of(plan: Plan) -> Nodes {
-        let cluster = plan.start();
+    /// Starts nodes of this build or of another.
+    pub(crate) fn of(program: &Path, delays: Delays) -> anyhow::Result<Nodes> {
+        let mut cluster = Plan::new("bench-dstore").program(program).prepare();
+        delays.impose(&mut cluster, program)?;
+        cluster.start_all();
         let leader = cluster.leader();
-        Nodes { cluster, leader }
+        Ok(Nodes { cluster, leader })
     }
 }
 
@@ -34,7 +34,7 @@ impl System for Nodes {
     type Client = Connection;
 
     fn start() -> anyhow::Result<Nodes> {
-        Ok(Nodes::of(Plan::new("bench-dstore")))
+        Nodes::of(&dstore_program(), Delays::default())
     }
 
     fn pids(&self) -> Vec<u32> {

@@ -1,5 +1,5 @@
 //! Three dstore nodes beside three nodes of Debian's etcd, on one machine, over loopback; or, as `bench-cluster base PROGRAM
-//! [ROUNDS] [ROWS]`, beside three of another build of dstore.
+//! [ROUNDS] [ROWS]`, beside three of another build of dstore. `SYNC_MS` and `ROUND_TRIP_MS` then [slow down](slow) both.
 //!
 //! The same program drives both: dstore through the Redis protocol, etcd through its gRPC API. Both keep a write on the
 //! disks of two nodes before they acknowledge it, and both serve linearizable reads (etcd's default). They take turns,
@@ -17,6 +17,7 @@
 mod dstore;
 mod etcd;
 mod load;
+mod slow;
 
 use std::path::Path;
 
@@ -26,8 +27,10 @@ use dstore_bench::disk::Probe;
 use dstore_bench::report::Report;
 use dstore_bench::{Run, in_turn, middle, usage};
 use dstore_load::Histogram;
+use dstore_testkit::process::dstore_program;
 use dstore_testkit::scratch::Scratch;
 use load::{LOADS, System};
+use slow::Delays;
 
 /// Odd, so that there is one in the middle.
 const ROUNDS: usize = 7;
@@ -49,12 +52,17 @@ struct Round {
 }
 
 fn main() -> anyhow::Result<()> {
+    let delays = Delays::from_environment()?;
     let mut arguments = std::env::args().skip(1).peekable();
     if arguments.next_if(|argument| argument == "base").is_some() {
         let program = arguments.next().context("bench-cluster base PROGRAM [ROUNDS] [ROWS]")?;
         let rounds = arguments.next().map_or(Ok(base::ROUNDS), |rounds| rounds.parse())?;
-        return beside_base(Path::new(&program), rounds, &arguments.next().unwrap_or_default());
+        return beside_base(Path::new(&program), rounds, &arguments.next().unwrap_or_default(), delays);
     }
+    anyhow::ensure!(
+        delays.write_min().is_none(),
+        "SYNC_MS and ROUND_TRIP_MS need BASE=PROGRAM: they cannot slow down etcd"
+    );
     beside_etcd(arguments.next().map_or(Ok(ROUNDS), |rounds| rounds.parse())?)
 }
 
@@ -63,21 +71,24 @@ fn ratio_names(name: &str) -> (String, String) {
     (format!("cluster-{name}"), format!("cluster-{name}-cpu"))
 }
 
-/// The loads whose names begin with `only`, on two builds of dstore.
-fn beside_base(program: &Path, rounds: usize, only: &str) -> anyhow::Result<()> {
-    let loads: Vec<_> = LOADS.iter().filter(|load| load.name.starts_with(only)).collect();
+/// The loads whose names begin with one of the comma-separated `only`, on two builds of dstore.
+fn beside_base(program: &Path, rounds: usize, only: &str, delays: Delays) -> anyhow::Result<()> {
+    let loads: Vec<_> = LOADS.iter().filter(|load| only.split(',').any(|only| load.name.starts_with(only))).collect();
     let rows = loads.iter().map(|load| base::Row { title: load.title.to_owned(), ratios: ratio_names(load.name) });
     let rows: Vec<base::Row> = rows.collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let start = |build| {
         let nodes = match build {
-            Build::This => dstore::Nodes::start()?,
-            Build::Base => dstore::Nodes::of_program(program),
+            Build::This => dstore::Nodes::of(&dstore_program(), delays)?,
+            Build::Base => dstore::Nodes::of(program, delays)?,
         };
         runtime.block_on(load::fill(&nodes))?;
         Ok(nodes)
     };
     println!("three dstore nodes on one machine; 100-byte values, {} keys", load::KEYS);
+    if let Some(write_min) = delays.write_min() {
+        println!("{delays:?}: no write can take less than {write_min:?}");
+    }
     base::compare(&rows, rounds, start, |nodes, at, _| runtime.block_on(loads[at].run(nodes, load::SHORT)))
 }
 
