@@ -91,6 +91,7 @@ fn main() {
         black_box(data.get(&encoded[n % 1024]).expect("a map does not fail"));
     });
 
+    let state = &dstore_kv::RangeState::default();
     let (limits, mut cursors) = (Limits::default(), Cursors::new(0));
     let (owner, mut effects) = (Owner::of_everything(RANGE), Vec::new());
     let value = "v".repeat(64);
@@ -128,8 +129,17 @@ fn main() {
                 args[at] = names[n % 1024].clone();
             }
             let (cursors, meter) = (&mut cursors, &Meter::new(1 << 30));
-            let context =
-                Context { db: 0, mode, now_ms: 1_000, limits: &limits, cursors, meter, user: None, spare: Vec::new() };
+            let context = Context {
+                db: 0,
+                mode,
+                now_ms: 1_000,
+                limits: &limits,
+                state,
+                cursors,
+                meter,
+                user: None,
+                spare: Vec::new(),
+            };
             let outcome = evaluate(spec, &args, &data, context).expect("a map does not fail");
             settle(outcome.changes, &owner, stamp, &data, &mut effects).expect("a map does not fail");
             black_box((outcome.reply, &effects));

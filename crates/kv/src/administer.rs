@@ -17,7 +17,7 @@ const RECORD_BYTES_MAX: usize = 64 << 10;
 
 /// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET.
 pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    if !evaluation.context.limits.has_streams {
+    if !evaluation.context.state.features.has_streams {
         return Err(Stop::error(errors::NO_SETTINGS));
     }
     let mut shared = Shared::default();
@@ -38,7 +38,7 @@ pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 /// `KV.USER SET password-hash name [rule ...]`, `KV.USER DEL name ...`, `KV.USER LOAD text`: returns the reply for the client, and how often
 /// users were changed.
 pub(crate) fn user(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    if !evaluation.context.limits.has_users {
+    if !evaluation.context.state.features.has_users {
         return Err(Stop::error(errors::NO_USERS));
     }
     let rest = &command.args[2..];
@@ -71,7 +71,7 @@ fn set(evaluation: &mut Evaluation<'_>, password: &Bytes, name: &Bytes, rules: &
     if !is_name(name) {
         return Err(Stop::error("ERR Usernames can't contain spaces or null characters"));
     }
-    let all_channels = evaluation.context.limits.shared.all_channels;
+    let all_channels = evaluation.context.state.shared.all_channels;
     let mut user = match evaluation.view.get(&key(Table::Users, name))? {
         Some(record) => User::from_record(name.clone(), &record),
         None if name == "default" => {

@@ -20,6 +20,8 @@ pub struct Context<'a> {
     pub now_ms: u64,
     /// Limits for the command.
     pub limits: &'a Limits,
+    /// The state of the range.
+    pub state: &'a RangeState,
     /// The node's SCAN cursors: the only state that evaluation changes, and not part of the data.
     pub cursors: &'a mut dyn CursorTable,
     /// Limits how much may be read.
@@ -33,8 +35,8 @@ pub struct Context<'a> {
 impl Context<'_> {
     /// The same context for a nested command.
     pub(crate) fn borrowed(&mut self) -> Context<'_> {
-        let Context { db, mode, now_ms, limits, ref mut cursors, meter, user, ref mut spare } = *self;
-        Context { db, mode, now_ms, limits, cursors: &mut **cursors, meter, user, spare: std::mem::take(spare) }
+        let Context { db, mode, now_ms, limits, state, ref mut cursors, meter, user, ref mut spare } = *self;
+        Context { db, mode, now_ms, limits, state, cursors: &mut **cursors, meter, user, spare: std::mem::take(spare) }
     }
 }
 
@@ -73,28 +75,12 @@ pub struct Limits {
     pub scan_count_max: u64,
     /// Number of databases. COPY and MOVE refuse others, as SELECT does.
     pub databases: u8,
-    /// Whether collections are enabled. They are not while a node of the cluster does not support them.
-    pub has_collections: bool,
-    /// The same for streams, scripts and functions.
-    pub has_streams: bool,
     /// Memory that scripts may use, for each thread that runs them.
     pub script_memory_bytes_max: usize,
-    /// The same for users.
-    pub has_users: bool,
-    /// The same for members of sorted sets that are counted late.
-    pub has_late_counts: bool,
-    /// The same for SCAN cursors of 53 bits.
-    pub has_short_cursors: bool,
     /// Whether a script with slow commands leaves the loop sooner. Off in simulations, which must repeat exactly.
     pub measures_scripts: bool,
-    /// The cluster-wide settings.
-    pub shared: Shared,
     /// Whether the arguments of commands that scripts call are kept, for MONITOR.
     pub shows_calls: bool,
-    /// Whether the data has reached `maxmemory` and nothing can be evicted.
-    pub is_full: bool,
-    /// Which writes are refused because disks are nearly full.
-    pub growth: Option<Growth>,
     /// OBJECT ENCODING reports a hash with more fields as `hashtable`. This and the following limits affect nothing else.
     pub hash_max_listpack_entries: u64,
     /// The same for a hash with a longer field or value.
@@ -119,16 +105,6 @@ pub struct Limits {
     pub stream_node_max_bytes: usize,
 }
 
-impl Limits {
-    /// The error reply for a command that must not run for lack of space.
-    pub fn refusal(&self, spec: &CommandSpec) -> Option<String> {
-        if self.is_full && spec.flags.has(CommandFlags::DENYOOM) {
-            return Some("OOM command not allowed when used memory > 'maxmemory'.".to_owned());
-        }
-        self.growth.as_ref()?.refusal(spec)
-    }
-}
-
 impl Default for Limits {
     fn default() -> Limits {
         Limits {
@@ -139,17 +115,9 @@ impl Default for Limits {
             walk_keys_max: 10_000_000,
             scan_count_max: 10_000,
             databases: 16,
-            has_collections: true,
-            has_streams: true,
             script_memory_bytes_max: 64 << 20,
-            has_users: true,
-            has_late_counts: true,
-            has_short_cursors: true,
             measures_scripts: true,
-            shared: Shared::default(),
             shows_calls: false,
-            is_full: false,
-            growth: None,
             hash_max_listpack_entries: 512,
             hash_max_listpack_value: 64,
             list_max_listpack_size: -2,
@@ -161,6 +129,56 @@ impl Default for Limits {
             hll_sparse_max_bytes: 3000,
             stream_node_max_entries: 100,
             stream_node_max_bytes: 4096,
+        }
+    }
+}
+
+/// The state of a range that commands depend on, besides its data.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RangeState {
+    /// What the cluster's level allows.
+    pub features: Features,
+    /// The cluster-wide settings.
+    pub shared: Shared,
+    /// Whether the data has reached `maxmemory` and nothing can be evicted.
+    pub is_full: bool,
+    /// Which writes are refused because disks are nearly full.
+    pub growth: Option<Growth>,
+}
+
+impl RangeState {
+    /// The error reply for a command that must not run for lack of space.
+    pub fn refusal(&self, spec: &CommandSpec) -> Option<String> {
+        if self.is_full && spec.flags.has(CommandFlags::DENYOOM) {
+            return Some("OOM command not allowed when used memory > 'maxmemory'.".to_owned());
+        }
+        self.growth.as_ref()?.refusal(spec)
+    }
+}
+
+/// The features that every node of the cluster supports. By default, all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Features {
+    /// Whether collections are enabled. They are not while a node of the cluster does not support them.
+    pub has_collections: bool,
+    /// The same for streams, scripts and functions.
+    pub has_streams: bool,
+    /// The same for users.
+    pub has_users: bool,
+    /// The same for members of sorted sets that are counted late.
+    pub has_late_counts: bool,
+    /// The same for SCAN cursors of 53 bits.
+    pub has_short_cursors: bool,
+}
+
+impl Default for Features {
+    fn default() -> Features {
+        Features {
+            has_collections: true,
+            has_streams: true,
+            has_users: true,
+            has_late_counts: true,
+            has_short_cursors: true,
         }
     }
 }

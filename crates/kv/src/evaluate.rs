@@ -34,7 +34,7 @@ pub fn evaluate<V: View + ?Sized>(
     let handler = handler(spec).unwrap_or_else(|| panic!("{} is not for evaluation", spec.full_name));
     if let Some(user) = context.user.filter(|_| spec.group != Group::Scripting)
         && let Some(refusal) =
-            users::refusal(&Metered { view, meter: context.meter }, &context.limits.shared.users, user, (spec, args))?
+            users::refusal(&Metered { view, meter: context.meter }, &context.state.shared.users, user, (spec, args))?
     {
         return Ok(Outcome::unchanged(refusal));
     }

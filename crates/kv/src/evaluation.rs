@@ -248,10 +248,10 @@ impl Evaluation<'_> {
 
     /// Stores a value, given in two parts, behind its head record.
     pub(crate) fn put_whole(&mut self, slot: Slot, head: Head, value: [&[u8]; 2]) -> Result<(), Stop> {
-        let limits = self.context.limits;
+        let features = self.context.state.features;
         match head.kind {
-            Kind::Stream if !limits.has_streams => return Err(Stop::error(errors::NO_STREAMS)),
-            _ if !limits.has_collections => return Err(Stop::error(errors::NO_COLLECTIONS)),
+            Kind::Stream if !features.has_streams => return Err(Stop::error(errors::NO_STREAMS)),
+            _ if !features.has_collections => return Err(Stop::error(errors::NO_COLLECTIONS)),
             _ => {}
         }
         self.check_key(&slot)?;

@@ -77,7 +77,7 @@ pub fn evict<'a>(
         return Err(error);
     }
     let Choice { happened, orphan_bytes, .. } = choice;
-    let messages = evaluation.context.limits.shared.events.messages(&happened);
+    let messages = evaluation.context.state.shared.events.messages(&happened);
     let outcome = Outcome { changes: evaluation.changes, messages, ..Outcome::unchanged(Reply::OK) };
     Ok(Evicted { outcome, keys: happened.len() as u64, orphan_bytes })
 }

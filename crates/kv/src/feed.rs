@@ -74,7 +74,7 @@ impl Request {
 
 /// `KV.WATCH prefix [FROM version] [COUNT n] [BLOCK ms]`
 pub(crate) fn watch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    if !evaluation.context.limits.has_streams {
+    if !evaluation.context.state.features.has_streams {
         return Err(Stop::error(errors::NO_STREAMS));
     }
     let request = Request::parse(command.args)?;

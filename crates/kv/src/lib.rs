@@ -94,7 +94,7 @@ pub use block::Block;
 pub use calls::{CallCount, ScriptCalls};
 pub use change::{Change, Changes, Owner, key_count, settle};
 pub use collection::members::NamedMember;
-pub use context::{Context, Limits, Mode, Outcome};
+pub use context::{Context, Features, Limits, Mode, Outcome, RangeState};
 pub use cursors::{CursorTable, Cursors};
 pub use error::{CorruptReason, ViewError};
 pub use evaluate::{evaluate, evaluates};

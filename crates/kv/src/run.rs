@@ -21,7 +21,7 @@ pub(crate) fn run(
     mut context: Context<'_>,
 ) -> Result<Outcome, ViewError> {
     let spec = command.spec;
-    let (mode, wanted) = (context.mode, context.limits.shared.events);
+    let (mode, wanted) = (context.mode, context.state.shared.events);
     match mode {
         Mode::Write { stamp, .. } => assert!(stamp > Stamp::ZERO, "version 0 means absent"),
         Mode::Read { .. } => assert!(!spec.writes(), "{} writes, so it goes through the log", spec.full_name),

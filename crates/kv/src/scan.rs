@@ -147,7 +147,7 @@ fn next_cursor(
     end: Vec<u8>,
 ) -> Result<u64, Stop> {
     let db = evaluation.context.db;
-    let form = CursorForm::of(evaluation.context.limits);
+    let form = CursorForm::of(evaluation.context.state.features);
     let visited_max = batch.visited + EXTRA_KEYS_MAX;
     loop {
         let anchor = form.encode(evaluation.view, db, &batch.last, &next)?;

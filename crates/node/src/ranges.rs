@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use dstore_cache::{Cached, WriteBack};
 use dstore_raft::{NodeId, Time};
-use dstore_range::{HandOverError, NodeError, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted};
+use dstore_range::{HandOverError, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted};
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
-use dstore_wire::{NodeLimits, Now, ReplyBudget};
+use dstore_wire::{NodeLimits, Now};
 
 use crate::group_commit::GroupCommit;
 use crate::metadata::{BOOTSTRAP_RANGES, ranges_in};
@@ -49,8 +49,7 @@ pub(crate) struct Resources<E> {
     pub(crate) engine: Cached<E>,
     pub(crate) log: Arc<dyn Log>,
     pub(crate) limits: NodeLimits,
-    /// The memory for replies. The gateway shares it too.
-    pub(crate) replies: ReplyBudget,
+    pub(crate) pool: NodePool,
     pub(crate) seed: u64,
 }
 
@@ -144,11 +143,11 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn add(&mut self, now: Now, id: RangeId, founders: &[NodeId]) -> Result<(), NodeError> {
-        let Resources { identity, engine, log, limits, replies, seed } = &self.resources;
-        let (engine, log, limits, replies) = (engine.clone(), log.clone(), limits.clone(), replies.clone());
+        let Resources { identity, engine, log, limits, pool, seed } = &self.resources;
+        let (engine, log, limits, pool) = (engine.clone(), log.clone(), limits.clone(), pool.clone());
         // Ranges of one node need different random numbers.
         let seed = seed.wrapping_add(id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let parts = RangeParts { range: id, me: identity.node, founders, engine, log, limits, replies, seed };
+        let parts = RangeParts { range: id, me: identity.node, founders, engine, log, limits, pool, seed };
         let mut range = Range::open(parts, now)?;
         range.tell_changes(self.reports_changes);
         #[cfg(feature = "planted")]
@@ -294,6 +293,7 @@ impl<E: Engine> Ranges<E> {
 
     /// The ranges to visit at the beginning of a turn: those with new input, and those with work left from the last turn.
     pub(crate) fn begin_turn(&mut self) -> Vec<RangeId> {
+        self.resources.pool.begin_turn();
         for id in std::mem::take(&mut self.put_off) {
             self.get_mut(id);
         }

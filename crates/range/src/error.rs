@@ -2,7 +2,7 @@
 
 use dstore_storage::{EngineError, LogError, Position, RangeId};
 
-use crate::entry::EntryError;
+use crate::format::entry::EntryError;
 
 /// Why a node must stop. Clients never see these errors: a node that cannot trust its data stops answering.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ pub enum NodeError {
     /// The cluster uses record formats that this build does not know.
     #[error(
         "the cluster is at level {level}, and this build knows no more than level {}: run the version that the other nodes run",
-        crate::level::LEVEL
+        crate::format::level::LEVEL
     )]
     Level {
         /// The cluster's level.

@@ -8,9 +8,19 @@
 //! The owner of a [`Range`] passes in requests, messages from other replicas, completed writes and the time, and
 //! carries out the [`Output`]s. A range knows no session and no other range.
 //!
-//! Read [`Range`] first; `range/` has a file for each of its tasks. Its parts are in the files beside: `Replica` (turns
-//! effects into entries and data), `line` (blocked clients), `parked` (batches that wait for the disk), `footprint` and
-//! `long_writes` (locks). Below them is [`dstore_cache::Cached`], the engine with its write buffer, shared by all ranges of a node.
+//! Read [`Range`] first. Each module uses only those below it:
+//!
+//! | module | holds |
+//! |---|---|
+//! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
+//! | `leader` | the state of one term: open entry, overlay, locks, blocked clients, long writes, sweeps, eviction |
+//! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
+//! | `replica` | what every member does: Raft, log writes, applying, snapshots, retention |
+//! | `scheduler` | the table of waiting batches |
+//! | `output`, `job` | what the node must do, and what other threads do |
+//! | `eval` | evaluation over a view of the data; read sets |
+//! | `pool` | [`NodePool`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |
+//! | `format` | entries and records as they are stored |
 
 /// Records that a marked place was reached. Expands to nothing without the feature `marks`.
 macro_rules! mark {
@@ -20,62 +30,34 @@ macro_rules! mark {
     };
 }
 
-mod applied;
-mod census;
-mod check;
-mod commits;
-mod date;
-mod entry;
 mod error;
-mod eviction;
-mod footprint;
-mod gateways;
-mod gone;
-mod installation;
-mod level;
-mod line;
-mod load;
-mod long_reads;
-mod long_writes;
+mod eval;
+mod executor;
+mod format;
+mod job;
+mod leader;
 #[cfg(feature = "marks")]
 pub mod marks;
-mod open;
-mod outcomes;
 mod output;
-mod overlay;
-mod parked;
-mod pause;
-#[cfg(feature = "planted")]
-mod planted;
-mod preload;
+mod pool;
 mod range;
-mod range_log;
-mod record;
-mod refusals;
 mod replica;
-mod retention;
-mod seen;
-mod size;
-mod spans;
-mod staged;
-mod task;
-mod tools;
-mod touches;
-mod validator;
-mod view;
-mod writes;
+mod scheduler;
 
-pub use applied::Applied;
-pub use check::CheckStatus;
-pub use commits::Uncommitted;
-pub use date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
-pub use entry::{Entry, EntryError};
 pub use error::{HandOverError, NodeError};
-pub use level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
+pub use executor::preload::preload_for;
+pub use format::entry::{Entry, EntryError};
+pub use format::level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
+pub use format::spans::{SYSTEM_RANGE, backup_spans_of, spans_of};
+pub use job::{ReadDone, Reading};
+pub use leader::check::CheckStatus;
 pub use output::{Event, Output};
-pub use parked::{ReadDone, Reading};
-pub use preload::preload_for;
-pub use range::{Range, RangeCounts, RangeParts};
-pub use range_log::{check_log_continues, entry_id, position};
-pub use retention::FLUSHES_MAX;
-pub use spans::{SYSTEM_RANGE, backup_spans_of, spans_of};
+pub use pool::NodePool;
+pub use range::Range;
+pub use replica::RangeCounts;
+pub use replica::applied::Applied;
+pub use replica::commits::Uncommitted;
+pub use replica::date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
+pub use replica::log::{check_log_continues, entry_id, position};
+pub use replica::retention::FLUSHES_MAX;
+pub use replica::start::RangeParts;

@@ -6,7 +6,7 @@ use dstore_storage::snapshot::{Checksum, Install};
 use dstore_storage::{LogOp, WriteOp};
 use dstore_wire::{Outcome, Told};
 
-use crate::parked::Reading;
+use crate::job::Reading;
 
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]

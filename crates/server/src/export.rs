@@ -179,6 +179,7 @@ impl Writing<'_> {
             mode: Mode::Read { applied: last },
             now_ms: last.ms(),
             limits: &limits,
+            state: &dstore_kv::RangeState::default(),
             cursors: &mut Cursors::new(0),
             meter: &Meter::new(u64::MAX),
             user: None,

@@ -37,7 +37,7 @@ pub struct NodeLimits {
     pub warm_up_records: usize,
     /// Memory for the keys that clients cache (CLIENT TRACKING). Beyond it, keys are reported as changed.
     pub tracked_bytes_max: usize,
-    /// Bytes of each range's log kept in memory for followers that lag behind. Older entries are read from disk.
+    /// Bytes of the log kept in memory for followers that lag behind, for all ranges together. Older entries are read from disk.
     pub log_cache_bytes_max: usize,
     /// Applied records that the write buffer takes before the engine gets them in one batch; as many may be on their way to
     /// the engine. 0: no write buffer.

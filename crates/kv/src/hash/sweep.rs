@@ -9,7 +9,7 @@ use dstore_storage::layout::{Stamp, key};
 use super::{Fields, Hash};
 use crate::change::Changes;
 use crate::collection::records::{Records, Table};
-use crate::context::{Context, Limits, Mode};
+use crate::context::{Context, Limits, Mode, RangeState};
 use crate::cursors::Cursors;
 use crate::error::{CorruptReason, ViewError};
 use crate::evaluation::Evaluation;
@@ -41,6 +41,7 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
         mode,
         now_ms: stamp.ms(),
         limits: &limits,
+        state: &RangeState::default(),
         cursors: &mut cursors,
         meter: &meter,
         user: None,

@@ -14,7 +14,7 @@ mod path;
 mod short;
 
 pub(crate) use self::path::Anchor;
-use crate::context::Limits;
+use crate::context::Features;
 use crate::error::ViewError;
 use crate::view::View;
 
@@ -31,8 +31,8 @@ pub(crate) enum CursorForm {
 }
 
 impl CursorForm {
-    pub(crate) fn of(limits: &Limits) -> CursorForm {
-        if limits.has_short_cursors { CursorForm::Short } else { CursorForm::Long }
+    pub(crate) fn of(features: Features) -> CursorForm {
+        if features.has_short_cursors { CursorForm::Short } else { CursorForm::Long }
     }
 
     /// A cursor for a prefix of `next`, the key after `last`. The prefix tells the two apart if the cursor has room.

@@ -56,7 +56,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         let (view, db) = (evaluation.view, evaluation.context.db);
         // A user that was deleted meanwhile has no rights any more.
         let find = |name| {
-            let known = evaluation.context.limits.shared.users.get(name);
+            let known = evaluation.context.state.shared.users.get(name);
             known.cloned().unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name))))
         };
         let user = evaluation.context.user.map(find);
@@ -102,7 +102,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         // A script that has already written may continue, so that its work is not left half done.
         if !self.flags.allow_oom
             && self.block.bytes_len() == 0
-            && let Some(oom) = self.evaluation.context.limits.refusal(spec)
+            && let Some(oom) = self.evaluation.context.state.refusal(spec)
         {
             return Err(Reply::error(oom));
         }

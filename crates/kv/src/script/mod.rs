@@ -85,7 +85,7 @@ fn run(
 
 /// Refuses a script or function with flags if the data has reached `maxmemory` and its flags do not allow it to run then.
 fn check_memory(evaluation: &Evaluation<'_>, flags: Flags) -> Result<(), Stop> {
-    if evaluation.context.limits.is_full && !flags.allow_oom && !flags.no_writes {
+    if evaluation.context.state.is_full && !flags.allow_oom && !flags.no_writes {
         return Err(Stop::error(
             "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
         ));

@@ -37,7 +37,7 @@ pub(super) fn text(evaluation: &Evaluation<'_>, sha: &str) -> Result<Option<Byte
 
 /// Checks whether a text may be stored.
 pub(super) fn check(evaluation: &Evaluation<'_>, text: &[u8]) -> Result<(), Stop> {
-    if !evaluation.context.limits.has_streams {
+    if !evaluation.context.state.features.has_streams {
         return Err(Stop::error(errors::NO_SCRIPTS));
     }
     if text.len() > TEXT_BYTES_MAX { Err(Stop::error("ERR a script or library may have 4 MiB")) } else { Ok(()) }
@@ -56,7 +56,10 @@ fn put_evaluated(evaluation: &mut Evaluation<'_>, count: u32) {
 /// Stores a script that a client ran, so that EVALSHA finds it unless too many others follow.
 pub(super) fn remember(evaluation: &mut Evaluation<'_>, sha: &str, source: &Bytes) -> Result<(), Stop> {
     let at = key(Table::Scripts, sha.as_bytes());
-    if !evaluation.context.limits.has_streams || source.len() > TEXT_BYTES_MAX || evaluation.view.get(&at)?.is_some() {
+    if !evaluation.context.state.features.has_streams
+        || source.len() > TEXT_BYTES_MAX
+        || evaluation.view.get(&at)?.is_some()
+    {
         return Ok(());
     }
     let count = evaluated(evaluation)?;

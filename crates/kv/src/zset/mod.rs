@@ -76,7 +76,7 @@ impl<'a> SortedSet<'a> {
             }
             Some(generation) => {
                 let records = Records::new(evaluation.view, slot.data_key(), generation);
-                let large = Large::decode(records, &rest, evaluation.context.limits.has_late_counts);
+                let large = Large::decode(records, &rest, evaluation.context.state.features.has_late_counts);
                 let (large, len) = large.ok_or_else(|| Record::corrupt(slot.data_key()))?;
                 (Members::Large(large), len)
             }
@@ -174,7 +174,7 @@ impl<'a> SortedSet<'a> {
         let generation = evaluation.next_version();
         self.version = Some(generation);
         let records = Records::new(evaluation.view, self.slot.data_key(), generation);
-        let mut large = Large::new(records, evaluation.context.limits.has_late_counts);
+        let mut large = Large::new(records, evaluation.context.state.features.has_late_counts);
         large.fill(members, &|bytes| evaluation.context.meter.count_own_record(bytes))?;
         self.members = Members::Large(large);
         Ok(())

@@ -45,6 +45,7 @@ fn in_a_block(store: &mut Store, requests: &[Request]) -> Vec<Reply> {
             mode,
             now_ms,
             limits,
+            state: &store.state,
             cursors,
             meter: &Meter::new(u64::MAX),
             user: None,
@@ -145,7 +146,8 @@ fn a_block_that_only_reads_goes_by_the_applied_state() {
     let spec = resolve(&request).unwrap();
     assert!(!spec.writes());
     let (now_ms, limits, cursors, meter) = (store.now_ms, &store.limits, &mut store.cursors, &Meter::new(u64::MAX));
-    let context = Context { db: 0, mode, now_ms, limits, cursors, meter, user: None, spare: Vec::new() };
+    let context =
+        Context { db: 0, mode, now_ms, limits, state: &store.state, cursors, meter, user: None, spare: Vec::new() };
     block.evaluate(spec, &request, context).unwrap();
     assert!(block.into_outcome(Reply::Null).needs_time, "the deadline has passed by the clock alone");
 }

@@ -101,8 +101,8 @@ fn cursors_of_members_fit_53_bits() {
 fn a_scan_goes_on_when_the_form_of_cursors_changes() {
     for keys in families().into_iter().chain([comb()]) {
         let mut store = store_of(&keys);
-        store.limits.has_short_cursors = false;
-        let found = scan(&mut store, "scan", |store, _| store.limits.has_short_cursors ^= true);
+        store.state.features.has_short_cursors = false;
+        let found = scan(&mut store, "scan", |store, _| store.state.features.has_short_cursors ^= true);
         assert!(found.iter().eq(&keys), "{:?}", keys.last());
     }
 }

@@ -15,7 +15,7 @@ fn commands_tell_what_they_did_as_in_redis() {
     let (mut redis, mut listener, mut ours) = (server.connect(), server.connect(), Store::new(1_000_000));
     redis.pipeline(&[&words(&format!("config set notify-keyspace-events {KINDS}"))]);
     listener.pipeline(&[&words("psubscribe __*")]);
-    ours.limits.shared.events = Events::parse(KINDS.as_bytes()).expect("these are kinds");
+    ours.state.shared.events = Events::parse(KINDS.as_bytes()).expect("these are kinds");
     let mut differences = Vec::new();
     for line in include_str!("events.txt").lines() {
         redis.pipeline(&[&words(line), &words("publish __end x")]);
@@ -43,7 +43,7 @@ fn commands_tell_what_they_did_as_in_redis() {
 #[test]
 fn what_expires_is_told_once_by_the_sweep_or_by_who_writes_over_it() {
     let mut store = Store::new(1_000_000);
-    store.limits.shared.events = Events::parse(b"Ex").expect("these are kinds");
+    store.state.shared.events = Events::parse(b"Ex").expect("these are kinds");
     store.run(&words("set swept v px 10"));
     store.run(&words("set replaced v px 10"));
     store.now_ms += 20;
@@ -52,7 +52,7 @@ fn what_expires_is_told_once_by_the_sweep_or_by_who_writes_over_it() {
     assert_eq!(payloads, [b"replaced"]);
     let stamp = store.next_stamp();
     let sweep = dstore_kv::sweep(&store.data, &crate::support::owner(), stamp, 0, 100).unwrap();
-    let told = store.limits.shared.events.messages(&sweep.happened);
+    let told = store.state.shared.events.messages(&sweep.happened);
     let told: Vec<_> = told.iter().map(|message| (&message.channel[..], &message.payload[..])).collect();
     assert_eq!(told, [(&b"__keyevent@0__:expired"[..], &b"swept"[..])]);
 }

@@ -51,7 +51,17 @@ impl View for Failing<'_> {
 fn run(spec: &'static CommandSpec, request: &[Bytes], view: &dyn View, stamp: Stamp) -> Result<Outcome, ViewError> {
     let (limits, mut cursors, mode) = (Limits::default(), Cursors::new(0), Mode::Write { stamp, ordinal: 0 });
     let (cursors, meter) = (&mut cursors, &Meter::new(u64::MAX));
-    let context = Context { db: 0, mode, now_ms: 0, limits: &limits, cursors, meter, user: None, spare: Vec::new() };
+    let context = Context {
+        db: 0,
+        mode,
+        now_ms: 0,
+        limits: &limits,
+        state: &dstore_kv::RangeState::default(),
+        cursors,
+        meter,
+        user: None,
+        spare: Vec::new(),
+    };
     let outcome = evaluate(spec, request, view, context)?;
     settle(outcome.changes.clone(), &owner(), stamp, view, &mut Vec::new())?;
     Ok(Outcome { reply: as_received(outcome.reply), ..outcome })

@@ -48,7 +48,17 @@ fn cost(store: &mut Store, line: &str) -> (usize, usize, Vec<Vec<u8>>) {
     let view = Counted { data: &store.data, reads: Cell::new(0), starts: RefCell::default() };
     let (mode, meter) = (Mode::Write { stamp, ordinal: 0 }, Meter::new(u64::MAX));
     let (limits, cursors, now_ms) = (&store.limits, &mut store.cursors, store.now_ms);
-    let context = Context { db: 0, mode, now_ms, limits, cursors, meter: &meter, user: None, spare: Vec::new() };
+    let context = Context {
+        db: 0,
+        mode,
+        now_ms,
+        limits,
+        state: &store.state,
+        cursors,
+        meter: &meter,
+        user: None,
+        spare: Vec::new(),
+    };
     let outcome = evaluate(resolve(&request).unwrap(), &request, &view, context).unwrap();
     assert!(!matches!(outcome.reply, Reply::Error(_)), "{line}: {:?}", outcome.reply);
     let (reads, starts) = (view.reads.get(), view.starts.into_inner());
@@ -251,7 +261,7 @@ fn the_highest_numbers_of_a_payload_do_no_harm() {
 #[test]
 fn streams_are_not_written_while_a_node_does_not_know_them() {
     let mut store = Store::new(1_000);
-    store.limits.has_streams = false;
+    store.state.features.has_streams = false;
     for line in ["xadd x * a 1", "xgroup CREATE x g $ MKSTREAM"] {
         assert!(run(&mut store, line).contains("streams cannot be written yet"), "{line}");
     }

@@ -5,8 +5,8 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{
-    Context, Cursors, Direction, Limits, Meter, Mode, Outcome, Owner, View, ViewError, Visitor, evaluate, key_count,
-    settle,
+    Context, Cursors, Direction, Limits, Meter, Mode, Outcome, Owner, RangeState, View, ViewError, Visitor, evaluate,
+    key_count, settle,
 };
 use dstore_resp::{CommandSpec, Group, Reply, resolve};
 use dstore_storage::layout::{Chunked, Generation, Head, Stamp, chunk, key, local};
@@ -181,13 +181,14 @@ pub(crate) struct Store {
     /// Last version given out, or the last stamp.
     pub(crate) last_used: u64,
     pub(crate) limits: Limits,
+    pub(crate) state: RangeState,
     pub(crate) cursors: Cursors,
 }
 
 impl Store {
     pub(crate) fn new(now_ms: u64) -> Store {
         let (data, limits, cursors) = (Data::default(), Limits::default(), Cursors::new(7));
-        Store { data, db: 0, now_ms, applied: Stamp::ZERO, last_used: 0, limits, cursors }
+        Store { data, db: 0, now_ms, applied: Stamp::ZERO, last_used: 0, limits, state: RangeState::default(), cursors }
     }
 
     /// Evaluates in this mode and changes nothing.
@@ -204,8 +205,17 @@ impl Store {
         meter: &Meter<'_>,
     ) -> Result<Outcome, ViewError> {
         let (limits, cursors) = (&self.limits, &mut self.cursors);
-        let context =
-            Context { db: self.db, mode, now_ms: self.now_ms, limits, cursors, meter, user: None, spare: Vec::new() };
+        let context = Context {
+            db: self.db,
+            mode,
+            now_ms: self.now_ms,
+            limits,
+            state: &self.state,
+            cursors,
+            meter,
+            user: None,
+            spare: Vec::new(),
+        };
         let outcome = evaluate(spec, args, &self.data, context)?;
         Ok(Outcome { reply: as_received(outcome.reply), ..outcome })
     }

@@ -105,7 +105,7 @@ impl<E: Engine> Node<E> {
 
     /// The memory of replies.
     pub fn replies(&self) -> &ReplyBudget {
-        &self.ranges.resources().replies
+        &self.ranges.resources().pool.replies
     }
 
     /// Whether committed entries wait because the engine is busy.

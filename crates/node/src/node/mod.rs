@@ -22,7 +22,7 @@ use bytes::Bytes;
 use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_gateway::{BackupStep, Facts, Gateway, GatewayParts, Notice, Route};
 use dstore_raft::Time;
-use dstore_range::{Event, LEVEL, SYSTEM_RANGE};
+use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_wire::messages::NodeRecord;
@@ -110,7 +110,8 @@ impl<E: Engine> Node<E> {
         let engine = Cached::new(engine, limits.cache_bytes_max, buffer_limits, parts.cache_seed);
         engine.keep_warm(limits.warm_up_records);
         let replies = ReplyBudget::new(&limits);
-        let resources = Resources { identity, engine, log, limits: limits.clone(), replies: replies.clone(), seed };
+        let pool = NodePool::new(&limits, replies.clone());
+        let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
         let ranges = Ranges::open(now, resources, &voters)?;
         let own = NodeRecord {

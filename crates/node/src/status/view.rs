@@ -117,14 +117,14 @@ impl<E: Engine> NodeView<'_, E> {
             for (db, keys) in (0..).zip(&mut keys).filter(|_| replica.id() != SYSTEM_RANGE) {
                 *keys += replica.key_count(db)?;
             }
-            let RangeCounts { entries, entry_bytes, expired_keys, evicted_keys, rehearsals, checks, checks_failed } =
+            let RangeCounts { entries, entry_bytes, expired_keys, evicted_keys, prefetches, checks, checks_failed } =
                 replica.counts();
             commit_us.add(replica.commit_times());
             stats.entries += entries;
             stats.entry_bytes += entry_bytes;
             stats.expired_keys += expired_keys;
             stats.evicted_keys += evicted_keys;
-            stats.rehearsals += rehearsals;
+            stats.rehearsals += prefetches;
             stats.checks += checks;
             stats.checks_failed += checks_failed;
         }

@@ -109,6 +109,12 @@ impl<S: LogStorage> Raft<S> {
         self.evict();
     }
 
+    /// Changes [`Config::log_cache_bytes_max`](crate::Config::log_cache_bytes_max), so that several groups can divide one budget.
+    pub fn set_log_cache_bytes_max(&mut self, bytes_max: u64) {
+        self.config.log_cache_bytes_max = bytes_max;
+        self.evict();
+    }
+
     /// No follower needs entries up to here from this node.
     fn all_have(&self) -> LogIndex {
         self.peers.iter().map(|p| p.matched).min().unwrap_or(self.log.last_index())

@@ -1,0 +1,282 @@
+//! [`Evaluator`]: evaluates a command or a block over a view of the data, on any thread. It changes nothing.
+
+pub(crate) mod overlay;
+pub(crate) mod read_set;
+pub(crate) mod refusals;
+pub(crate) mod staged;
+pub(crate) mod view;
+
+use bytes::Bytes;
+use dstore_kv::{
+    Block, Changes, Context, CursorTable, Evicted, Meter, Mode, Outcome, Policy, RangeState, ScriptCalls, View,
+    ViewError,
+};
+use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
+use dstore_storage::RangeId;
+use dstore_storage::layout::{Stamp, key};
+use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
+
+use self::refusals::{REPLIES_TOO_LARGE, changes_too_large, nothing_done};
+use crate::pool::absent_keys::{AbsentKeys, UNKNOWN_VERSION};
+
+/// Larger replies are encoded on the thread that built them: it would take too long on the loop.
+const UNENCODED_BYTES_MAX: usize = 64 << 10;
+
+/// The limits and the state that the commands of a range run under.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) limits: NodeLimits,
+    pub(crate) state: RangeState,
+}
+
+/// The result of a piece of work, or the reason why nothing of it was done.
+pub(crate) enum Tried {
+    /// Its result, and whether it changed anything.
+    Done(Done, bool),
+    /// Retry in log order: it depends on a time that the log has not reached.
+    NeedsTime,
+    /// Retry when its data is in memory.
+    NotInMemory,
+    /// It would read more than allowed.
+    TooMuch,
+    /// Retry with a new entry.
+    EntryFull,
+    /// Retry when its keys are unlocked.
+    Locked,
+}
+
+/// What an evaluation needs besides the data.
+pub(crate) struct Evaluator<'a> {
+    now_ms: u64,
+    settings: &'a Settings,
+    cursors: &'a mut dyn CursorTable,
+    /// Limits the bytes read.
+    meter: &'a Meter<'a>,
+    /// See [`Context::spare`].
+    pub(crate) spare: Changes,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+    /// The outdated state that INCR reads with a planted bug.
+    #[cfg(feature = "planted")]
+    pub(crate) stale: Option<&'a dyn View>,
+}
+
+impl<'a> Evaluator<'a> {
+    pub(crate) fn new(
+        now_ms: u64,
+        settings: &'a Settings,
+        cursors: &'a mut dyn CursorTable,
+        meter: &'a Meter<'a>,
+    ) -> Evaluator<'a> {
+        Evaluator {
+            now_ms,
+            settings,
+            cursors,
+            meter,
+            spare: Changes::new(),
+            #[cfg(feature = "planted")]
+            planted: None,
+            #[cfg(feature = "planted")]
+            stale: None,
+        }
+    }
+
+    fn context<'c>(&'c mut self, db: u8, mode: Mode, user: Option<&'c Bytes>) -> Context<'c> {
+        Context {
+            db,
+            mode,
+            now_ms: self.now_ms,
+            limits: &self.settings.limits.commands,
+            state: &self.settings.state,
+            cursors: self.cursors,
+            meter: self.meter,
+            user: user.map(|user| &user[..]),
+            spare: std::mem::take(&mut self.spare),
+        }
+    }
+
+    /// Chooses keys to evict.
+    pub(crate) fn evict(
+        &mut self,
+        (view, range): (&dyn View, RangeId),
+        mode: Mode,
+        wanted: (Policy, u64),
+        age: &dyn Fn(&[u8]) -> u64,
+    ) -> Result<Evicted, ViewError> {
+        dstore_kv::evict(view, range, self.context(0, mode, None), wanted, age)
+    }
+
+    /// Evaluates a command.
+    #[inline]
+    pub(crate) fn one(&mut self, command: &Command, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+        #[cfg(feature = "planted")]
+        let view = self.stale.filter(|_| command.spec.full_name == "incr").unwrap_or(view);
+        let context = self.context(command.db, mode, command.user.as_ref());
+        #[allow(unused_mut, reason = "only the feature `planted` changes it")]
+        let mut outcome = dstore_kv::evaluate(command.spec, &command.args, view, context)?;
+        let sets_deadline = || matches!(command.spec.full_name, "persist" | "pexpire" | "pexpireat" | "getex");
+        if planted!(self, KeepDeadline) && sets_deadline() {
+            outcome.changes.clear();
+        }
+        Ok(outcome)
+    }
+
+    /// Evaluates the commands of a MULTI as one: each sees the changes of those before it. Returns an array of their
+    /// replies, or one error if the replies are too large; then nothing changes.
+    pub(crate) fn block(&mut self, commands: &[Command], view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+        let mut block = Block::new(view);
+        let mut replies = Vec::with_capacity(commands.len());
+        let mut reply_bytes = 0;
+        for command in commands {
+            let is_stale = planted!(self, StaleRange) && command.spec.full_name == "kv.range";
+            let reply = match is_stale {
+                true => self.one(command, view, mode).map(|outcome| outcome.reply),
+                false => {
+                    let context = self.context(command.db, mode, command.user.as_ref());
+                    block.evaluate(command.spec, &command.args, context)
+                }
+            };
+            if planted!(self, KeepHalfBlock) && matches!(reply, Err(ViewError::NotInMemory)) {
+                return Ok(block.into_outcome(Reply::Null));
+            }
+            let reply = reply?;
+            let bytes = reply.bytes_len();
+            reply_bytes += bytes;
+            replies.push(reply);
+            if reply_bytes > self.settings.limits.commands.reply_bytes_max {
+                return Ok(Outcome::unchanged(nothing_done(REPLIES_TOO_LARGE)));
+            }
+            self.meter.keep(bytes)?;
+            if block.bytes_len() > self.settings.limits.entry_bytes_max {
+                return Ok(Outcome::unchanged(changes_too_large()));
+            }
+        }
+        Ok(block.into_outcome(Reply::Array(replies)))
+    }
+
+    /// Evaluates any piece of work without comparing versions. Watched keys are read, so that they count as read.
+    pub(crate) fn unchecked(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+        let (Mode::Write { stamp: at, .. } | Mode::Read { applied: at }) = mode;
+        let look_at = |db: u8, key: &[u8]| dstore_kv::version_of(view, db, key, at).map(drop);
+        match work {
+            Work::One(command) => self.one(command, view, mode),
+            Work::Watch { db, keys } => {
+                keys.iter().try_for_each(|key| look_at(*db, key))?;
+                Ok(Outcome::unchanged(Reply::Null))
+            }
+            Work::Block { watched, commands } => {
+                watched.iter().try_for_each(|watched| look_at(watched.db, &watched.key))?;
+                self.block(commands, view, mode)
+            }
+        }
+    }
+
+    /// Answers a read-only piece of work off the loop, with large replies encoded. None if it needs a later time than `applied`.
+    pub(crate) fn answer(
+        &mut self,
+        item: &Item,
+        view: &dyn View,
+        applied: Stamp,
+        absent: Option<&AbsentKeys>,
+    ) -> Result<Option<Done>, ViewError> {
+        let mode = Mode::Read { applied };
+        let versions = Versions { view, absent, at: applied, seen: applied, meter: self.meter };
+        let (watched, commands) = match &item.work {
+            Work::One(command) => {
+                let outcome = self.one(command, view, mode)?;
+                return Ok((!outcome.needs_time).then(|| Done::Reply(encoded(outcome.reply, item.version))));
+            }
+            Work::Watch { db, keys } => return versions.watch(*db, keys).map(Some),
+            Work::Block { watched, commands } => (watched, commands),
+        };
+        let by_clock = Versions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
+        for Watched { db, key, version } in watched {
+            let current = versions.of(*db, key)?;
+            if current != by_clock.of(*db, key)? {
+                return Ok(None);
+            }
+            if current != *version || current == UNKNOWN_VERSION {
+                return Ok(Some(Done::Block(None)));
+            }
+        }
+        let (mut replies, mut reply_bytes) = (Vec::with_capacity(commands.len()), 0);
+        for command in commands {
+            let outcome = self.one(command, view, mode)?;
+            if outcome.needs_time {
+                return Ok(None);
+            }
+            reply_bytes += outcome.reply.bytes_len();
+            if reply_bytes > self.settings.limits.commands.reply_bytes_max {
+                return Ok(Some(Done::Reply(nothing_done(REPLIES_TOO_LARGE))));
+            }
+            let reply = encoded(outcome.reply, item.version);
+            self.meter.keep(reply.bytes_len())?;
+            replies.push(reply);
+        }
+        Ok(Some(Done::Block(Some(replies))))
+    }
+}
+
+/// The versions of keys in one state of the data, for WATCH.
+pub(crate) struct Versions<'a> {
+    pub(crate) view: &'a dyn View,
+    /// None on a node that does not lead.
+    pub(crate) absent: Option<&'a AbsentKeys>,
+    /// Keys expire as of this time.
+    pub(crate) at: Stamp,
+    /// The view has the entries up to this stamp.
+    pub(crate) seen: Stamp,
+    pub(crate) meter: &'a Meter<'a>,
+}
+
+impl Versions<'_> {
+    pub(crate) fn of(&self, db: u8, name: &[u8]) -> Result<u64, ViewError> {
+        self.meter.count_record(0)?;
+        Ok(match dstore_kv::version_of(self.view, db, name, self.at)? {
+            0 => self.absent.map_or(UNKNOWN_VERSION, |absent| absent.version(&key::encode(db, name), self.seen)),
+            version => version,
+        })
+    }
+
+    /// The result of a WATCH.
+    pub(crate) fn watch(&self, db: u8, names: &[Bytes]) -> Result<Done, ViewError> {
+        names.iter().map(|name| self.of(db, name)).collect::<Result<_, _>>().map(Done::Versions)
+    }
+}
+
+/// The result of a command or block with this reply: see [`Evaluator::block`].
+#[inline]
+pub(crate) fn done_of(work: &Work, reply: Reply) -> Done {
+    match reply {
+        Reply::Array(replies) if matches!(work, Work::Block { .. }) => Done::Block(Some(replies)),
+        reply => Done::Reply(reply),
+    }
+}
+
+/// A meter without a limit, for reads of the range itself, which are bounded otherwise.
+pub(crate) fn unmetered() -> Meter<'static> {
+    Meter::new(u64::MAX)
+}
+
+/// Encodes a large reply.
+pub(crate) fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
+    if matches!(reply, Reply::Error(_)) || reply.bytes_len() <= UNENCODED_BYTES_MAX {
+        return reply;
+    }
+    Reply::Pieces(PieceEncoder::encode(reply, version))
+}
+
+/// What scripts have called, without the errors that the client gets: these are counted as replies.
+pub(crate) fn without_returned(mut calls: Box<ScriptCalls>, done: &Done) -> Box<ScriptCalls> {
+    let replies = match done {
+        Done::Reply(reply) => std::slice::from_ref(reply),
+        Done::Block(Some(replies)) => replies,
+        Done::Block(None) | Done::Versions(_) => &[],
+    };
+    for reply in replies {
+        if let Reply::Error(error) = reply {
+            calls.return_error(error);
+        }
+    }
+    calls
+}

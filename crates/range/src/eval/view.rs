@@ -1,0 +1,175 @@
+//! [`OverlayView`]: the data that commands are evaluated over: the engine with the overlay of unapplied effects on top.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_kv::{View, ViewError, Visitor, scan_through};
+use dstore_storage::{Direction, EngineError, RangeId, Reader};
+
+use super::overlay::{Covered, Overlay};
+
+/// The engine with an optional overlay on top.
+pub(crate) struct OverlayView<'a, E: ?Sized> {
+    /// The range whose key counts are visible.
+    pub(crate) range: RangeId,
+    pub(crate) engine: &'a E,
+    pub(crate) overlay: Option<&'a Overlay>,
+    pub(crate) io: IoMode,
+}
+
+/// What to do when a record is not in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IoMode {
+    /// Wait for the disk.
+    Blocking,
+    /// Return [`ViewError::NotInMemory`].
+    NonBlocking,
+}
+
+impl IoMode {
+    /// After this many prefetches, a piece of work waits for the disk on the loop.
+    const PREFETCHES_MAX: u8 = 3;
+
+    pub(crate) fn after_prefetches(count: u8) -> IoMode {
+        if count < Self::PREFETCHES_MAX { IoMode::NonBlocking } else { IoMode::Blocking }
+    }
+}
+
+impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        match self.overlay.map_or(Covered::Open, |overlay| overlay.get(key)) {
+            Covered::Value(value) => Ok(Some(value.clone())),
+            Covered::Deleted => Ok(None),
+            Covered::Open => match self.io {
+                IoMode::Blocking => self.engine.get(key),
+                IoMode::NonBlocking => self.engine.try_get(key),
+            }
+            .map_err(unreadable),
+        }
+    }
+
+    fn preload(&self, keys: &[&[u8]]) {
+        self.engine.preload(keys);
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        dstore_kv::key_count(self, self.range, db)
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        match self.overlay {
+            None => self.scan_engine(span, direction, visit),
+            Some(overlay) => {
+                scan_through(overlay, span.clone(), direction, visit, |visit| self.scan_engine(span, direction, visit))
+            }
+        }
+    }
+}
+
+impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
+    /// A view of frozen data, for a thread that may block.
+    pub(crate) fn frozen(range: RangeId, engine: &'a E) -> Self {
+        OverlayView { range, engine, overlay: None, io: IoMode::Blocking }
+    }
+
+    fn scan_engine(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let cursor = match self.io {
+            IoMode::Blocking => self.engine.scan(span, direction),
+            IoMode::NonBlocking => self.engine.try_scan(span, direction),
+        };
+        let mut cursor = cursor.map_err(unreadable)?;
+        while let Some((key, value)) = cursor.entry() {
+            if visit(key, value).is_break() {
+                break;
+            }
+            cursor.advance().map_err(unreadable)?;
+        }
+        Ok(())
+    }
+}
+
+fn unreadable(error: EngineError) -> ViewError {
+    match error {
+        EngineError::WouldBlock => ViewError::NotInMemory,
+        error => ViewError::Unreadable(Box::new(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::ControlFlow;
+
+    use dstore_storage::{Engine, Engine as _, LogIndex, MemoryEngine, WriteOp};
+
+    use super::*;
+
+    fn put(key: &'static str, value: &'static str) -> WriteOp {
+        WriteOp::Put { key: Bytes::from(key), value: Bytes::from(value) }
+    }
+
+    fn delete(key: &'static str) -> WriteOp {
+        WriteOp::Delete { key: Bytes::from(key) }
+    }
+
+    fn seen(engine: &MemoryEngine, overlay: &Overlay, direction: Direction) -> String {
+        let (range, io) = (RangeId(1), IoMode::Blocking);
+        let view = OverlayView { range, engine, overlay: Some(overlay), io };
+        let mut out = Vec::new();
+        view.scan(b"a"..b"z", direction, &mut |key, value| {
+            let value = String::from_utf8_lossy(value).into_owned();
+            assert_eq!(view.get(key).unwrap().unwrap(), value.as_bytes());
+            out.push(format!("{}={value}", String::from_utf8_lossy(key)));
+            ControlFlow::Continue(())
+        })
+        .unwrap();
+        out.join(" ")
+    }
+
+    #[test]
+    fn a_scan_merges_the_overlay_into_the_engine_in_both_directions() {
+        let engine = MemoryEngine::new();
+        engine.write(&[put("b", "1"), put("d", "1"), put("f", "1"), put("h", "1")]).unwrap();
+        let mut overlay = Overlay::default();
+        for (at, op) in [put("a", "2"), delete("b"), put("d", "2"), put("e", "2"), delete("g")].iter().enumerate() {
+            overlay.add(op, LogIndex(1), at);
+        }
+        assert_eq!(seen(&engine, &overlay, Direction::Forward), "a=2 d=2 e=2 f=1 h=1");
+        assert_eq!(seen(&engine, &overlay, Direction::Backward), "h=1 f=1 e=2 d=2 a=2");
+    }
+
+    #[test]
+    fn a_deleted_range_hides_what_was_there_and_not_what_came_after() {
+        let engine = MemoryEngine::new();
+        engine.write(&[put("b", "1"), put("d", "1"), put("f", "1")]).unwrap();
+        let mut overlay = Overlay::default();
+        let range = WriteOp::DeleteRange { start: Bytes::from("a"), end: Bytes::from("e") };
+        overlay.add(&put("c", "2"), LogIndex(1), 0);
+        overlay.add(&range, LogIndex(2), 0);
+        overlay.add(&put("d", "3"), LogIndex(3), 0);
+        assert_eq!(seen(&engine, &overlay, Direction::Forward), "d=3 f=1");
+
+        engine.write(&[put("c", "2")]).unwrap();
+        overlay.applied(LogIndex(1), &[put("c", "2")]);
+        assert_eq!(seen(&engine, &overlay, Direction::Forward), "d=3 f=1");
+        engine.write(std::slice::from_ref(&range)).unwrap();
+        overlay.applied(LogIndex(2), &[range]);
+        assert_eq!(seen(&engine, &overlay, Direction::Forward), "d=3 f=1");
+        overlay.applied(LogIndex(3), &[put("d", "3")]);
+        assert!(overlay.is_empty());
+        assert_eq!(seen(&engine, &overlay, Direction::Forward), "f=1");
+    }
+
+    #[test]
+    fn an_operation_takes_the_place_of_one_on_the_same_key_in_the_same_entry() {
+        let mut overlay = Overlay::default();
+        assert_eq!(overlay.add(&put("k", "1"), LogIndex(1), 0), None);
+        assert_eq!(overlay.add(&put("other", "1"), LogIndex(1), 1), None);
+        assert_eq!(overlay.add(&put("k", "2"), LogIndex(1), 2), Some(0));
+        assert_eq!(overlay.add(&put("k", "3"), LogIndex(1), 2), Some(0), "its place is still the first");
+        let range = WriteOp::DeleteRange { start: Bytes::from("a"), end: Bytes::from("z") };
+        assert_eq!(overlay.add(&range, LogIndex(1), 2), None);
+        assert_eq!(overlay.add(&put("k", "4"), LogIndex(1), 3), None, "a deleted range lies between");
+        assert_eq!(overlay.add(&put("k", "5"), LogIndex(2), 0), None, "another entry");
+        assert_eq!(overlay.get(b"k"), Covered::Value(&Bytes::from("5")));
+    }
+}

@@ -1,0 +1,239 @@
+//! Reads that are too long for the loop: another thread runs them.
+//!
+//! ```text
+//!  a piece of work that only reads ── too much for the loop ──> the applied state may be read ──> waiting
+//!                                                                                                    │
+//!         finish <──── handle_read    <── all of it, elsewhere <── Output::Read <── the data is frozen
+//!                         └── needs time ──> the log gets the time ──> waiting, to begin again as of that time
+//! ```
+//!
+//! Every read-only command or MULTI moves here once it has read as much as the loop allows;
+//! its partial result is dropped.
+//!
+//! The answer reflects the moment when the data was frozen, which is after the request arrived and after this node's
+//! leadership was confirmed. Later writes are not visible. Only a few reads run at a time, since each occupies a
+//! thread, holds its reply in memory and keeps old data alive; the others wait. There are two queues: a read that does
+//! not finish within [`FIRST_TRY_PORTIONS`] restarts in the second. So a GET of a few megabytes does not wait for a
+//! scan of the whole database. A read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use dstore_kv::{Meter, ViewError};
+use dstore_raft::Time;
+use dstore_storage::layout::Stamp;
+use dstore_storage::{Caching, Engine};
+use dstore_wire::{Batch, Claim, Command, Done, Now, Origin, Refused};
+
+use super::Executor;
+use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};
+use crate::eval::view::OverlayView;
+use crate::eval::{Evaluator, without_returned};
+use crate::job::{Answer, Read, Token};
+use crate::pool::absent_keys::AbsentKeys;
+use crate::replica::Replica;
+use crate::scheduler::{Reason, Resume, Scheduler, Task};
+
+/// Concurrent reads per queue. In total fewer than there are reader threads, so that other reads still get through.
+const RUNNING_MAX: usize = 2;
+
+/// The read limit in the first queue, as a multiple of the loop's limit.
+const FIRST_TRY_PORTIONS: u64 = 128;
+
+/// The limit for a read-only script: about ten seconds.
+const SCRIPT_BYTES_MAX: u64 = 10 << 30;
+
+/// The progress of the batches that wait with [`Reason::LongRead`]. See the [module](self).
+#[derive(Default)]
+pub(crate) struct LongReads {
+    running: Vec<Running>,
+    queued: VecDeque<LongRead>,
+}
+
+struct LongRead {
+    token: Token,
+    origin: Origin,
+    batch: Arc<Batch>,
+    /// The memory of its reply.
+    claim: Claim,
+    /// Whether it is in the second queue.
+    is_endless: bool,
+    /// It is dropped at this time, unless its gateway says that it still waits. None for a local client.
+    deadline: Option<Time>,
+    /// If set: read as of this time, once the range has reached it.
+    as_of_ms: Option<u64>,
+}
+
+struct Running {
+    read: LongRead,
+    now_ms: u64,
+    /// The reading thread holds a weak reference: when this is dropped, it stops.
+    wanted: Arc<()>,
+}
+
+impl LongReads {
+    /// Queues the first piece of a batch for another thread. The applied state is known to be the latest.
+    pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
+        // A gateway does not ask about a blocking command before its own timeout, and says when its client is gone.
+        let blocks = task.batch().waiting_command().and_then(Command::waits).map(|wait| wait.timeout);
+        let deadline =
+            (!task.is_local()).then(|| now + executor.settings.limits.request_timeout + blocks.unwrap_or_default());
+        let (origin, batch, claim) = (task.origin(), task.request.batch.clone(), executor.pool.replies.claim());
+        let token = scheduler.park(now, task, Reason::LongRead, Resume::LongRead);
+        self.queued.push_back(LongRead { token, origin, batch, claim, is_endless: false, deadline, as_of_ms: None });
+    }
+
+    /// Whether a queued read may start. If so, its claim is granted.
+    fn try_begin(&self, read: &LongRead, applied: Stamp) -> bool {
+        let beside = self.running.iter().filter(|running| running.read.is_endless == read.is_endless);
+        read.as_of_ms.is_none_or(|as_of_ms| applied.ms() >= as_of_ms)
+            && beside.count() < RUNNING_MAX
+            && read.claim.try_grant()
+    }
+
+    /// Starts queued reads while there is capacity.
+    pub(crate) fn start(
+        &mut self,
+        now: Now,
+        absent: Option<&AbsentKeys>,
+        replica: &Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) {
+        while let Some(at) = self.queued.iter().position(|read| self.try_begin(read, replica.state().applied().stamp))
+            && let Some(read) = self.queued.remove(at)
+        {
+            mark!(LongReadElsewhere);
+            let now_ms = read.as_of_ms.unwrap_or_else(|| replica.date_ms(now));
+            let running = Running { read, now_ms, wanted: Arc::new(()) };
+            running.spawn(absent.map(AbsentKeys::freeze), replica, executor, scheduler);
+            self.running.push(running);
+        }
+    }
+
+    /// A job has ended; without an `answer` if it was stopped. True if the read waits until the log has the current time: by the
+    /// clock a key has expired, but not by the log.
+    pub(crate) fn ended(
+        &mut self,
+        token: Token,
+        answer: Option<Answer>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> bool {
+        let Some(at) = self.running.iter().position(|running| running.read.token == token) else { return false };
+        let Running { mut read, now_ms, .. } = self.running.remove(at);
+        if read.claim.waits() {
+            mark!(ReplyWaitsForMemory);
+            self.queued.push_front(read);
+            return false;
+        }
+        // If it must wait again, others may build a large reply meanwhile.
+        read.claim = executor.pool.replies.claim();
+        let Some(Answer { done, script_calls, cursors }) = answer else {
+            mark!(LongReadEndless);
+            self.queued.push_back(LongRead { is_endless: true, ..read });
+            return false;
+        };
+        executor.cursors.join(cursors);
+        let Some(done) = done else {
+            self.queued.push_back(LongRead { as_of_ms: Some(now_ms), ..read });
+            return true;
+        };
+        let mut task = scheduler.take(Reason::LongRead, token).expect("a long read is in the table").task;
+        task.script_calls = script_calls.map(|calls| without_returned(calls, &done));
+        scheduler.finish(task, vec![done]);
+        false
+    }
+
+    fn all(&self) -> impl Iterator<Item = &LongRead> {
+        self.running.iter().map(|running| &running.read).chain(&self.queued)
+    }
+
+    /// The earliest time at which a remote gateway gives up a read.
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.all().filter_map(|read| read.deadline).min()
+    }
+
+    pub(crate) fn waits_for_memory(&self) -> bool {
+        self.queued.iter().any(|read| read.claim.waits())
+    }
+
+    /// Keeps the reads of some connections until this time.
+    pub(crate) fn renew(&mut self, until: Time, is_awaited: impl Fn(Origin) -> bool) {
+        let all = self.running.iter_mut().map(|running| &mut running.read).chain(&mut self.queued);
+        all.filter(|read| is_awaited(read.origin)).for_each(|read| read.deadline = read.deadline.and(Some(until)));
+    }
+
+    /// Returns a read to its gateway. Its thread stops.
+    pub(crate) fn cancel(&mut self, token: Token, why: Refused, scheduler: &mut Scheduler) {
+        self.running.retain(|running| running.read.token != token);
+        self.queued.retain(|read| read.token != token);
+        scheduler.cancel(Reason::LongRead, token, why);
+    }
+
+    /// Ends reads whose remote gateways have fallen silent.
+    pub(crate) fn cancel_overdue(&mut self, now: Time, scheduler: &mut Scheduler) {
+        let overdue = self.all().filter(|read| read.deadline.is_some_and(|deadline| deadline <= now));
+        for token in overdue.map(|read| read.token).collect::<Vec<_>>() {
+            mark!(LongReadGivenUp);
+            self.cancel(token, Refused::Busy, scheduler);
+        }
+    }
+
+    /// Leadership is lost: the log may never reach the time that some reads need.
+    pub(crate) fn cancel_those_needing_time(&mut self, scheduler: &mut Scheduler) {
+        while let Some(read) = self.queued.iter().find(|read| read.as_of_ms.is_some()) {
+            self.cancel(read.token, Refused::NotLeader, scheduler);
+        }
+    }
+}
+
+impl Running {
+    /// Runs the read on another thread, over the data as it is now.
+    fn spawn(
+        &self,
+        absent: Option<AbsentKeys>,
+        replica: &Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) {
+        let (batch, claim, is_endless) = (self.read.batch.clone(), self.read.claim.clone(), self.read.is_endless);
+        let (range, applied, now_ms) = (replica.id(), replica.state().applied().stamp, self.now_ms);
+        let (settings, wanted, work) = (executor.settings.clone(), Arc::downgrade(&self.wanted), &batch.items[0].work);
+        let (portion_bytes, runs_script) = (settings.limits.portion_bytes_max, work.runs_script());
+        // The many keys of a scan are not worth caching.
+        let walks = work.commands().iter().any(|command| command.spec.walks());
+        let data = replica.state().engine().freeze(if walks { Caching::Pass } else { Caching::Keep });
+        let mut cursors = executor.cursors.branch(&work.cursors());
+        scheduler.spawn(range, self.read.token, move || {
+            let most = match (is_endless, runs_script) {
+                (false, _) => FIRST_TRY_PORTIONS * portion_bytes,
+                (true, true) => SCRIPT_BYTES_MAX,
+                (true, false) => u64::MAX,
+            };
+            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
+            let may_hold = |bytes| claim.hold(bytes);
+            let meter = Meter::in_portions(portion_bytes, &goes_on).with_memory(&may_hold);
+            let view = OverlayView::frozen(range, &*data);
+            let answer = Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(
+                &batch.items[0],
+                &view,
+                applied,
+                absent.as_ref(),
+            );
+            match answer {
+                Ok(Some(done)) if !claim.hold(done.bytes()) => Ok(Read::Stopped),
+                Err(ViewError::TooMuch) if claim.waits() => Ok(Read::Stopped),
+                Ok(done) => Ok(Read::Answer(Answer { done, script_calls: meter.take_script_calls(), cursors })),
+                // A script may run forever; end it, since others need the thread.
+                Err(ViewError::TooMuch) if is_endless && runs_script && wanted.strong_count() > 0 => {
+                    let done = Some(Done::Reply(nothing_done(RUNS_TOO_LONG)));
+                    Ok(Read::Answer(Answer { done, script_calls: None, cursors }))
+                }
+                Err(ViewError::TooMuch) => Ok(Read::Stopped),
+                Err(error) => Err(error.into()),
+            }
+        });
+    }
+}

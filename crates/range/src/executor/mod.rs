@@ -1,0 +1,277 @@
+//! [`Executor`]: runs pieces of work on the loop, within the range's settings and the node's budgets. Every replica has one,
+//! since followers read too.
+//!
+//! ```text
+//!  a piece of work ── reads little ──> done at once
+//!                  ├─ its data is not in memory ──> prefetch, then again
+//!                  └─ more than the loop has time for ──> another thread: long_reads, or the leader's long_writes
+//! ```
+
+pub(crate) mod hot_keys;
+pub(crate) mod long_reads;
+pub(crate) mod prefetch;
+pub(crate) mod preload;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_kv::{Changes, Cursors, Meter, Mode, RangeState, ScriptCalls, Shared, ViewError};
+use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::Engine;
+use dstore_storage::layout::{Stamp, key};
+use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Work, planted};
+
+use self::hot_keys::{Estimate, HotKeySampler};
+use self::preload::preload_for;
+use crate::error::NodeError;
+use crate::eval::view::{IoMode, OverlayView};
+use crate::eval::{Evaluator, Settings, Tried, Versions, done_of, unmetered, without_returned};
+use crate::format::level;
+use crate::format::request_record::RECORD_BYTES_MAX;
+use crate::pool::NodePool;
+use crate::pool::absent_keys::AbsentKeys;
+use crate::replica::Replica;
+
+/// The limit for a script that may write: restarting it on another thread costs more than restarting a read.
+const SCRIPT_PORTIONS: u64 = 4;
+
+/// A batch ends early once its replies reach this size; the gateway resends the rest. Bounds the memory held for the
+/// log and for slow readers.
+const REPLIES_BYTES_MAX: usize = 1 << 20;
+
+/// See the [module](self).
+pub(crate) struct Executor {
+    /// Jobs on other threads keep the settings that they began with.
+    settings: Arc<Settings>,
+    pool: NodePool,
+    cursors: Cursors,
+    hot_keys: HotKeySampler,
+    /// Whether eviction needs to know which keys are used.
+    notes_key_use: bool,
+    /// What scripts of the current batch have called.
+    script_calls: Option<Box<ScriptCalls>>,
+    /// Empty between commands; kept to reuse its memory.
+    spare: Changes,
+}
+
+impl Executor {
+    pub(crate) fn new(mut limits: NodeLimits, pool: NodePool, seed: u64) -> Executor {
+        // Leaves space for the request record, which is in the same entry as the batch's effects.
+        limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
+        let mut state = RangeState::default();
+        state.features.has_short_cursors = false;
+        Executor {
+            settings: Arc::new(Settings { limits, state }),
+            pool,
+            cursors: Cursors::new(seed),
+            hot_keys: HotKeySampler::default(),
+            notes_key_use: false,
+            script_calls: None,
+            spare: Changes::new(),
+        }
+    }
+
+    pub(crate) fn settings(&self) -> &Arc<Settings> {
+        &self.settings
+    }
+
+    pub(crate) fn settings_mut(&mut self) -> &mut Settings {
+        Arc::make_mut(&mut self.settings)
+    }
+
+    pub(crate) fn pool(&self) -> &NodePool {
+        &self.pool
+    }
+
+    pub(crate) fn cursors(&mut self) -> &mut Cursors {
+        &mut self.cursors
+    }
+
+    pub(crate) fn hot_keys(&self) -> &HotKeySampler {
+        &self.hot_keys
+    }
+
+    /// Sets whether the data has reached `maxmemory`.
+    #[inline]
+    pub(crate) fn set_full(&mut self, is_full: bool) {
+        if self.settings.state.is_full != is_full {
+            self.settings_mut().state.is_full = is_full;
+        }
+    }
+
+    pub(crate) fn note_key_use(&mut self, is_wanted: bool) {
+        self.notes_key_use = is_wanted;
+    }
+
+    /// Reads the cluster's settings again if applied entries may have changed them.
+    pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
+        if replica.state_mut().take_new_settings() && !replica.is_system() {
+            let state = &mut self.settings_mut().state;
+            state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
+            // Followers hand out cursors too, with `follower_reads`.
+            let applied = level::applied(replica.id(), replica.state().engine())?;
+            state.features.has_short_cursors |= level::features(applied).has_short_cursors;
+        }
+        Ok(())
+    }
+
+    /// Prepares the lookups of a batch with several commands. For a single one the node has done it.
+    pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
+        self.script_calls = None;
+        if batch.items.len() > 1 {
+            preload_for(replica.state().engine(), batch.items.iter().flat_map(|item| item.work.commands()));
+        }
+    }
+
+    /// Whether a batch ends early after replies of this size.
+    #[inline]
+    pub(crate) fn ends_batch(&self, bytes: usize) -> bool {
+        self.pool.turn.is_spent() || bytes > REPLIES_BYTES_MAX || !self.pool.replies.admits(|| bytes)
+    }
+
+    /// What the scripts of the batch have called.
+    pub(crate) fn take_script_calls(&mut self) -> Option<Box<ScriptCalls>> {
+        self.script_calls.take()
+    }
+
+    /// The error reply for work that may grow the data while the disks are full.
+    #[inline]
+    pub(crate) fn has_no_room(&self, work: &Work) -> Option<Done> {
+        let state = &self.settings.state;
+        if state.growth.is_none() && !state.is_full {
+            return None;
+        }
+        let oom = work.commands().iter().find_map(|command| state.refusal(command.spec))?;
+        let text = match work {
+            Work::Block { .. } => format!("EXECABORT Transaction discarded because of: {oom}"),
+            _ => oom,
+        };
+        Some(Done::Reply(Reply::error(text)))
+    }
+
+    /// Calls `run` for a piece of work with its meter, unless there is no room for it; and counts what it has used.
+    #[inline]
+    pub(crate) fn metered<E: Engine>(
+        &mut self,
+        now: Now,
+        work: &Work,
+        replica: &mut Replica<E>,
+        run: impl FnOnce(&mut Executor, &mut Replica<E>, &Meter<'_>) -> Result<Tried, ViewError>,
+    ) -> Result<Tried, ViewError> {
+        if let Some(refusal) = self.has_no_room(work) {
+            return Ok(Tried::Done(refusal, false));
+        }
+        if let Work::One(command) = work {
+            if self.notes_key_use {
+                for name in command.spec.keys(&command.args) {
+                    self.pool.key_use.note_use(now.mono, &key::encode_buf(command.db, name));
+                }
+            }
+            if self.hot_keys.is_next() {
+                self.sample(now, command, replica);
+            }
+        }
+        let meter = loop_meter(&self.settings.limits, work);
+        let tried = match run(self, replica, &meter) {
+            Err(ViewError::NotInMemory) => Ok(Tried::NotInMemory),
+            Err(ViewError::TooMuch) => Ok(Tried::TooMuch),
+            tried => tried,
+        };
+        self.pool.turn.spend(meter.spent());
+        if let (Ok(Tried::Done(done, _)), Some(calls)) = (&tried, meter.take_script_calls()) {
+            self.script_calls.get_or_insert_default().add(*without_returned(calls, done));
+        }
+        tried
+    }
+
+    /// An evaluator for the loop. Give the changes of its outcome to [`Executor::recycle`].
+    #[inline]
+    pub(crate) fn evaluator<'a>(&'a mut self, now_ms: u64, meter: &'a Meter<'a>) -> Evaluator<'a> {
+        let mut evaluator = Evaluator::new(now_ms, &self.settings, &mut self.cursors, meter);
+        evaluator.spare = std::mem::take(&mut self.spare);
+        evaluator
+    }
+
+    /// Keeps an empty list of changes for the next evaluation.
+    #[inline]
+    pub(crate) fn recycle(&mut self, changes: Changes) {
+        self.spare = changes;
+    }
+
+    /// Fails if there is no memory for a reply. As long work, it then waits for memory.
+    #[inline]
+    pub(crate) fn admit(&self, reply: &Reply) -> Result<(), ViewError> {
+        if self.pool.replies.admits(|| reply.bytes_len()) { Ok(()) } else { Err(ViewError::TooMuch) }
+    }
+
+    /// Runs a read-only piece of work over the applied state. `absent` is the leader's, if this node leads.
+    pub(crate) fn read(
+        &mut self,
+        now: Now,
+        work: &Work,
+        io: IoMode,
+        absent: Option<&AbsentKeys>,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<Tried, ViewError> {
+        self.metered(now, work, replica, |executor, replica, meter| {
+            let (view, applied, now_ms) =
+                (&replica.state().view(io), replica.state().applied().stamp, replica.date_ms(now));
+            let by_clock = || applied.max(Stamp::from_ms(now.wall_ms()));
+            let mode =
+                Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
+            let outcome = match work {
+                Work::One(command) => {
+                    // A plain GET needs no evaluation. A key is only certainly alive if it is so by the clock and by the log.
+                    if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
+                        && let Some(reply) =
+                            dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(applied.ms()))?
+                    {
+                        return Ok(Tried::Done(Done::Reply(reply), false));
+                    }
+                    executor.evaluator(now_ms, meter).one(command, view, mode)?
+                }
+                // A block that watches keys runs in log order.
+                Work::Block { commands, .. } => executor.evaluator(now_ms, meter).block(commands, view, mode)?,
+                // Not the logged versions: a later GET must not see an older state than this one.
+                Work::Watch { db, keys } => {
+                    let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
+                    return Ok(Tried::Done(
+                        Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?,
+                        false,
+                    ));
+                }
+            };
+            executor.admit(&outcome.reply)?;
+            executor.recycle(outcome.changes);
+            Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
+        })
+    }
+
+    /// Counts a command on its first key. Now and then it measures a key, unless that needs the disk.
+    #[inline(never)]
+    fn sample(&mut self, now: Now, command: &Command, replica: &Replica<impl Engine>) {
+        let Some(name) = command.spec.keys(&command.args).next() else { return };
+        let Some((db, name)) = self.hot_keys.count(now.mono, (command.db, name)) else { return };
+        let args = vec![Bytes::from_static(b"MEMORY"), Bytes::from_static(b"USAGE"), name.clone()];
+        let usage = Command { spec: CommandSpec::of(CommandId::MemoryUsage), args, db, user: None };
+        let (state, io) = (replica.state(), IoMode::NonBlocking);
+        let engine = &OverlayView { range: replica.id(), engine: state.engine().inner(), overlay: None, io };
+        let (view, mode) = (Estimate { view: &state.view(io), engine }, Mode::Read { applied: state.applied().stamp });
+        let outcome = self.evaluator(replica.date_ms(now), &unmetered()).one(&usage, &view, mode);
+        match outcome.ok().filter(|outcome| !outcome.needs_time).map(|outcome| outcome.reply) {
+            Some(Reply::Integer(bytes)) => self.hot_keys.measured((db, name), Some(bytes.cast_unsigned())),
+            Some(Reply::Null) => self.hot_keys.measured((db, name), None),
+            _ => {}
+        }
+    }
+}
+
+/// The meter for a piece of work on the loop.
+fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
+    Meter::new(match work.writes() {
+        // The runtime of a script is unknown: a long one should move to another thread soon.
+        true if work.runs_script() => SCRIPT_PORTIONS * limits.portion_bytes_max,
+        true => limits.read_bytes_max,
+        false => limits.portion_bytes_max,
+    })
+}

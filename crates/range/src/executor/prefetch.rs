@@ -1,0 +1,162 @@
+//! Work that needs data from the disk: another thread reads it, so the loop never waits.
+//!
+//! ```text
+//!  evaluation ── not in memory ──> parked ── Output::Read ──> a prefetch, on a thread that may wait
+//!      ^                                                              │
+//!      └──────────────────── handle_read <────────────────────────────┘  what it has read is in the engine's cache now
+//! ```
+//!
+//! A *prefetch* runs the same evaluation over the engine alone and drops the result. It only brings into memory what
+//! the real evaluation will read, so it need not see the same data. (TigerBeetle separates prefetch from execution in the
+//! same way.) If the data is still missing after several prefetches, because it was evicted again or has changed, the loop reads
+//! it from the disk itself.
+//!
+//! A single read is the exception: its prefetch keeps the result. The loop sends it, unless a record that it has seen is newer
+//! above the engine, or the engine was written meanwhile. The read then takes effect at the moment when it was parked. Its records
+//! enter the cache of records only if they are read again.
+
+use dstore_cache::EngineWrites;
+use dstore_kv::{Mode, View, ViewError};
+use dstore_storage::Engine;
+use dstore_storage::layout::Stamp;
+use dstore_wire::{Item, Now, Work};
+
+use super::{Executor, loop_meter};
+use crate::eval::Evaluator;
+use crate::eval::read_set::{Granularity, Recorder};
+use crate::eval::view::{IoMode, OverlayView};
+use crate::format::request_record;
+use crate::job::{Prefetched, Read, Token};
+use crate::replica::Replica;
+use crate::scheduler::{Reason, Resume, Scheduler, Task};
+
+/// The prefetches for one kind of work that the range gives itself, such as a sweep. Its owner tries again when none is running.
+#[derive(Debug, Default)]
+pub(crate) struct Prefetches {
+    /// How many there were since the work was last done.
+    count: u8,
+    running: Option<Token>,
+}
+
+impl Prefetches {
+    pub(crate) fn start(
+        &mut self,
+        replica: &mut Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+        read: impl FnOnce(&dyn View) -> Result<(), ViewError> + Send + 'static,
+    ) {
+        let token = scheduler.next_token();
+        *self = Prefetches { count: self.count.saturating_add(1), running: Some(token) };
+        spawn(token, replica, scheduler, |view, _| read(view).map(|()| Read::Nothing));
+    }
+
+    /// A prefetch has ended; perhaps that of other work.
+    pub(crate) fn ended(&mut self, token: Token) {
+        self.running.take_if(|running| *running == token);
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether the work may wait for the disk by now.
+    pub(crate) fn io(&self) -> IoMode {
+        IoMode::after_prefetches(self.count)
+    }
+
+    /// The work has found its data in memory.
+    pub(crate) fn succeeded(&mut self) {
+        self.count = 0;
+    }
+}
+
+/// Parks a batch until its data is in memory.
+pub(crate) fn park(
+    now: Now,
+    mut task: Task,
+    resume: Resume,
+    replica: &mut Replica<impl Engine>,
+    executor: &mut Executor,
+    scheduler: &mut Scheduler,
+) {
+    task.prefetches += 1;
+    let is_single_read = resume == Resume::Read
+        && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
+    if is_single_read {
+        let read = with_answer(now, &task, replica, executor);
+        spawn(scheduler.park(now.mono, task, Reason::Disk, resume), replica, scheduler, read);
+    } else {
+        let read = of_batch(now, &task, replica, executor);
+        let token = scheduler.park(now.mono, task, Reason::Disk, resume);
+        spawn(token, replica, scheduler, |view, _| read(view).map(|()| Read::Nothing));
+    }
+}
+
+/// Reads what a batch will need.
+pub(crate) fn of_batch<E: Engine>(
+    now: Now,
+    task: &Task,
+    replica: &Replica<E>,
+    executor: &Executor,
+) -> impl FnOnce(&dyn View) -> Result<(), ViewError> + Send + use<E> {
+    let (batch, remembered, owner) = (task.request.batch.clone(), task.remembered(), replica.state().owner().clone());
+    let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
+    // No entry has this stamp, but it is close to the current time.
+    let stamp = Stamp::next(applied.as_u64(), now_ms);
+    let cursors: Vec<u64> = batch.items.iter().flat_map(|item| item.work.cursors()).collect();
+    let mut cursors = executor.cursors.twin(&cursors);
+    let (settings, turn_bytes) = (executor.settings.clone(), executor.pool.turn.bytes_max());
+    move |view| {
+        remembered.map_or(Ok(None), |origin| view.get(&request_record::key(owner.range, origin)))?;
+        let mode = if batch.only_reads() { Mode::Read { applied } } else { Mode::Write { stamp, ordinal: 0 } };
+        // Stops where the loop will stop in its turn.
+        let mut read_bytes = 0;
+        for item in &batch.items {
+            let meter = loop_meter(&settings.limits, &item.work);
+            let outcome = Evaluator::new(now_ms, &settings, &mut cursors, &meter).unchecked(&item.work, view, mode)?;
+            dstore_kv::settle(outcome.changes, &owner, stamp, view, &mut Vec::new())?;
+            read_bytes += meter.spent();
+            if read_bytes >= turn_bytes {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads what a batch of one read will need, and keeps the answer.
+fn with_answer<E: Engine>(
+    now: Now,
+    task: &Task,
+    replica: &Replica<E>,
+    executor: &Executor,
+) -> impl FnOnce(&dyn View, EngineWrites) -> Result<Read, ViewError> + Send + use<E> {
+    let (batch, range, settings) = (task.request.batch.clone(), replica.id(), executor.settings.clone());
+    let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
+    let mut cursors = executor.cursors.twin(&batch.items[0].work.cursors());
+    let uses_before = cursors.is_empty().then(|| cursors.uses());
+    move |view, frozen_at| {
+        let (item, view) = (&batch.items[0], Recorder::new(view, Granularity::Record(range)));
+        let meter = loop_meter(&settings.limits, &item.work);
+        let done = Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(item, &view, applied, None)?;
+        // Only the loop may use up cursors and random numbers.
+        let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(Read::Nothing) };
+        Ok(Read::Prefetched(Box::new(Prefetched { done, read: view.finish(), frozen_at })))
+    }
+}
+
+/// Runs a read over the engine alone, on another thread.
+fn spawn(
+    token: Token,
+    replica: &mut Replica<impl Engine>,
+    scheduler: &mut Scheduler,
+    read: impl FnOnce(&dyn View, EngineWrites) -> Result<Read, ViewError> + Send + 'static,
+) {
+    replica.counts_mut().prefetches += 1;
+    // A frozen state, so that the reads are consistent with each other.
+    let (range, (data, frozen_at)) = (replica.id(), replica.state().engine().freeze_inner());
+    scheduler.spawn(range, token, move || match read(&OverlayView::frozen(range, &*data), frozen_at) {
+        Err(ViewError::TooMuch) => Ok(Read::Nothing),
+        read => Ok(read?),
+    });
+}

@@ -1,0 +1,64 @@
+//! The level of a cluster and of each range: which record formats may be written. See `docs/internals/node.md`.
+//!
+//! ```text
+//! level 1    hashes, lists, sets and sorted sets
+//! level 2    streams, scripts and functions
+//! level 3    users
+//! level 4    members of sorted sets that are counted late
+//! level 5    SCAN cursors of 53 bits; the record of replicas that differ
+//! ```
+
+use bytes::Bytes;
+use dstore_kv::Features;
+use dstore_storage::layout::local;
+use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
+
+/// The highest level that this build supports.
+pub const LEVEL: u32 = 5;
+
+/// The level that adds collections.
+const COLLECTIONS: u32 = 1;
+
+/// The level that adds streams, scripts and functions.
+const STREAMS: u32 = 2;
+
+/// The level that adds users.
+const USERS: u32 = 3;
+
+/// The level that adds members of sorted sets that are counted late.
+const LATE_COUNTS: u32 = 4;
+
+/// The level that adds PUBLISH within a block, and fences between the messages of gateway and leader.
+pub const ORDERED_MESSAGES: u32 = 5;
+
+/// The level that adds SCAN cursors of 53 bits.
+const SHORT_CURSORS: u32 = 5;
+
+/// The level that adds the record of replicas that differ.
+pub(crate) const SUSPECTS: u32 = 5;
+
+/// The features that commands may use at a level.
+pub(crate) fn features(level: u32) -> Features {
+    Features {
+        has_collections: level >= COLLECTIONS,
+        has_streams: level >= STREAMS,
+        has_users: level >= USERS,
+        has_late_counts: level >= LATE_COUNTS,
+        has_short_cursors: level >= SHORT_CURSORS,
+    }
+}
+
+/// The level of a range, as far as it is applied.
+pub(crate) fn applied(range: RangeId, engine: &impl Reader) -> Result<u32, EngineError> {
+    Ok(engine.get(&local::level_key(range))?.map_or(0, |stored| decode_level(&stored)))
+}
+
+/// Encodes a level record.
+pub fn encode_level(key: Bytes, level: u32) -> WriteOp {
+    WriteOp::Put { key, value: Bytes::copy_from_slice(&level.to_be_bytes()) }
+}
+
+/// Decodes a level; an unreadable one counts as above all known levels.
+pub fn decode_level(stored: &[u8]) -> u32 {
+    stored.try_into().map_or(u32::MAX, u32::from_be_bytes)
+}

@@ -1,0 +1,238 @@
+//! [`BlockedClients`]: the clients of BLPOP, BZPOPMIN and similar commands.
+//!
+//! A blocking command is evaluated like any other. If its keys are empty, its batch waits on the leader, in the order
+//! of arrival across all nodes. After a write to one of its keys, the command is evaluated again before any other work.
+//! What it takes is in the same log entry as the write. A client that found nothing is not evaluated again before
+//! something else has changed, however many of its keys were written. Clients that are too many for one turn of the loop
+//! are served in the next.
+//!
+//! ```text
+//!  BLPOP k ── nothing there ──> waits ─ k was written ──> evaluated again ──> waits for its entry ──> answered
+//!                                └───── its time is up ──> answered with nothing
+//! ```
+//!
+//! The queue is only in the leader's memory. After a change of leader, gateways resend these batches like any other and
+//! say how long they have waited, so the order stays. A batch that got an element has left its record beside the
+//! effects and gets no second one.
+//!
+//! This part knows who waits for which key. `Leader::wake_blocked` in `execute.rs` evaluates them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use dstore_kv::Change;
+use dstore_raft::Time;
+use dstore_resp::{CommandId, Reply};
+use dstore_storage::layout::key;
+use dstore_wire::{Command, Done, Item, Work};
+
+use crate::executor::prefetch::Prefetches;
+use crate::job::Token;
+use crate::scheduler::{Reason, Resume, Scheduler, Task};
+
+/// A client's position: its arrival time, and the token of its batch.
+pub(super) type Place = (Time, Token);
+
+/// The batches that wait with [`Reason::Key`], by key and by deadline. See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct BlockedClients {
+    clients: BTreeMap<Token, Client>,
+    /// Waiting clients by data key.
+    keys: BTreeMap<Bytes, BTreeSet<Place>>,
+    /// Of the clients that have one.
+    deadlines: BTreeSet<(Time, Place)>,
+    /// Keys that clients wait for and that were written since, each once.
+    ready: VecDeque<Bytes>,
+    is_ready: BTreeSet<Bytes>,
+    /// Ready keys whose next client has met a lock.
+    behind_locks: Vec<Bytes>,
+    /// Number of changes that may concern a waiting client.
+    changes: u64,
+    /// For the next client. The others wait as well, so that their order stays.
+    prefetches: Prefetches,
+}
+
+#[derive(Debug)]
+struct Client {
+    arrived: Time,
+    deadline: Time,
+    keys: Vec<Bytes>,
+    is_of_group: bool,
+    /// The reply after a timeout.
+    nothing: Reply,
+    /// What it found at its last evaluation, and the number of changes until then.
+    found: Option<(u64, Found)>,
+}
+
+/// Why a client keeps waiting after an evaluation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Found {
+    /// There is nothing, so there is nothing for the clients behind it either.
+    Nothing,
+    /// There is nothing for this client, but perhaps for those behind it.
+    NothingForItself,
+}
+
+impl BlockedClients {
+    pub(super) fn is_empty(&self) -> bool {
+        self.clients.is_empty()
+    }
+
+    /// Whether a key that clients wait for was written.
+    pub(super) fn has_ready_keys(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Records a change to a key, or to all keys of a database.
+    pub(super) fn note(&mut self, change: &Change) {
+        match change {
+            Change::Key { key, .. } => self.signal(key),
+            Change::Emptied { db } => {
+                // Nothing is left to take. But a client of a consumer group must be told that its group is gone.
+                let is_meant = |key: &&Bytes| db.is_none_or(|db| key.get(1) == Some(&db));
+                let of_groups = self.clients.values().filter(|client| client.is_of_group);
+                let keys: Vec<Bytes> =
+                    of_groups.filter_map(|client| client.keys.first()).filter(is_meant).cloned().collect();
+                keys.iter().for_each(|key| self.signal(key));
+            }
+            Change::Sub { .. } => {}
+        }
+    }
+
+    /// Marks a key as ready, if clients wait for it.
+    pub(super) fn signal(&mut self, data_key: &Bytes) {
+        if self.keys.contains_key(data_key) {
+            self.changes += 1;
+            if self.is_ready.insert(data_key.clone()) {
+                self.ready.push_back(data_key.clone());
+            }
+        }
+    }
+
+    /// The earliest deadline of a waiting client.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|(end, _)| *end)
+    }
+
+    pub(super) fn prefetches(&mut self) -> &mut Prefetches {
+        &mut self.prefetches
+    }
+
+    /// Whether there are clients to evaluate now.
+    pub(super) fn can_wake(&self) -> bool {
+        self.has_ready_keys() && !self.prefetches.is_running()
+    }
+
+    /// Blocks a batch whose first command found no data, until there is some or its timeout ends. Returns it if that has ended already.
+    pub(super) fn block(
+        &mut self,
+        now: Time,
+        task: Task,
+        nothing: Reply,
+        scheduler: &mut Scheduler,
+    ) -> Option<(Task, Reply)> {
+        let (arrived, command) = (task.batch().items[0].arrived, task.batch().waiting_command());
+        let wait = command.and_then(Command::waits).filter(|wait| now < arrived + wait.timeout);
+        let Some((command, wait)) = command.zip(wait) else { return Some((task, nothing)) };
+        mark!(ClientLinesUp);
+        let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
+        let (deadline, is_of_group) = (arrived + wait.timeout, command.spec.id == CommandId::XReadGroup);
+        // It replaces an earlier copy.
+        scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
+        let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
+        for key in &keys {
+            self.keys.entry(key.clone()).or_default().insert((arrived, token));
+        }
+        if deadline < Time::FAR_FUTURE {
+            self.deadlines.insert((deadline, (arrived, token)));
+        }
+        self.clients.insert(token, Client { arrived, deadline, keys, is_of_group, nothing, found: None });
+        None
+    }
+
+    /// Ends a client's wait. Returns its batch, and its reply after a timeout.
+    pub(super) fn take(&mut self, token: Token, scheduler: &mut Scheduler) -> Option<(Task, Reply)> {
+        let client = self.clients.remove(&token)?;
+        let place = (client.arrived, token);
+        for key in &client.keys {
+            if let Some(places) = self.keys.get_mut(key) {
+                places.remove(&place);
+                if places.is_empty() {
+                    self.keys.remove(key);
+                }
+            }
+        }
+        self.deadlines.remove(&(client.deadline, place));
+        Some((scheduler.take(Reason::Key, token).expect("a blocked client is in the table").task, client.nothing))
+    }
+
+    /// The next client whose deadline has passed.
+    pub(super) fn timed_out(&self, now: Time) -> Option<Token> {
+        self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, (_, token))| *token)
+    }
+
+    /// The next client after position `behind` that waits for a key.
+    pub(super) fn next(&self, data_key: &[u8], behind: Option<Place>) -> Option<Place> {
+        self.keys
+            .get(data_key)?
+            .range((behind.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+            .next()
+            .copied()
+    }
+
+    /// What a client found, if nothing has changed since.
+    pub(super) fn found(&self, token: Token) -> Option<Found> {
+        let (changes, found) = self.clients.get(&token)?.found?;
+        (changes == self.changes).then_some(found)
+    }
+
+    /// Records what a client has found just now.
+    pub(super) fn note_found(&mut self, token: Token, found: Found) {
+        if let Some(client) = self.clients.get_mut(&token) {
+            client.found = Some((self.changes, found));
+        }
+    }
+
+    /// Removes and returns the next ready key.
+    pub(super) fn pop_ready(&mut self) -> Option<Bytes> {
+        let data_key = self.ready.pop_front()?;
+        self.is_ready.remove(&data_key);
+        Some(data_key)
+    }
+
+    /// Puts a key back, to be looked at again.
+    pub(super) fn put_back(&mut self, data_key: Bytes) {
+        if self.is_ready.insert(data_key.clone()) {
+            self.ready.push_front(data_key);
+        }
+    }
+
+    /// Sets a ready key aside until locks are released.
+    pub(super) fn wait_for_locks(&mut self, data_key: Bytes) {
+        self.behind_locks.push(data_key);
+    }
+
+    pub(super) fn locks_released(&mut self) {
+        std::mem::take(&mut self.behind_locks).into_iter().for_each(|data_key| self.put_back(data_key));
+    }
+}
+
+/// Whether a blocking command has found no data.
+pub(super) fn has_nothing(item: &Item, outcome: &Done) -> bool {
+    let found_none = matches!(outcome, Done::Reply(Reply::Null | Reply::NullArray));
+    found_none && matches!(&item.work, Work::One(command) if command.waits().is_some())
+}
+
+/// Whether several clients can receive the same data.
+pub(super) fn shares(work: &Work) -> bool {
+    let shared = |id| matches!(id, CommandId::XRead | CommandId::XReadGroup | CommandId::KvWatch);
+    matches!(work, Work::One(command) if shared(command.spec.id))
+}
+
+/// Whether a client keeps waiting although its key has the wrong type: the key may be replaced. A client that waits for
+/// a consumer group gets an error instead.
+pub(super) fn goes_on_waiting(work: &Work, outcome: &Done) -> bool {
+    let is_of_group = matches!(work, Work::One(command) if command.spec.id == CommandId::XReadGroup);
+    !is_of_group && matches!(outcome, Done::Reply(Reply::Error(text)) if text.starts_with(b"WRONGTYPE"))
+}

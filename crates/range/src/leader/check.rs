@@ -1,0 +1,168 @@
+//! Online comparison of replicas: all compute a checksum of their data at the same entry, and the leader compares.
+//!
+//! ```text
+//!  leader: an entry that changes nothing but the range's check record ──> log ──> every replica
+//!  replica: applies it, and at once freezes the data ──> Output::Checksum ... handle_checksum ──> SUM to the leader
+//!  leader: all have answered, or some do not ──> CheckStatus, an error in the log if they differ
+//!  leader: stores the suspects in the range, so that every node reports them, also after elections and restarts
+//! ```
+//!
+//! Replicas apply the same entries in the same order, so at one position their data is identical, byte for byte. If it
+//! is not, a disk, a machine or this program has failed, and an operator must investigate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::layout::local;
+use dstore_storage::snapshot::SpanSum;
+use dstore_storage::{Engine, RangeId, WriteOp};
+use dstore_wire::Now;
+use dstore_wire::messages::Sum;
+
+use super::proposals::Proposals;
+use crate::replica::Replica;
+
+/// A check ends after this time even if replicas have not answered.
+const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The check does not wait for replicas that were silent for this long.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
+
+/// The running check on the leader of a range, or the last one.
+#[derive(Clone, Debug)]
+pub struct CheckStatus {
+    /// Identifies the check: its start in milliseconds since the Unix epoch.
+    pub id: u64,
+    /// The log index at which replicas are compared; 0 until the leader has applied it.
+    pub index: u64,
+    /// The checksum of each node that has answered.
+    pub sums: BTreeMap<u64, SpanSum>,
+    /// Nodes whose answer is still missing.
+    pub missing: BTreeSet<u64>,
+    /// Whether the check has ended.
+    pub finished: bool,
+    begun: Time,
+}
+
+impl CheckStatus {
+    /// Proposes the entry of a new check.
+    pub(super) fn begin(now: Now, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) -> CheckStatus {
+        let id = now.wall_ms();
+        let value = Bytes::copy_from_slice(&id.to_le_bytes());
+        proposals.seal(replica);
+        proposals.put(now, WriteOp::Put { key: local::check_key(replica.id()), value }, replica);
+        proposals.seal(replica);
+        let missing = replica.raft().configuration().members().into_iter().map(|node| node.0).collect();
+        CheckStatus { id, index: 0, sums: BTreeMap::new(), missing, finished: false, begun: now.mono }
+    }
+
+    /// Takes in a replica's checksum.
+    pub(crate) fn note_sum(&mut self, node: u64, sum: &Sum, replica: &mut Replica<impl Engine>) {
+        let Sum { check, index, records, bytes, crc32c, .. } = *sum;
+        if check == self.id && self.missing.remove(&node) {
+            self.index = index;
+            self.sums.insert(node, SpanSum { records, bytes, crc32c });
+            if self.missing.is_empty() {
+                self.end(replica);
+            }
+        }
+    }
+
+    /// Ends the check if its missing replicas will not answer.
+    pub(crate) fn end_if_overdue(&mut self, now: Time, replica: &mut Replica<impl Engine>) {
+        let status = replica.raft().status();
+        let silent = |node: &u64| {
+            let peer = status.peers.iter().find(|peer| peer.id.0 == *node);
+            *node != status.id.0 && peer.is_none_or(|peer| now.since(peer.heard_at) > SILENT_AFTER)
+        };
+        if self.missing.iter().all(silent) || now.since(self.begun) > TIMEOUT {
+            self.end(replica);
+        }
+    }
+
+    fn end(&mut self, replica: &mut Replica<impl Engine>) {
+        let range = replica.id();
+        self.finished = true;
+        replica.counts_mut().checks += 1;
+        let differing = self.differing();
+        if differing.is_empty() {
+            tracing::info!("replicas agree: {}", self.describe(range));
+        } else {
+            replica.counts_mut().checks_failed += 1;
+            let nodes: Vec<String> = differing.iter().map(|node| format!("{node:016x}")).collect();
+            tracing::error!("REPLICAS DIFFER, suspect {}: {}", nodes.join(", "), self.describe(range));
+        }
+    }
+
+    /// The nodes whose checksum differs from the most common one.
+    pub fn differing(&self) -> Vec<u64> {
+        let mut counts: BTreeMap<(u64, u64, u32), usize> = BTreeMap::new();
+        let key = |sum: &SpanSum| (sum.records, sum.bytes, sum.crc32c);
+        for sum in self.sums.values() {
+            *counts.entry(key(sum)).or_default() += 1;
+        }
+        let most = counts.iter().max_by_key(|(_, count)| **count).map(|(sum, _)| *sum);
+        self.sums.iter().filter(|(_, sum)| Some(key(sum)) != most).map(|(node, _)| *node).collect()
+    }
+
+    /// The nodes whose replicas cannot be trusted after this check, given those from `before` it. A suspect is cleared only by a
+    /// checksum that agrees with a majority of the answers. Without such a majority, any replica may be the wrong one.
+    pub(crate) fn suspects(&self, mut before: BTreeSet<u64>) -> BTreeSet<u64> {
+        if !self.finished || (self.sums.len() < 2 && !self.missing.is_empty()) {
+            return before;
+        }
+        let differing = self.differing();
+        if 2 * differing.len() >= self.sums.len() {
+            before.extend(self.sums.keys());
+        } else {
+            before.retain(|node| !self.sums.contains_key(node));
+            before.extend(differing);
+        }
+        before
+    }
+
+    /// Describes the result for people.
+    pub fn describe(&self, range: RangeId) -> String {
+        let sums: Vec<String> = self.sums.iter().map(|(node, sum)| format!("node {node:016x} has {sum}")).collect();
+        let missing: Vec<String> = self.missing.iter().map(|node| format!("node {node:016x} did not answer")).collect();
+        let all = sums.into_iter().chain(missing).collect::<Vec<_>>().join("; ");
+        format!("range {range} at entry {}: {all}", self.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(sums: &[(u64, u32)]) -> CheckStatus {
+        let sum = |crc32c| SpanSum { records: 1, bytes: 2, crc32c };
+        CheckStatus {
+            id: 1,
+            index: 5,
+            sums: sums.iter().map(|(node, crc32c)| (*node, sum(*crc32c))).collect(),
+            missing: BTreeSet::new(),
+            finished: true,
+            begun: Time::default(),
+        }
+    }
+
+    #[test]
+    fn a_suspect_stays_one_until_it_agrees_with_a_majority() {
+        let after = |check: CheckStatus| Vec::from_iter(check.suspects([3].into()));
+        assert_eq!(after(check(&[(1, 7), (2, 8), (3, 7)])), [2]);
+        assert_eq!(after(check(&[(1, 7), (2, 7)])), [3], "it has not answered");
+        assert_eq!(after(check(&[(1, 7), (3, 8)])), [1, 3], "either may be wrong");
+        assert_eq!(after(CheckStatus { missing: [1, 2].into(), ..check(&[(3, 8)]) }), [3], "nothing was compared");
+        assert_eq!(after(CheckStatus { finished: false, ..check(&[(1, 7), (3, 7)]) }), [3]);
+    }
+
+    #[test]
+    fn the_odd_one_is_named() {
+        assert_eq!(check(&[(1, 7), (2, 7), (3, 7)]).differing(), [0; 0]);
+        assert_eq!(check(&[(1, 7), (2, 8), (3, 7)]).differing(), [2]);
+        assert_eq!(check(&[(1, 7), (2, 8)]).differing().len(), 1);
+        assert_eq!(check(&[]).differing(), [0; 0]);
+    }
+}

@@ -1,0 +1,143 @@
+//! [`Gateways`]: the nodes that send requests to a leader, each with its latest life; and the removal of their request records.
+//!
+//! Request records of earlier gateway starts and of removed nodes are deleted one by one, a limited number at a time. A
+//! single range delete would be simpler, but it clears the record cache, and clients would wait for the disk after
+//! every node restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dstore_kv::View;
+use dstore_storage::layout::local;
+use dstore_storage::{Direction, Engine, Reader, WriteOp};
+use dstore_wire::{Now, Origin};
+
+use super::proposals::Proposals;
+use crate::error::NodeError;
+use crate::eval::view::IoMode;
+use crate::format::request_record;
+use crate::replica::Replica;
+use crate::scheduler::{Life, Resume, Task};
+
+/// Request records of one node deleted per second. More than most gateways have connections.
+const PORTION: usize = 1000;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Gateways {
+    /// Gateways heard in the current term.
+    lives: BTreeMap<u64, Life>,
+    /// Gateways that restarted: their earlier starts may have left request records.
+    restarted: BTreeMap<u64, u64>,
+    /// Removed nodes whose request records are all deleted.
+    forgotten: BTreeSet<u64>,
+}
+
+impl Gateways {
+    /// How a writing batch that begins to wait now will go on.
+    pub(super) fn resume(&self, task: &Task) -> Resume {
+        Resume::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
+    }
+
+    /// Records the life of a gateway. False for a delayed copy of a request from an earlier life, unless it `accepts_stale` ones.
+    pub(super) fn hear(&mut self, node: u64, life: Life, accepts_stale: bool) -> bool {
+        let known = self.lives.get(&node).copied();
+        if known == Some(life) {
+            return true;
+        }
+        if known > Some(life) && !accepts_stale {
+            mark!(GatewayOvertaken);
+            return false;
+        }
+        self.lives.insert(node, life);
+        if known.is_none_or(|known| known.0 < life.0) {
+            // No requests from earlier starts of that node will be retried.
+            self.restarted.insert(node, life.0);
+        }
+        true
+    }
+
+    /// Deletes the request records of gateways' earlier starts.
+    pub(crate) fn forget_earlier_starts(
+        &mut self,
+        now: Now,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<(), NodeError> {
+        for (node, start) in self.restarted.clone() {
+            if forget_requests(now, node, start, proposals, replica)? {
+                mark!(GatewayRestarted);
+            } else {
+                self.restarted.remove(&node);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the request records of a removed node. It sends no new requests, so this repeats until no record is found.
+    pub(crate) fn forget_node(
+        &mut self,
+        now: Now,
+        node: u64,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<(), NodeError> {
+        if !self.forgotten.contains(&node) && !forget_requests(now, node, u64::MAX, proposals, replica)? {
+            self.forgotten.insert(node);
+        }
+        Ok(())
+    }
+}
+
+/// Deletes the request records of closed connections.
+pub(crate) fn forget_connections(
+    now: Now,
+    origins: impl Iterator<Item = Origin>,
+    proposals: &mut Proposals,
+    replica: &mut Replica<impl Engine>,
+) -> Result<(), NodeError> {
+    proposals.make_room_for_cleanup(replica);
+    for origin in origins {
+        let key = request_record::key(replica.id(), origin);
+        if proposals.view(IoMode::Blocking, replica).get(&key)?.is_some() {
+            mark!(ForgottenConnections);
+            proposals.put(now, WriteOp::Delete { key }, replica);
+        }
+    }
+    Ok(())
+}
+
+/// Deletes request records from a node's starts before `start`. False if there were none.
+fn forget_requests(
+    now: Now,
+    node: u64,
+    start: u64,
+    proposals: &mut Proposals,
+    replica: &mut Replica<impl Engine>,
+) -> Result<bool, NodeError> {
+    let [first, end] = [0, start].map(|start| local::request_bound(replica.id(), node, start));
+    let mut keys = Vec::new();
+    let mut cursor = replica.state().engine().scan(&first..&end, Direction::Forward)?;
+    while let Some((key, _)) = cursor.entry().filter(|_| keys.len() < PORTION) {
+        keys.push(Bytes::copy_from_slice(key));
+        cursor.advance()?;
+    }
+    drop(cursor);
+    let found = !keys.is_empty();
+    proposals.make_room_for_cleanup(replica);
+    keys.into_iter().for_each(|key| proposals.put(now, WriteOp::Delete { key }, replica));
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_from_an_earlier_start_or_connection_is_stale() {
+        let mut gateways = Gateways::default();
+        let heard = [(2, 5), (2, 5), (2, 4), (3, 0), (2, 9)].map(|life| gateways.hear(7, life, false));
+        assert_eq!(heard, [true, true, false, true, false]);
+        assert_eq!(gateways.restarted, [(7, 3)].into());
+    }
+}

@@ -1,0 +1,398 @@
+//! [`Leader`]: the state that only the leader of a range has, for one term.
+//!
+//! It is created once this node leads and has applied the first entry of its term. [`Leader::step_down`] consumes it, so nothing of
+//! one term reaches the next. This file passes timeouts and finished jobs between the parts; `execute.rs` runs batches.
+
+mod blocked;
+pub(crate) mod check;
+pub(crate) mod eviction;
+mod execute;
+pub(crate) mod gateways;
+mod locks;
+mod long_writes;
+#[cfg(feature = "planted")]
+mod planted;
+pub(crate) mod proposals;
+pub(crate) mod results;
+mod sweep;
+
+use std::sync::Arc;
+
+use dstore_kv::ViewError;
+use dstore_raft::Time;
+use dstore_storage::{Engine, Term};
+use dstore_wire::{Done, Now, Refused, Work, planted};
+
+use self::blocked::{BlockedClients, has_nothing};
+use self::check::CheckStatus;
+use self::eviction::Eviction;
+use self::gateways::Gateways;
+use self::locks::LockTable;
+use self::long_writes::{LongWrites, Step};
+use self::proposals::Proposals;
+use self::results::Unresolved;
+use self::sweep::Sweeper;
+use crate::error::NodeError;
+use crate::eval::view::IoMode;
+use crate::eval::{done_of, unmetered, without_returned};
+use crate::executor::Executor;
+use crate::job::{Read, Token, Written};
+use crate::pool::absent_keys::AbsentKeys;
+use crate::replica::Replica;
+use crate::scheduler::{Life, Reason, Scheduler, Task, Waiter};
+
+/// See the [module](self).
+pub(crate) struct Leader {
+    proposals: Proposals,
+    locks: LockTable,
+    absent: AbsentKeys,
+    blocked: BlockedClients,
+    long_writes: LongWrites,
+    gateways: Gateways,
+    sweeper: Sweeper,
+    eviction: Eviction,
+    /// The last comparison of replicas.
+    check: Option<CheckStatus>,
+    /// The system range logs too little to count.
+    _log_cache_share: Option<Arc<()>>,
+}
+
+impl Leader {
+    pub(crate) fn new(
+        now: Time,
+        term: Term,
+        replica: &Replica<impl Engine>,
+        executor: &Executor,
+    ) -> Result<Leader, NodeError> {
+        let pool = executor.pool();
+        let mut proposals = Proposals::new(term, executor.settings().limits.entry_bytes_max, pool.replies.clone());
+        if !planted!(replica, ForgetFeeds) {
+            proposals.read_feeds(replica)?;
+        }
+        Ok(Leader {
+            proposals,
+            locks: LockTable::default(),
+            absent: AbsentKeys::new(pool.key_turnover.clone(), term),
+            blocked: BlockedClients::default(),
+            long_writes: LongWrites::default(),
+            gateways: Gateways::default(),
+            sweeper: Sweeper::new(now),
+            eviction: Eviction::default(),
+            check: None,
+            _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.take_share()),
+        })
+    }
+
+    /// Ends the term. No result is sent for an unapplied entry: see [`Unresolved`].
+    pub(crate) fn step_down(self, unresolved: &mut Unresolved, scheduler: &mut Scheduler) {
+        scheduler.cancel_writes();
+        self.proposals.into_results().abandon(unresolved, scheduler);
+    }
+
+    /// Whether it may execute commands: not during a transfer of leadership, nor once consensus knows that the term is over.
+    pub(crate) fn serves(&self, replica: &Replica<impl Engine>) -> bool {
+        replica.leads_in(self.proposals.term())
+    }
+
+    pub(crate) fn proposals(&self) -> &Proposals {
+        &self.proposals
+    }
+
+    pub(crate) fn proposals_mut(&mut self) -> &mut Proposals {
+        &mut self.proposals
+    }
+
+    pub(crate) fn absent(&self) -> &AbsentKeys {
+        &self.absent
+    }
+
+    pub(crate) fn eviction(&self) -> &Eviction {
+        &self.eviction
+    }
+
+    pub(crate) fn check(&self) -> Option<&CheckStatus> {
+        self.check.as_ref()
+    }
+
+    pub(crate) fn running_check(&mut self) -> Option<&mut CheckStatus> {
+        self.check.as_mut().filter(|check| !check.finished)
+    }
+
+    /// Starts a comparison of the replicas, unless one is running. Returns its id.
+    pub(crate) fn begin_check(&mut self, now: Now, replica: &mut Replica<impl Engine>) -> Option<u64> {
+        if self.running_check().is_none() && self.serves(replica) {
+            self.check = Some(CheckStatus::begin(now, &mut self.proposals, replica));
+        }
+        self.running_check().map(|check| check.id)
+    }
+
+    /// The gateways, with the entries that their request records are deleted in.
+    pub(crate) fn gateways(&mut self) -> (&mut Gateways, &mut Proposals) {
+        (&mut self.gateways, &mut self.proposals)
+    }
+
+    /// Checks that a request of another node is meant for this term, and not from an earlier life of its gateway.
+    pub(crate) fn admit(
+        &mut self,
+        term: Term,
+        node: u64,
+        life: Life,
+        replica: &Replica<impl Engine>,
+    ) -> Result<(), Refused> {
+        if term != self.proposals.term() || !self.serves(replica) {
+            return Err(Refused::NotLeader);
+        }
+        self.gateways.hear(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
+    }
+
+    /// The same for a batch that has waited.
+    pub(crate) fn readmit(&self, waiter: &Waiter, replica: &Replica<impl Engine>) -> Result<(), Refused> {
+        if !self.serves(replica) {
+            return Err(Refused::NotLeader);
+        }
+        (self.gateways.resume(&waiter.task) == waiter.resume).then_some(()).ok_or(Refused::Stale)
+    }
+
+    /// Ends a waiting batch whose client is gone.
+    pub(crate) fn cancel(&mut self, reason: Reason, token: Token, scheduler: &mut Scheduler) {
+        let task = match reason {
+            Reason::Key => {
+                mark!(ClientLeftLine);
+                self.blocked.take(token, scheduler).map(|(task, _)| task)
+            }
+            Reason::LongWrite => {
+                mark!(LongWriteEnded);
+                Some(self.long_writes.take(token, &mut self.locks, &mut self.proposals, scheduler))
+            }
+            Reason::Disk | Reason::NextTurn | Reason::Lock | Reason::Eviction => {
+                mark!(ColdBatchDropped);
+                scheduler.take(reason, token).map(|waiter| waiter.task)
+            }
+            Reason::Quorum | Reason::LongRead => unreachable!("reads need no leader"),
+        };
+        if let Some(task) = task {
+            scheduler.refuse(task, Refused::Stale);
+        }
+    }
+
+    /// Applies committed entries.
+    pub(crate) fn apply(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
+        self.proposals.apply(self.eviction.size(), replica)
+    }
+
+    /// Whether locks were released since the last call. The batches that wait for locks must then be resumed.
+    pub(crate) fn take_released_locks(&mut self) -> bool {
+        let has_released = self.locks.take_released();
+        if has_released {
+            self.blocked.locks_released();
+        }
+        has_released
+    }
+
+    /// After entries were applied: sends their results, and goes on with a long write. True if there is more work for this turn.
+    pub(crate) fn end_turn(
+        &mut self,
+        now: Now,
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<bool, NodeError> {
+        let is_full = self.eviction.watch_size(&executor.settings().state.shared, replica, scheduler);
+        executor.set_full(is_full);
+        self.proposals.release(replica, scheduler);
+        if self.long_writes.first().is_some() && self.serves(replica) {
+            let step = self.long_writes.poll(&mut self.proposals, replica);
+            self.step_long_write(now, step, replica, executor, scheduler)?;
+        }
+        // Reads that were confirmed meanwhile may have written: the next turn must not use their stamp.
+        self.proposals.keep_open();
+        Ok(self.locks.has_released() || self.can_wake(replica, executor))
+    }
+
+    /// Whether blocked clients wait for the budget of the next turn.
+    pub(crate) fn waits_for_turn(&self, executor: &Executor) -> bool {
+        self.blocked.has_ready_keys() && executor.pool().turn.is_spent_on_waking()
+    }
+
+    pub(crate) fn waits_for_memory(&self) -> bool {
+        self.long_writes.waits_for_memory()
+    }
+
+    /// The next time at which [`Leader::handle_timeout`] has work.
+    pub(crate) fn deadline(&self, replica: &Replica<impl Engine>) -> Time {
+        let sweep = if replica.is_system() { Time::FAR_FUTURE } else { self.sweeper.deadline() };
+        self.blocked.deadline().map_or(sweep, |deadline| deadline.min(sweep))
+    }
+
+    /// Sweeps and evicts, unless the node is overloaded or keys are locked; and answers blocked clients whose timeout has ended.
+    pub(crate) fn handle_timeout(
+        &mut self,
+        now: Now,
+        is_congested: bool,
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<(), NodeError> {
+        replica.raft_mut().set_log_cache_bytes_max(executor.pool().log_cache.share_bytes());
+        let is_held_up = is_congested || replica.state().is_behind() || !self.locks.is_empty();
+        if !replica.is_system()
+            && self.sweeper.is_due(now.mono)
+            && !is_held_up
+            && let Some(is_sweeping) =
+                self.sweeper.sweep_keys(now, executor.settings(), &mut self.proposals, replica, scheduler)?
+        {
+            self.proposals.signal_feeds(&mut self.blocked);
+            self.proposals.make_room_for_cleanup(replica);
+            let has_more = self.sweeper.sweep_feeds(now, &mut self.proposals, replica, scheduler)?;
+            if self.evict(now, is_sweeping, replica, executor, scheduler)? || has_more || is_sweeping {
+                self.sweeper.hurry(now.mono);
+            }
+        }
+        let until = if planted!(replica, EndWaitsEarly) { Time::FAR_FUTURE } else { now.mono };
+        while let Some(token) = self.blocked.timed_out(until) {
+            self.unblock(now, token, None, replica, scheduler);
+        }
+        Ok(())
+    }
+
+    /// Evicts keys if the data is too large. True if there may be more to evict.
+    fn evict(
+        &mut self,
+        now: Now,
+        is_sweeping: bool,
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<bool, NodeError> {
+        let shared = &executor.settings().state.shared;
+        let bytes = self.eviction.bytes_wanted(now.mono, is_sweeping, shared, &self.proposals, replica)?;
+        executor.note_key_use(shared.policy.looks_at_use());
+        if bytes == 0 {
+            return Ok(false);
+        }
+        let io = self.eviction.prefetches().io();
+        let chosen = self.eviction.choose(now, bytes, &mut self.proposals, replica, executor);
+        match chosen.and_then(|mut evicted| Ok((self.append(now, &mut evicted.outcome, io, replica)?, evicted))) {
+            Ok((Some(has_changed), evicted)) => {
+                replica.counts_mut().evicted_keys += evicted.keys;
+                self.eviction.evicted(now.mono, has_changed, evicted.orphan_bytes);
+                return Ok(has_changed);
+            }
+            // The next sweep has a new entry.
+            Ok((None, _)) => {}
+            Err(ViewError::NotInMemory) => self.eviction.prefetch(now, bytes, replica, executor, scheduler),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(true)
+    }
+
+    /// A job of a leader has ended. That of an earlier term has a token that no part knows.
+    pub(crate) fn handle_read(
+        &mut self,
+        now: Now,
+        token: Token,
+        read: Read,
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<(), NodeError> {
+        self.blocked.prefetches().ended(token);
+        self.eviction.prefetches().ended(token);
+        self.sweeper.prefetch_ended(token);
+        if let Read::Size(bytes) = read
+            && let Some(size) = self.eviction.size()
+        {
+            size.measured(token, bytes);
+        } else if let Read::Written(written) = read
+            && self.long_writes.first() == Some(token)
+        {
+            self.step_long_write(now, Step::Validate(written), replica, executor, scheduler)?;
+        }
+        Ok(())
+    }
+
+    /// Carries out steps of the first long write until it waits or ends.
+    fn step_long_write(
+        &mut self,
+        now: Now,
+        step: Step,
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<(), ViewError> {
+        let Some(token) = self.long_writes.first() else { return Ok(()) };
+        let take = |leader: &mut Leader, scheduler: &mut _| {
+            leader.long_writes.take(token, &mut leader.locks, &mut leader.proposals, scheduler)
+        };
+        let next = match step {
+            Step::Wait => return Ok(()),
+            Step::Start(batch) => match (executor.has_no_room(&batch.items[0].work), &batch.items[0].work) {
+                (Some(refusal), _) => Step::Refuse(refusal),
+                (_, Work::Block { watched, .. })
+                    if !self.are_unchanged(now, watched, (IoMode::Blocking, &unmetered()), replica)? =>
+                {
+                    Step::Refuse(Done::Block(None))
+                }
+                _ => {
+                    self.long_writes.spawn(now, replica, executor, scheduler);
+                    Step::Wait
+                }
+            },
+            Step::Validate(_) if self.readmit(&scheduler.waiting(Reason::LongWrite)[&token], replica).is_err() => {
+                let task = take(self, scheduler);
+                scheduler.refuse(task, Refused::NotLeader);
+                Step::Wait
+            }
+            Step::Validate(written) => self.long_writes.validate(
+                now,
+                written,
+                &executor.settings().limits,
+                &mut self.locks,
+                &mut self.proposals,
+                replica,
+            )?,
+            Step::Commit(written) => {
+                let task = take(self, scheduler);
+                return self.commit_long_write(now, task, *written, replica, executor, scheduler);
+            }
+            Step::Refuse(done) => {
+                let task = take(self, scheduler);
+                self.proposals.answer_one(now, task, (done, false), replica, scheduler);
+                Step::Wait
+            }
+        };
+        self.step_long_write(now, next, replica, executor, scheduler)
+    }
+
+    /// Logs the changes of a validated long write.
+    fn commit_long_write(
+        &mut self,
+        now: Now,
+        mut task: Task,
+        written: Written,
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<(), ViewError> {
+        let Written { outcome, staged, script_calls, stamp, cursors, .. } = written;
+        let mut outcome = outcome.expect("it is validated");
+        executor.cursors().join(cursors);
+        self.note_changes(&outcome.changes, stamp, replica.state().applied().stamp);
+        self.proposals.set_writer(Some(task.origin()));
+        let has_changed = self.proposals.append_evaluated(now, &mut outcome, stamp, replica)?;
+        self.proposals.set_writer(None);
+        if has_changed && let Some(staged) = staged {
+            staged.release(replica.id()).for_each(|op| self.proposals.put(now, op, replica));
+        }
+        self.proposals.signal_feeds(&mut self.blocked);
+        // It may have set deadlines that are already past.
+        self.sweeper.rewind(stamp.ms());
+        let done = done_of(&task.batch().items[0].work, outcome.reply);
+        task.script_calls = script_calls.map(|calls| without_returned(calls, &done));
+        match (has_nothing(&task.batch().items[0], &done), done) {
+            (true, Done::Reply(nothing)) => self.block(now, task, nothing, replica, scheduler),
+            (_, done) => self.proposals.answer_one(now, task, (done, has_changed), replica, scheduler),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,491 @@
+//! [`Proposals`]: everything that a leader has evaluated and not applied yet. Entries are opened, filled and sealed here.
+//!
+//! ```text
+//!   append ──> open entry ──seal──> proposed ──committed──> applied ──> release: results are sent
+//!                  └────── overlay ──────┘
+//! ```
+//!
+//! Commands of one turn of the loop, or of several, share the *open* entry. Each turn has its own stamp, as if it had an entry of its
+//! own. So no command runs at a time from before it arrived.
+//!
+//! Invariants:
+//!
+//! 1. The [`Overlay`] holds exactly the effects of the open and the unapplied entries. Later commands see it; plain reads do not.
+//! 2. A result is sent only after an entry *proposed after its evaluation* is committed, or while the lease proves that
+//!    no other node leads. An entry proposed earlier is not enough: its acknowledgements may predate another leader's
+//!    election, and the evaluated state may have been stale.
+
+use bytes::Bytes;
+use dstore_cache::Cached;
+use dstore_kv::{Feeds, Message, Mode, Outcome, ViewError};
+use dstore_storage::layout::Stamp;
+use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
+use dstore_wire::{Done, Now, Origin, ReplyBudget, planted};
+
+use super::blocked::BlockedClients;
+use super::results::{Pending, PendingResults};
+use crate::error::NodeError;
+use crate::eval::overlay::Overlay;
+use crate::eval::read_set::KeySet;
+use crate::eval::refusals::changes_too_large;
+use crate::eval::view::{IoMode, OverlayView};
+use crate::format::entry::Entry;
+use crate::format::{entry, request_record};
+use crate::replica::Replica;
+use crate::replica::commits::Uncommitted;
+use crate::replica::size::{Size, growth};
+use crate::scheduler::{Scheduler, Task};
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct Proposals {
+    term: Term,
+    entry_bytes_max: usize,
+    open: Option<OpenEntry>,
+    overlay: Overlay,
+    results: PendingResults,
+    replies: ReplyBudget,
+    /// Effects of the current command. Empty between commands; kept to reuse its memory.
+    effects: Vec<WriteOp>,
+    /// The connection whose command is being evaluated.
+    writer: Option<Origin>,
+    /// The watched prefixes, and those with new changes; see [`Feeds::add`].
+    feeds: Feeds,
+    fed_prefixes: Vec<Bytes>,
+    /// Keys changed since [`Proposals::track_changes`].
+    changed: Option<KeySet>,
+}
+
+#[derive(Debug, Default)]
+struct OpenEntry {
+    /// The stamp of its first turn.
+    first_stamp: Stamp,
+    /// The stamp of the current turn.
+    stamp: Stamp,
+    /// That turn has ended: call [`OpenEntry::resume`] before the next command.
+    is_kept: bool,
+    /// The version for the next written key.
+    next_version: u64,
+    ops: Vec<WriteOp>,
+    bytes: usize,
+    /// A reply depends on this entry's time: log it even without operations.
+    carries_time: bool,
+    /// Messages to publish once the entry is applied.
+    messages: Vec<Message>,
+}
+
+impl OpenEntry {
+    fn at(stamp: Stamp) -> OpenEntry {
+        OpenEntry { first_stamp: stamp, stamp, next_version: stamp.as_u64(), ..OpenEntry::default() }
+    }
+
+    /// Begins another turn.
+    fn resume(&mut self, date_ms: u64) {
+        self.stamp = Stamp::next(self.last_stamp().as_u64(), date_ms);
+        (self.next_version, self.is_kept) = (self.stamp.as_u64(), false);
+    }
+
+    /// The highest stamp or version so far.
+    fn last_stamp(&self) -> Stamp {
+        Stamp::from_u64(self.next_version - 1).max(self.stamp)
+    }
+
+    /// Whether it must be logged.
+    fn matters(&self) -> bool {
+        !self.ops.is_empty() || self.carries_time || !self.messages.is_empty()
+    }
+}
+
+impl Proposals {
+    pub(super) fn new(term: Term, entry_bytes_max: usize, replies: ReplyBudget) -> Proposals {
+        Proposals {
+            term,
+            entry_bytes_max,
+            open: None,
+            overlay: Overlay::default(),
+            results: PendingResults::default(),
+            replies,
+            effects: Vec::new(),
+            writer: None,
+            feeds: Feeds::default(),
+            fed_prefixes: Vec::new(),
+            changed: None,
+        }
+    }
+
+    pub(crate) fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Whether the open entry must be logged.
+    pub(crate) fn has_open(&self) -> bool {
+        self.open.as_ref().is_some_and(OpenEntry::matters)
+    }
+
+    /// Bytes of operations in the open entry.
+    pub(crate) fn open_bytes(&self) -> usize {
+        self.open.as_ref().map_or(0, |open| open.bytes)
+    }
+
+    /// Keeps the open entry for the commands of later turns.
+    pub(crate) fn keep_open(&mut self) {
+        self.open.iter_mut().for_each(|open| open.is_kept = true);
+    }
+
+    /// The writes that are not committed yet.
+    pub(crate) fn uncommitted(&self, replica: &Replica<impl Engine>) -> Uncommitted {
+        let (open_writers, sealed_writers) = self.results.counts();
+        let sealed_entries = (replica.raft().last().index.0 - replica.raft().commit().0) as usize;
+        Uncommitted {
+            open_entries: self.has_open().into(),
+            open_bytes: self.open_bytes(),
+            open_writers,
+            sealed_entries,
+            sealed_writers,
+        }
+    }
+
+    /// The data in log order: with the effects that are not applied yet.
+    pub(crate) fn view<'a, E: Engine>(&'a self, io: IoMode, replica: &'a Replica<E>) -> OverlayView<'a, Cached<E>> {
+        OverlayView { overlay: Some(&self.overlay), ..replica.state().view(io) }
+    }
+
+    fn open(&mut self, now: Now, replica: &Replica<impl Engine>) -> &mut OpenEntry {
+        let open = self.open.get_or_insert_with(|| OpenEntry::at(replica.next_stamp(now)));
+        if open.is_kept {
+            open.resume(replica.date_ms(now));
+        }
+        open
+    }
+
+    /// The time of the next command. Opens an entry if there is none.
+    pub(super) fn stamp(&mut self, now: Now, replica: &Replica<impl Engine>) -> Stamp {
+        self.open(now, replica).stamp
+    }
+
+    /// The same with its first version.
+    pub(super) fn mode(&mut self, now: Now, replica: &Replica<impl Engine>) -> Mode {
+        let open = self.open(now, replica);
+        Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
+    }
+
+    /// Logs the open entry's time even without effects: after a client has seen a key as expired, it must never reappear.
+    pub(crate) fn keep_time(&mut self, now: Now, replica: &Replica<impl Engine>) {
+        self.open(now, replica).carries_time = true;
+    }
+
+    /// Names the connection that the next effects come from.
+    pub(super) fn set_writer(&mut self, writer: Option<Origin>) {
+        self.writer = writer;
+    }
+
+    /// Moves the changes and messages of an outcome to the open entry. Returns whether there were any; none if they need a new entry.
+    /// If they exceed the size of any entry, the reply becomes an error. Unless it returns true, nothing has changed.
+    pub(super) fn append(
+        &mut self,
+        outcome: &mut Outcome,
+        io: IoMode,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<Option<bool>, ViewError> {
+        let stamp = self.open.as_ref().expect("the evaluation has opened an entry").stamp;
+        let mut effects = std::mem::take(&mut self.effects);
+        dstore_kv::settle(
+            outcome.changes.drain(..),
+            replica.state().owner(),
+            stamp,
+            &self.view(io, replica),
+            &mut effects,
+        )?;
+        #[cfg(feature = "planted")]
+        if let Some(bug) = replica.planted {
+            super::planted::spoil(bug, replica.id(), stamp, &mut effects);
+        }
+        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used);
+        if bytes > self.entry_bytes_max {
+            outcome.reply = changes_too_large();
+            return Ok(Some(false));
+        }
+        if self.open_bytes() + bytes > self.entry_bytes_max {
+            return Ok(None);
+        }
+        let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
+        let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
+        let open = self.add(effects.drain(..), versions, replica);
+        open.carries_time |= outcome.needs_time;
+        if !outcome.messages.is_empty() {
+            open.messages.append(&mut outcome.messages);
+        }
+        self.effects = effects;
+        if has_new_feeds {
+            self.read_feeds(replica)?;
+        }
+        Ok(Some(has_changed))
+    }
+
+    /// The same for work that another thread evaluated as of `done_at`. What it read must be unchanged, and there must be no open entry.
+    pub(super) fn append_evaluated(
+        &mut self,
+        now: Now,
+        outcome: &mut Outcome,
+        done_at: Stamp,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<bool, ViewError> {
+        assert!(!self.has_open(), "work that was done elsewhere has an entry of its own");
+        // Versions in this entry must be above those used by this work. The replica's stamp stays: without changes there is no entry.
+        let used =
+            replica.state().last_stamp().as_u64().max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
+        self.open = Some(OpenEntry::at(Stamp::next(used, replica.date_ms(now))));
+        let has_changed = self.append(outcome, IoMode::Blocking, replica)?.expect("a new entry has room");
+        // Too large to keep.
+        self.effects = Vec::new();
+        Ok(has_changed)
+    }
+
+    /// Adds the effects and messages of a sweep to an empty open entry. False if they exceed its size.
+    pub(super) fn append_swept(
+        &mut self,
+        mut effects: Vec<WriteOp>,
+        messages: Vec<Message>,
+        replica: &mut Replica<impl Engine>,
+    ) -> bool {
+        let (versions, bytes) = self.feed(&mut effects, 0);
+        let fits = bytes <= self.entry_bytes_max;
+        if fits {
+            self.add(effects.into_iter(), versions, replica).messages.extend(messages);
+        }
+        fits
+    }
+
+    /// Adds an operation that does not come from a command to the open entry.
+    pub(crate) fn put(&mut self, now: Now, op: WriteOp, replica: &mut Replica<impl Engine>) {
+        self.open(now, replica);
+        self.add(std::iter::once(op), 0, replica);
+    }
+
+    /// Adds records for the change feeds to the effects. Returns the versions and the bytes that all of them use.
+    #[inline]
+    fn feed(&mut self, effects: &mut Vec<WriteOp>, mut versions: u64) -> (u64, usize) {
+        if let Some(open) = self.open.as_ref().filter(|_| !self.feeds.is_empty()) {
+            let (more, prefixes) = self.feeds.add(effects, open.next_version + versions);
+            self.fed_prefixes.extend(prefixes);
+            versions += more;
+        }
+        (versions, effects.iter().map(entry::encoded_len).sum())
+    }
+
+    fn add(
+        &mut self,
+        effects: impl Iterator<Item = WriteOp>,
+        versions: u64,
+        replica: &mut Replica<impl Engine>,
+    ) -> &mut OpenEntry {
+        let open = self.open.as_mut().expect("the evaluation has opened an entry");
+        let index = replica.state().last().next();
+        open.next_version += versions;
+        for op in effects {
+            if let Some(changed) = &mut self.changed {
+                changed.add_op(&op);
+            }
+            replica.state_mut().tracking().note(&op, index, &self.writer);
+            open.bytes += entry::encoded_len(&op);
+            let is_missed = planted!(replica, MissDeletedRange) && matches!(op, WriteOp::DeleteRange { .. });
+            let place = if is_missed { None } else { self.overlay.add(&op, index, open.ops.len()) };
+            match place {
+                Some(place) => {
+                    open.bytes -= entry::encoded_len(&open.ops[place]);
+                    open.ops[place] = op;
+                }
+                None => open.ops.push(op),
+            }
+        }
+        open
+    }
+
+    /// Reads which prefixes are watched.
+    pub(super) fn read_feeds(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
+        self.feeds = Feeds::read(&self.view(IoMode::Blocking, replica))?;
+        Ok(())
+    }
+
+    /// Marks the watched prefixes with new changes as ready for their blocked clients.
+    #[inline]
+    pub(super) fn signal_feeds(&mut self, blocked: &mut BlockedClients) {
+        if !self.fed_prefixes.is_empty() {
+            self.fed_prefixes.drain(..).for_each(|prefix| blocked.signal(&prefix));
+        }
+    }
+
+    /// Begins to record which keys change, to validate a read set against them.
+    pub(super) fn track_changes(&mut self) {
+        self.changed = Some(KeySet::default());
+    }
+
+    /// Ends that, and returns the keys.
+    pub(super) fn take_changes(&mut self) -> KeySet {
+        self.changed.take().unwrap_or_default()
+    }
+
+    /// Ends the open entry and proposes it. Returns its position, if it had to be logged.
+    pub(crate) fn seal(&mut self, replica: &mut Replica<impl Engine>) -> Option<Position> {
+        if !replica.leads_in(self.term) {
+            return None;
+        }
+        self.adopt_own_entries(replica);
+        let open = self.open.take().filter(OpenEntry::matters)?;
+        self.overlay.end_entry();
+        let entry = Entry { stamp: open.first_stamp, last_stamp: open.last_stamp(), ops: open.ops };
+        let position = replica.propose(entry, open.bytes);
+        self.results.seal(position, open.messages);
+        Some(position)
+    }
+
+    /// At the end of a turn: seals the open entry if the node's group commit `seals`, or keeps it open.
+    pub(crate) fn seal_or_keep(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
+        if !seals && self.has_open() && replica.leads_in(self.term) {
+            // They may be committed before the open entry is sealed.
+            self.adopt_own_entries(replica);
+            self.keep_open();
+        } else {
+            self.seal(replica);
+        }
+    }
+
+    /// Seals an open entry that is half full. The effects of commands are checked against its limit; those of a cleanup are not.
+    pub(super) fn make_room_for_cleanup(&mut self, replica: &mut Replica<impl Engine>) {
+        if self.open_bytes() > self.entry_bytes_max / 2 {
+            self.seal(replica);
+        }
+    }
+
+    /// Makes way for the entries that consensus has appended by itself. Commands do not read their records, so the overlay does not need them.
+    fn adopt_own_entries(&mut self, replica: &mut Replica<impl Engine>) {
+        while let Some(index) = replica.adopt_own_entry() {
+            if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
+                // Consensus took the open entry's index, so the open entry moves up by one.
+                mark!(OwnEntryBeforeOpen);
+                self.overlay.move_entry(index, index.next());
+            }
+        }
+    }
+
+    /// Whether an entry is open, even one that need not be logged.
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Applies committed entries. Their effects leave the overlay.
+    pub(crate) fn apply(
+        &mut self,
+        size: &mut Option<Size>,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<(), NodeError> {
+        replica.apply(Some(&mut self.overlay), size)?;
+        assert!(
+            replica.state().has_unapplied() || self.is_open() || self.overlay.is_empty(),
+            "effects left in the overlay"
+        );
+        Ok(())
+    }
+
+    /// By how many bytes the data will grow when everything is applied, if that is known.
+    pub(super) fn growth(&self, replica: &Replica<impl Engine>) -> Result<Option<i64>, EngineError> {
+        self.overlay.user_records().map(|records| growth(records, replica.state().engine())).transpose()
+    }
+
+    /// Sends the result of a batch, or holds it until the open entry is applied.
+    #[inline]
+    pub(super) fn answer(
+        &mut self,
+        now: Now,
+        mut result: Pending,
+        replica: &mut Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) {
+        let is_applied = !self.has_open() && !replica.state().has_unapplied();
+        if (is_applied && replica.is_latest(now, self.term)) || planted!(replica, AnswerBeforeCommit) {
+            return scheduler.finish(result.task, result.done);
+        }
+        // See invariant 2.
+        self.keep_time(now, replica);
+        let bytes = result.done.iter().map(Done::bytes).sum();
+        if !self.replies.is_small(bytes) {
+            result.task.charge = Some(self.replies.charge(bytes).into());
+        }
+        self.results.push(result);
+    }
+
+    /// The same for the first piece of a batch alone, with its request record if it `has_changed` anything.
+    pub(super) fn answer_one(
+        &mut self,
+        now: Now,
+        task: Task,
+        (done, has_changed): (Done, bool),
+        replica: &mut Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) {
+        let done = vec![done];
+        if has_changed {
+            self.remember(now, &task, &done, replica);
+        }
+        self.answer(now, Pending { begun: None, task, done }, replica, scheduler);
+    }
+
+    /// Writes the request record for the finished part of a batch into the entry with its effects.
+    #[inline]
+    pub(super) fn remember(&mut self, now: Now, task: &Task, done: &[Done], replica: &mut Replica<impl Engine>) {
+        if let Some(origin) = task.remembered() {
+            let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
+            self.put(now, WriteOp::Put { key, value }, replica);
+        }
+    }
+
+    /// Sends the results whose entries are applied.
+    pub(crate) fn release(&mut self, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+        let state = replica.state();
+        let applied =
+            if planted!(replica, AnswerBeforeDurable) { state.last() } else { state.applied().position.index };
+        self.results.release(applied, scheduler);
+    }
+
+    /// Leadership is lost: only the results are left.
+    pub(super) fn into_results(self) -> PendingResults {
+        self.results
+    }
+
+    /// What [`Planted::KeepOverlay`](dstore_wire::Planted) leaves behind: the overlay alone.
+    #[cfg(feature = "planted")]
+    pub(crate) fn leak_overlay(&mut self) -> Proposals {
+        Proposals { overlay: std::mem::take(&mut self.overlay), ..Proposals::new(self.term, 0, self.replies.clone()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dstore_cache::WriteBufferLimits;
+    use dstore_raft::{NodeId, Time};
+    use dstore_resp::Reply;
+    use dstore_storage::{MemoryEngine, MemoryLog, RangeId};
+    use dstore_wire::NodeLimits;
+
+    use super::*;
+    use crate::pool::NodePool;
+    use crate::replica::start::RangeParts;
+
+    /// Otherwise the leader's stamp would be ahead of the log, and it would refuse the entries of the next leader.
+    #[test]
+    fn work_without_changes_leaves_the_stamp_as_the_log_has_it() {
+        let (now, limits) = (Now { wall_us: 1_000_000, mono: Time::from_millis(1) }, NodeLimits::default());
+        let engine =
+            Cached::new(MemoryEngine::new(), 1 << 20, WriteBufferLimits { records: 0, bytes: 0, written_bytes: 0 }, 0);
+        let (pool, log) = (NodePool::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
+        let mut proposals = Proposals::new(Term(1), 1 << 20, pool.replies.clone());
+        let parts = RangeParts { range: RangeId(1), me: NodeId(1), founders: &[], engine, log, limits, pool, seed: 0 };
+        let (mut replica, mut outcome) = (Replica::open(&parts, now).unwrap(), Outcome::unchanged(Reply::OK));
+        let has_changed = proposals.append_evaluated(now, &mut outcome, Stamp::from_ms(5000), &mut replica).unwrap();
+        assert_eq!((outcome.reply, has_changed), (Reply::OK, false));
+        assert!(proposals.stamp(now, &replica) > Stamp::from_ms(5000) && !proposals.has_open());
+        assert_eq!(replica.state().last_stamp(), Stamp::ZERO);
+    }
+}

@@ -1,0 +1,128 @@
+//! [`PendingResults`]: results that wait for their entries; and [`Unresolved`]: those that a step-down leaves in doubt.
+
+use std::collections::VecDeque;
+
+use dstore_kv::Message;
+use dstore_storage::{Engine, LogIndex, Position};
+use dstore_wire::{Done, Refused, Told, planted};
+
+use crate::replica::Replica;
+use crate::scheduler::{Scheduler, Task};
+
+/// The result of a batch that has run.
+#[derive(Debug)]
+pub(super) struct Pending {
+    /// The batch's first entry, if it has several.
+    pub(super) begun: Option<Position>,
+    pub(super) task: Task,
+    pub(super) done: Vec<Done>,
+}
+
+/// Results and messages in the order of their entries.
+#[derive(Debug, Default)]
+pub(super) struct PendingResults {
+    /// Those of the sealed entries, then those of the open one.
+    results: VecDeque<Pending>,
+    /// How many of them belong to the open entry.
+    open: usize,
+    sealed: VecDeque<Sealed>,
+}
+
+#[derive(Debug)]
+struct Sealed {
+    position: Position,
+    /// How many results wait for it.
+    results: usize,
+    /// To publish once it is applied. They are not logged: another leader does not know them.
+    messages: Vec<Message>,
+}
+
+impl PendingResults {
+    /// Holds a result until the open entry is applied.
+    #[inline]
+    pub(super) fn push(&mut self, result: Pending) {
+        self.results.push_back(result);
+        self.open += 1;
+    }
+
+    /// The open entry got its position.
+    pub(super) fn seal(&mut self, position: Position, messages: Vec<Message>) {
+        self.sealed.push_back(Sealed { position, results: std::mem::take(&mut self.open), messages });
+    }
+
+    /// How many results wait for the open entry, and how many for sealed ones.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        (self.open, self.results.len() - self.open)
+    }
+
+    /// Sends what waits for the entries up to `applied`.
+    pub(super) fn release(&mut self, applied: LogIndex, scheduler: &mut Scheduler) {
+        let mut ready = 0;
+        while let Some(sealed) = self.sealed.pop_front_if(|sealed| sealed.position.index <= applied) {
+            // Before the results, behind which a connection may publish its next message.
+            sealed.messages.into_iter().for_each(|message| scheduler.tell(Told::Message(message)));
+            ready += sealed.results;
+        }
+        if ready > 0 {
+            self.results.drain(..ready).for_each(|Pending { task, done, .. }| scheduler.finish(task, done));
+        }
+    }
+
+    /// Leadership is lost. Remote gateways ask the next leader; for local clients the log will tell the result.
+    pub(super) fn abandon(mut self, unresolved: &mut Unresolved, scheduler: &mut Scheduler) {
+        for Sealed { position, results, .. } in self.sealed {
+            for result in self.results.drain(..results) {
+                if result.task.is_local() {
+                    unresolved.0.push((position, result));
+                } else {
+                    scheduler.refuse(result.task, Refused::Lost);
+                }
+            }
+        }
+        // Batches without a proposed entry were not executed. The result of partly proposed ones is unknown.
+        for Pending { begun, task, .. } in self.results {
+            scheduler.refuse(task, if begun.is_some() { Refused::Lost } else { Refused::NotLeader });
+        }
+    }
+}
+
+/// Results for local clients whose entries were logged in a term that this node no longer leads, each with its last entry.
+#[derive(Debug, Default)]
+pub(crate) struct Unresolved(Vec<(Position, Pending)>);
+
+impl Unresolved {
+    /// Decides them by the log. A committed entry stays in the log forever. An entry is certainly lost once an entry of a *later term*
+    /// is committed at or before its index, since terms never decrease along a log. Until then the result is unknown.
+    pub(crate) fn resolve(&mut self, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+        if self.0.is_empty() {
+            return;
+        }
+        let (raft, applied) = (replica.raft(), replica.state().applied().position.index);
+        let commit = raft.commit();
+        let commit_term = raft.term_at(commit).expect("the log knows the term of what it has just committed");
+        // None if the log is cut there.
+        let is_committed = |at: Position| {
+            if at.index > commit { Some(false) } else { raft.term_at(at.index).map(|term| term == at.term) }
+        };
+        for (last, result) in std::mem::take(&mut self.0) {
+            match is_committed(last) {
+                _ if last.index > commit && commit_term <= last.term => self.0.push((last, result)),
+                Some(true) if last.index > applied => self.0.push((last, result)),
+                Some(true) if !planted!(replica, RetryCommitted) => {
+                    mark!(ResolvedCommitted);
+                    scheduler.finish(result.task, result.done);
+                }
+                None => {
+                    mark!(ResolvedUnknown);
+                    scheduler.refuse(result.task, Refused::Lost);
+                }
+                // The last entry is lost. An earlier entry of the batch may still be committed.
+                Some(_) => {
+                    mark!(ResolvedGone);
+                    let is_gone = result.begun.is_none_or(|begun| is_committed(begun) == Some(false));
+                    scheduler.refuse(result.task, if is_gone { Refused::NotLeader } else { Refused::Lost });
+                }
+            }
+        }
+    }
+}

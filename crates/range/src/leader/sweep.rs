@@ -1,0 +1,174 @@
+//! [`Sweeper`]: removes expired keys, and outdated changes of watched keys, through the log.
+
+use std::time::Duration;
+
+use dstore_kv::{View, ViewError};
+use dstore_raft::Time;
+use dstore_storage::Engine;
+use dstore_storage::layout::Stamp;
+use dstore_wire::{NodeLimits, Now, planted};
+
+use super::proposals::Proposals;
+use crate::eval::Settings;
+use crate::executor::prefetch::Prefetches;
+use crate::job::Token;
+use crate::replica::Replica;
+use crate::scheduler::Scheduler;
+
+/// Interval between sweeps for expired keys; as in Redis.
+pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The interval while more keys are expired than one sweep removes.
+const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Expiry index records read per sweep. Bounds how long it blocks the loop.
+const SWEEP_RECORDS_MAX: usize = 500;
+
+/// Interval between sweeps for outdated changes of watched keys, which are kept for an hour.
+const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Records of such changes deleted per sweep.
+const FEED_RECORDS_MAX: usize = 500;
+
+/// An upper estimate of the bytes that an operation takes besides its key.
+const SWEEP_RECORD_OVERHEAD_BYTES: usize = 64;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Sweeper {
+    deadline: Time,
+    /// No record of the expiry index is due before this time.
+    from_ms: u64,
+    prefetches: Prefetches,
+    feeds_deadline: Time,
+    feed_prefetches: Prefetches,
+}
+
+impl Sweeper {
+    pub(super) fn new(now: Time) -> Sweeper {
+        Sweeper { deadline: now + SWEEP_INTERVAL, ..Sweeper::default() }
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    /// Whether it is time for a sweep. If so, the next one is scheduled.
+    pub(super) fn is_due(&mut self, now: Time) -> bool {
+        if now < self.deadline {
+            return false;
+        }
+        self.deadline = now + SWEEP_INTERVAL;
+        !self.prefetches.is_running()
+    }
+
+    /// There is more to do: the next sweep comes sooner.
+    pub(super) fn hurry(&mut self, now: Time) {
+        self.deadline = now + SWEEP_BACKLOG_INTERVAL;
+    }
+
+    /// Deadlines from this time on may have been written.
+    pub(super) fn rewind(&mut self, from_ms: u64) {
+        self.from_ms = self.from_ms.min(from_ms);
+    }
+
+    pub(super) fn prefetch_ended(&mut self, token: Token) {
+        self.prefetches.ended(token);
+        self.feed_prefetches.ended(token);
+    }
+
+    /// Removes expired keys, in a new entry. Returns whether there are more; none if it could not sweep.
+    pub(super) fn sweep_keys(
+        &mut self,
+        now: Now,
+        settings: &Settings,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) -> Result<Option<bool>, ViewError> {
+        proposals.seal(replica);
+        let stamp = proposals.stamp(now, replica);
+        let stamp = if planted!(replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
+        let (from_ms, io, records_max) = (self.from_ms, self.prefetches.io(), records_max(&settings.limits));
+        let mut resume_ms = from_ms;
+        for records in [records_max, 1] {
+            let sweep = match dstore_kv::sweep(
+                &proposals.view(io, replica),
+                replica.state().owner(),
+                stamp,
+                from_ms,
+                records,
+            ) {
+                Err(ViewError::NotInMemory) => {
+                    mark!(ColdSweep);
+                    let (owner, stamp) = (replica.state().owner().clone(), Stamp::from_ms(now.wall_ms()));
+                    self.prefetches.start(replica, scheduler, move |view| {
+                        dstore_kv::sweep(view, &owner, stamp, from_ms, records_max).map(drop)
+                    });
+                    self.hurry(now.mono);
+                    return Ok(None);
+                }
+                sweep => sweep?,
+            };
+            if sweep.keys_removed > 0 {
+                mark!(SweepRemoves);
+            }
+            resume_ms = sweep.resume_ms;
+            if proposals.append_swept(sweep.effects, settings.state.shared.events.messages(&sweep.happened), replica) {
+                self.prefetches.succeeded();
+                self.from_ms = resume_ms;
+                replica.counts_mut().expired_keys += sweep.keys_removed;
+                return Ok(Some(sweep.more));
+            }
+        }
+        // The removal of one record exceeds the size of an entry: it was written under higher limits. The next leader tries again.
+        tracing::warn!(
+            "range {}: the space of a deleted or expired member is not freed, because the member is too long for a log entry; \
+             raise value_bytes_max to what it was",
+            replica.id()
+        );
+        proposals.keep_time(now, replica);
+        self.prefetches.succeeded();
+        self.from_ms = resume_ms.max(from_ms + 1);
+        Ok(None)
+    }
+
+    /// Deletes outdated changes of watched keys, if it is time. True if there may be more.
+    pub(super) fn sweep_feeds(
+        &mut self,
+        now: Now,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) -> Result<bool, ViewError> {
+        if now.mono < self.feeds_deadline || self.feed_prefetches.is_running() {
+            return Ok(false);
+        }
+        let now_ms = replica.date_ms(now);
+        let sweep = move |view: &dyn View| dstore_kv::sweep_feeds(view, now_ms, FEED_RECORDS_MAX);
+        let ops = match sweep(&proposals.view(self.feed_prefetches.io(), replica)) {
+            Err(ViewError::NotInMemory) => {
+                self.feed_prefetches.start(replica, scheduler, move |view| sweep(view).map(drop));
+                return Ok(true);
+            }
+            ops => ops?,
+        };
+        self.feed_prefetches.succeeded();
+        let has_more = ops.len() >= FEED_RECORDS_MAX;
+        if !ops.is_empty() {
+            ops.into_iter().for_each(|op| proposals.put(now, op, replica));
+            proposals.read_feeds(replica)?;
+        }
+        if !has_more {
+            self.feeds_deadline = now.mono + FEED_SWEEP_INTERVAL;
+        }
+        Ok(has_more)
+    }
+}
+
+/// The keys of one sweep must fit into one entry, even at maximum key length. Each key occurs twice: in its record
+/// and in the index.
+fn records_max(limits: &NodeLimits) -> usize {
+    let record_bytes = 2 * (limits.commands.key_bytes_max + SWEEP_RECORD_OVERHEAD_BYTES);
+    (limits.entry_bytes_max / 2 / record_bytes).clamp(1, SWEEP_RECORDS_MAX)
+}

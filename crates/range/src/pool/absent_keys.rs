@@ -1,0 +1,144 @@
+//! [`AbsentKeys`]: versions of absent keys, for WATCH.
+//!
+//! An existing key has a version. An absent key has none, but it may be created and deleted between WATCH and EXEC, and
+//! EXEC must detect that. So a leader counts created and deleted keys, and stores per key hash the count at the last of
+//! these. This count serves as the version of an absent key. A hash collision only makes a transaction fail and retry
+//! needlessly. So does a change of leader, since each leader starts its own count.
+//!
+//! Counting deleted keys alone would not do: keys also disappear when they expire and when a database is emptied.
+//!
+//! Changes are counted when they are logged, but WATCH may see the applied state, which is older. If a key was created or deleted in between,
+//! its version there is the count before that, which no later state has.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use dstore_storage::Term;
+use dstore_storage::layout::Stamp;
+
+use super::KeyTable;
+
+/// Marks these values. Real versions are stamps, which never reach this bit.
+const ABSENT: u64 = 1 << 63;
+/// The version of an absent key on a node that does not lead. It proves nothing.
+pub(crate) const UNKNOWN_VERSION: u64 = ABSENT;
+/// Bits for the count; the bits above hold the term.
+const COUNT_BITS: u32 = 40;
+
+/// Whether a version stands for an absent key.
+pub(crate) fn is_absent(version: u64) -> bool {
+    version & ABSENT != 0
+}
+
+/// The keys that the leaders on a node have created and deleted.
+#[derive(Debug, Default)]
+pub(crate) struct KeyTurnover {
+    count: AtomicU64,
+    /// The count when a key was last created or deleted.
+    last: KeyTable,
+}
+
+/// One leader's view of the [`KeyTurnover`]. See the [module](self).
+#[derive(Debug)]
+pub(crate) struct AbsentKeys {
+    turnover: Arc<KeyTurnover>,
+    term: Term,
+    /// The count when the term began.
+    base: u64,
+    /// The entries that may not be applied yet, each with the count before it.
+    logged: VecDeque<(Stamp, u64)>,
+}
+
+impl AbsentKeys {
+    pub(crate) fn new(turnover: Arc<KeyTurnover>, term: Term) -> AbsentKeys {
+        AbsentKeys { base: turnover.count.load(Relaxed), turnover, term, logged: VecDeque::new() }
+    }
+
+    fn count(&self) -> u64 {
+        self.turnover.count.load(Relaxed)
+    }
+
+    /// Begins to record the changes of the entry with this stamp. Everything up to `applied` is applied.
+    pub(crate) fn begin(&mut self, entry: Stamp, applied: Stamp) {
+        while self.logged.front().is_some_and(|(stamp, _)| *stamp <= applied) {
+            self.logged.pop_front();
+        }
+        if self.logged.back().is_none_or(|(stamp, _)| *stamp < entry) {
+            self.logged.push_back((entry, self.count()));
+        }
+    }
+
+    /// Records that a command has created or deleted a key.
+    pub(crate) fn note(&mut self, data_key: &[u8]) {
+        let count = self.count() + 1;
+        self.turnover.count.store(count, Relaxed);
+        self.turnover.last.slot(data_key).store(count, Relaxed);
+    }
+
+    /// A copy for another thread that reads the applied state. It takes all later changes as not applied.
+    pub(crate) fn freeze(&self) -> AbsentKeys {
+        let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.count())]).collect();
+        AbsentKeys { turnover: self.turnover.clone(), logged, ..*self }
+    }
+
+    /// The version of a key that is absent in the state after the entry with the stamp `seen`.
+    pub(crate) fn version(&self, data_key: &[u8], seen: Stamp) -> u64 {
+        let last = self.turnover.last.slot(data_key).load(Relaxed);
+        let before = self.logged.iter().find(|(stamp, _)| *stamp > seen).map_or(last, |(_, count)| *count);
+        ABSENT | (self.term.0 << COUNT_BITS).wrapping_add(last.min(before).saturating_sub(self.base))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After every entry.
+    fn now() -> Stamp {
+        Stamp::from_u64(u64::MAX)
+    }
+
+    #[test]
+    fn a_key_that_came_and_went_is_another_nothing() {
+        let mut absent = AbsentKeys::new(Arc::default(), Term(3));
+        let before = (absent.version(b"a", now()), absent.version(b"b", now()));
+        assert!(is_absent(before.0));
+        absent.note(b"a");
+        assert_ne!(absent.version(b"a", now()), before.0);
+        assert_eq!(absent.version(b"b", now()), before.1);
+        let first = absent.version(b"a", now());
+        absent.note(b"a");
+        assert_ne!(absent.version(b"a", now()), first);
+        let next = AbsentKeys::new(absent.turnover.clone(), Term(4));
+        assert_eq!(absent.version(b"b", now()), before.1);
+        assert_ne!(next.version(b"b", now()), before.1, "another leader counts anew");
+    }
+
+    #[test]
+    fn what_is_logged_and_not_applied_makes_an_older_state_another_one() {
+        let mut absent = AbsentKeys::new(Arc::default(), Term(3));
+        let [first, second, third] = [1, 2, 3].map(Stamp::from_ms);
+        absent.begin(first, Stamp::ZERO);
+        absent.note(b"a");
+        absent.begin(second, Stamp::ZERO);
+        absent.note(b"b");
+        absent.begin(second, Stamp::ZERO);
+        absent.note(b"a");
+        assert_ne!(absent.version(b"a", first), absent.version(b"a", second));
+        assert_ne!(absent.version(b"b", first), absent.version(b"b", second));
+        assert_eq!(absent.version(b"c", first), absent.version(b"c", second));
+        absent.begin(third, second);
+        assert_eq!(absent.logged, [(third, 3)]);
+        assert_eq!(absent.version(b"a", second), absent.version(b"a", now()));
+    }
+
+    #[test]
+    fn a_frozen_copy_never_gives_the_version_of_a_later_change() {
+        let mut absent = AbsentKeys::new(Arc::default(), Term(3));
+        let frozen = absent.freeze();
+        absent.note(b"a");
+        assert_ne!(frozen.version(b"a", Stamp::ZERO), absent.version(b"a", now()));
+    }
+}

@@ -1,0 +1,144 @@
+//! [`NodePool`]: the budgets and tables that all ranges of a node share, so that a range costs little by itself.
+//!
+//! Only the loop writes them. They are atomics so that the handle needs no lock and other threads can read.
+
+pub(crate) mod absent_keys;
+pub(crate) mod key_use;
+
+use std::hash::{DefaultHasher, Hasher};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use dstore_wire::{NodeLimits, ReplyBudget};
+
+use self::absent_keys::KeyTurnover;
+use self::key_use::KeyUse;
+
+/// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
+const PORTIONS_A_TURN: u64 = 4;
+
+/// Slots of a [`KeyTable`]. Enough for few collisions while 100,000 keys are created per second; takes 512 KiB.
+const SLOTS: usize = 1 << 16;
+
+/// A handle to what the ranges of a node share. The node creates one, and gives each range a clone.
+#[derive(Clone, Debug)]
+pub struct NodePool {
+    /// The memory for replies. While it is used up, the loop builds only small ones.
+    pub replies: ReplyBudget,
+    pub(crate) turn: Arc<TurnBudget>,
+    pub(crate) log_cache: Arc<LogCacheBudget>,
+    pub(crate) key_use: Arc<KeyUse>,
+    pub(crate) key_turnover: Arc<KeyTurnover>,
+}
+
+impl NodePool {
+    /// Creates the pool of a node. The ranges share `replies` with the gateway.
+    pub fn new(limits: &NodeLimits, replies: ReplyBudget) -> NodePool {
+        let turn = TurnBudget { bytes_max: PORTIONS_A_TURN * limits.portion_bytes_max, ..TurnBudget::default() };
+        let log_cache = LogCacheBudget { bytes_max: limits.log_cache_bytes_max, shares: Arc::default() };
+        NodePool {
+            replies,
+            turn: turn.into(),
+            log_cache: log_cache.into(),
+            key_use: Arc::default(),
+            key_turnover: Arc::default(),
+        }
+    }
+
+    /// Renews the budget for client work. Call it once in each turn, before [`Range::begin_turn`](crate::Range::begin_turn).
+    pub fn begin_turn(&self) {
+        self.turn.read_bytes.store(0, Relaxed);
+        self.turn.waking_bytes.store(0, Relaxed);
+    }
+}
+
+/// Limits the work for clients in one turn of the loop, by the bytes read instead of the number of commands.
+///
+/// So no client delays heartbeats or small requests for long: neither one with a lot of work, nor many at once. No
+/// batch can silence a leader, so any batch may be resent to the next one.
+#[derive(Debug, Default)]
+pub(crate) struct TurnBudget {
+    bytes_max: u64,
+    read_bytes: AtomicU64,
+    /// The part of it that was read to wake blocked clients. They have a limit of their own, so that busy turns do not change their order.
+    waking_bytes: AtomicU64,
+}
+
+impl TurnBudget {
+    pub(crate) fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.read_bytes.load(Relaxed)
+    }
+
+    pub(crate) fn spend(&self, bytes: u64) {
+        self.read_bytes.store(self.read_bytes() + bytes, Relaxed);
+    }
+
+    pub(crate) fn is_spent(&self) -> bool {
+        self.read_bytes() >= self.bytes_max
+    }
+
+    /// Counts what was read since `read_bytes_before` as work for blocked clients.
+    pub(crate) fn spend_on_waking(&self, read_bytes_before: u64) {
+        self.waking_bytes.fetch_add(self.read_bytes() - read_bytes_before, Relaxed);
+    }
+
+    pub(crate) fn is_spent_on_waking(&self) -> bool {
+        self.waking_bytes.load(Relaxed) >= self.bytes_max
+    }
+}
+
+/// The memory for applied entries that leaders keep for lagging followers, divided into equal shares.
+#[derive(Debug)]
+pub(crate) struct LogCacheBudget {
+    bytes_max: usize,
+    shares: Arc<()>,
+}
+
+impl LogCacheBudget {
+    /// Takes a share, until the result is dropped.
+    pub(crate) fn take_share(&self) -> Arc<()> {
+        self.shares.clone()
+    }
+
+    pub(crate) fn share_bytes(&self) -> u64 {
+        (self.bytes_max / (Arc::strong_count(&self.shares) - 1).max(1)) as u64
+    }
+}
+
+/// A number for each key, by hash: keys in the same slot share it. Allocated at its first use.
+#[derive(Debug, Default)]
+struct KeyTable(OnceLock<Box<[AtomicU64]>>);
+
+impl KeyTable {
+    fn slot(&self, data_key: &[u8]) -> &AtomicU64 {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(data_key);
+        &self.0.get_or_init(|| (0..SLOTS).map(|_| AtomicU64::new(0)).collect())[hasher.finish() as usize % SLOTS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_spend_one_turn_and_divide_one_log_cache() {
+        let limits = NodeLimits { log_cache_bytes_max: 100, ..NodeLimits::default() };
+        let one = NodePool::new(&limits, ReplyBudget::new(&limits));
+        let other = one.clone();
+        one.turn.spend(one.turn.bytes_max());
+        assert!(other.turn.is_spent() && !other.turn.is_spent_on_waking());
+        one.begin_turn();
+        assert!(!other.turn.is_spent());
+
+        let (_kept, ended) = (one.log_cache.take_share(), other.log_cache.take_share());
+        assert_eq!(one.log_cache.share_bytes(), 50);
+        drop(ended);
+        assert_eq!(one.log_cache.share_bytes(), 100);
+    }
+}

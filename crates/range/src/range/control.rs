@@ -1,0 +1,455 @@
+//! What a node asks of a range and tells it, besides requests and turns: consensus, snapshots, settings, checks and figures.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dstore_kv::{Growth, Limits, Shared, View};
+use dstore_raft::{
+    Change, Configuration, Message, NodeId, ProposalDropped, Restored, Role, SnapshotMeta, Status, Time,
+};
+use dstore_resp::CommandSpec;
+use dstore_storage::layout::local;
+use dstore_storage::snapshot::{Install, SpanSum, Spans};
+use dstore_storage::{Engine, EngineError, LogIndex, PowerHistogram, RangeId, Reader, Term, WriteOp};
+use dstore_wire::Now;
+use dstore_wire::messages::Sum;
+use dstore_wire::overview::KeyFigure;
+
+use super::{Range, serving};
+use crate::error::{HandOverError, NodeError};
+use crate::eval::view::IoMode;
+use crate::executor::hot_keys::key_figure;
+use crate::format::level;
+use crate::format::level::{decode_level, encode_level};
+use crate::leader::Leader;
+use crate::leader::check::CheckStatus;
+use crate::replica::applied::Applied;
+use crate::replica::date::Verdict;
+use crate::replica::{RangeCounts, validator};
+
+impl<E: Engine> Range<E> {
+    /// The range's id.
+    pub fn id(&self) -> RangeId {
+        self.replica.id()
+    }
+
+    /// The leader and its term, if known.
+    pub fn leader(&self) -> Option<(NodeId, Term)> {
+        self.replica.raft().leader().map(|leader| (leader, self.replica.raft().term()))
+    }
+
+    /// Whether this node leads, even if it is transferring leadership.
+    pub fn leads(&self) -> bool {
+        self.replica.raft().role() == Role::Leader
+    }
+
+    /// The state of consensus.
+    pub fn status(&self) -> Status {
+        self.replica.raft().status()
+    }
+
+    /// The members according to this node's log.
+    pub fn members(&self) -> &Configuration {
+        self.replica.raft().configuration()
+    }
+
+    /// Whether a node is, was or will be a member, as far as the log tells.
+    pub fn may_belong(&self, node: NodeId) -> bool {
+        self.replica.raft().may_belong(node)
+    }
+
+    /// The index of the last entry of the log.
+    pub fn last_index(&self) -> LogIndex {
+        self.replica.raft().last().index
+    }
+
+    /// The members before and after, if they have changed since the last call.
+    pub fn take_members_news(&mut self) -> Option<(Configuration, Configuration)> {
+        self.replica.take_member_changes()
+    }
+
+    /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
+    pub fn handle_message(&mut self, now: Now, message: Message) {
+        self.replica.handle_message(now, message);
+    }
+
+    /// The writes up to `ticket` are durable.
+    pub fn handle_durable(&mut self, now: Time, ticket: u64) {
+        self.replica.handle_durable(now, ticket);
+    }
+
+    /// This node may have been paused with its clock: reads need a quorum until the lease is renewed.
+    pub fn drop_lease(&mut self) {
+        self.replica.drop_lease();
+    }
+
+    /// Keeps this node from starting elections while its disk is stalled, and makes it start them later than others while its clock strays.
+    pub fn hold_back(&mut self, stalled: bool, strays: bool) {
+        self.replica.raft_mut().abstain(stalled);
+        self.replica.raft_mut().hesitate(strays);
+    }
+
+    /// Starts an election, if this range has never had a leader.
+    pub fn stand_first(&mut self, now: Time) {
+        let founded = Restored::bootstrap(Configuration::default()).applied;
+        if self.replica.raft().last() == founded && self.replica.raft().leader().is_none() {
+            self.replica.raft_mut().campaign(now);
+        }
+    }
+
+    /// Transfers leadership to another voter: to `to`, or to the one with the most of the log. Until the transfer
+    /// completes or is given up, this node executes nothing.
+    ///
+    /// # Errors
+    ///
+    /// See [`HandOverError`].
+    pub fn hand_over(&mut self, now: Time, to: Option<NodeId>) -> Result<NodeId, HandOverError> {
+        self.seal();
+        if self.replica.raft().role() != Role::Leader {
+            return Err(HandOverError::NotLeader { leader: self.replica.raft().leader().map(|leader| leader.0) });
+        }
+        if self.leader.as_ref().is_some_and(|leader| leader.proposals().has_open()) {
+            // The open entry belongs to a term that has ended; this node is about to notice.
+            return Err(HandOverError::Unsettled);
+        }
+        let status = self.replica.raft().status();
+        let best = || status.peers.iter().filter(|peer| peer.is_voter).max_by_key(|peer| (peer.matched, peer.heard_at));
+        let to = to.or_else(|| best().map(|peer| peer.id)).ok_or(HandOverError::NobodyElse)?;
+        self.replica.raft_mut().transfer_leadership(now, to).map_err(HandOverError::Refused)?;
+        Ok(to)
+    }
+
+    /// Proposes a change of members as one configuration change.
+    ///
+    /// # Errors
+    ///
+    /// Consensus refuses the change.
+    pub fn change_members(&mut self, changes: &[Change]) -> Result<(), ProposalDropped> {
+        self.seal();
+        self.replica.raft_mut().propose_change(changes).map(drop)
+    }
+
+    fn seal(&mut self) {
+        if let Some(leader) = &mut self.leader {
+            leader.proposals_mut().seal(&mut self.replica);
+        }
+    }
+
+    /// A snapshot for a follower was produced; `meta` describes it. False if it is no longer needed.
+    pub fn snapshot_produced(&mut self, to: NodeId, meta: SnapshotMeta) -> bool {
+        self.replica.raft_mut().snapshot_produced(to, meta)
+    }
+
+    /// A follower has received a snapshot, or the transfer failed.
+    pub fn snapshot_sent(&mut self, to: NodeId, has_it: bool) {
+        if has_it {
+            self.replica.raft_mut().snapshot_sent(to);
+        } else {
+            self.replica.raft_mut().snapshot_failed(to);
+        }
+    }
+
+    /// Whether a snapshot is being received into this range.
+    pub fn is_being_replaced(&self) -> bool {
+        self.replica.is_being_replaced()
+    }
+
+    /// Another replica wants to send the snapshot `id` of these keys. Its chunks go into the returned `Install`, off the loop.
+    ///
+    /// # Errors
+    ///
+    /// The engine accepts no snapshot now.
+    pub fn offer_snapshot(&mut self, id: u64, spans: Spans) -> Result<Install, EngineError> {
+        let mut install = Install::begin(self.replica.state().engine(), id, spans)?;
+        validator::watch(&mut install, self.id());
+        Ok(install)
+    }
+
+    /// A snapshot has arrived completely: `install` holds its data, `message` is the consensus message that announced it.
+    pub fn handle_snapshot(&mut self, now: Time, meta: &SnapshotMeta, message: Message, install: Install) {
+        self.replica.handle_snapshot(now, meta, message, install);
+    }
+
+    /// The snapshot has replaced the data.
+    ///
+    /// # Errors
+    ///
+    /// The replacement failed, or the data cannot be read: the node must stop.
+    pub fn handle_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
+        self.replica.handle_installed(result)
+    }
+
+    /// On the leader: the index up to which no member needs the log, or may still need it.
+    pub fn unneeded(&self, now: Time, has_room: bool) -> LogIndex {
+        self.replica.retention().unneeded(now, &self.status(), has_room)
+    }
+
+    /// The data on disk includes everything up to `persisted`.
+    pub fn handle_flushed(&mut self, now: Time, persisted: LogIndex) {
+        self.replica.handle_flushed(now, persisted);
+    }
+
+    /// The leader reports that no member needs the log up to `index`.
+    pub fn note_unneeded(&mut self, now: Time, index: LogIndex) {
+        self.replica.note_unneeded(now, index);
+    }
+
+    /// How far the data is applied.
+    pub fn applied(&self) -> Applied {
+        self.replica.state().applied()
+    }
+
+    /// Bytes of changes that are not applied yet.
+    pub fn inflight_bytes(&self) -> usize {
+        self.replica.state().logged_bytes() + self.leader.as_ref().map_or(0, |leader| leader.proposals().open_bytes())
+    }
+
+    /// Whether committed entries wait because the engine is busy.
+    pub fn is_behind(&self) -> bool {
+        self.replica.state().is_behind()
+    }
+
+    /// Bytes submitted to the log and not durable yet.
+    pub fn unwritten_bytes(&self) -> usize {
+        self.replica.writes().bytes()
+    }
+
+    /// Bytes of the largest log write that is not durable.
+    pub fn largest_write_bytes(&self) -> usize {
+        self.replica.writes().largest_bytes()
+    }
+
+    /// Submission time of the oldest log write that is not durable.
+    pub fn oldest_write(&self) -> Option<Time> {
+        self.replica.writes().oldest()
+    }
+
+    /// The number of keys in a database, including expired keys that are not removed yet.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed.
+    pub fn key_count(&self, db: u8) -> Result<u64, NodeError> {
+        let stored = self.replica.state().engine().get(&local::count_key(self.id(), db))?;
+        Ok(stored.and_then(|stored| local::decode_count(&stored)).unwrap_or(0))
+    }
+
+    /// Reads a record, including logged and open effects that are not applied yet.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed.
+    pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError> {
+        let view = match &self.leader {
+            Some(leader) => leader.proposals().view(IoMode::Blocking, &self.replica),
+            None => self.replica.state().view(IoMode::Blocking),
+        };
+        Ok(view.get(key)?)
+    }
+
+    /// Writes one of the range's own records, if this node leads it.
+    pub fn put(&mut self, now: Now, op: WriteOp) {
+        if let Some(leader) = &mut self.leader {
+            leader.proposals_mut().put(now, op, &mut self.replica);
+        }
+    }
+
+    /// Deletes the request records of gateways' earlier starts, if this node leads.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn forget_earlier_starts(&mut self, now: Now) -> Result<(), NodeError> {
+        let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
+            return Ok(());
+        };
+        gateways.forget_earlier_starts(now, proposals, &mut self.replica)
+    }
+
+    /// Deletes the request records of a node that was removed long ago.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn forget_node(&mut self, now: Now, node: u64) -> Result<(), NodeError> {
+        let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
+            return Ok(());
+        };
+        gateways.forget_node(now, node, proposals, &mut self.replica)
+    }
+
+    /// What the other voters' clocks say about this node's clock.
+    pub fn verdict(&self) -> &Verdict {
+        self.replica.verdict()
+    }
+
+    /// Updates the verdict on this node's clock.
+    pub fn set_verdict(&mut self, verdict: Verdict) {
+        self.replica.set_verdict(verdict);
+    }
+
+    /// Sets which writes are refused because disks are full.
+    pub fn set_growth(&mut self, growth: Option<Growth>) {
+        self.executor.settings_mut().state.growth = growth;
+    }
+
+    /// The error reply for a command that must not run because disks are full.
+    pub fn refuses(&self, spec: &CommandSpec) -> Option<String> {
+        self.executor.settings().state.refusal(spec)
+    }
+
+    /// Turns reports of changed keys on or off: [`Told::Changed`](dstore_wire::Told::Changed).
+    pub fn tell_changes(&mut self, wanted: bool) {
+        if !self.replica.is_system() {
+            self.replica.state_mut().tracking().tell_changes(wanted);
+        }
+    }
+
+    /// The cluster-wide settings, as this replica has them.
+    pub fn shared(&self) -> &Shared {
+        &self.executor.settings().state.shared
+    }
+
+    /// Updates the limits of single commands.
+    pub fn set_command_limits(&mut self, limits: &Limits) {
+        self.executor.settings_mut().limits.commands = limits.clone();
+    }
+
+    /// On the leader: raises the range to the cluster's level and enables its features.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn follow_level(&mut self, now: Now, cluster: u32) -> Result<(), NodeError> {
+        if self.replica.is_system() || self.serving().is_none() {
+            return Ok(());
+        }
+        let key = local::level_key(self.id());
+        let written = self.get(&key)?.map_or(0, |stored| decode_level(&stored));
+        if cluster > written {
+            self.put(now, encode_level(key, cluster));
+        }
+        self.executor.settings_mut().state.features = level::features(cluster.max(written));
+        Ok(())
+    }
+
+    /// On the leader: the last comparison of replicas.
+    pub fn check_status(&self) -> Option<&CheckStatus> {
+        self.leader.as_ref()?.check()
+    }
+
+    /// Starts a comparison, if this node leads. Returns the id of the running check.
+    pub fn begin_check(&mut self, now: Now) -> Option<u64> {
+        self.leader.as_mut()?.begin_check(now, &mut self.replica)
+    }
+
+    /// Starts a check if one is due, or ends one whose missing replicas will not answer.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn maybe_check(&mut self, now: Now) -> Result<(), NodeError> {
+        let Some(leader) = serving(&mut self.leader, &self.replica) else { return Ok(()) };
+        if let Some(check) = leader.running_check() {
+            check.end_if_overdue(now.mono, &mut self.replica);
+            return Ok(());
+        }
+        let last = self.get(&local::check_key(self.id()))?;
+        let last = last.and_then(|stored| Some(u64::from_le_bytes(stored.as_ref().try_into().ok()?)));
+        let interval_ms = self.executor.settings().limits.check_interval.as_millis() as u64;
+        if now.wall_ms() >= last.unwrap_or(self.opened_ms).saturating_add(interval_ms) {
+            self.begin_check(now);
+        }
+        Ok(())
+    }
+
+    /// The members whose replicas were found to differ, and have not agreed with the others since.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn suspects(&self) -> Result<BTreeSet<u64>, NodeError> {
+        let mut suspects = self.stored_suspects()?;
+        if let Some(check) = self.check_status() {
+            suspects = check.suspects(suspects);
+        }
+        suspects.retain(|node| self.members().is_member(dstore_raft::NodeId(*node)));
+        Ok(suspects)
+    }
+
+    /// On the leader: stores the suspects if they have changed, and if the cluster's level allows it.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn store_suspects(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
+        if cluster_level < level::SUSPECTS || self.check_status().is_none() || self.serving().is_none() {
+            return Ok(());
+        }
+        let suspects = self.suspects()?;
+        if suspects != self.stored_suspects()? {
+            let value = suspects.into_iter().flat_map(u64::to_be_bytes).collect();
+            self.put(now, WriteOp::Put { key: local::suspects_key(self.id()), value });
+        }
+        Ok(())
+    }
+
+    fn stored_suspects(&self) -> Result<BTreeSet<u64>, NodeError> {
+        let stored = self.get(&local::suspects_key(self.id()))?.unwrap_or_default();
+        Ok(stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
+    }
+
+    /// Whether the checksum of frozen data is being computed.
+    pub fn is_summing(&self) -> bool {
+        self.replica.is_summing()
+    }
+
+    /// The checksum that [`Output::Checksum`](crate::Output::Checksum) asked for has finished.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read: the node must stop.
+    pub fn handle_checksum(&mut self, result: Result<SpanSum, EngineError>) -> Result<(), NodeError> {
+        if let Some((me, sum)) = self.replica.report_checksum(result?) {
+            self.note_sum(me.0, &sum);
+        }
+        Ok(())
+    }
+
+    /// Takes in a replica's checksum.
+    pub fn note_sum(&mut self, node: u64, sum: &Sum) {
+        if let Some(check) = self.leader.as_deref_mut().and_then(Leader::running_check) {
+            check.note_sum(node, sum, &mut self.replica);
+        }
+    }
+
+    /// The counters.
+    pub fn counts(&self) -> RangeCounts {
+        self.replica.counts()
+    }
+
+    /// Resets the counters.
+    pub fn count_anew(&mut self) {
+        *self.replica.counts_mut() = RangeCounts::default();
+    }
+
+    /// Microseconds from the proposal of entries to their commit, while this node led.
+    pub fn commit_times(&self) -> &PowerHistogram {
+        &self.replica.commits().took_us
+    }
+
+    /// The size of the data as `maxmemory` counts it. Only a leader with a `maxmemory` knows it.
+    pub fn data_bytes(&self) -> Option<u64> {
+        self.leader.as_ref()?.eviction().data_bytes()
+    }
+
+    /// The most used keys with their commands per second, in no order.
+    pub fn busy_keys(&self, now: Now) -> impl Iterator<Item = KeyFigure> {
+        self.executor.hot_keys().busy(now.mono).map(key_figure)
+    }
+
+    /// The largest keys that were used, with their sizes in bytes.
+    pub fn large_keys(&self) -> impl Iterator<Item = KeyFigure> {
+        self.executor.hot_keys().large().map(key_figure)
+    }
+}

@@ -1,0 +1,317 @@
+//! The way of a batch through a range, and back into it after a wait.
+//!
+//! ```text
+//!  a batch that only reads ── the lease holds, or a quorum confirms ──> read: the applied state ──> answered
+//!  any other batch ──> write ──> Leader::execute, in log order ──> waits for its entry ──> answered
+//!  either cannot run now ──> Scheduler::park ... resume
+//! ```
+
+use dstore_raft::{NodeId, ReadId, Time};
+use dstore_resp::Reply;
+use dstore_storage::{Engine, Term};
+use dstore_wire::messages::{Awaited, Forget, UNBLOCKED, Unblock};
+use dstore_wire::{Done, Item, Now, Origin, Refused, Request, Work, planted};
+
+use super::{Range, serving};
+use crate::error::NodeError;
+use crate::eval::Tried;
+use crate::executor::prefetch;
+use crate::job::{Prefetched, Read, ReadDone, Token};
+use crate::leader::Leader;
+use crate::leader::gateways::forget_connections;
+use crate::scheduler::{Life, Reason, Resume, Task, Waiter};
+
+impl<E: Engine> Range<E> {
+    /// Executes a batch from a local gateway. The result follows as [`Output::Outcome`](crate::Output::Outcome), now or later.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn handle_request(&mut self, now: Now, request: Request) -> Result<(), NodeError> {
+        let task = Task::new(request);
+        if !task.batch().only_reads() {
+            self.write(now, task, None)
+        } else if self.is_latest(now) {
+            self.read(now, task, None)
+        } else {
+            self.ask_quorum(now, task, Resume::Read);
+            Ok(())
+        }
+    }
+
+    /// Executes a batch from another node's gateway. `term` is the term of the leader it is meant for, `epoch` the gateway's count of connections.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn handle_remote_request(
+        &mut self,
+        now: Now,
+        request: Request,
+        (term, epoch): (u64, u64),
+        is_congested: bool,
+    ) -> Result<(), NodeError> {
+        let origin = request.origin;
+        match self.admit(term, origin.node, (origin.incarnation, epoch)) {
+            Err(why) => self.scheduler.refuse(Task::new(request), why),
+            Ok(()) if is_congested => self.scheduler.refuse(Task::new(request), Refused::Busy),
+            Ok(()) => {
+                // An earlier copy could be executed after the client has this one's result.
+                self.leave(origin);
+                self.handle_request(now, request)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, term: u64, node: u64, life: Life) -> Result<(), Refused> {
+        self.leader.as_mut().ok_or(Refused::NotLeader)?.admit(Term(term), node, life, &self.replica)
+    }
+
+    /// Whether the lease proves that the applied state is the latest.
+    fn is_latest(&mut self, now: Now) -> bool {
+        self.leader.as_ref().is_some_and(|leader| self.replica.is_latest(now, leader.proposals().term()))
+            || planted!(self.replica, ReadWithoutLease)
+    }
+
+    /// Parks a read until a quorum confirms that instead.
+    fn ask_quorum(&mut self, now: Now, task: Task, resume: Resume) {
+        mark!(ReadWithoutLease);
+        let token = self.scheduler.park(now.mono, task, Reason::Quorum, resume);
+        if self.replica.raft_mut().read(ReadId(token)).is_err() {
+            self.scheduler.cancel(Reason::Quorum, token, Refused::NotLeader);
+        }
+    }
+
+    /// Whether a batch must wait for the next turn. `waited` is what it has just waited for.
+    fn is_busy(&self, waited: Option<Reason>) -> bool {
+        let is_spent = self.executor.pool().turn.is_spent() || !self.scheduler.waiting(Reason::NextTurn).is_empty();
+        is_spent && waited != Some(Reason::NextTurn)
+    }
+
+    /// Answers a batch from the applied state, which was the latest after the batch arrived.
+    fn read(&mut self, now: Now, mut task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
+        if self.is_busy(waited) {
+            mark!(BatchPutOff);
+            self.scheduler.park(now.mono, task, Reason::NextTurn, Resume::Read);
+            return Ok(());
+        }
+        let Range { replica, leader, executor, scheduler, .. } = self;
+        executor.begin_batch(task.batch(), replica);
+        let (mut done, mut bytes) = (Vec::with_capacity(task.batch().items.len()), 0);
+        for Item { work, .. } in &task.batch().items {
+            let watches_ahead = planted!(replica, WatchAhead) && matches!(work, Work::Watch { .. });
+            let tried = match leader {
+                Some(leader) if watches_ahead || planted!(replica, ReadUncommitted) => {
+                    leader.try_work(now, work, &task, task.io(), replica, executor)
+                }
+                _ => executor.read(now, work, task.io(), leader.as_deref().map(Leader::absent), replica),
+            };
+            match tried? {
+                Tried::Done(result, _) => done.push(result),
+                Tried::NotInMemory => {
+                    mark!(ColdRead);
+                    prefetch::park(now, task, Resume::Read, replica, executor, scheduler);
+                    return Ok(());
+                }
+                Tried::TooMuch if done.is_empty() => {
+                    self.long_reads.push(now.mono, task, executor, scheduler);
+                    return Ok(());
+                }
+                Tried::TooMuch => break,
+                // By the clock a key has expired, but the log has not reached that time. Log the time and run everything in log order.
+                Tried::NeedsTime | Tried::EntryFull | Tried::Locked => {
+                    mark!(ReadNeedsTime);
+                    return self.write(now, task, waited);
+                }
+            }
+            bytes += done.last().map_or(0, Done::bytes);
+            if executor.ends_batch(bytes) {
+                break;
+            }
+        }
+        task.script_calls = executor.take_script_calls();
+        scheduler.finish(task, done);
+        Ok(())
+    }
+
+    /// Executes a batch in log order. The result is sent when its entry is applied.
+    fn write(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
+        let is_busy = self.is_busy(waited);
+        let Range { replica, leader, executor, scheduler, .. } = self;
+        let Some(leader) = serving(leader, replica) else {
+            scheduler.refuse(task, Refused::NotLeader);
+            return Ok(());
+        };
+        if is_busy {
+            mark!(BatchPutOff);
+            leader.park(now, task, Reason::NextTurn, replica, executor, scheduler);
+        } else if leader.eviction().is_outrun_by(&task) && waited != Some(Reason::Eviction) {
+            leader.park(now, task, Reason::Eviction, replica, executor, scheduler);
+        } else if let Some(long_read) = leader.execute(now, task, replica, executor, scheduler)? {
+            if self.is_latest(now) {
+                self.long_reads.push(now.mono, long_read, &self.executor, &mut self.scheduler);
+            } else {
+                self.ask_quorum(now, long_read, Resume::LongRead);
+            }
+        }
+        Ok(())
+    }
+
+    /// Goes on with a batch whose wait is over.
+    pub(super) fn resume(&mut self, now: Now, waiter: Waiter, waited: Reason) -> Result<(), NodeError> {
+        match waiter.resume {
+            Resume::Read => self.read(now, waiter.task, Some(waited))?,
+            Resume::LongRead => self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler),
+            Resume::Write(_) => {
+                match self.leader.as_ref().expect("a step-down cancels waiting writes").readmit(&waiter, &self.replica)
+                {
+                    Ok(()) => self.write(now, waiter.task, Some(waited))?,
+                    Err(why) => {
+                        mark!(ColdBatchOvertaken);
+                        self.scheduler.refuse(waiter.task, why);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Resumes the batches that need no longer wait for locks or for eviction, in order.
+    pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
+        if self.leader.as_deref_mut().is_some_and(Leader::take_released_locks) {
+            // Each once: it may meet the locks of another owner.
+            for _ in 0..self.scheduler.waiting(Reason::Lock).len() {
+                let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true) else { break };
+                self.resume(now, waiter, Reason::Lock)?;
+            }
+        }
+        while let Some(eviction) = self.leader.as_deref().map(Leader::eviction)
+            && let Some(waiter) =
+                self.scheduler.pop_if(Reason::Eviction, |waiter| eviction.lets_pass(now.mono.since(waiter.since)))
+        {
+            self.resume(now, waiter, Reason::Eviction)?;
+        }
+        Ok(())
+    }
+
+    /// The read that [`Output::Read`](crate::Output::Read) asked for has finished or failed.
+    ///
+    /// # Errors
+    ///
+    /// The engine or the log failed: the node must stop.
+    pub fn handle_read(&mut self, now: Now, done: ReadDone) -> Result<(), NodeError> {
+        let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
+        let (token, read) = (done.token, done.result?);
+        if let Some(waiter) = scheduler.take(Reason::Disk, token) {
+            return self.resume_prefetched(now, waiter, read);
+        }
+        match read {
+            // Consensus asks for them again at the end of this turn.
+            Read::Entries(from, found) => replica.raft().storage().has_read(from, found).map_err(|error| {
+                mark!(LogDamaged);
+                NodeError::Log(error)
+            })?,
+            Read::Stopped => _ = long_reads.ended(token, None, executor, scheduler),
+            Read::Answer(answer) => {
+                let needs_time = long_reads.ended(token, Some(answer), executor, scheduler);
+                match serving(leader, replica) {
+                    _ if !needs_time => {}
+                    Some(leader) => leader.proposals_mut().keep_time(now, replica),
+                    None => long_reads.cancel(token, Refused::NotLeader, scheduler),
+                }
+            }
+            Read::Nothing | Read::Prefetched(_) | Read::Written(_) | Read::Size(_) => {
+                if let Some(leader) = leader {
+                    leader.handle_read(now, token, read, replica, executor, scheduler)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the answer of a prefetch if it has one that is current; otherwise runs the batch again.
+    fn resume_prefetched(&mut self, now: Now, waiter: Waiter, read: Read) -> Result<(), NodeError> {
+        let Read::Prefetched(prefetched) = read else { return self.resume(now, waiter, Reason::Disk) };
+        let Prefetched { done, read, frozen_at } = *prefetched;
+        if !read.is_current(self.replica.state().engine(), frozen_at) {
+            mark!(ColdAnswerOutdated);
+            self.resume(now, waiter, Reason::Disk)?;
+        } else if self.executor.pool().replies.admits(|| done.bytes()) {
+            mark!(ColdReadAnswered);
+            self.scheduler.finish(waiter.task, vec![done]);
+        } else {
+            self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler);
+        }
+        Ok(())
+    }
+
+    /// Drops the pending work of a connection: it is closed, or its gateway has given up the batch and may resend it.
+    /// Work that has not started must not be executed any more.
+    pub fn leave(&mut self, origin: Origin) {
+        for (reason, token) in self.scheduler.of_connection(origin) {
+            self.cancel(reason, token);
+        }
+    }
+
+    fn cancel(&mut self, reason: Reason, token: Token) {
+        if reason == Reason::LongRead {
+            self.long_reads.cancel(token, Refused::Stale, &mut self.scheduler);
+        } else if let Some(leader) = &mut self.leader {
+            leader.cancel(reason, token, &mut self.scheduler);
+        }
+    }
+
+    /// Deletes the request records of a gateway's closed connections.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn forget(&mut self, now: Now, node: u64, forget: &Forget) -> Result<(), NodeError> {
+        let Forget { term, epoch, incarnation, .. } = *forget;
+        if self.admit(term, node, (incarnation, epoch)).is_err() {
+            return Ok(());
+        }
+        let origins = forget.connections.iter().map(|&connection| Origin { node, incarnation, connection });
+        origins.clone().for_each(|origin| self.leave(origin));
+        let Some(leader) = &mut self.leader else { return Ok(()) };
+        forget_connections(now, origins, leader.proposals_mut(), &mut self.replica)
+    }
+
+    /// The connection to another node is lost.
+    pub fn peer_lost(&mut self, now: Time, peer: NodeId) {
+        self.replica.raft_mut().peer_lost(now, peer);
+        // Nobody would get the elements that its blocked clients take. If it lives, it sends them again, with their times of arrival.
+        for token in self.scheduler.select(Reason::Key, |origin| origin.node == peer.0) {
+            self.cancel(Reason::Key, token);
+        }
+    }
+
+    /// Ends a client's wait early: CLIENT UNBLOCK.
+    pub fn unblock(&mut self, now: Now, node: u64, unblock: &Unblock) {
+        let Some(leader) = serving(&mut self.leader, &self.replica) else { return };
+        for token in self.scheduler.select(Reason::Key, |of| (of.node, of.connection) == (node, unblock.connection)) {
+            let error = unblock.with_error.then(|| Reply::error(UNBLOCKED));
+            leader.unblock(now, token, error, &mut self.replica, &mut self.scheduler);
+        }
+    }
+
+    /// Those of a gateway's batches that are long work, or wait behind other work. Their clients wait as long as that takes.
+    /// Writes count only while entries are committed in time.
+    pub fn working_on(&self, now: Now, gateway: u64, awaited: &Awaited) -> Awaited {
+        let timeout = self.executor.settings().limits.request_timeout;
+        let commits = self.replica.commits().first_proposed_at().is_none_or(|at| now.mono.since(at) < timeout);
+        let reasons = [Reason::Lock, Reason::NextTurn, Reason::LongWrite].into_iter().filter(|_| commits);
+        let waiters = reasons.chain([Reason::LongRead]).flat_map(|reason| self.scheduler.waiting(reason).values());
+        let origins = waiters.map(|waiter| waiter.task.origin()).filter(|origin| awaited.has(gateway, *origin));
+        let mut connections: Vec<u64> = origins.map(|origin| origin.connection).collect();
+        connections.sort_unstable();
+        Awaited { connections, ..*awaited }
+    }
+
+    /// A gateway on another node still waits for these batches.
+    pub fn renew(&mut self, now: Now, gateway: u64, awaited: &Awaited) {
+        self.long_reads
+            .renew(now.mono + self.executor.settings().limits.request_timeout, |origin| awaited.has(gateway, origin));
+    }
+}

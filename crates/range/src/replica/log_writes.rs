@@ -1,0 +1,100 @@
+//! [`LogWrites`]: a range's log writes in progress, and what waits for each.
+
+use std::collections::VecDeque;
+
+use dstore_raft::{Message, Time};
+use dstore_storage::LogOp;
+
+use crate::output::Output;
+
+/// What waits for a write: its number in the Raft group, if any, and the messages to send when it is durable.
+pub(crate) type AfterWrite = (Option<u64>, Vec<Message>);
+
+/// Writes of one range to the log that are not durable yet, oldest first.
+///
+/// While a snapshot replaces the range's data, writes are held back: see `snapshot.rs`.
+#[derive(Debug, Default)]
+pub(crate) struct LogWrites {
+    last_ticket: u64,
+    waiting: VecDeque<Write>,
+    /// Their total payload.
+    bytes: usize,
+    /// The held-back writes, while writes are held back.
+    held: Option<Vec<(u64, Vec<LogOp>)>>,
+}
+
+/// A write in progress, and what waits for it.
+#[derive(Debug)]
+pub(crate) struct Write {
+    ticket: u64,
+    /// Its submission time.
+    since: Time,
+    bytes: usize,
+    /// Its number in the Raft group; `None` if nothing waits for it.
+    pub(crate) number: Option<u64>,
+    pub(crate) messages: Vec<Message>,
+}
+
+impl LogWrites {
+    /// Submits a write.
+    pub(crate) fn submit(
+        &mut self,
+        now: Time,
+        (number, messages): AfterWrite,
+        ops: Vec<LogOp>,
+        outputs: &mut VecDeque<Output>,
+    ) {
+        self.last_ticket += 1;
+        let ticket = self.last_ticket;
+        let bytes = ops.iter().map(payload_bytes).sum();
+        self.bytes += bytes;
+        self.waiting.push_back(Write { ticket, since: now, bytes, number, messages });
+        match &mut self.held {
+            Some(held) => {
+                mark!(WritesHeldBack);
+                held.push((ticket, ops));
+            }
+            None => outputs.push_back(Output::Write { ticket, ops }),
+        }
+    }
+
+    /// Holds back all writes from now on.
+    pub(crate) fn hold(&mut self) {
+        self.held.get_or_insert_default();
+    }
+
+    /// Submits the writes that were held back.
+    pub(crate) fn let_go(&mut self, outputs: &mut VecDeque<Output>) {
+        let held = self.held.take().into_iter().flatten();
+        outputs.extend(held.map(|(ticket, ops)| Output::Write { ticket, ops }));
+    }
+
+    /// The next write that is durable, now that everything up to `ticket` is.
+    pub(crate) fn pop(&mut self, ticket: u64) -> Option<Write> {
+        let write = self.waiting.pop_front_if(|write| write.ticket <= ticket)?;
+        self.bytes -= write.bytes;
+        Some(write)
+    }
+
+    /// Submission time of the oldest write; none while writes are held back.
+    pub(crate) fn oldest(&self) -> Option<Time> {
+        self.waiting.front().filter(|_| self.held.is_none()).map(|write| write.since)
+    }
+
+    /// The payload of the largest write.
+    pub(crate) fn largest_bytes(&self) -> usize {
+        self.waiting.iter().map(|write| write.bytes).max().unwrap_or(0)
+    }
+
+    /// Total payload that was submitted and is not durable.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+fn payload_bytes(op: &LogOp) -> usize {
+    match op {
+        LogOp::Append { entries, .. } => entries.iter().map(|entry| entry.payload.len()).sum(),
+        _ => 0,
+    }
+}

@@ -1,0 +1,30 @@
+//! [`MemberChanges`]: the committed changes of a range's members, for the operator's log.
+
+use dstore_raft::Configuration;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct MemberChanges {
+    current: Configuration,
+    /// The members before and after the changes that are not reported yet.
+    unreported: Option<(Configuration, Configuration)>,
+}
+
+impl MemberChanges {
+    pub(super) fn new(current: Configuration) -> MemberChanges {
+        MemberChanges { current, unreported: None }
+    }
+
+    /// Takes in committed members. A change that `is_old` is not reported: it is replayed at a start, or came with a snapshot.
+    pub(super) fn note(&mut self, after: Configuration, is_old: bool) {
+        let before = std::mem::replace(&mut self.current, after.clone());
+        if !is_old && !before.is_empty() {
+            self.unreported = Some((self.unreported.take().map_or(before, |(before, _)| before), after));
+        }
+    }
+
+    /// The members before and after, if they have changed since the last call.
+    pub(super) fn take(&mut self) -> Option<(Configuration, Configuration)> {
+        self.unreported.take()
+    }
+}

@@ -1,0 +1,418 @@
+//! [`Replica`]: what every member of a range does, leader or not. It connects consensus with the log and the state machine.
+//!
+//! ```text
+//!  propose ──> Raft ──persist──> Output::Write ... handle_durable ──> Raft::persisted
+//!               │ └──messages──> Output::Send
+//!               └──committed───> StateMachine::commit, apply ──> Raft::applied
+//! ```
+//!
+//! A replica knows no client and evaluates no command.
+
+pub(crate) mod applied;
+pub(crate) mod commits;
+pub(crate) mod date;
+pub(crate) mod log;
+mod log_writes;
+mod members;
+mod pause;
+pub(crate) mod retention;
+pub(crate) mod size;
+mod snapshot;
+pub(crate) mod start;
+mod state_machine;
+mod tracking;
+pub(crate) mod validator;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use dstore_raft::{Configuration, EntryKind, Message, NodeId, Raft, Restored, Role, Time};
+use dstore_storage::layout::Stamp;
+use dstore_storage::snapshot::SpanSum;
+use dstore_storage::{Engine, LogIndex, LogOp, Position, RangeId, Term};
+use dstore_wire::messages::Sum;
+use dstore_wire::{Now, RaftBody, messages, planted};
+use prost::Message as _;
+
+use self::commits::Commits;
+use self::date::Verdict;
+use self::log::{RangeLog, entry_id, position, write_ops};
+use self::log_writes::{LogWrites, Write};
+use self::members::MemberChanges;
+use self::pause::PauseDetector;
+use self::retention::Retention;
+use self::size::Size;
+use self::snapshot::Installation;
+use self::start::RangeParts;
+use self::state_machine::StateMachine;
+use self::validator::Validator;
+use crate::error::NodeError;
+use crate::eval::overlay::Overlay;
+use crate::format::entry::Entry;
+use crate::format::spans::SYSTEM_RANGE;
+use crate::job::Reading;
+use crate::output::{Event, Output};
+
+/// Counters since the start or the last reset.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RangeCounts {
+    /// Entries proposed.
+    pub entries: u64,
+    /// Bytes of their payloads.
+    pub entry_bytes: u64,
+    /// Keys removed after they expired.
+    pub expired_keys: u64,
+    /// Keys evicted because the data had reached `maxmemory`.
+    pub evicted_keys: u64,
+    /// Batches, sweeps and evictions that had to wait for data to be read into memory.
+    pub prefetches: u64,
+    /// Comparisons of the replicas.
+    pub checks: u64,
+    /// Comparisons that found a difference.
+    pub checks_failed: u64,
+}
+
+/// See the [module](self).
+pub(crate) struct Replica<E> {
+    raft: Raft<RangeLog>,
+    state: StateMachine<E>,
+    /// Validates entries from the leader before consensus accepts them.
+    validator: Validator,
+    writes: LogWrites,
+    retention: Retention,
+    installation: Installation,
+    members: MemberChanges,
+    commits: Commits,
+    lease_reads: bool,
+    pauses: PauseDetector,
+    /// What the other voters' clocks show.
+    verdict: Verdict,
+    /// The first entry of the latest term, once it is committed.
+    opening: Option<Position>,
+    /// The check whose checksum is being computed, and its entry.
+    summing: Option<(u64, Position)>,
+    counts: RangeCounts,
+    outputs: VecDeque<Output>,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+}
+
+impl<E: Engine> Replica<E> {
+    /// See [`Range::open`](crate::Range::open).
+    pub(crate) fn open(parts: &RangeParts<'_, E>, now: Now) -> Result<Replica<E>, NodeError> {
+        let RangeParts { range, me, founders, ref engine, ref log, ref limits, seed, .. } = *parts;
+        let (applied, configuration) = start::restore(engine, range, founders)?;
+        start::join_log_to_data(&**log, range, applied.position)?;
+        let (storage, members) = (RangeLog::new(log.clone(), range), MemberChanges::new(configuration.clone()));
+        let restored =
+            Restored { hard_state: storage.hard_state(), applied: entry_id(applied.position), configuration };
+        let mut raft = Raft::new(me, start::config(limits, &**log), restored, storage, now.mono, seed)
+            .map_err(|error| NodeError::Start { range, error: error.to_string() })?;
+        raft.storage_mut().stop_waiting();
+        if raft.configuration().voters() == [me] {
+            raft.campaign(now.mono);
+        }
+        Ok(Replica {
+            state: StateMachine::new(range, engine.clone(), applied, raft.last().index),
+            raft,
+            validator: Validator::new(range),
+            writes: LogWrites::default(),
+            retention: Retention::default(),
+            installation: Installation::None,
+            members,
+            commits: Commits::default(),
+            lease_reads: limits.lease_reads,
+            pauses: PauseDetector::new(now),
+            verdict: Verdict::default(),
+            opening: None,
+            summing: None,
+            counts: RangeCounts::default(),
+            outputs: VecDeque::new(),
+            #[cfg(feature = "planted")]
+            planted: None,
+        })
+    }
+
+    pub(crate) fn id(&self) -> RangeId {
+        self.state.range()
+    }
+
+    pub(crate) fn is_system(&self) -> bool {
+        self.id() == SYSTEM_RANGE
+    }
+
+    pub(crate) fn raft(&self) -> &Raft<RangeLog> {
+        &self.raft
+    }
+
+    pub(crate) fn raft_mut(&mut self) -> &mut Raft<RangeLog> {
+        &mut self.raft
+    }
+
+    pub(crate) fn state(&self) -> &StateMachine<E> {
+        &self.state
+    }
+
+    pub(crate) fn state_mut(&mut self) -> &mut StateMachine<E> {
+        &mut self.state
+    }
+
+    pub(crate) fn writes(&self) -> &LogWrites {
+        &self.writes
+    }
+
+    pub(crate) fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
+    pub(crate) fn commits(&self) -> &Commits {
+        &self.commits
+    }
+
+    pub(crate) fn counts(&self) -> RangeCounts {
+        self.counts
+    }
+
+    pub(crate) fn counts_mut(&mut self) -> &mut RangeCounts {
+        &mut self.counts
+    }
+
+    pub(crate) fn verdict(&self) -> &Verdict {
+        &self.verdict
+    }
+
+    pub(crate) fn set_verdict(&mut self, verdict: Verdict) {
+        self.verdict = verdict;
+    }
+
+    pub(crate) fn take_member_changes(&mut self) -> Option<(Configuration, Configuration)> {
+        self.members.take()
+    }
+
+    /// The current date: this node's clock, or the other voters' if it strays from them.
+    pub(crate) fn date_ms(&self, now: Now) -> u64 {
+        if planted!(self, TrustOwnClock) { now.wall_ms() } else { self.verdict.date_ms(now, self.state.last_stamp()) }
+    }
+
+    /// The stamp that an entry gets if it is opened now.
+    pub(crate) fn next_stamp(&self, now: Now) -> Stamp {
+        Stamp::next(self.state.last_stamp().as_u64(), self.date_ms(now))
+    }
+
+    /// Whether consensus accepts proposals of this term.
+    pub(crate) fn leads_in(&self, term: Term) -> bool {
+        self.raft.role() == Role::Leader && !self.raft.is_transferring() && self.raft.term() == term
+    }
+
+    /// The term that this node leads, if its first entry is applied. The state then contains every committed entry.
+    pub(crate) fn opened_term(&self) -> Option<Term> {
+        let Position { index, term } = self.opening.filter(|_| self.raft.role() == Role::Leader)?;
+        (term == self.raft.term() && index <= self.state.applied().position.index).then_some(term)
+    }
+
+    /// Whether the lease of `term` proves at `now` that the applied state is the latest.
+    pub(crate) fn is_latest(&mut self, now: Now, term: Term) -> bool {
+        self.watch_clock(now);
+        self.leads_in(term)
+            && self.lease_reads
+            && self.state.applied().position.index == self.raft.commit()
+            && self.raft.holds_lease(now.mono)
+    }
+
+    /// This node may have been paused with its clock: reads need a quorum until the lease is renewed.
+    pub(crate) fn drop_lease(&mut self) {
+        if !planted!(self, KeepLeaseAfterPause) {
+            self.raft.drop_lease();
+        }
+    }
+
+    /// Must come before each use of the lease.
+    fn watch_clock(&mut self, now: Now) {
+        if self.pauses.look(now) {
+            self.drop_lease();
+        }
+    }
+
+    /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
+    pub(crate) fn handle_message(&mut self, now: Now, message: Message) {
+        if self.validator.accepts(self.state.applied(), &message)
+            && let Err(error) = self.raft.step(now.mono, message)
+        {
+            tracing::warn!("range {}: {error}", self.id());
+        }
+    }
+
+    /// The writes up to `ticket` are durable.
+    pub(crate) fn handle_durable(&mut self, now: Time, ticket: u64) {
+        while let Some(Write { number, messages, .. }) = self.writes.pop(ticket) {
+            let Some(number) = number else { continue };
+            self.send(messages);
+            self.raft.persisted(now, number);
+        }
+    }
+
+    /// Proposes an entry with `bytes` of operations. This node must serve.
+    pub(crate) fn propose(&mut self, entry: Entry, bytes: usize) -> Position {
+        let payload = entry.encode();
+        self.counts.entries += 1;
+        self.counts.entry_bytes += payload.len() as u64;
+        let position = match self.raft.propose([payload]) {
+            Ok(proposed) => Position { index: proposed.first, term: proposed.term },
+            Err(refused) => panic!("a range that serves takes what its bounds allow: {refused}"),
+        };
+        self.state.append(position, entry.ops, entry.last_stamp, bytes);
+        position
+    }
+
+    /// On the leader: gives the state machine the next configuration entry that consensus has appended by itself. Returns its index.
+    pub(crate) fn adopt_own_entry(&mut self) -> Option<LogIndex> {
+        let index = Some(self.state.last().next()).filter(|index| *index <= self.raft.last().index)?;
+        let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
+        self.state.append_own(Position { index, term }, Some(members));
+        Some(index)
+    }
+
+    /// Must come before the output of consensus is taken in a turn.
+    pub(crate) fn begin_pump(&mut self, now: Now) {
+        if self.raft.role() == Role::Leader {
+            self.commits.note_committed(now.mono, self.raft.commit());
+            self.commits.note_proposed(now.mono, self.raft.last().index);
+        } else {
+            self.commits.forget();
+        }
+        self.watch_clock(now);
+    }
+
+    /// Must come after it. Requests the log entries that consensus needs: for followers that lag behind, or to apply after a start.
+    pub(crate) fn end_pump(&mut self, now: Time) {
+        for wanted in self.raft.storage().take_wanted() {
+            let reading = Reading::of_entries(self.id(), wanted.from, self.raft.storage().reader(wanted));
+            self.outputs.push_back(Output::Read(reading));
+        }
+        if planted!(self, DurableWhenSubmitted) {
+            self.handle_durable(now, u64::MAX);
+        }
+        self.drop_unwanted_snapshot();
+        self.begin_checksum();
+    }
+
+    pub(crate) fn send(&mut self, messages: Vec<Message>) {
+        for message in messages {
+            let is_snapshot = matches!(message.body, dstore_raft::Body::Snapshot(_));
+            let to = message.to;
+            let body = Bytes::from(RaftBody::of(self.id(), message).encode_to_vec());
+            if is_snapshot {
+                self.tell(Event::SnapshotReady(to, body));
+            } else {
+                self.outputs.push_back(Output::Send { to, method: messages::RAFT.number, body });
+            }
+        }
+    }
+
+    pub(crate) fn persist(&mut self, now: Time, mut persist: dstore_raft::Persist) {
+        if planted!(self, ForgetTerm) {
+            persist.hard_state = None;
+        }
+        let ops = write_ops(self.id(), &mut persist);
+        let write = (Some(persist.number), persist.messages);
+        match persist.snapshot {
+            Some(snapshot) => self.install(now, &snapshot, write, ops),
+            None => self.writes.submit(now, write, ops, &mut self.outputs),
+        }
+    }
+
+    /// Takes a committed entry. The leader that proposed it has it already.
+    pub(crate) fn commit(&mut self, entry: dstore_raft::Entry) -> Result<(), NodeError> {
+        let at = position(entry.id());
+        if at.index > self.state.last() {
+            match entry.kind {
+                EntryKind::Normal => self.state.append_encoded(at, &entry.data)?,
+                EntryKind::Blank => self.state.append_own(at, None),
+                EntryKind::Config => self.state.append_own(at, Some(entry.data.clone())),
+            }
+        }
+        self.state.commit(at);
+        if entry.kind == EntryKind::Blank {
+            self.opening = Some(at);
+        } else if entry.kind == EntryKind::Config
+            && let Some(members) = Configuration::decode(&entry.data).ok().filter(|members| !members.is_joint())
+        {
+            self.members.note(members, self.state.is_replayed(at.index));
+        }
+        Ok(())
+    }
+
+    /// See [`StateMachine::apply`].
+    pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>, size: &mut Option<Size>) -> Result<(), NodeError> {
+        self.state.apply(overlay, size)?;
+        let applied = self.state.applied().position.index;
+        if applied > self.raft.applied_index() {
+            self.raft.applied(applied);
+        }
+        Ok(())
+    }
+
+    /// The data on disk includes everything up to `persisted`.
+    pub(crate) fn handle_flushed(&mut self, now: Time, persisted: LogIndex) {
+        self.retention.note_flushed(persisted);
+        self.cut(now);
+    }
+
+    /// The leader reports that no member needs the log up to `index`.
+    pub(crate) fn note_unneeded(&mut self, now: Time, index: LogIndex) {
+        self.retention.note_unneeded(index);
+        self.cut(now);
+    }
+
+    /// Cuts the part of the log that is no longer needed.
+    fn cut(&mut self, now: Time) {
+        let durable = self.raft.durable_index();
+        let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted() };
+        let index = persisted.min(durable).min(self.retention.released());
+        if index.0 > self.raft.status().base.index.0 {
+            mark!(LogCut);
+            if self.raft.status().peers.iter().any(|peer| peer.matched.0 < index.0) {
+                mark!(LogCutPastFollower);
+            }
+            let ops = vec![LogOp::TruncatePrefix { range: self.id(), index }];
+            self.writes.submit(now, (None, Vec::new()), ops, &mut self.outputs);
+        }
+    }
+
+    /// Whether the checksum of frozen data is being computed.
+    pub(crate) fn is_summing(&self) -> bool {
+        self.summing.is_some()
+    }
+
+    /// Requests the checksum of the data that was frozen at the latest check, once the previous checksum has finished.
+    fn begin_checksum(&mut self) {
+        if self.summing.is_none()
+            && let Some((check, position, checksum)) = self.state.take_frozen()
+        {
+            self.summing = Some((check, position));
+            self.outputs.push_back(Output::Checksum(checksum));
+        }
+    }
+
+    /// Sends a finished checksum to the leader. If that is this node, returns it with the node's id.
+    pub(crate) fn report_checksum(&mut self, SpanSum { records, bytes, crc32c }: SpanSum) -> Option<(NodeId, Sum)> {
+        let (check, Position { index, term }) = self.summing.take()?;
+        self.begin_checksum();
+        let sum = Sum { range: self.id().0, check, index: index.0, term: term.0, records, bytes, crc32c };
+        let to = self.raft.leader()?;
+        if self.raft.role() == Role::Leader {
+            return Some((to, sum));
+        }
+        self.outputs.push_back(Output::Send { to, method: messages::SUM.number, body: sum.encode_to_vec().into() });
+        None
+    }
+
+    pub(crate) fn tell(&mut self, event: Event) {
+        self.outputs.push_back(Output::Event(event));
+    }
+
+    #[inline]
+    pub(crate) fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+}

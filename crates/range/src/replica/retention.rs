@@ -1,0 +1,106 @@
+//! How much of a range's log is kept.
+//!
+//! The log is needed by this disk, until the resulting data is durable; by a restart, which replays what is not; and by
+//! members that lack entries. Regular flushes bound the first two. For the third, the leader tells all members which
+//! entries no member needs any more. It waits longer for a slow member than for an absent one, but not forever: a
+//! member that returns later gets a snapshot, see `snapshot.rs`.
+//!
+//! Retention is counted in flushes. The driver flushes whenever the log has grown by a certain size, or when disk space
+//! is low. A flush counts for every range, even one without new entries: all ranges share the log's files, and only the
+//! oldest file can be deleted, so one old entry would keep everything written since.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use dstore_raft::{ProgressState, Status, Time};
+use dstore_storage::LogIndex;
+
+/// Flushes to keep on a node that has no leader.
+pub const FLUSHES_MAX: usize = 52;
+
+/// A member that was silent for this long counts as away.
+const AWAY_AFTER: Duration = Duration::from_secs(10);
+
+/// For an absent member the log of this many flushes is kept. Enough for a restart.
+const FLUSHES_FOR_AWAY: usize = 2;
+
+/// The same for a member that answers.
+const FLUSHES_FOR_SLOW: usize = 10;
+
+/// The same for a member that receives a snapshot, if disk space is ample. Without the entries after the snapshot it
+/// would need another one, and so on under a steady write load.
+const FLUSHES_FOR_SNAPSHOT: usize = 50;
+
+/// What is known about who needs the log.
+#[derive(Debug, Default)]
+pub(crate) struct Retention {
+    /// A leader has reported that no member needs entries up to here.
+    unneeded: LogIndex,
+    /// How far the data was durable after each of the last flushes, oldest first. Never decreases.
+    flushed: VecDeque<LogIndex>,
+}
+
+impl Retention {
+    pub(crate) fn note_flushed(&mut self, index: LogIndex) {
+        self.flushed.push_back(index.max(self.ago(1)));
+        if self.flushed.len() > FLUSHES_MAX {
+            self.flushed.pop_front();
+        }
+    }
+
+    /// On the leader: the index up to which no member needs the log, or may still need it.
+    pub(crate) fn unneeded(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
+        let needed_from = status.peers.iter().map(|peer| {
+            let (has, flushes) = match peer.state {
+                _ if now.since(peer.heard_at) > AWAY_AFTER => (peer.matched, FLUSHES_FOR_AWAY),
+                ProgressState::SnapshotSent { last } if has_room => (last, FLUSHES_FOR_SNAPSHOT),
+                _ => (peer.matched, FLUSHES_FOR_SLOW),
+            };
+            has.max(self.ago(flushes))
+        });
+        needed_from.fold(status.durable, LogIndex::min)
+    }
+
+    pub(crate) fn note_unneeded(&mut self, index: LogIndex) {
+        self.unneeded = self.unneeded.max(index);
+    }
+
+    /// How far the data on this disk is durable.
+    pub(crate) fn persisted(&self) -> LogIndex {
+        self.ago(1)
+    }
+
+    /// The index up to which the log is not kept for other members.
+    pub(crate) fn released(&self) -> LogIndex {
+        self.unneeded.max(self.ago(FLUSHES_MAX))
+    }
+
+    /// How far the data was durable `flushes` flushes ago.
+    fn ago(&self, flushes: usize) -> LogIndex {
+        let at = self.flushed.len().checked_sub(flushes);
+        at.and_then(|at| self.flushed.get(at)).copied().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flush_counts_for_a_range_that_had_nothing_new() {
+        let mut retention = Retention::default();
+        for index in [3, 5, 9, 9, 9] {
+            retention.note_flushed(LogIndex(index));
+        }
+        let ago = |flushes| retention.ago(flushes).0;
+        assert_eq!([ago(1), ago(2), ago(3), ago(4), ago(5), ago(6)], [9, 9, 9, 5, 3, 0]);
+    }
+
+    #[test]
+    fn what_is_remembered_of_flushes_is_bounded() {
+        let mut retention = Retention::default();
+        (1..1000).for_each(|index| retention.note_flushed(LogIndex(index)));
+        assert_eq!(retention.flushed.len(), FLUSHES_MAX);
+        assert_eq!(retention.ago(FLUSHES_MAX), LogIndex(1000 - FLUSHES_MAX as u64));
+    }
+}

@@ -1,0 +1,106 @@
+//! Receives a snapshot: the data itself, for a replica that needs entries no log has any more.
+//!
+//! ```text
+//!  offer_snapshot ──> Install, taken in beside the data
+//!  handle_snapshot ──> Raft::step ──accepted──> Output::Install, log writes held back
+//!  handle_installed ──> the replica as the data has it, writes go on
+//! ```
+//!
+//! From the moment consensus accepts the snapshot until its data is installed, nothing is applied or logged. The log restarts
+//! after the data is in place, never before: a crash in between leaves data ahead of the log, which is a normal start.
+
+use dstore_raft::{EntryId, Message, SnapshotMeta, Time};
+use dstore_storage::snapshot::Install;
+use dstore_storage::{Engine, EngineError, LogOp, Reader};
+use dstore_wire::planted;
+
+use super::applied::Applied;
+use super::log_writes::AfterWrite;
+use super::{Replica, validator};
+use crate::error::NodeError;
+use crate::output::Output;
+
+/// The state of an incoming snapshot.
+#[derive(Debug, Default)]
+pub(crate) enum Installation {
+    /// No snapshot.
+    #[default]
+    None,
+    /// The snapshot has arrived completely; consensus has not accepted it yet.
+    Staged {
+        /// The last entry that it includes.
+        last: EntryId,
+        /// Its staged records.
+        install: Install,
+    },
+    /// The snapshot is replacing the data.
+    Running,
+}
+
+impl<E: Engine> Replica<E> {
+    /// Whether a snapshot is being received into this range.
+    pub(crate) fn is_being_replaced(&self) -> bool {
+        !matches!(self.installation, Installation::None)
+    }
+
+    /// A snapshot has arrived completely: `install` holds its data, `message` is the consensus message that announced it.
+    pub(crate) fn handle_snapshot(&mut self, now: Time, meta: &SnapshotMeta, message: Message, install: Install) {
+        if self.is_being_replaced() {
+            return;
+        }
+        let range = self.id();
+        if !validator::is_as_said(&install, range, meta) {
+            let from = message.from.0;
+            tracing::error!(
+                "range {range}: the snapshot of node {from:016x} is refused: its content does not match its description"
+            );
+            return;
+        }
+        self.installation = Installation::Staged { last: meta.last, install };
+        if let Err(error) = self.raft.step(now, message) {
+            tracing::warn!("range {range}: {error}");
+        }
+    }
+
+    /// Consensus has accepted the snapshot: replaces the data, and holds back log writes until that is done.
+    pub(super) fn install(&mut self, now: Time, snapshot: &SnapshotMeta, waiting: AfterWrite, ops: Vec<LogOp>) {
+        let range = self.id();
+        let Installation::Staged { last, install } = std::mem::replace(&mut self.installation, Installation::Running)
+        else {
+            panic!("range {range}: consensus accepts a snapshot that did not come");
+        };
+        assert_eq!(last, snapshot.last, "range {range}: consensus accepts the snapshot that came");
+        tracing::info!("range {range}: the data is replaced by a snapshot at entry {last}");
+        if !planted!(self, LogBeforeData) {
+            self.writes.hold();
+        }
+        self.outputs.push_back(Output::Install { install: Box::new(install), ops: Vec::new() });
+        self.writes.submit(now, waiting, ops, &mut self.outputs);
+    }
+
+    /// Drops a snapshot that consensus did not accept.
+    pub(super) fn drop_unwanted_snapshot(&mut self) {
+        if let Installation::Staged { last, .. } = &self.installation {
+            mark!(SnapshotUnwanted);
+            tracing::debug!("range {}: a snapshot at entry {last} is out of date", self.id());
+            self.installation = Installation::None;
+        }
+    }
+
+    /// The snapshot has replaced the data.
+    pub(crate) fn handle_installed(&mut self, result: Result<(), EngineError>) -> Result<(), NodeError> {
+        // Consensus has accepted the snapshot and cannot go back, so a failure is fatal.
+        result?;
+        let range = self.id();
+        let applied = Applied::decode(self.state.engine().get(&Applied::key(range))?.as_deref())?;
+        if !planted!(self, KeepReplica) {
+            self.state.restart(applied);
+        }
+        mark!(SnapshotInstalled);
+        self.members.note(self.raft.configuration().clone(), true);
+        self.installation = Installation::None;
+        self.writes.let_go(&mut self.outputs);
+        tracing::info!("range {range}: the snapshot is installed, at entry {}", self.state.applied().position);
+        Ok(())
+    }
+}

@@ -1,0 +1,96 @@
+//! What a replica reads and repairs when it is opened.
+
+use std::sync::Arc;
+
+use dstore_cache::Cached;
+use dstore_raft::{Config, Configuration, NodeId, Restored};
+use dstore_storage::layout::local;
+use dstore_storage::{Engine, Log, LogOp, Position, RangeId, WriteOp};
+use dstore_wire::NodeLimits;
+
+use super::applied::Applied;
+use super::log::{check_log_continues, position};
+use crate::error::NodeError;
+use crate::pool::NodePool;
+
+/// The parts that a range is opened with.
+pub struct RangeParts<'a, E> {
+    /// The range's id.
+    pub range: RangeId,
+    /// This node's id.
+    pub me: NodeId,
+    /// The first members; empty if the range gets its state from its leader.
+    pub founders: &'a [NodeId],
+    /// The storage engine.
+    pub engine: Cached<E>,
+    /// The log of all ranges, for reading.
+    pub log: Arc<dyn Log>,
+    /// Limits.
+    pub limits: NodeLimits,
+    /// What the ranges of the node share.
+    pub pool: NodePool,
+    /// Random seed; must differ at every start and for each range of a node.
+    pub seed: u64,
+}
+
+/// The applied state of the data and the members at that point.
+pub(super) fn restore<E: Engine>(
+    engine: &E,
+    range: RangeId,
+    founders: &[NodeId],
+) -> Result<(Applied, Configuration), NodeError> {
+    let mut applied = Applied::decode(engine.get(&Applied::key(range))?.as_deref())?;
+    let mut members = engine.get(&local::members_key(range))?;
+    if applied.position == Position::default() && !founders.is_empty() {
+        let first = Restored::bootstrap(Configuration::new(founders.iter().copied(), []));
+        applied.position = position(first.applied);
+        let encoded = first.configuration.encode();
+        engine.write(&[
+            WriteOp::Put { key: local::members_key(range), value: encoded.clone() },
+            WriteOp::Put { key: Applied::key(range), value: applied.encode() },
+        ])?;
+        members = Some(encoded);
+    }
+    let configuration = match members {
+        Some(stored) => Configuration::decode(&stored).map_err(|_| NodeError::Members { range })?,
+        None if applied.position == Position::default() => Configuration::default(),
+        None => return Err(NodeError::Members { range }),
+    };
+    Ok((applied, configuration))
+}
+
+pub(super) fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config {
+    Config {
+        election_timeout: limits.election_timeout,
+        heartbeat_interval: limits.heartbeat_interval,
+        lease: limits.lease,
+        lease_reads: limits.lease_reads,
+        entry_bytes_max: log.payload_bytes_max() as u64,
+        log_cache_bytes_max: limits.log_cache_bytes_max as u64,
+        // The node limits its data in flight itself.
+        uncommitted_bytes_max: u64::MAX,
+        ..Config::default()
+    }
+}
+
+/// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The
+/// log then restarts behind the data.
+pub(super) fn join_log_to_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
+    check_log_continues(log, range, applied)?;
+    let begin = log.status(range).map(|status| status.begin);
+    let reset = match begin {
+        None => Some(LogOp::Reset { range, begin: applied }),
+        Some(_) => dstore_storage::log::begin_at_applied(log, range, applied),
+    };
+    if let Some(reset) = reset {
+        if begin.is_some() {
+            mark!(LogJoinsData);
+            tracing::warn!(
+                "range {range}: the data is at entry {applied}, which the log does not have: the log restarts there"
+            );
+        }
+        // No need to wait: later writes become durable after this one, or not at all.
+        log.submit(vec![reset], Box::new(|_| {})).map_err(NodeError::Log)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,317 @@
+//! [`StateMachine`]: the data of a range, and the entries on their way into it.
+//!
+//! The leader adds an entry when it proposes it; a follower decodes it once it is committed. Committed entries go to the engine several
+//! at a time, in one batch with their position.
+//!
+//! Invariants: `applied <= committed <= last`. `logged` holds the entries from `applied + 1` to `last`, in order without gaps.
+//! Stamps increase along the log.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use dstore_cache::Cached;
+use dstore_kv::Owner;
+use dstore_storage::layout::{Stamp, library, local, tag};
+use dstore_storage::snapshot::Checksum;
+use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, WriteOp};
+
+use super::applied::Applied;
+use super::size::{Size, growth};
+use super::tracking::Tracking;
+use crate::error::NodeError;
+use crate::eval::overlay::Overlay;
+use crate::eval::view::{IoMode, OverlayView};
+use crate::format::entry::Entry;
+use crate::format::spans::spans_of;
+
+/// Maximum operations applied together. Bounds the time per turn of the loop.
+const APPLY_OPS_MAX: usize = 2_000;
+
+/// The data of a range, frozen at the entry of the check with this number.
+pub(crate) type Frozen = (u64, Position, Checksum);
+
+/// See the [module](self).
+pub(crate) struct StateMachine<E> {
+    owner: Owner,
+    engine: Cached<E>,
+    logged: VecDeque<Logged>,
+    /// Bytes of operations in `logged`.
+    logged_bytes: usize,
+    applied: Applied,
+    /// Highest index known to be committed. Never moves back.
+    committed: LogIndex,
+    /// Highest stamp up to the last entry.
+    last_stamp: Stamp,
+    /// Entries up to here were logged before this start and are replayed.
+    replays_until: LogIndex,
+    /// The data at the latest check. A new leader may begin a check at any time; nobody waits for earlier ones then.
+    frozen: Option<Frozen>,
+    tracking: Tracking,
+    /// Whether the cluster's settings may have changed since they were last read.
+    has_new_settings: bool,
+}
+
+#[derive(Debug)]
+struct Logged {
+    position: Position,
+    ops: Vec<WriteOp>,
+    last_stamp: Stamp,
+    bytes: usize,
+}
+
+/// Committed entries to be applied together.
+#[derive(Debug)]
+struct Run {
+    entries: usize,
+    ops: usize,
+    bytes: usize,
+    removes_ranges: bool,
+    changes_settings: bool,
+    /// The applied state after them.
+    applied: Applied,
+    /// Set if the last of them is the entry of this check.
+    check: Option<u64>,
+}
+
+impl<E: Engine> StateMachine<E> {
+    /// `engine` is at `applied`.
+    pub(super) fn new(range: RangeId, engine: Cached<E>, applied: Applied, replays_until: LogIndex) -> Self {
+        StateMachine {
+            owner: Owner::of_everything(range),
+            engine,
+            logged: VecDeque::new(),
+            logged_bytes: 0,
+            applied,
+            committed: applied.position.index,
+            last_stamp: applied.stamp,
+            replays_until,
+            frozen: None,
+            tracking: Tracking::default(),
+            has_new_settings: true,
+        }
+    }
+
+    /// A snapshot has replaced the data, which is now at `applied`.
+    pub(super) fn restart(&mut self, applied: Applied) {
+        let tracking = std::mem::take(&mut self.tracking);
+        *self = StateMachine { tracking, ..Self::new(self.range(), self.engine.clone(), applied, LogIndex::ZERO) };
+        self.tracking.add_all();
+    }
+
+    pub(crate) fn range(&self) -> RangeId {
+        self.owner.range
+    }
+
+    /// The range and its key spans.
+    pub(crate) fn owner(&self) -> &Owner {
+        &self.owner
+    }
+
+    pub(crate) fn applied(&self) -> Applied {
+        self.applied
+    }
+
+    /// Whether committed entries wait because the engine was busy.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.applied.position.index < self.committed
+    }
+
+    pub(crate) fn engine(&self) -> &Cached<E> {
+        &self.engine
+    }
+
+    /// The applied data.
+    pub(crate) fn view(&self, io: IoMode) -> OverlayView<'_, Cached<E>> {
+        OverlayView { range: self.range(), engine: &self.engine, overlay: None, io }
+    }
+
+    pub(crate) fn last(&self) -> LogIndex {
+        LogIndex(self.applied.position.index.0 + self.logged.len() as u64)
+    }
+
+    pub(crate) fn last_stamp(&self) -> Stamp {
+        self.last_stamp
+    }
+
+    pub(crate) fn has_unapplied(&self) -> bool {
+        !self.logged.is_empty()
+    }
+
+    pub(crate) fn logged_bytes(&self) -> usize {
+        self.logged_bytes
+    }
+
+    pub(crate) fn tracking(&mut self) -> &mut Tracking {
+        &mut self.tracking
+    }
+
+    pub(super) fn is_replayed(&self, index: LogIndex) -> bool {
+        index <= self.replays_until
+    }
+
+    /// Whether the cluster's settings or the range's level may have changed since the last call.
+    pub(crate) fn take_new_settings(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_settings)
+    }
+
+    pub(super) fn take_frozen(&mut self) -> Option<Frozen> {
+        self.frozen.take()
+    }
+
+    /// Adds the next entry of the log.
+    pub(super) fn append(&mut self, position: Position, ops: Vec<WriteOp>, last_stamp: Stamp, bytes: usize) {
+        assert_eq!(position.index, self.last().next(), "entries are logged in order");
+        self.last_stamp = last_stamp;
+        self.logged_bytes += bytes;
+        self.logged.push_back(Logged { position, ops, last_stamp, bytes });
+    }
+
+    /// The same for an entry that another leader has proposed.
+    pub(super) fn append_encoded(&mut self, position: Position, payload: &Bytes) -> Result<(), NodeError> {
+        let entry = Entry::decode(payload).map_err(|error| NodeError::Entry { position, error })?;
+        if entry.stamp <= self.last_stamp {
+            return Err(NodeError::StampOrder { position });
+        }
+        self.append(position, entry.ops, entry.last_stamp, payload.len());
+        Ok(())
+    }
+
+    /// The same for an entry that consensus has created, which may name new members.
+    pub(super) fn append_own(&mut self, position: Position, members: Option<Bytes>) {
+        let op = members.map(|value| WriteOp::Put { key: local::members_key(self.range()), value });
+        self.append(position, Vec::from_iter(op), self.last_stamp, 0);
+    }
+
+    /// An appended entry is committed.
+    pub(super) fn commit(&mut self, position: Position) {
+        let at = position.index.0 - self.applied.position.index.0 - 1;
+        let logged = usize::try_from(at).ok().and_then(|at| self.logged.get(at));
+        assert_eq!(logged.map(|logged| logged.position), Some(position), "a committed entry is the one logged here");
+        self.committed = position.index;
+    }
+
+    /// Leadership is lost. If another leader commits these entries, they come back through the log.
+    pub(crate) fn drop_uncommitted(&mut self) {
+        if self.last() > self.committed {
+            mark!(StepDownDropsEntries);
+        }
+        self.tracking.forget_writers();
+        self.logged.retain(|logged| logged.position.index <= self.committed);
+        self.last_stamp = self.logged.back().map_or(self.applied.stamp, |logged| logged.last_stamp);
+        self.logged_bytes = self.logged.iter().map(|logged| logged.bytes).sum();
+    }
+
+    /// Applies committed entries. Returns early without an error if the engine is busy; see [`Self::is_behind`].
+    /// On a leader, their effects leave its `overlay` and count for its `size`.
+    pub(crate) fn apply(
+        &mut self,
+        mut overlay: Option<&mut Overlay>,
+        size: &mut Option<Size>,
+    ) -> Result<(), NodeError> {
+        while self.is_behind() {
+            let run = self.next_run();
+            let entries = self.logged.iter().take(if self.tracking.is_on() { run.entries } else { 0 });
+            let touched: Vec<_> = entries.map(|logged| self.tracking.of(logged.position.index, &logged.ops)).collect();
+            let grown_bytes = if size.is_some() && !run.removes_ranges { self.growth_of(&run)? } else { 0 };
+            match self.apply_run(&run, overlay.as_deref_mut()) {
+                Ok(()) => {}
+                Err(EngineError::Busy(_)) => {
+                    mark!(EngineBusy);
+                    return Ok(());
+                }
+                Err(error) => return Err(error.into()),
+            }
+            self.applied = run.applied;
+            self.logged_bytes -= run.bytes;
+            match &mut *size {
+                Some(size) if !run.removes_ranges => size.grown_bytes += grown_bytes,
+                size => *size = None,
+            }
+            self.has_new_settings |= run.changes_settings;
+            touched.into_iter().for_each(|touched| self.tracking.add(touched));
+            self.tracking.applied(run.applied.position.index);
+            if let Some(check) = run.check {
+                mark!(CheckOfReplicas);
+                let checksum = Checksum::begin(&self.engine, spans_of(self.range()));
+                self.frozen = Some((check, run.applied.position, checksum));
+            }
+        }
+        Ok(())
+    }
+
+    /// The next committed entries to apply together.
+    fn next_run(&self) -> Run {
+        let (entries, ops, bytes, removes_ranges, changes_settings) = (0, 0, 0, false, false);
+        let mut run = Run { entries, ops, bytes, removes_ranges, changes_settings, applied: self.applied, check: None };
+        for logged in self.logged.iter().take_while(|logged| logged.position.index <= self.committed) {
+            if run.entries > 0 && run.ops + logged.ops.len() > APPLY_OPS_MAX {
+                break;
+            }
+            run.entries += 1;
+            run.ops += logged.ops.len();
+            run.bytes += logged.bytes;
+            for op in &logged.ops {
+                match op {
+                    WriteOp::DeleteRange { .. } => run.removes_ranges = true,
+                    WriteOp::Put { key, .. } => {
+                        run.changes_settings |= library::is_setting(key) || local::is_level(key)
+                    }
+                    WriteOp::Delete { .. } => {}
+                }
+            }
+            run.applied = Applied { position: logged.position, stamp: logged.last_stamp };
+            run.check = logged.check(self.range()).filter(|_| logged.position.index > self.replays_until);
+            if run.check.is_some() {
+                break;
+            }
+        }
+        run
+    }
+
+    /// Applies a run completely, or returns an error and applies nothing.
+    fn apply_run(&mut self, run: &Run, mut overlay: Option<&mut Overlay>) -> Result<(), EngineError> {
+        let engine = &self.engine;
+        let mut leave_overlay = |logged: Logged| {
+            if let Some(overlay) = &mut overlay {
+                overlay.applied(logged.position.index, &logged.ops);
+            }
+            logged.ops
+        };
+        let applied = WriteOp::Put { key: Applied::key(self.range()), value: run.applied.encode() };
+        if !run.removes_ranges && engine.make_room(run.ops + 1, run.bytes)? {
+            if run.ops > 1 {
+                let ops = self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
+                engine.preload_replaced(ops.filter_map(WriteOp::key));
+            }
+            let ops = self.logged.drain(..run.entries).flat_map(leave_overlay);
+            engine.buffer(ops.chain(std::iter::once(applied)));
+            return Ok(());
+        }
+        let ops = self.logged.iter().take(run.entries).flat_map(|logged| logged.ops.iter().cloned());
+        engine.write(&ops.chain(std::iter::once(applied)).collect::<Vec<_>>())?;
+        self.logged.drain(..run.entries).for_each(|logged| drop(leave_overlay(logged)));
+        Ok(())
+    }
+
+    /// By how many bytes the data grows with a run.
+    fn growth_of(&self, run: &Run) -> Result<i64, EngineError> {
+        let mut newest = BTreeMap::new();
+        for op in self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops) {
+            match op {
+                WriteOp::Put { key, value } => newest.insert(key, Some(value)),
+                WriteOp::Delete { key } => newest.insert(key, None),
+                WriteOp::DeleteRange { .. } => None,
+            };
+        }
+        growth(newest.into_iter(), &self.engine)
+    }
+}
+
+impl Logged {
+    /// The check that this entry belongs to, if any.
+    fn check(&self, range: RangeId) -> Option<u64> {
+        let [WriteOp::Put { key, value }] = &self.ops[..] else { return None };
+        let is_check = key.first() == Some(&tag::RANGE_LOCAL) && *key == local::check_key(range);
+        is_check.then(|| Some(u64::from_le_bytes(value.as_ref().try_into().ok()?)))?
+    }
+}

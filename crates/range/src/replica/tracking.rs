@@ -1,0 +1,107 @@
+//! [`Tracking`]: the keys that applied entries change, for clients that cache keys; and who changes them, for those that do not
+//! want to be told of their own changes (`CLIENT TRACKING ... NOLOOP`).
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_storage::layout::key;
+use dstore_storage::{LogIndex, WriteOp};
+use dstore_wire::{Origin, Touched};
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    /// Keys changed since the last call of [`Tracking::take`], if the node wants them.
+    touched: Option<Touched>,
+    /// Who has changed a key in an entry that is not applied yet; none if there are several, or it is unknown.
+    writers: BTreeMap<(LogIndex, Bytes), Option<Origin>>,
+}
+
+impl Tracking {
+    /// Turns the collection on or off.
+    pub(crate) fn tell_changes(&mut self, wanted: bool) {
+        *self = Tracking { touched: wanted.then(|| self.touched.take().unwrap_or_default()), ..Tracking::default() };
+    }
+
+    /// The entries that are not applied yet are dropped, or will come from another leader.
+    pub(crate) fn forget_writers(&mut self) {
+        self.writers.clear();
+    }
+
+    /// Whether anybody wants to know.
+    pub(crate) fn is_on(&self) -> bool {
+        self.touched.is_some()
+    }
+
+    /// A connection, or the range itself, writes a record in this entry.
+    pub(crate) fn note(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<Origin>) {
+        if self.touched.is_some()
+            && let Some(key) = op.key().filter(|key| key::is_head(key) == Ok(true))
+        {
+            let writer = *writer;
+            let known = self.writers.entry((index, key.clone())).or_insert(writer);
+            *known = known.filter(|_| *known == writer);
+        }
+    }
+
+    /// The user keys that an entry changes, and who has changed them.
+    pub(crate) fn of(&self, index: LogIndex, ops: &[WriteOp]) -> Touched {
+        let mut touched = Touched::default();
+        for op in ops {
+            match op {
+                WriteOp::Put { key, .. } | WriteOp::Delete { key } if key::is_head(key) == Ok(true) => {
+                    let writer = self.writers.get(&(index, key.clone())).copied().flatten();
+                    touched.keys.push((key.clone(), writer));
+                }
+                WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
+                WriteOp::DeleteRange { start, .. } => touched.all |= key::is_users(start),
+            }
+        }
+        touched
+    }
+
+    /// Everything up to this entry is applied.
+    pub(crate) fn applied(&mut self, index: LogIndex) {
+        if !self.writers.is_empty() {
+            self.writers = self.writers.split_off(&(index.next(), Bytes::new()));
+        }
+    }
+
+    /// Clients of this node drop all keys that they cache: after a snapshot, or a FLUSHALL that found nothing to delete.
+    pub(crate) fn add_all(&mut self) {
+        self.add(Touched { all: true, ..Touched::default() });
+    }
+
+    /// These keys have changed.
+    pub(crate) fn add(&mut self, new: Touched) {
+        if let Some(all) = &mut self.touched {
+            all.keys.extend(new.keys);
+            all.all |= new.all;
+        }
+    }
+
+    /// The keys changed since the last call, if any.
+    pub(crate) fn take(&mut self) -> Option<Touched> {
+        let touched = self.touched.as_mut().filter(|touched| touched.all || !touched.keys.is_empty());
+        touched.map(std::mem::take)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_has_a_writer_if_its_changes_in_an_entry_are_by_one() {
+        let origin = |connection| Origin { node: 1, incarnation: 1, connection };
+        let (mut tracking, key) = (Tracking::default(), key::encode(0, b"k"));
+        let op = WriteOp::Delete { key };
+        tracking.tell_changes(true);
+        let mut note = |connection, index| tracking.note(&op, LogIndex(index), &Some(origin(connection)));
+        [(1, 1), (1, 1), (2, 2), (1, 3), (2, 3)].into_iter().for_each(|(connection, index)| note(connection, index));
+        let writer = |tracking: &Tracking, index| tracking.of(LogIndex(index), std::slice::from_ref(&op)).keys[0].1;
+        assert_eq!([1, 2, 3, 4].map(|index| writer(&tracking, index)), [Some(origin(1)), Some(origin(2)), None, None]);
+        tracking.applied(LogIndex(1));
+        assert_eq!([1, 2].map(|index| writer(&tracking, index)), [None, Some(origin(2))]);
+    }
+}

@@ -1,0 +1,217 @@
+//! [`Validator`]: validates entries from a leader, and the data of a snapshot, before consensus accepts them. So the code
+//! that applies them may assert that they are valid.
+
+use bytes::Bytes;
+use dstore_raft::{Body, Configuration, EntryId, EntryKind, Message, SnapshotMeta};
+use dstore_storage::RangeId;
+use dstore_storage::layout::{Head, Stamp, key, local};
+use dstore_storage::snapshot::{Install, Spans};
+
+use super::applied::Applied;
+use super::log::position;
+use crate::format::entry;
+use crate::format::entry::{EntryError, Look};
+use crate::format::spans::spans_of;
+
+/// No clock shows the year 2248. A later stamp would leave no room for further stamps.
+const STAMP_MAX: u64 = u64::MAX / 2;
+
+/// Validates the entries for one range.
+#[derive(Debug)]
+pub(crate) struct Validator {
+    range: RangeId,
+    spans: Spans,
+    /// Records that only consensus writes: the applied state and the members.
+    reserved: [Bytes; 2],
+    /// The last accepted entry, and the highest stamp up to it.
+    known: Option<(EntryId, Stamp)>,
+    /// The last rejected entry.
+    refused: Option<EntryId>,
+}
+
+/// Why an entry is rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    /// Its payload cannot be decoded, or has a later version.
+    #[error(transparent)]
+    Entry(#[from] EntryError),
+    /// It changes a key outside the range, or one that entries may not change.
+    #[error("operation {0} of the entry changes a key that it may not")]
+    Key(u32),
+    /// It stores a record that this version cannot read.
+    #[error("operation {0} of the entry stores a record that this binary cannot read")]
+    Record(u32),
+    /// Its stamp is not above that of the previous entry.
+    #[error("the entry's stamp is not above its predecessor's")]
+    StampOrder,
+    /// Its stamp leaves no room for later stamps.
+    #[error("the entry's time is too far in the future")]
+    StampFar,
+}
+
+impl Validator {
+    pub(crate) fn new(range: RangeId) -> Validator {
+        let reserved = [local::applied_key(range), local::members_key(range)];
+        Validator { range, spans: spans_of(range), reserved, known: None, refused: None }
+    }
+
+    /// Whether the entries of a message can be applied once they are committed, when the state is now at `applied`. To
+    /// consensus, a rejected message looks lost. The reason is logged once per entry.
+    pub(crate) fn accepts(&mut self, applied: Applied, message: &Message) -> bool {
+        let Body::Append { prev, entries, .. } = &message.body else { return true };
+        let mut stamp = match self.known {
+            Some((known, stamp)) if known == *prev => Some(stamp),
+            _ => (position(*prev) == applied.position).then_some(applied.stamp),
+        };
+        for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+            match self.look(stamp, &entry.data) {
+                Ok(last) => stamp = Some(last),
+                Err(refusal) => {
+                    if self.refused.replace(entry.id()) != Some(entry.id()) {
+                        let (range, from) = (self.range, message.from.0);
+                        tracing::error!(
+                            "range {range}: entry {} of node {from:016x} is refused: {refusal}",
+                            entry.id()
+                        );
+                    }
+                    return false;
+                }
+            }
+        }
+        if let (Some(stamp), Some(last)) = (stamp, entries.last()) {
+            self.known = Some((last.id(), stamp));
+        }
+        true
+    }
+
+    /// Validates an entry whose predecessor has the last stamp `before`. Returns its own last stamp.
+    fn look(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, Refusal> {
+        let mut wrong = None;
+        let (stamp, last) = entry::walk(payload, |number, look| {
+            wrong = wrong.take().or_else(|| self.judge(look).err().map(|refusal| refusal(number)));
+        })?;
+        match wrong {
+            Some(refusal) => Err(refusal),
+            None if before.is_some_and(|before| stamp <= before) => Err(Refusal::StampOrder),
+            None if last.as_u64() > STAMP_MAX => Err(Refusal::StampFar),
+            None => Ok(last),
+        }
+    }
+
+    fn judge(&self, look: Look<'_>) -> Result<(), fn(u32) -> Refusal> {
+        let changed = match look {
+            Look::Put { key, .. } | Look::Delete { key } => {
+                self.spans.contain(key) && !self.reserved.iter().any(|reserved| reserved == key)
+            }
+            Look::DeleteRange { start, end } => {
+                start <= end
+                    && self.spans.iter().any(|span| span.start <= start && end <= &span.end[..])
+                    && !self.reserved.iter().any(|reserved| start <= &reserved[..] && &reserved[..] < end)
+            }
+        };
+        if !changed {
+            return Err(Refusal::Key);
+        }
+        let readable = match look {
+            Look::Put { key, value } if key::is_users(key) => {
+                key::is_head(key).is_ok_and(|is_head| !is_head || Head::decode(value).is_ok())
+            }
+            _ => true,
+        };
+        if readable { Ok(()) } else { Err(Refusal::Record) }
+    }
+}
+
+/// Asks a snapshot's install to keep the records that are checked against its opening.
+pub(crate) fn watch(install: &mut Install, range: RangeId) {
+    install.watch(vec![local::applied_key(range), local::members_key(range)]);
+}
+
+/// Whether a snapshot's data has the position and members that its opening states.
+pub(crate) fn is_as_said(install: &Install, range: RangeId, said: &SnapshotMeta) -> bool {
+    let applied = Applied::decode(install.watched(&local::applied_key(range)).map(|stored| &stored[..])).ok();
+    let members = install.watched(&local::members_key(range)).and_then(|stored| Configuration::decode(stored).ok());
+    applied.is_some_and(|applied| applied.position == position(said.last))
+        && members.as_ref() == Some(&said.configuration)
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_raft::{Entry, LogIndex, Term};
+    use dstore_storage::layout::system;
+    use dstore_storage::layout::tag;
+    use dstore_storage::{Position, WriteOp};
+
+    use super::*;
+    use crate::format::spans::SYSTEM_RANGE;
+
+    const USER_RANGE: RangeId = RangeId(1);
+
+    fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> WriteOp {
+        WriteOp::Put { key: key.into(), value: value.into() }
+    }
+
+    /// An append of entries after index `prev`, each with the given operations and stamp.
+    fn append(prev: u64, entries: &[(&[WriteOp], u64)]) -> Message {
+        let entry = |(at, (ops, stamp)): (u64, &(&[WriteOp], u64))| {
+            let stamp = Stamp::from_u64(*stamp);
+            let data = crate::Entry { stamp, last_stamp: stamp, ops: ops.to_vec() }.encode();
+            Entry { term: Term(2), index: LogIndex(prev + at), kind: EntryKind::Normal, data }
+        };
+        let entries = (1..).zip(entries).map(entry).collect();
+        let prev = EntryId::new(Term(2), LogIndex(prev));
+        let body = Body::Append { prev, entries, commit: LogIndex(0) };
+        Message { from: dstore_raft::NodeId(1), to: dstore_raft::NodeId(2), term: Term(2), body }
+    }
+
+    #[test]
+    fn entries_are_let_in_that_can_be_applied_and_no_others() {
+        let range = USER_RANGE;
+        let head = Head::string(7, None);
+        let value = head.encode(b"value");
+        let user = key::encode(0, b"key");
+        let db = key::db_span(3);
+        let delete = |start: &[u8], end: &[u8]| WriteOp::DeleteRange {
+            start: Bytes::copy_from_slice(start),
+            end: Bytes::copy_from_slice(end),
+        };
+        let own = local::span(range);
+        let good = [
+            put(user.clone(), value.clone()),
+            put(local::check_key(range), "x"),
+            WriteOp::Delete { key: user.clone() },
+            delete(&db.start, &db.end),
+        ];
+        let accepts = |op: &WriteOp| {
+            Validator::new(range).accepts(Applied::default(), &append(5, &[(std::slice::from_ref(op), 9)]))
+        };
+        good.iter().for_each(|op| assert!(accepts(op), "{op:?}"));
+        let bad = [
+            put(user, "no head"),
+            put(vec![tag::USER, 0, b'k'], value),
+            put("", "x"),
+            put(system::node_key(1), "x"),
+            put(local::check_key(SYSTEM_RANGE), "x"),
+            put(local::applied_key(range), "x"),
+            WriteOp::Delete { key: local::members_key(range) },
+            delete(&db.end, &db.start),
+            delete(&own.start, &own.end),
+            delete(&own.start, &db.end),
+        ];
+        bad.iter().for_each(|op| assert!(!accepts(op), "{op:?}"));
+    }
+
+    #[test]
+    fn stamps_grow_along_the_log_and_stay_below_the_year_2248() {
+        let mut validator = Validator::new(USER_RANGE);
+        let applied = Applied { position: Position::new(5, 2), stamp: Stamp::from_u64(100) };
+        assert!(!validator.accepts(applied, &append(5, &[(&[], 100)])), "behind what is applied");
+        assert!(!validator.accepts(applied, &append(5, &[(&[], 101), (&[], 101)])));
+        assert!(!validator.accepts(applied, &append(5, &[(&[], STAMP_MAX + 1)])));
+        assert!(validator.accepts(applied, &append(5, &[(&[], 101), (&[], 102)])));
+        assert!(!validator.accepts(applied, &append(7, &[(&[], 102)])), "behind what came before");
+        assert!(validator.accepts(applied, &append(7, &[(&[], 103)])));
+        assert!(validator.accepts(applied, &append(5, &[(&[], 101), (&[], 102)])), "again");
+        assert!(validator.accepts(applied, &append(20, &[(&[], 1)])), "of what is before it nothing is known");
+    }
+}

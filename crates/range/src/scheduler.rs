@@ -1,0 +1,288 @@
+//! [`Scheduler`]: the one table of batches that wait before they can run, each with its [`Reason`]; and the way out for their results and jobs.
+//!
+//! Nothing of a waiting batch has taken effect, so it can always be returned to its gateway. Other parts know it only by its token.
+//! A batch that has run and waits for its entry is not here: plain writes never touch this table.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use dstore_kv::ScriptCalls;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_wire::{Batch, Charge, Done, Origin, Outcome, Refused, ReplyTo, Request, Told};
+
+use crate::error::NodeError;
+use crate::eval::view::IoMode;
+use crate::job::{Read, Reading, Token};
+use crate::output::Output;
+
+/// A gateway's start, and the count of its peer connections at its newest request.
+pub(crate) type Life = (u64, u64);
+
+/// A batch to be executed on this node.
+#[derive(Clone, Debug)]
+pub(crate) struct Task {
+    pub(crate) request: Request,
+    /// How many times its data was missing and was then read into memory.
+    pub(crate) prefetches: u8,
+    /// What its scripts have called, when they have ended.
+    pub(crate) script_calls: Option<Box<ScriptCalls>>,
+    /// Counts its results while they wait for their entry.
+    pub(crate) charge: Option<Arc<Charge>>,
+}
+
+impl Task {
+    pub(crate) fn new(request: Request) -> Task {
+        Task { request, prefetches: 0, script_calls: None, charge: None }
+    }
+
+    pub(crate) fn batch(&self) -> &Batch {
+        &self.request.batch
+    }
+
+    /// The connection it came from. Each has one batch in progress at a time.
+    pub(crate) fn origin(&self) -> Origin {
+        self.request.origin
+    }
+
+    /// The connection whose record it updates, if it may be retried through another path.
+    pub(crate) fn remembered(&self) -> Option<Origin> {
+        self.request.is_remembered.then_some(self.request.origin)
+    }
+
+    /// Whether its client is connected to this node.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.request.reply_to, ReplyTo::Session(_))
+    }
+
+    /// Whether it may wait for the disk by now.
+    pub(crate) fn io(&self) -> IoMode {
+        IoMode::after_prefetches(self.prefetches)
+    }
+}
+
+/// What a batch waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reason {
+    /// A quorum must confirm that the applied state is the latest.
+    Quorum,
+    /// A prefetch brings its data into memory.
+    Disk,
+    /// The budget of this turn is spent.
+    NextTurn,
+    /// It changes locked keys.
+    Lock,
+    /// It may grow the data, and eviction does not keep up.
+    Eviction,
+    /// It is a blocked client: one of its keys must be written.
+    Key,
+    /// Its first piece is a read that is too long for the loop.
+    LongRead,
+    /// The same for a write.
+    LongWrite,
+}
+
+const REASONS: usize = Reason::LongWrite as usize + 1;
+
+/// How a batch goes on after its wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resume {
+    /// It reads the applied state. Any later state will do, so it outlives a step-down.
+    Read,
+    /// The same, on another thread.
+    LongRead,
+    /// It runs in log order, in this term and this life of its gateway (none if local). In a later one, a copy may have been
+    /// executed and its request record deleted.
+    Write(Option<Life>),
+}
+
+/// A batch in the table.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    pub(crate) task: Task,
+    pub(crate) resume: Resume,
+    pub(crate) since: Time,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Scheduler {
+    /// By reason, then in the order in which they began to wait.
+    waiting: [BTreeMap<Token, Waiter>; REASONS],
+    /// The batches that must end with their connection. A short read need not: it does no harm.
+    cancellable: BTreeMap<(Origin, Token), Reason>,
+    last_token: Token,
+    outputs: VecDeque<Output>,
+}
+
+impl Scheduler {
+    pub(crate) fn next_token(&mut self) -> Token {
+        self.last_token += 1;
+        self.last_token
+    }
+
+    /// Adds a batch to the table.
+    pub(crate) fn park(&mut self, now: Time, task: Task, reason: Reason, resume: Resume) -> Token {
+        let token = self.next_token();
+        if reason == Reason::LongRead || matches!(resume, Resume::Write(_)) {
+            self.cancellable.insert((task.origin(), token), reason);
+        }
+        self.waiting[reason as usize].insert(token, Waiter { task, resume, since: now });
+        token
+    }
+
+    /// The batches that wait for this reason, oldest first.
+    pub(crate) fn waiting(&self, reason: Reason) -> &BTreeMap<Token, Waiter> {
+        &self.waiting[reason as usize]
+    }
+
+    /// Removes a batch, if it still waits.
+    pub(crate) fn take(&mut self, reason: Reason, token: Token) -> Option<Waiter> {
+        let waiter = self.waiting[reason as usize].remove(&token)?;
+        self.cancellable.remove(&(waiter.task.origin(), token));
+        Some(waiter)
+    }
+
+    /// Removes the oldest batch that waits for this reason, if it `is_due`.
+    #[inline]
+    pub(crate) fn pop_if(&mut self, reason: Reason, is_due: impl FnOnce(&Waiter) -> bool) -> Option<Waiter> {
+        let (&token, _) = self.waiting(reason).first_key_value().filter(|(_, waiter)| is_due(waiter))?;
+        self.take(reason, token)
+    }
+
+    /// The batches that must end with this connection.
+    #[inline]
+    pub(crate) fn of_connection(&self, origin: Origin) -> Vec<(Reason, Token)> {
+        if self.cancellable.is_empty() {
+            return Vec::new();
+        }
+        self.cancellable
+            .range((origin, 0)..=(origin, Token::MAX))
+            .map(|((_, token), reason)| (*reason, *token))
+            .collect()
+    }
+
+    /// The batches of some connections that wait for this reason.
+    pub(crate) fn select(&self, reason: Reason, is_meant: impl Fn(Origin) -> bool) -> Vec<Token> {
+        self.waiting(reason)
+            .iter()
+            .filter(|(_, waiter)| is_meant(waiter.task.origin()))
+            .map(|(token, _)| *token)
+            .collect()
+    }
+
+    /// Returns a batch to its gateway, if it still waits.
+    pub(crate) fn cancel(&mut self, reason: Reason, token: Token, why: Refused) {
+        if let Some(waiter) = self.take(reason, token) {
+            self.refuse(waiter.task, why);
+        }
+    }
+
+    /// Leadership is lost: returns the batches that need the log, in the order of their arrival. They go to the next leader.
+    pub(crate) fn cancel_writes(&mut self) {
+        let mut writes: Vec<_> = self.cancellable.iter().map(|((_, token), reason)| (*reason, *token)).collect();
+        writes.retain(|(reason, _)| *reason != Reason::LongRead);
+        let arrived = |reason, token| self.waiting(reason)[&token].task.batch().items.first().map(|item| item.arrived);
+        writes.sort_by_cached_key(|&(reason, token)| (arrived(reason, token), token));
+        for (reason, token) in writes {
+            match reason {
+                Reason::Key => {
+                    mark!(LineDissolved);
+                }
+                Reason::LongWrite => {
+                    mark!(LongWriteHandedBack);
+                }
+                _ => {
+                    mark!(ColdBatchHandedBack);
+                }
+            }
+            self.cancel(reason, token, Refused::NotLeader);
+        }
+    }
+
+    /// Sends the results of a batch.
+    pub(crate) fn finish(&mut self, mut task: Task, done: Vec<Done>) {
+        if let Some(calls) = task.script_calls.take() {
+            self.outputs.push_back(Output::Tell(Told::ScriptCalls(task.request.reply_to, calls)));
+        }
+        self.tell_outcome(task, Ok(done));
+    }
+
+    /// Returns a batch that was not executed here or whose result is unknown.
+    pub(crate) fn refuse(&mut self, task: Task, why: Refused) {
+        self.tell_outcome(task, Err(why));
+    }
+
+    fn tell_outcome(&mut self, task: Task, result: Result<Vec<Done>, Refused>) {
+        let Request { reply_to, origin, batch, .. } = task.request;
+        self.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: task.charge }));
+    }
+
+    /// Sends the gateway something besides a result.
+    pub(crate) fn tell(&mut self, told: Told) {
+        self.outputs.push_back(Output::Tell(told));
+    }
+
+    /// Runs a job on another thread.
+    pub(crate) fn spawn(
+        &mut self,
+        range: RangeId,
+        token: Token,
+        job: impl FnOnce() -> Result<Read, NodeError> + Send + 'static,
+    ) {
+        self.outputs.push_back(Output::Read(Reading::new(range, token, job)));
+    }
+
+    #[inline]
+    pub(crate) fn poll_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::prefetch::park;
+
+    fn origin(connection: u64) -> Origin {
+        Origin { node: 1, incarnation: 1, connection }
+    }
+
+    fn park(scheduler: &mut Scheduler, connection: u64, reason: Reason, resume: Resume) -> Token {
+        let (reply_to, batch) = (
+            ReplyTo::Session(dstore_wire::SessionId::new(0, connection)),
+            Batch { first: 0, items: Vec::new() }.into(),
+        );
+        let request = Request { reply_to, origin: origin(connection), is_remembered: false, batch };
+        scheduler.park(Time::default(), Task::new(request), reason, resume)
+    }
+
+    #[test]
+    fn a_step_down_returns_writes_in_order_and_keeps_reads() {
+        let mut scheduler = Scheduler::default();
+        park(&mut scheduler, 4, Reason::Key, Resume::Write(None));
+        park(&mut scheduler, 3, Reason::Disk, Resume::Read);
+        park(&mut scheduler, 2, Reason::Disk, Resume::Write(None));
+        park(&mut scheduler, 1, Reason::LongRead, Resume::LongRead);
+        scheduler.cancel_writes();
+        let returned = scheduler.outputs.iter().map(|output| match output {
+            Output::Outcome(Outcome { origin, result: Err(Refused::NotLeader), .. }) => origin.connection,
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(returned.collect::<Vec<_>>(), [4, 2]);
+        assert_eq!(
+            [Reason::Key, Reason::Disk, Reason::LongRead].map(|reason| scheduler.waiting(reason).len()),
+            [0, 1, 1]
+        );
+    }
+
+    #[test]
+    fn a_write_is_found_by_its_connection_until_it_resumes() {
+        let mut scheduler = Scheduler::default();
+        let token = park(&mut scheduler, 1, Reason::Lock, Resume::Write(None));
+        park(&mut scheduler, 2, Reason::Lock, Resume::Write(None));
+        assert_eq!(scheduler.of_connection(origin(1)), [(Reason::Lock, token)]);
+        assert_eq!(scheduler.pop_if(Reason::Lock, |_| true).unwrap().task.origin(), origin(1));
+        assert_eq!(scheduler.of_connection(origin(1)), []);
+    }
+}
