@@ -10,8 +10,18 @@
 //! `dstore-kv` defines what commands do to the data. A gateway only sends them to ranges by id, with the same types
 //! whether the range is on this node or another.
 //!
-//! Read [`Gateway`] first; `gateway/` has a file for each of its tasks. Their state is in the files beside: `session`,
-//! `routes`, `topics`, `calls` and others.
+//! Read [`Gateway`] first. It passes events between these parts:
+//!
+//! | module | owns |
+//! |---|---|
+//! | `session` | each client's replies in order, its MULTI, and why it is blocked |
+//! | `router` | the range map, queued work, parts in flight, retries, deadlines, fetches and fences |
+//! | `pubsub` | subscriptions on all nodes, and messages between nodes |
+//! | `tracking` | the keys that clients cache |
+//! | `auth` | users, the backoff after wrong passwords, ACL LOG |
+//! | `stats` | counters, latencies, the slow log |
+//! | `settings` | limits, and what CONFIG shows |
+//! | `commands` | the other commands that need no data, as functions over the parts |
 
 /// Records that a marked place was reached. Expands to nothing without the feature `marks`.
 macro_rules! mark {
@@ -21,40 +31,25 @@ macro_rules! mark {
     };
 }
 
-mod absent;
-mod accounts;
-mod acl_log;
-mod at;
-mod calls;
-mod connection;
-mod counts;
-mod facts;
-mod fetches;
+mod auth;
+mod commands;
+mod env;
 mod gateway;
-mod gathered;
-mod guesses;
-mod history;
-mod latency;
-mod latest;
 #[cfg(feature = "marks")]
 pub mod marks;
-mod message_order;
 mod output;
-mod rest;
-mod routes;
-mod sentinel;
+mod pubsub;
+mod reply;
+mod router;
 mod session;
 mod settings;
-mod slot;
-mod slowlog;
-mod topics;
-mod tracked;
+mod stats;
 mod tracking;
 
-pub use at::{At, Figures, Neighbour, Replication, Surroundings};
-pub use connection::REDIS_VERSION;
-pub use counts::ClientCounts;
-pub use facts::{ClientAddress, Facts};
-pub use gateway::{Attempt, Gateway, GatewayParts, LogIn, Viewer};
+pub use auth::{Attempt, LogIn, Viewer};
+pub use commands::connection::REDIS_VERSION;
+pub use env::{ClientCounts, ClientStats, ClusterNode, Env, LocalNode, Replication, ServerInfo};
+pub use gateway::{Gateway, GatewayParts};
 pub use output::{BackupStep, Notice, Output};
-pub use routes::Route;
+pub use router::Route;
+pub use session::ClientAddress;

@@ -1,15 +1,16 @@
 //! [`Output`]: the actions that a gateway requests from its node.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::Limits;
-use dstore_resp::{ProtocolVersion, Reply};
+use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::messages::{Forget, Unblock};
-use dstore_wire::{Origin, SessionId};
+use dstore_wire::{Origin, ReplyBudget, SessionId};
 
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
@@ -74,9 +75,9 @@ pub enum Output {
     /// Limits of single commands have changed.
     Limits(Box<Limits>),
     /// Turn reports of changed keys on or off: call [`Gateway::hear_range`](crate::Gateway::hear_range) for them.
-    TellChanges(bool),
+    ReportChanges(bool),
     /// Reset the counters.
-    CountAnew,
+    ResetStats,
 }
 
 /// A step of a backup that a client takes.
@@ -101,4 +102,77 @@ pub enum Notice {
     Unblock(Unblock),
     /// Delete the request records of closed connections.
     Forget(Forget),
+}
+
+/// The outputs that the node has not taken yet.
+pub(crate) struct Outbox {
+    outputs: VecDeque<Output>,
+    last_token: u64,
+    budget: ReplyBudget,
+    /// The number of the current turn, and the bytes of replies sent in it.
+    turn: u64,
+    turn_reply_bytes: usize,
+}
+
+impl Outbox {
+    pub(crate) fn new(budget: ReplyBudget) -> Outbox {
+        Outbox { outputs: VecDeque::new(), last_token: 0, budget, turn: 0, turn_reply_bytes: 0 }
+    }
+
+    pub(crate) fn push(&mut self, output: Output) {
+        self.outputs.push_back(output);
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// Sends the reply to a request, and charges it to the node's budget. Returns its size.
+    #[inline]
+    pub(crate) fn reply(&mut self, session: SessionId, mut reply: Reply, version: ProtocolVersion) -> usize {
+        let bytes = reply.bytes_len();
+        self.turn_reply_bytes += bytes;
+        if !self.budget.is_small(bytes) {
+            let pieces = PieceEncoder::encode(reply, version).into_iter();
+            reply = Reply::Pieces(pieces.map(|piece| self.budget.charged(piece)).collect());
+        }
+        self.push(Output::Reply { session, reply, version });
+        bytes
+    }
+
+    /// Sends a one-way message to a peer.
+    pub(crate) fn send(&mut self, to: u64, method: u32, message: &impl prost::Message) {
+        self.push(Output::Send { to: NodeId(to), method, body: message.encode_to_vec().into() });
+    }
+
+    /// Calls a peer. Returns the token of the call.
+    pub(crate) fn call(&mut self, to: u64, method: u32, request: &impl prost::Message, timeout: Duration) -> u64 {
+        self.last_token += 1;
+        let (token, body) = (self.last_token, request.encode_to_vec().into());
+        self.push(Output::Call { to: NodeId(to), token, method, body, timeout });
+        token
+    }
+
+    pub(crate) fn begin_turn(&mut self) {
+        (self.turn, self.turn_reply_bytes) = (self.turn + 1, 0);
+    }
+
+    pub(crate) fn budget(&self) -> &ReplyBudget {
+        &self.budget
+    }
+
+    pub(crate) fn turn(&self) -> u64 {
+        self.turn
+    }
+
+    pub(crate) fn turn_reply_bytes(&self) -> usize {
+        self.turn_reply_bytes
+    }
+}
+
+#[cfg(test)]
+impl Default for Outbox {
+    fn default() -> Outbox {
+        Outbox::new(ReplyBudget::new(&dstore_wire::NodeLimits::default()))
+    }
 }

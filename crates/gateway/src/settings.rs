@@ -1,9 +1,14 @@
-//! [`Settings`]: the settings that CONFIG SET can change, and the output of CONFIG GET.
+//! [`Settings`]: what a gateway was started with, and the [`Config`] that CONFIG SET changes.
+
+use std::net::SocketAddr;
 
 use dstore_kv::{Limits, Shared, parse_bytes};
-
-use crate::facts::Facts;
 use dstore_resp::parse_i64;
+use dstore_rpc::Identity;
+use dstore_wire::NodeLimits;
+
+use crate::env::ServerInfo;
+use crate::output::{Outbox, Output};
 
 /// Redis settings with a fixed value here, for clients that ask for them.
 const CONSTANT: &[(&str, &str)] = &[
@@ -20,7 +25,6 @@ const CONSTANT: &[(&str, &str)] = &[
     ("tls-port", "0"),
     ("unixsocket", ""),
 ];
-
 /// Settings for OBJECT ENCODING and the node size of XTRIM: name, former name, default.
 const ENCODINGS: [(&str, &str, i64); 11] = [
     ("hash-max-listpack-entries", "hash-max-ziplist-entries", 512),
@@ -35,7 +39,6 @@ const ENCODINGS: [(&str, &str, i64); 11] = [
     ("stream-node-max-entries", "", 100),
     ("stream-node-max-bytes", "", 4096),
 ];
-
 /// Settings that are accepted and have no effect, because what they tune does not exist here: name, former name, default.
 const IDLE: [(&str, &str, i64); 5] = [
     ("busy-reply-threshold", "lua-time-limit", 5000),
@@ -44,14 +47,13 @@ const IDLE: [(&str, &str, i64); 5] = [
     ("maxmemory-samples", "", 5),
     ("repl-backlog-size", "", 1 << 20),
 ];
-
 /// Settings that may be given with a unit, such as `10mb`.
 const SIZES: [&str; 4] =
     ["client-query-buffer-limit", "hll-sparse-max-bytes", "repl-backlog-size", "stream-node-max-bytes"];
 
 /// The settings that can be changed.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Settings {
+pub(crate) struct Config {
     /// Values in the order of [`ENCODINGS`].
     encodings: [i64; ENCODINGS.len()],
     /// Commands that take longer, in microseconds, go to the slow log; none if negative.
@@ -73,9 +75,9 @@ pub(crate) struct Settings {
     pub(crate) tracked_keys_max: i64,
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings {
+impl Default for Config {
+    fn default() -> Config {
+        Config {
             encodings: ENCODINGS.map(|(.., usual)| usual),
             slow_log_slower_us: 10_000,
             slow_log_len_max: 128,
@@ -91,9 +93,9 @@ impl Default for Settings {
     }
 }
 
-impl Settings {
+impl Config {
     /// Copies the settings that affect evaluation into `limits`.
-    pub(crate) fn apply(&self, limits: &mut Limits) {
+    fn apply(&self, limits: &mut Limits) {
         let [
             hash_entries,
             hash_value,
@@ -220,34 +222,83 @@ fn percentiles(value: &[u8]) -> Result<Vec<f64>, String> {
     sound.then_some(numbers).ok_or_else(|| why.to_owned())
 }
 
-/// The full output of CONFIG GET, ordered by name.
-pub(crate) fn all(
-    facts: &Facts,
-    settings: &Settings,
-    shared: &Shared,
-    has_password: bool,
-) -> Vec<(&'static str, String)> {
-    let mut list = settings.list();
-    list.extend(shared.list());
-    list.push(("requirepass", if has_password { "(redacted)" } else { "" }.to_owned()));
-    for (name, value) in
-        facts.settings.iter().cloned().chain(CONSTANT.iter().map(|(name, value)| (*name, (*value).to_owned())))
-    {
-        if !list.iter().any(|(known, _)| *known == name) {
-            list.push((name, value));
-        }
-    }
-    list.sort_unstable_by_key(|(name, _)| *name);
-    list
+/// See the [module](self). The node is told whenever the limits of commands change.
+pub(crate) struct Settings {
+    identity: Identity,
+    info: ServerInfo,
+    limits: NodeLimits,
+    config: Config,
 }
 
-/// Why a setting cannot be changed.
-pub(crate) fn why_fixed(name: &str) -> String {
-    let why = match name {
-        "appendfsync" | "appendonly" => "an answered write is on the disks of a majority, always",
-        "maxmemory-clients" => "what clients take is bounded by the node's own settings",
-        "cluster-enabled" | "replicaof" | "slaveof" => "the cluster is the node's own",
-        _ => "it is given at the node's start",
-    };
-    format!("can't set immutable config: {why}")
+impl Settings {
+    pub(crate) fn new(identity: Identity, info: ServerInfo, limits: NodeLimits) -> Settings {
+        Settings { identity, info, limits, config: Config::default() }
+    }
+
+    pub(crate) fn identity(&self) -> Identity {
+        self.identity
+    }
+
+    pub(crate) fn info(&self) -> &ServerInfo {
+        &self.info
+    }
+
+    pub(crate) fn limits(&self) -> &NodeLimits {
+        &self.limits
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) fn set_config(&mut self, config: Config, out: &mut Outbox) {
+        config.apply(&mut self.limits.commands);
+        self.config = config;
+        out.push(Output::Limits(Box::new(self.limits.commands.clone())));
+    }
+
+    /// Turns on or off that ranges tell the arguments of commands that scripts call.
+    pub(crate) fn show_calls_of_scripts(&mut self, wanted: bool, out: &mut Outbox) {
+        if std::mem::replace(&mut self.limits.commands.shows_calls, wanted) != wanted {
+            out.push(Output::Limits(Box::new(self.limits.commands.clone())));
+        }
+    }
+
+    /// Sets the address that clients connect to, once it is known.
+    pub(crate) fn set_client_address(&mut self, address: SocketAddr) {
+        self.info.client_address = address.to_string();
+        self.info.port = address.port();
+        for (name, value) in &mut self.info.settings {
+            if *name == "port" {
+                *value = address.port().to_string();
+            }
+        }
+    }
+
+    /// Sets the address of the listener with TLS beside a plain one, once it is known.
+    pub(crate) fn set_tls_listener(&mut self, address: Option<SocketAddr>) {
+        self.info.tls_beside_plain = address;
+    }
+
+    /// Whether a client has come to a port with TLS beside a plain one. It is then told such ports of all nodes.
+    pub(crate) fn is_tls_port(&self, local: &str) -> bool {
+        let both = self.info.tls_beside_plain.zip(local.parse::<SocketAddr>().ok());
+        both.is_some_and(|(tls, local)| tls == local || (tls.ip().is_unspecified() && tls.port() == local.port()))
+    }
+
+    /// The full output of CONFIG GET, ordered by name.
+    pub(crate) fn list(&self, shared: &Shared, has_password: bool) -> Vec<(&'static str, String)> {
+        let mut list = self.config.list();
+        list.extend(shared.list());
+        list.push(("requirepass", if has_password { "(redacted)" } else { "" }.to_owned()));
+        for (name, value) in
+            self.info.settings.iter().cloned().chain(CONSTANT.iter().map(|(name, value)| (*name, (*value).to_owned())))
+        {
+            if !list.iter().any(|(known, _)| *known == name) {
+                list.push((name, value));
+            }
+        }
+        list.sort_unstable_by_key(|(name, _)| *name);
+        list
+    }
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_gateway::{
-    At, ClientAddress, Facts, Figures, Gateway, GatewayParts, Neighbour, Output, Replication, Route, Surroundings,
+    ClientAddress, ClientStats, ClusterNode, Env, Gateway, GatewayParts, LocalNode, Output, Replication, Route,
+    ServerInfo,
 };
 use dstore_kv::Shared;
 use dstore_raft::Time;
@@ -19,8 +20,8 @@ use dstore_wire::{NodeLimits, Now, ReplyBudget};
 /// A node that has one range, and nothing in it.
 struct Alone;
 
-impl Surroundings for Alone {
-    fn describe(&self, _: Now, _: CommandId, _: &[Bytes], _: &Figures<'_>) -> Reply {
+impl LocalNode for Alone {
+    fn describe(&self, _: Now, _: CommandId, _: &[Bytes], _: &ClientStats<'_>) -> Reply {
         Reply::OK
     }
 
@@ -28,8 +29,8 @@ impl Surroundings for Alone {
         None
     }
 
-    fn neighbours(&self, _: bool) -> Vec<Neighbour> {
-        vec![Neighbour { node: 7, client_address: "10.0.0.1:6379".to_owned(), leads: true }]
+    fn cluster_nodes(&self, _: bool) -> Vec<ClusterNode> {
+        vec![ClusterNode { node: 7, client_address: "10.0.0.1:6379".to_owned(), leads: true }]
     }
 
     fn shared(&self) -> Shared {
@@ -61,7 +62,7 @@ const NOW: Now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
 
 fn gateway() -> Gateway {
     let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(1) };
-    let (facts, limits) = (Facts::default(), NodeLimits::default());
+    let (facts, limits) = (ServerInfo::default(), NodeLimits::default());
     let replies = ReplyBudget::new(&limits);
     Gateway::new(
         GatewayParts { identity, replies, facts, limits, spans: BTreeMap::from([(Bytes::new(), RangeId(1))]) },
@@ -71,13 +72,13 @@ fn gateway() -> Gateway {
 
 /// What a new client is told that gives this command alone.
 fn replies(spec: &CommandSpec) -> Vec<String> {
-    let (now, at) = (NOW, At { now: NOW, node: &Alone });
+    let (now, env) = (NOW, Env { now: NOW, node: &Alone });
     let mut gateway = gateway();
     let client = gateway.connect(now, ClientAddress::default());
     let mut args: Vec<Bytes> = spec.full_name.split('|').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     args.resize(args.len().max(usize::from(spec.arity.unsigned_abs())), Bytes::from_static(b"1"));
-    gateway.handle_request(at, client, args);
-    gateway.end_turn(at);
+    gateway.handle_request(env, client, args);
+    gateway.end_turn(env);
     let mut replies = Vec::new();
     while let Some(output) = gateway.poll_output() {
         if let Output::Reply { reply, .. } = output {
@@ -100,11 +101,11 @@ fn every_command_that_a_gateway_answers_is_answered() {
 #[test]
 fn what_a_browser_sends_is_not_answered_and_closes_its_connection() {
     for line in ["POST / HTTP/1.1", "host: a"] {
-        let (mut gateway, at) = (gateway(), At { now: NOW, node: &Alone });
+        let (mut gateway, env) = (gateway(), Env { now: NOW, node: &Alone });
         let client = gateway.connect(NOW, ClientAddress::default());
-        gateway.handle_request(at, client, words(line));
-        gateway.handle_request(at, client, words("PING"));
-        gateway.end_turn(at);
+        gateway.handle_request(env, client, words(line));
+        gateway.handle_request(env, client, words("PING"));
+        gateway.end_turn(env);
         let outputs: Vec<Output> = std::iter::from_fn(|| gateway.poll_output()).collect();
         assert!(outputs.iter().any(|output| matches!(output, Output::Close { .. })), "{line}");
         assert!(!outputs.iter().any(|output| matches!(output, Output::Reply { .. })), "{line}");
@@ -113,21 +114,21 @@ fn what_a_browser_sends_is_not_answered_and_closes_its_connection() {
 
 #[test]
 fn a_leader_learns_that_a_client_is_gone_that_only_reads_and_was_blocked_there() {
-    let (mut gateway, at) = (gateway(), At { now: NOW, node: &Alone });
+    let (mut gateway, env) = (gateway(), Env { now: NOW, node: &Alone });
     gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false });
     let client = gateway.connect(NOW, ClientAddress::default());
-    gateway.handle_request(at, client, words("XREAD BLOCK 0 STREAMS s 0"));
-    gateway.begin_turn(at);
+    gateway.handle_request(env, client, words("XREAD BLOCK 0 STREAMS s 0"));
+    gateway.begin_turn(env);
     assert!(gateway.poll_request(NOW).is_none(), "it is sent to the other node");
     gateway.disconnect(client);
-    gateway.begin_turn(at);
+    gateway.begin_turn(env);
     let is_told = |output| matches!(output, Output::Send { to: NodeId(9), method, .. } if method == FORGET.number);
     assert!(std::iter::from_fn(|| gateway.poll_output()).any(is_told));
 }
 
 #[test]
 fn an_answer_that_is_late_for_one_command_does_not_end_the_next() {
-    let (mut gateway, mut at) = (gateway(), At { now: NOW, node: &Alone });
+    let (mut gateway, mut env) = (gateway(), Env { now: NOW, node: &Alone });
     gateway.handle_link(NOW, 9, true);
     let client = gateway.connect(NOW, ClientAddress::default());
     let mut calls = Vec::new();
@@ -142,47 +143,47 @@ fn an_answer_that_is_late_for_one_command_does_not_end_the_next() {
         }
         (count, calls.clone())
     };
-    gateway.handle_request(at, client, words("CLIENT LIST"));
+    gateway.handle_request(env, client, words("CLIENT LIST"));
     assert_eq!(replies(&mut gateway).0, 0);
-    at.now.mono = at.now.mono + std::time::Duration::from_secs(1);
-    gateway.handle_timeout(at);
+    env.now.mono = env.now.mono + std::time::Duration::from_secs(1);
+    gateway.handle_timeout(env);
     assert_eq!(replies(&mut gateway).0, 1, "the other node did not answer");
-    gateway.handle_request(at, client, words("CLIENT LIST"));
+    gateway.handle_request(env, client, words("CLIENT LIST"));
     let (_, calls) = replies(&mut gateway);
     for (token, expected) in calls.into_iter().zip([0, 1]) {
         let late = Status::new(Code::Unavailable, Execution::NotExecuted, "gone");
-        gateway.handle_reply(at, token, Err(late));
+        gateway.handle_reply(env, token, Err(late));
         assert_eq!(replies(&mut gateway).0, expected);
     }
 }
 
 #[test]
 fn a_killed_client_no_longer_waits_at_another_node() {
-    let (mut gateway, at) = (gateway(), At { now: NOW, node: &Alone });
+    let (mut gateway, env) = (gateway(), Env { now: NOW, node: &Alone });
     gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false });
     let (waiting, other) =
         (gateway.connect(NOW, ClientAddress::default()), gateway.connect(NOW, ClientAddress::default()));
-    gateway.handle_request(at, waiting, words("BLPOP queue 0"));
-    gateway.begin_turn(at);
+    gateway.handle_request(env, waiting, words("BLPOP queue 0"));
+    gateway.begin_turn(env);
     assert!(gateway.poll_request(NOW).is_none(), "it is sent to the other node");
-    gateway.handle_request(at, other, words("CLIENT KILL TYPE normal"));
-    gateway.begin_turn(at);
+    gateway.handle_request(env, other, words("CLIENT KILL TYPE normal"));
+    gateway.begin_turn(env);
     let is_told = |output| matches!(output, Output::Send { to: NodeId(9), method, .. } if method == FORGET.number);
     assert!(std::iter::from_fn(|| gateway.poll_output()).any(is_told), "before its connection is closed");
 }
 
 /// The replies to requests that come while an earlier one still waits for another node.
 fn replies_behind(requests: &[&'static str], is_refused: bool) -> Vec<String> {
-    let (mut gateway, mut at) = (gateway(), At { now: NOW, node: &Alone });
+    let (mut gateway, mut env) = (gateway(), Env { now: NOW, node: &Alone });
     gateway.handle_link(NOW, 9, true);
     let client = gateway.connect(NOW, ClientAddress::default());
-    gateway.handle_request(at, client, words("CLIENT LIST"));
-    requests.iter().for_each(|request| gateway.handle_request(at, client, words(request)));
+    gateway.handle_request(env, client, words("CLIENT LIST"));
+    requests.iter().for_each(|request| gateway.handle_request(env, client, words(request)));
     if is_refused {
         gateway.refuse(client, Reply::error("ERR Protocol error"));
     }
-    at.now.mono = at.now.mono + std::time::Duration::from_secs(1);
-    gateway.handle_timeout(at);
+    env.now.mono = env.now.mono + std::time::Duration::from_secs(1);
+    gateway.handle_timeout(env);
     let outputs = std::iter::from_fn(|| gateway.poll_output());
     let replies = outputs.filter_map(|output| match output {
         Output::Reply { reply: Reply::Text(_), .. } => Some("the list".to_owned()),

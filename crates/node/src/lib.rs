@@ -50,7 +50,7 @@ pub use backups::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
-pub use dstore_gateway::{Attempt, ClientAddress, Facts, LogIn, Viewer};
+pub use dstore_gateway::{Attempt, ClientAddress, LogIn, ServerInfo, Viewer};
 pub use dstore_range::{
     Applied, CheckStatus, Entry, EntryError, FLUSHES_MAX, LEVEL, NodeError, ReadDone, Reading, SYSTEM_RANGE,
     decode_level, spans_of,

@@ -13,7 +13,7 @@ use dstore_driver::{
 };
 use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
-use dstore_node::{Facts, Node, NodeLimits, NodeParts};
+use dstore_node::{Node, NodeLimits, NodeParts, ServerInfo};
 use dstore_rpc::driver::Rpc;
 use dstore_storage::{Log, SegmentLog, SegmentOptions};
 use dstore_storage_rocksdb::{Checked, RocksOptions};
@@ -402,7 +402,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
     }
 }
 
-fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Facts> {
+fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<ServerInfo> {
     let bytes = |bytes: usize| bytes.to_string();
     let port = |address: Option<SocketAddr>| address.map_or(0, |address| address.port()).to_string();
     let tls = config.tls.as_ref();
@@ -412,7 +412,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Fa
         AuthClients::Optional => "optional",
         AuthClients::Yes => "yes",
     };
-    Ok(Facts {
+    Ok(ServerInfo {
         node_id: node_text(founded.identity.node),
         pid: std::process::id(),
         port: config.client_address().map_or(0, |address| address.port()),

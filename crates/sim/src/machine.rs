@@ -6,7 +6,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use dstore_driver::{Fatal, Parts, PeerAdmission, SnapshotLimits};
 use dstore_node::{
-    Administer, Applied, Facts, Join, Member, Node, NodeLimits, NodeParts, SYSTEM_RANGE, Space, USER_RANGE, spans_of,
+    Administer, Applied, Join, Member, Node, NodeLimits, NodeParts, SYSTEM_RANGE, ServerInfo, Space, USER_RANGE,
+    spans_of,
 };
 use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
@@ -376,11 +377,11 @@ impl Machine {
             peer_address: self.address.clone(),
             pass: self.told.take().unwrap_or_else(|| self.random.number().to_le_bytes().repeat(2).into()),
             limits: settings.limits.clone(),
-            facts: Facts {
+            facts: ServerInfo {
                 node_id: self.name(),
                 version: env!("CARGO_PKG_VERSION"),
                 client_address: format!("n{}:2", self.id + 1),
-                ..Facts::default()
+                ..ServerInfo::default()
             },
             host: Box::new(NoHost),
             seed: self.random.number(),

@@ -1,173 +1,437 @@
-//! Serves the clients of a node: each file does one task of a [`Gateway`].
+//! [`Gateway`]: holds the parts, and passes events between them.
 //!
-//! `state` is the gateway itself. `dispatch` handles sessions and reply order; `multi` MULTI and WATCH; `route` finds the leaders;
-//! `answers`, `clients` and `config` handle commands without data; `rest` holds paused connections; `channels` implements
-//! pub/sub. Here are the events that concern them all: connections, turns, timers and routes.
+//! Here are the events of connections, turns, timers and peers. `request` takes a request to the router, `dispatch` to
+//! the function that answers it here, and `outcome` takes outcomes back to their session.
 
-mod answers;
-mod audit;
-mod backup;
-mod channels;
-mod clients;
-mod config;
-mod console;
-mod deadlines;
 mod dispatch;
-mod everywhere;
-mod fences;
-mod fetch;
-mod figures;
-mod guesses;
-mod hear;
-mod latest;
-mod monitor;
-mod multi;
-mod rest;
-mod route;
-mod state;
-mod topology;
-mod tracking;
-mod users;
+mod outcome;
+mod request;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_storage::RangeId;
-use dstore_wire::{CLAIM_INTERVAL, Now, SessionId};
+use dstore_raft::Time;
+use dstore_resp::Kind;
+use dstore_rpc::Identity;
+use dstore_storage::{PowerHistogram, RangeId};
+use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants};
+use dstore_wire::messages::Awaited;
+use dstore_wire::overview::Overview;
+use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told};
+use prost::Message as _;
 
-pub use self::console::{Attempt, LogIn, Viewer};
-pub use self::state::{Gateway, GatewayParts};
-use crate::at::At;
-use crate::facts::ClientAddress;
-use crate::output::Output;
-use crate::routes::Route;
-use crate::session::Place;
+use crate::auth::{Attempt, Auth, LogIn, Viewer};
+use crate::commands::client::Clients;
+use crate::commands::client_query::ClientQueries;
+use crate::commands::monitor;
+use crate::commands::monitor::Monitors;
+use crate::commands::sentinel::Sentinel;
+use crate::commands::topology::Topology;
+use crate::env::{ClientCounts, Env, ServerInfo};
+use crate::output::{Outbox, Output};
+use crate::pubsub::PubSub;
+use crate::router::{Route, Router};
+use crate::session::{ClientAddress, Session, Sessions};
+use crate::settings::Settings;
+use crate::stats::Stats;
+use crate::tracking::Tracking;
+
+/// Interval between checks of request deadlines and of the cluster's topology.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a gateway is created from.
+pub struct GatewayParts {
+    /// The ids of the cluster, the node and this start.
+    pub identity: Identity,
+    /// Facts about the node.
+    pub facts: ServerInfo,
+    /// Limits.
+    pub limits: NodeLimits,
+    /// The node's memory for replies.
+    pub replies: ReplyBudget,
+    /// The ranges by their first data keys, until `Gateway::set_ranges` is called.
+    pub spans: BTreeMap<Bytes, RangeId>,
+}
+
+/// The clients of a node, and the routes to the ranges.
+pub struct Gateway {
+    settings: Settings,
+    sessions: Sessions,
+    router: Router,
+    pubsub: PubSub,
+    tracking: Tracking,
+    auth: Auth,
+    stats: Stats,
+    monitors: Monitors,
+    queries: ClientQueries,
+    sentinel: Sentinel,
+    out: Outbox,
+    next_check: Time,
+}
 
 impl Gateway {
+    /// Creates a gateway without clients.
+    pub fn new(parts: GatewayParts, now: Now) -> Gateway {
+        let GatewayParts { identity, facts, limits, replies, spans } = parts;
+        Gateway {
+            sessions: Sessions::of_node(identity.node.0),
+            router: Router::new(identity, &limits, spans),
+            pubsub: PubSub::default(),
+            tracking: Tracking::default(),
+            auth: Auth::new(&facts, now.mono + limits.request_timeout),
+            stats: Stats::default(),
+            monitors: Monitors::default(),
+            queries: ClientQueries::default(),
+            sentinel: Sentinel::default(),
+            settings: Settings::new(identity, facts, limits),
+            out: Outbox::new(replies),
+            next_check: now.mono + CHECK_INTERVAL,
+        }
+    }
+
     /// A client connected.
     pub fn connect(&mut self, now: Now, address: ClientAddress) -> SessionId {
-        self.counts.connections += 1;
-        let session = self.sessions.open(address, now.wall_us, self.accounts.default_user());
-        if self.is_closing {
-            self.hang_up(session);
-        }
-        session
+        self.stats.count_connection();
+        self.sessions.open(now, address, self.auth.default_user(), &mut self.out)
     }
 
     /// A client disconnected. Its requests in flight are still executed.
     pub fn disconnect(&mut self, id: SessionId) {
-        let Some(session) = self.sessions.close(id) else { return };
-        self.is_urgent |= session.waits_in_line();
-        if let Some(at) = session.wakes_at {
-            self.wakes.remove(&(at, id));
+        self.sessions.remove(id);
+        self.router.remove(id, &mut self.out);
+        self.auth.remove(id);
+        self.queries.finish(id);
+        self.stop_messages(id);
+    }
+
+    /// Ends a session's subscriptions, tracking and MONITOR mode.
+    fn stop_messages(&mut self, id: SessionId) {
+        self.pubsub.remove(id);
+        self.tracking.remove(id, &mut self.out);
+        self.monitors.set(id, false, &mut self.settings, &mut self.out);
+    }
+
+    /// Closes sessions without sending the replies still owed. A command in progress may still take effect.
+    fn abort(&mut self, ids: impl IntoIterator<Item = SessionId>) {
+        for id in ids {
+            let Some(session) = self.sessions.get_mut(id) else { continue };
+            self.router.cancel(id, &mut self.out);
+            self.monitors.set(id, false, &mut self.settings, &mut self.out);
+            session.abort(&mut self.out);
         }
-        let unsent: usize = session.unsent.iter().map(|unsent| unsent.item.work.bytes()).sum();
-        self.waiting_bytes -= unsent;
-        if let Some(outstanding) = session.outstanding {
-            self.waiting_bytes -= outstanding.bytes;
-            if outstanding.place == Place::Here {
-                self.leave(outstanding.range, id);
-            }
-        }
-        if session.recorded {
-            self.closed.push(id.client());
-        }
-        self.stop_listening(id, session.listening);
-        self.end_tracking(id);
+    }
+
+    /// Closes the session after its last reply and takes no further requests from it.
+    pub fn hang_up(&mut self, id: SessionId) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        session.hang_up(&mut self.out);
+    }
+
+    /// Closes every session after its last reply and takes no further requests: this node is about to stop.
+    pub fn hang_up_all(&mut self) {
+        self.sessions.iter_mut().for_each(|session| session.hang_up(&mut self.out));
     }
 
     /// The node is being removed: disconnects all clients, also those that connect later.
     pub fn send_away(&mut self) {
-        if !std::mem::replace(&mut self.is_closing, true) {
-            self.hang_up_all();
+        self.sessions.drain(&mut self.out);
+    }
+
+    /// The client has closed its sending side, and all its requests are here. It may still read the replies.
+    pub fn end_of_input(&mut self, id: SessionId) {
+        self.announce_end_of_input(id);
+        if self.sessions.get(id).is_some_and(|session| !session.is_closing()) {
+            self.hang_up(id);
         }
+    }
+
+    /// The client has closed its sending side, perhaps behind requests that are not read yet. A client that is blocked is
+    /// probably gone: its wait ends, so that it takes no data from others. So it does when it would begin to wait later.
+    pub fn announce_end_of_input(&mut self, id: SessionId) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        session.client.is_half_closed = true;
+        if self.router.blocking_command(id).is_some() {
+            // At once: a push in the same turn must not hand it an element.
+            self.abort([id]);
+        }
+    }
+
+    /// The client reads too slowly: its requests wait until [`Gateway::go_on`].
+    pub fn stall(&mut self, id: SessionId) {
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.client.is_slow = true;
+        }
+    }
+
+    /// The client has caught up with its replies.
+    pub fn go_on(&mut self, id: SessionId) {
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.client.is_slow = false;
+        }
+        self.schedule(id);
     }
 
     /// Begins the end of a turn of the loop: collects the work of its sessions.
-    pub fn begin_turn(&mut self, at: At<'_>) {
-        self.turn += 1;
-        self.turn_reply_bytes = 0;
-        self.ready.extend(self.later.drain(..));
-        self.bound_tracked_keys();
-        self.publish_deferred();
-        if std::mem::take(&mut self.is_urgent) {
-            self.send_forgets();
+    pub fn begin_turn(&mut self, env: Env<'_>) {
+        self.out.begin_turn();
+        self.sessions.begin_turn();
+        while let Some(evicted) = self.tracking.evict(&self.settings) {
+            self.invalidate(evicted);
         }
-        self.give_up_doomed(at);
+        self.publish_deferred();
+        self.router.begin_turn(&mut self.out);
+        self.finish_in_doubt(env);
     }
 
     /// Finishes one round of a turn. True if there is more work in this turn.
-    pub fn end_turn(&mut self, at: At<'_>) -> bool {
-        self.take_users(at);
-        self.start_fetches(at);
-        self.tell_channels(at);
-        self.open_fences(at.now);
-        if !self.changing.is_empty() {
-            self.tell_changers(at);
+    pub fn end_turn(&mut self, env: Env<'_>) -> bool {
+        let now = env.now.mono;
+        self.load_users(env);
+        for fetching in self.router.take_waiting_fetches() {
+            let finished = self.router.fetch(now, fetching, &mut self.out);
+            self.finish(env, finished);
         }
-        self.give_up_doomed(at);
-        !self.ready.is_empty() || !self.retried.is_empty()
+        self.pubsub.end_turn(now, &mut self.out).into_iter().for_each(|id| self.wake(env, id));
+        self.router.open_fences(now, &self.pubsub, &mut self.sessions, &mut self.out);
+        self.auth.confirmed().into_iter().for_each(|id| self.wake(env, id));
+        self.finish_in_doubt(env);
+        self.ready_len() > 0 || self.router.has_retries()
     }
 
     /// Runs everything that is due.
-    pub fn handle_timeout(&mut self, at: At<'_>) {
-        if at.now.mono >= self.next_retry && !self.held.is_empty() {
-            self.retry_held(at.now);
+    pub fn handle_timeout(&mut self, env: Env<'_>) {
+        self.router.handle_timeout(env.now.mono);
+        if env.now.mono >= self.next_check {
+            self.next_check = env.now.mono + CHECK_INTERVAL;
+            for id in self.router.check_deadlines(env, &mut self.out) {
+                let finished = self.router.time_out(id, &mut self.out);
+                self.finish(env, finished);
+            }
+            self.publish_topology(env);
         }
-        if at.now.mono >= self.next_expiry {
-            self.check_deadlines(at);
-            self.publish_sentinel_events(at);
+        while let Some(id) = self.sessions.pop_due(env.now.mono) {
+            self.wake(env, id);
         }
-        self.wake(at);
     }
 
     /// Housekeeping, once per second.
     pub fn keep_house(&mut self, now: Now) {
-        self.history.note(now, &self.command_us);
-        self.tell_channels_again(now);
-        self.send_forgets();
+        self.stats.sample(now);
+        self.abort(self.client_view().idle(now, self.settings.config()));
+        self.pubsub.keep_house(now.mono, &mut self.out);
+        self.router.send_forgets(&mut self.out);
     }
 
     /// Time until [`Gateway::handle_timeout`] has work.
     pub fn poll_timeout(&self, now: Now) -> Duration {
-        if !self.later.is_empty() || !self.channels.deferred.is_empty() {
+        if self.pubsub.has_deferred() {
             return Duration::ZERO;
         }
         // The times themselves, not the intervals: these would begin again with every event, and never end on a busy node.
-        let retry = if self.held.is_empty() { self.next_expiry } else { self.next_retry };
-        let next = self.next_expiry.min(retry);
-        let next = if self.fetches.waits_for_memory() { next.min(now.mono + CLAIM_INTERVAL) } else { next };
-        self.next_wake(now).map_or(next, |wake| wake.min(next)).since(now.mono)
+        self.next_check.min(self.router.next_due(now.mono)).min(self.sessions.next_due(now.mono)).since(now.mono)
     }
 
     /// The next output to carry out.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
-    }
-
-    /// The connection to a peer is up or down.
-    pub fn handle_link(&mut self, now: Now, peer: u64, is_up: bool) {
-        self.epoch += u64::from(is_up);
-        self.channels_linked(now, peer, is_up);
+        self.out.pop()
     }
 
     /// Sets the ranges with user keys, each by its first data key.
     pub fn set_ranges(&mut self, spans: BTreeMap<Bytes, RangeId>) {
-        self.routes.set_spans(spans);
+        self.router.set_spans(spans);
     }
 
     /// Updates the route to a range.
     pub fn set_route(&mut self, now: Now, range: RangeId, route: Route) {
-        let before = self.routes.set(range, route);
-        if route.leader.is_none() && before.leader.is_some() {
+        if self.router.set_route(now.mono, range, route).leader.is_some() && route.leader.is_none() {
             // Without a leader this node may miss changes, so invalidate all client-side caches.
-            self.invalidate_all();
+            let all = self.tracking.invalidate_all();
+            self.invalidate(all);
         }
-        if route.leader != before.leader {
-            self.reroute(now, range);
-        } else if route.is_served_here && !before.is_served_here {
-            self.retry_held(now);
+    }
+
+    /// The connection to a peer is up or down.
+    pub fn handle_link(&mut self, now: Now, peer: u64, is_up: bool) {
+        if is_up {
+            self.router.next_epoch();
         }
+        self.auth.handle_link(peer, is_up, &mut self.out);
+        self.pubsub.handle_link(now.mono, peer, is_up, &mut self.out);
+    }
+
+    /// A node has restarted: removes the subscriptions of its previous start.
+    pub fn peer_started(&mut self, from: Identity) {
+        self.pubsub.peer_started(from);
+    }
+
+    /// Handles a pub/sub message from another node. False if the message is about something else.
+    pub fn handle_message(&mut self, now: Now, from: Identity, method: u32, body: &Bytes) -> bool {
+        let (now, node, body, out) = (now.mono, from.node.0, body.clone(), &mut self.out);
+        // A message that cannot be decoded counts as lost.
+        let _ = if method == WANTS.number {
+            Wants::decode(body).map(|wants| self.pubsub.handle_wants(from, wants, out))
+        } else if method == HEARD.number {
+            Heard::decode(body).map(|heard| {
+                self.pubsub.handle_heard(now, node, &heard);
+                self.auth.handle_version(node, heard.user_changes);
+            })
+        } else if method == PUBLISHED.number {
+            let me = self.settings.identity();
+            Published::decode(body)
+                .map(|messages| self.pubsub.handle_published(me, node, &messages, &self.sessions, out))
+        } else if method == FENCE.number {
+            Fence::decode(body).map(|fence| self.router.add_fence(now, node, fence))
+        } else if method == FENCE_OPEN.number {
+            Fence::decode(body).map(|fence| self.router.fence_opened(now, &fence, &mut self.sessions))
+        } else {
+            return false;
+        };
+        self.abort_dropped_subscribers();
+        true
+    }
+
+    /// A leader works on the batches of these connections: their timeouts begin again.
+    pub fn handle_working(&mut self, now: Now, working: &Awaited) {
+        self.router.prolong(now.mono, working);
+    }
+
+    /// Handles what a range of this node tells.
+    pub fn hear_range(&mut self, env: Env<'_>, told: Told) {
+        match told {
+            Told::Message(message) => {
+                self.pubsub.defer(message, &self.settings.limits().commands);
+                self.publish_deferred();
+            }
+            Told::Changed(touched) => {
+                let changed = self.tracking.keys_changed(&touched, |id| self.router.origin(id));
+                self.invalidate(changed);
+            }
+            Told::ScriptCalls(reply_to, called) => {
+                self.stats.count_script_calls(&called);
+                called
+                    .shown
+                    .iter()
+                    .for_each(|(db, args)| self.tell_monitors(&monitor::line(env.now, *db, "lua", args)));
+                if let (ReplyTo::Session(id), false) = (reply_to, called.has_read) {
+                    self.tracking.forget_keys_of_script(id);
+                }
+            }
+        }
+    }
+
+    /// Takes in the users if they have changed, and tells the other nodes.
+    fn load_users(&mut self, env: Env<'_>) {
+        if env.node.user_changes().is_some_and(|version| Some(version) != self.auth.version()) {
+            let expelled = self.auth.load(env, self.settings.info(), &mut self.sessions, &self.pubsub);
+            self.abort(expelled);
+            self.pubsub.linked_nodes().for_each(|node| self.auth.send_version(node, &mut self.out));
+        }
+    }
+
+    fn publish_deferred(&mut self) {
+        if self.pubsub.has_deferred() {
+            self.pubsub.publish_deferred(&self.sessions, &mut self.out);
+            self.abort_dropped_subscribers();
+        }
+    }
+
+    fn abort_dropped_subscribers(&mut self) {
+        while let Some(id) = self.pubsub.pop_dropped() {
+            self.abort([id]);
+        }
+    }
+
+    fn publish_topology(&mut self, env: Env<'_>) {
+        let topology = Topology::new(env, &self.settings, &self.pubsub);
+        let subscribing = topology.publish_changes(&mut self.sentinel, &self.sessions, &mut self.out);
+        self.abort(subscribing);
+    }
+
+    fn tell_monitors(&mut self, line: &Bytes) {
+        let slow = self.monitors.send(line, &self.sessions, &mut self.out);
+        self.abort(slow);
+    }
+
+    fn client_view(&self) -> Clients<'_> {
+        let Gateway { sessions, router, pubsub, tracking, monitors, .. } = self;
+        Clients { sessions, router, pubsub, tracking, monitors }
+    }
+
+    /// Whether the client may send commands: it has authenticated, or no password is required.
+    pub fn is_authenticated(&self, id: SessionId) -> bool {
+        self.sessions.get(id).is_some_and(Session::is_authenticated)
+    }
+
+    /// Whether nothing more is read from the client for now: too many of its requests wait.
+    pub fn is_paused(&self, id: SessionId) -> bool {
+        self.sessions.get(id).is_some_and(|session| !session.is_reading())
+    }
+
+    /// Whether the client asked to be evicted last when clients use too much memory.
+    pub fn goes_last(&self, id: SessionId) -> bool {
+        self.sessions.get(id).is_some_and(|session| session.client.no_evict)
+    }
+
+    /// Approximate memory held for a client: waiting and queued requests, unsent replies, watched keys.
+    pub fn client_bytes(&self, id: SessionId) -> usize {
+        let own = self.sessions.get(id).map_or(0, |session| session.memory_bytes(self.router.unsent_len(id)));
+        own + self.pubsub.memory_bytes(id) + self.tracking.memory_bytes(id)
+    }
+
+    /// Bytes of unanswered requests.
+    pub fn waiting_bytes(&self) -> usize {
+        self.router.waiting_bytes()
+    }
+
+    /// Requests that wait for a leader.
+    pub fn requests_held(&self) -> usize {
+        self.router.held_len()
+    }
+
+    /// Number of connected clients.
+    pub fn clients(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Counters.
+    pub fn counts(&self) -> ClientCounts {
+        self.stats.counts()
+    }
+
+    /// Microseconds from arrival to reply, by the number of the command's [`Kind`]. Never reset.
+    pub fn command_times(&self) -> &[PowerHistogram; Kind::ALL.len()] {
+        self.stats.command_times()
+    }
+
+    /// Sets the address that clients connect to, once it is known.
+    pub fn set_client_address(&mut self, address: std::net::SocketAddr) {
+        self.settings.set_client_address(address);
+    }
+
+    /// Sets the address of the listener with TLS beside a plain one, once it is known.
+    pub fn set_tls_listener(&mut self, address: Option<std::net::SocketAddr>) {
+        self.settings.set_tls_listener(address);
+    }
+
+    /// Checks a password for the web console. Wrong ones count as those of clients do.
+    pub fn log_in(&mut self, now: Now, attempt: &Attempt) -> LogIn {
+        self.auth.log_in_to_console(now.mono, attempt)
+    }
+
+    /// A user as it is now; none if there is no such user, or if this node does not know the users yet.
+    pub fn viewer(&self, name: &[u8]) -> Option<Viewer> {
+        self.auth.version().and(self.auth.user(name)).cloned().map(Viewer::from)
+    }
+
+    /// Fills in what a gateway knows of a node's overview.
+    pub fn describe_clients(&self, after_s: u64, overview: &mut Overview) {
+        self.stats.describe(after_s, overview);
+    }
+
+    /// Plants a bug for the simulator to find.
+    #[cfg(feature = "planted")]
+    pub fn plant(&mut self, bug: dstore_wire::Planted) {
+        (self.router.planted, self.tracking.planted) = (Some(bug), Some(bug));
     }
 }

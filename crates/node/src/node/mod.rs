@@ -3,7 +3,7 @@
 /// The time and the rest of the node, for a call of the gateway. A method would borrow the gateway too.
 macro_rules! at {
     ($node:ident, $now:expr) => {
-        dstore_gateway::At {
+        dstore_gateway::Env {
             now: $now,
             node: &crate::node::NodeView { ranges: &$node.ranges, cluster: &$node.cluster, process: &$node.process },
         }
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_cache::{Cached, WriteBufferLimits};
-use dstore_gateway::{BackupStep, Facts, Gateway, GatewayParts, Notice, Route};
+use dstore_gateway::{BackupStep, Gateway, GatewayParts, Notice, Route, ServerInfo};
 use dstore_raft::Time;
 use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey};
@@ -65,7 +65,7 @@ pub struct NodeParts<E> {
     /// Limits.
     pub limits: NodeLimits,
     /// Facts about the node for INFO and similar commands.
-    pub facts: Facts,
+    pub facts: ServerInfo,
     /// The process that the node runs in.
     pub host: Box<dyn Host>,
     /// Random seed; must differ at every start.
@@ -270,11 +270,11 @@ impl<E: Engine> Node<E> {
                     self.ranges.set_command_limits(&limits);
                     continue;
                 }
-                FromGateway::TellChanges(wanted) => {
+                FromGateway::ReportChanges(wanted) => {
                     self.ranges.report_changes(wanted);
                     continue;
                 }
-                FromGateway::CountAnew => {
+                FromGateway::ResetStats => {
                     self.ranges.iter_mut().for_each(dstore_range::Range::count_anew);
                     continue;
                 }

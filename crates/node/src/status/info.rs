@@ -3,7 +3,7 @@
 //! have the constant value of a Redis that does not use them.
 
 use bytes::Bytes;
-use dstore_gateway::{Figures, Neighbour, REDIS_VERSION, Surroundings};
+use dstore_gateway::{ClientStats, ClusterNode, LocalNode, REDIS_VERSION};
 use dstore_kv::Shared;
 use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::library::{self, Table};
@@ -50,7 +50,7 @@ struct Expires {
 
 /// The data that INFO prints.
 struct Info<'a> {
-    clients: &'a Figures<'a>,
+    clients: &'a ClientStats<'a>,
     now: Now,
     uptime_s: u64,
     engine: EngineStats,
@@ -64,7 +64,7 @@ struct Info<'a> {
     /// The numbers of stored scripts and functions.
     scripts: [usize; 2],
     /// The other members that are up.
-    others: Vec<Neighbour>,
+    others: Vec<ClusterNode>,
 }
 
 /// INFO [section ...]
@@ -72,7 +72,7 @@ pub(super) fn info(
     node: &NodeView<'_, impl Engine>,
     now: Now,
     args: &[Bytes],
-    clients: &Figures<'_>,
+    clients: &ClientStats<'_>,
 ) -> Result<Reply, NodeError> {
     let has = |wanted: &str| args[1..].iter().any(|name| name.eq_ignore_ascii_case(wanted.as_bytes()));
     let (everything, all, default) = (has("everything"), has("all"), args.len() == 1 || has("default"));
@@ -86,7 +86,11 @@ pub(super) fn info(
     Ok(Reply::Text(sections.join("\r\n").into()))
 }
 
-fn collect<'a>(node: &NodeView<'_, impl Engine>, now: Now, clients: &'a Figures<'a>) -> Result<Info<'a>, NodeError> {
+fn collect<'a>(
+    node: &NodeView<'_, impl Engine>,
+    now: Now,
+    clients: &'a ClientStats<'a>,
+) -> Result<Info<'a>, NodeError> {
     let mut status = node.status()?;
     for member in status.members.iter_mut().filter(|_| clients.on_tls_port) {
         if let Some(record) = node.cluster.registry().get(member.node) {
@@ -95,7 +99,7 @@ fn collect<'a>(node: &NodeView<'_, impl Engine>, now: Now, clients: &'a Figures<
     }
     node.process.record_memory(status.usage.resident_bytes);
     let scan = |table| metadata::scan(node.ranges.engine(), library::span(table), SCRIPTS_MAX, |_, _| Some(()));
-    let mut others = node.neighbours(clients.on_tls_port);
+    let mut others = node.cluster_nodes(clients.on_tls_port);
     others.retain(|other| node.cluster.is_connected(other.node));
     Ok(Info {
         clients,
@@ -117,7 +121,7 @@ fn collect<'a>(node: &NodeView<'_, impl Engine>, now: Now, clients: &'a Figures<
 pub(super) fn memory(
     node: &NodeView<'_, impl Engine>,
     command: CommandId,
-    clients: &Figures<'_>,
+    clients: &ClientStats<'_>,
 ) -> Result<Reply, NodeError> {
     let text = |text: String| Reply::Text(Bytes::from(text));
     let waiting = clients.waiting_bytes + node.ranges.load().inflight_bytes;
@@ -135,7 +139,11 @@ pub(super) fn memory(
 }
 
 /// MEMORY STATS: Redis's fields that mean something here.
-fn memory_stats(node: &NodeView<'_, impl Engine>, waiting: usize, clients: &Figures<'_>) -> Result<Reply, NodeError> {
+fn memory_stats(
+    node: &NodeView<'_, impl Engine>,
+    waiting: usize,
+    clients: &ClientStats<'_>,
+) -> Result<Reply, NodeError> {
     let status = node.status()?;
     let resident = status.usage.resident_bytes;
     let keys: u64 = status.keys.iter().sum();

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use dstore_gateway::{Figures, Neighbour, Replication, Surroundings};
+use dstore_gateway::{ClientStats, ClusterNode, LocalNode, Replication};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
@@ -25,8 +25,8 @@ pub(crate) struct NodeView<'a, E> {
     pub(crate) process: &'a Process,
 }
 
-impl<E: Engine> Surroundings for NodeView<'_, E> {
-    fn describe(&self, now: Now, command: CommandId, args: &[Bytes], clients: &Figures<'_>) -> Reply {
+impl<E: Engine> LocalNode for NodeView<'_, E> {
+    fn describe(&self, now: Now, command: CommandId, args: &[Bytes], clients: &ClientStats<'_>) -> Reply {
         let described = match command {
             CommandId::Info => info::info(self, now, args, clients),
             _ => info::memory(self, command, clients),
@@ -42,7 +42,7 @@ impl<E: Engine> Surroundings for NodeView<'_, E> {
         self.ranges.get(range)?.refuses(command)
     }
 
-    fn neighbours(&self, on_tls_port: bool) -> Vec<Neighbour> {
+    fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {
         let keys = self.ranges.user_ranges().next();
         let leader = keys.and_then(|replica| replica.leader()).map(|(leader, _)| leader.0);
         let own = self.cluster.registry().own();
@@ -52,7 +52,7 @@ impl<E: Engine> Surroundings for NodeView<'_, E> {
             let is_useful = record.node != own.node || has_public_name(&own.peer_address);
             let peer_address = if is_useful { &*record.peer_address } else { "" };
             let client_address = reachable(record.address_for_client(on_tls_port), peer_address);
-            Neighbour { node: record.node, client_address, leads: leader == Some(record.node) }
+            ClusterNode { node: record.node, client_address, leads: leader == Some(record.node) }
         };
         self.cluster.registry().members().map(neighbour).collect()
     }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::driver::{Driver, Nowhere, limits};
 use bytes::Bytes;
 use dstore_node::{
-    ClientAddress, DiskStatus, Facts, Member, Node, NodeParts, Now, Output, SYSTEM_RANGE, SessionId, Space, USER_RANGE,
+    ClientAddress, DiskStatus, Member, Node, NodeParts, Now, Output, SYSTEM_RANGE, ServerInfo, SessionId, Space,
+    USER_RANGE,
 };
 use dstore_raft::Time;
 use dstore_resp::encode;
@@ -51,7 +52,7 @@ fn machine(place: u64, now: Now) -> Machine {
         peer_address: format!("10.0.0.{}:7379", place + 1),
         pass: Bytes::from_static(b"sixteen or more random bytes"),
         limits: limits(),
-        facts: Facts { client_address: format!("10.0.0.{}:6379", place + 1), ..Facts::default() },
+        facts: ServerInfo { client_address: format!("10.0.0.{}:6379", place + 1), ..ServerInfo::default() },
         host: Box::new(Nowhere),
         seed: place + 1,
         cache_seed: 1,

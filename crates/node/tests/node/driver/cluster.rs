@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_node::{
-    ADMINISTER, Administer, Administered, Applied, Check, ClientAddress, Facts, Join, Member, Node, NodeLimits,
-    NodeParts, Now, Output, Part, Reading, Remove, SYSTEM_RANGE, SessionId, USER_RANGE,
+    ADMINISTER, Administer, Administered, Applied, Check, ClientAddress, Join, Member, Node, NodeLimits, NodeParts,
+    Now, Output, Part, Reading, Remove, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
 };
 use dstore_raft::Time;
 use dstore_resp::encode;
@@ -126,7 +126,7 @@ impl Cluster {
             peer_address: address.to_owned(),
             pass: self.pass.clone(),
             limits: NodeLimits { write_buffer_records_max: 5, ..limits() },
-            facts: Facts { client_address: format!("client{id}:1"), ..Facts::default() },
+            facts: ServerInfo { client_address: format!("client{id}:1"), ..ServerInfo::default() },
             host: Box::new(Nowhere),
             seed: 100 * id + incarnation,
             cache_seed: 1,

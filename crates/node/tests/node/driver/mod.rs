@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::Limits;
 use dstore_node::{
-    ClientAddress, Facts, Host, LogUse, Member, Node, NodeLimits, NodeParts, Now, Output, Reading, SessionId, Usage,
+    ClientAddress, Host, LogUse, Member, Node, NodeLimits, NodeParts, Now, Output, Reading, ServerInfo, SessionId,
+    Usage,
 };
 use dstore_raft::Time;
 use dstore_resp::encode;
@@ -99,7 +100,7 @@ impl Driver {
             pass: Bytes::from_static(b"sixteen or more random bytes"),
             // Tests make the engine cold.
             limits: NodeLimits { warm_up_records: 0, ..limits },
-            facts: Facts::default(),
+            facts: ServerInfo::default(),
             host: Box::new(Nowhere),
             seed: 7 + starts,
             cache_seed: 1,

@@ -1,0 +1,63 @@
+//! KV.USER: the command with which the range changes users.
+
+use bytes::Bytes;
+use dstore_acl::PasswordHash;
+use dstore_resp::{CommandId, CommandSpec, Decoded, Reply, ReplyDecoder, ReplyLimits};
+use dstore_wire::Command;
+
+use crate::reply::WRONG_OUTCOME;
+
+/// The command for a request that changes users. `initial` is the password that `default` has before its first change.
+pub(crate) fn user_change(initial: Option<PasswordHash>, spec: &CommandSpec, args: &[Bytes]) -> Option<Command> {
+    Some(match (spec.id, args) {
+        (CommandId::AclSetUser, [_, _, name, rules @ ..]) => {
+            // A password leaves this node only as its hash.
+            let hashed = rules.iter().map(|rule| rule.strip_prefix(b">").map_or_else(|| rule.clone(), hash_rule));
+            kv_user([Bytes::from("SET"), hash_text(initial), name.clone()].into_iter().chain(hashed))
+        }
+        (CommandId::AclDelUser, [_, _, names @ ..]) => {
+            kv_user(std::iter::once(Bytes::from("DEL")).chain(names.iter().cloned()))
+        }
+        (CommandId::KvLoadUsers, [_, text]) => kv_user([Bytes::from("LOAD"), text.clone()]),
+        _ => return None,
+    })
+}
+
+/// The command that gives the user `default` this password alone, for CONFIG SET requirepass.
+pub(crate) fn password_change(initial: Option<PasswordHash>, new: &[u8]) -> Command {
+    kv_user([Bytes::from("SET"), hash_text(initial), Bytes::from("default"), Bytes::from("resetpass"), hash_rule(new)])
+}
+
+fn hash_text(hash: Option<PasswordHash>) -> Bytes {
+    hash.map(PasswordHash::text).unwrap_or_default().into()
+}
+
+fn hash_rule(password: &[u8]) -> Bytes {
+    format!("#{}", PasswordHash::of(password).text()).into()
+}
+
+fn kv_user(words: impl IntoIterator<Item = Bytes>) -> Command {
+    let spec = CommandSpec::of(CommandId::KvUser);
+    let name = Bytes::from_static(spec.full_name.as_bytes());
+    Command { spec, args: std::iter::once(name).chain(words).collect(), db: 0, user: None }
+}
+
+/// The two parts of KV.USER's reply: what the client is told, and how often users were changed. An error has no second part.
+pub(crate) fn unpack_change(reply: Reply) -> (Reply, Option<u64>) {
+    let reply = match reply {
+        Reply::Encoded(bytes) if !bytes.starts_with(b"-") => {
+            match ReplyDecoder::new(ReplyLimits::default()).decode(&bytes) {
+                Ok(Decoded::Message(reply, _)) => reply,
+                _ => return (Reply::error(WRONG_OUTCOME), None),
+            }
+        }
+        reply => reply,
+    };
+    match reply {
+        Reply::Array(mut parts) => match (parts.pop(), parts.pop()) {
+            (Some(Reply::Integer(changes)), Some(reply)) => (reply, Some(changes.cast_unsigned())),
+            _ => (Reply::error(WRONG_OUTCOME), None),
+        },
+        refusal => (refusal, None),
+    }
+}

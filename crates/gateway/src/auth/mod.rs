@@ -1,0 +1,306 @@
+//! [`Auth`]: the users as this gateway knows them, logins, and what happens to clients when users change.
+//!
+//! ```text
+//!  ACL SETUSER at A ──KV.USER──> the range ──> every node applies it ──HEARD──> A: the client gets its OK
+//! ```
+//!
+//! The range stores the users, so all nodes have them. A change is confirmed when it is in force on every connected node, or after a second if
+//! one is stalled. Until then the client's later requests wait, since its own rights may have changed.
+
+mod acl_log;
+mod audit;
+mod backoff;
+mod change;
+mod console;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_acl::{PasswordHash, User, Users, categories, dry_run, password};
+use dstore_raft::Time;
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, help, resolve, wrong_subcommand};
+use dstore_rpc::Entropy;
+use dstore_wire::channels::{HEARD, Heard};
+use dstore_wire::{Now, SessionId};
+
+use self::acl_log::AclLog;
+pub(crate) use self::acl_log::Refusal;
+pub(crate) use self::audit::{audit, redacted, text_of};
+use self::backoff::Backoff;
+pub(crate) use self::change::{password_change, unpack_change, user_change};
+pub use self::console::{Attempt, LogIn, Viewer};
+use crate::env::{Env, ServerInfo};
+use crate::output::Outbox;
+use crate::pubsub::{PubSub, TopicKind};
+use crate::reply::{NO_AUTH, OrError, fail};
+use crate::session::{Blocked, Session, Sessions};
+use crate::settings::Config;
+
+/// See the [module](self).
+pub(crate) struct Auth {
+    /// `default` is always among them.
+    users: Users,
+    default: Arc<User>,
+    /// This node's own password, which counts for `default` until the cluster stores that user.
+    initial_password: Option<PasswordHash>,
+    /// How often users were changed, as of these. None until this node has replayed its log or has joined.
+    version: Option<u64>,
+    /// Until then, requests wait if the users are not known. Afterwards they are refused.
+    grace_until: Time,
+    /// The version on each connected node.
+    peer_versions: BTreeMap<u64, u64>,
+    /// Replies to changes of users, each with the version that must be in force first.
+    unconfirmed: BTreeMap<SessionId, (Reply, u64)>,
+    backoff: Backoff,
+    /// Sessions whose next password has had its backoff.
+    delayed: BTreeSet<SessionId>,
+    log: AclLog,
+    /// Random numbers for ACL GENPASS.
+    secrets: Entropy,
+}
+
+impl Auth {
+    pub(crate) fn new(info: &ServerInfo, grace_until: Time) -> Auth {
+        let initial_password = info.password.as_deref().map(PasswordHash::of);
+        let (mut users, default) = (Users::default(), Arc::new(User::default_user(initial_password)));
+        users.insert(default.clone());
+        Auth {
+            users,
+            default,
+            initial_password,
+            version: None,
+            grace_until,
+            peer_versions: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
+            backoff: Backoff::default(),
+            delayed: BTreeSet::new(),
+            log: AclLog::default(),
+            secrets: Entropy::new(info.secret),
+        }
+    }
+
+    pub(crate) fn version(&self) -> Option<u64> {
+        self.version
+    }
+
+    pub(crate) fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
+        self.users.get(name)
+    }
+
+    /// The user that clients are before they authenticate.
+    pub(crate) fn default_user(&self) -> &Arc<User> {
+        &self.default
+    }
+
+    pub(crate) fn initial_password(&self) -> Option<PasswordHash> {
+        self.initial_password
+    }
+
+    /// Puts the node's users in force. Returns the sessions to close at once: their user is gone, or has lost the right to
+    /// their subscriptions.
+    pub(crate) fn load(
+        &mut self,
+        env: Env<'_>,
+        info: &ServerInfo,
+        sessions: &mut Sessions,
+        pubsub: &PubSub,
+    ) -> Vec<SessionId> {
+        let is_first = std::mem::replace(&mut self.version, env.node.user_changes()).is_none();
+        self.users = Users::clone(&env.node.shared().users);
+        let stored = self.users.get(b"default").cloned();
+        self.default = stored.clone().unwrap_or_else(|| Arc::new(User::default_user(self.initial_password)));
+        self.users.insert(self.default.clone());
+        let (default, mut expelled) = (&self.default, Vec::new());
+        if is_first && info.password.as_ref().is_some_and(|password| !default.accepts(password)) {
+            tracing::warn!(
+                "the cluster has its own user `default`: the password in this node's settings has no effect"
+            );
+        }
+        for session in sessions.iter_mut() {
+            if is_first {
+                // Until now, the password of this node counted.
+                session.set_user(default, default.is_open() || session.is_authenticated() && stored.is_none());
+                continue;
+            }
+            let may_stay = self.users.get(session.user().name()).is_some_and(|user| {
+                if Arc::ptr_eq(user, session.user()) {
+                    return true;
+                }
+                session.set_user(user, session.is_authenticated() || Arc::ptr_eq(user, default) && default.is_open());
+                pubsub
+                    .topics_of(session.id())
+                    .all(|topic| user.may_listen(&topic.name, topic.kind == TopicKind::Pattern))
+            });
+            match may_stay {
+                true => {}
+                // It gets the reply to this very change first.
+                false if session.changes_users() => session.close_after_request(),
+                false => expelled.push(session.id()),
+            }
+        }
+        for id in sessions.select(|session| session.blocked() == Some(&Blocked::UsersUnknown)) {
+            sessions.block(id, Blocked::UsersUnknown, env.now.mono);
+        }
+        expelled
+    }
+
+    /// Until when a request waits because the users are not known.
+    pub(crate) fn waits_for_users(&self, now: Time, args: &[Bytes]) -> Option<Time> {
+        let waits = self.version.is_none() && now < self.grace_until && !resolve(args).is_ok_and(needs_no_users);
+        waits.then_some(self.grace_until)
+    }
+
+    /// Checks that a client is logged in, if the command needs it. True if its rights must be checked too.
+    pub(crate) fn admit(&self, session: &Session, spec: &CommandSpec) -> OrError<bool> {
+        let is_public = spec.flags.has(CommandFlags::NO_AUTH);
+        if !session.is_authenticated() {
+            return if is_public { Ok(false) } else { fail(NO_AUTH) };
+        }
+        if self.version.is_some() {
+            return Ok(!session.user().is_unrestricted());
+        }
+        // EXEC checks the commands of a transaction, so they may be queued meanwhile.
+        if is_public || needs_no_users(spec) || (session.transaction.is_open() && spec.id != CommandId::Exec) {
+            return Ok(false);
+        }
+        fail("NOQUORUM not executed: this node does not know the cluster's users yet")
+    }
+
+    /// Until when a request with a password waits, because of wrong ones from the same address. It waits once.
+    pub(crate) fn delay(&mut self, now: Time, session: &Session) -> Option<Time> {
+        let pause = self.backoff.pause(now, &session.client.address.remote);
+        if self.delayed.remove(&session.id()) || pause.is_zero() {
+            return None;
+        }
+        self.delayed.insert(session.id());
+        Some(now + pause)
+    }
+
+    /// The user, if this is its password. A wrong one counts against the address.
+    pub(crate) fn verify(&mut self, now: Time, address: &str, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
+        let user = self.users.get(name).filter(|user| user.accepts(password)).cloned();
+        if user.is_none() {
+            self.backoff.note(now, address);
+        }
+        user
+    }
+
+    pub(crate) fn log_in_to_console(&mut self, now: Time, attempt: &Attempt) -> LogIn {
+        if self.version.is_none() {
+            return LogIn::TooEarly;
+        }
+        let pause = self.backoff.pause(now, &attempt.address);
+        if !attempt.has_waited && !pause.is_zero() {
+            return LogIn::Wait(pause);
+        }
+        let user = self.verify(now, &attempt.address, &attempt.name, &attempt.password);
+        let event = if user.is_some() { "login" } else { "login refused" };
+        let name = String::from_utf8_lossy(&attempt.name);
+        tracing::info!(target: "audit", event, client = attempt.address.as_str(), user = &*name, what = "web console");
+        user.map_or(LogIn::Refused, |user| LogIn::Granted(user.into()))
+    }
+
+    /// Records a refusal for ACL LOG and the audit log. `line` is the client's line of CLIENT LIST.
+    pub(crate) fn log_refusal(&mut self, now: Now, session: &Session, line: &str, refusal: Refusal, config: &Config) {
+        let (Refusal { reason, context, object, user }, text) = (&refusal, String::from_utf8_lossy);
+        match *reason {
+            "auth" => audit(session, "login refused", || format!("as {}", text(user))),
+            _ => audit(session, "refused", || format!("{reason} {} ({context})", text(object))),
+        }
+        self.log.note(now.wall_ms(), refusal, line.trim_end().to_owned(), config.acl_log_len_max);
+    }
+
+    /// ACL, except for the subcommands that change users.
+    pub(crate) fn command(&mut self, now: Now, session: &Session, command: CommandId, args: &[Bytes]) -> Reply {
+        let users = &self.users;
+        match command {
+            CommandId::AclWhoAmI => Reply::Bulk(session.user().name().clone()),
+            CommandId::AclUsers => users.names(),
+            CommandId::AclList => users.list(),
+            CommandId::AclGetUser => users.get(&args[2]).map_or(Reply::Null, |user| user.describe()),
+            CommandId::AclCat if args.len() > 3 => wrong_subcommand(args),
+            CommandId::AclCat => categories(args.get(2)),
+            CommandId::AclDryRun => dry_run(&args[2], users.get(&args[2]).map(|user| &**user), &args[3..]),
+            CommandId::AclGenPass if args.len() > 3 => wrong_subcommand(args),
+            CommandId::AclGenPass => password(args.get(2), || self.secrets.nonce()),
+            CommandId::AclLog => self.log.answer(now.wall_ms(), args),
+            // The cluster keeps its users, and every node has them.
+            CommandId::AclSave | CommandId::AclLoad => Reply::OK,
+            _ => help(CommandId::Acl),
+        }
+    }
+
+    /// Keeps the reply to a session's change of users until this version is in force.
+    pub(crate) fn hold_reply(&mut self, id: SessionId, reply: Reply, version: u64) {
+        self.unconfirmed.insert(id, (reply, version));
+    }
+
+    pub(crate) fn take_reply(&mut self, id: SessionId) -> Option<Reply> {
+        self.unconfirmed.remove(&id).map(|(reply, _)| reply)
+    }
+
+    /// Whether this node and all connected ones have this version.
+    pub(crate) fn is_in_force(&self, version: u64) -> bool {
+        self.version.unwrap_or(0) >= version && self.peer_versions.values().all(|theirs| *theirs >= version)
+    }
+
+    /// The sessions whose change is in force.
+    pub(crate) fn confirmed(&self) -> Vec<SessionId> {
+        if self.unconfirmed.is_empty() {
+            return Vec::new();
+        }
+        self.unconfirmed.iter().filter(|(_, (_, version))| self.is_in_force(*version)).map(|(id, _)| *id).collect()
+    }
+
+    /// The connection to a node is up or down.
+    pub(crate) fn handle_link(&mut self, node: u64, is_up: bool, out: &mut Outbox) {
+        self.peer_versions.remove(&node);
+        if is_up {
+            self.peer_versions.insert(node, 0);
+            self.send_version(node, out);
+        }
+    }
+
+    pub(crate) fn send_version(&self, node: u64, out: &mut Outbox) {
+        out.send(node, HEARD.number, &Heard { user_changes: self.version.unwrap_or(0), ..Heard::default() });
+    }
+
+    pub(crate) fn handle_version(&mut self, node: u64, version: u64) {
+        self.peer_versions.entry(node).and_modify(|known| *known = version.max(*known));
+    }
+
+    /// A session is gone.
+    pub(crate) fn remove(&mut self, id: SessionId) {
+        self.unconfirmed.remove(&id);
+        self.delayed.remove(&id);
+    }
+}
+
+/// Whether a command is answered before the users are known: it shows how the node is, or only prepares others.
+fn needs_no_users(spec: &CommandSpec) -> bool {
+    matches!(
+        spec.id,
+        CommandId::Info | CommandId::Ping | CommandId::Quit | CommandId::Multi | CommandId::Select | CommandId::Unwatch
+    )
+}
+
+/// Whether a command contains a password.
+pub(crate) fn brings_password(command: CommandId, args: &[Bytes]) -> bool {
+    match command {
+        CommandId::Auth => true,
+        CommandId::Hello => args.iter().skip(2).any(|arg| arg.eq_ignore_ascii_case(b"AUTH")),
+        _ => false,
+    }
+}
+
+/// Whether a client gives a password and may be guessing it. One that may do everything can change passwords, and need
+/// not guess them.
+pub(crate) fn may_be_guessing(session: &Session, command: CommandId, args: &[Bytes]) -> bool {
+    brings_password(command, args) && !(session.is_authenticated() && session.user().is_unrestricted())
+}
+
+/// For a script: the user whose rights its commands need.
+pub(crate) fn script_user(session: &Session, spec: &CommandSpec) -> Option<Bytes> {
+    (spec.group == Group::Scripting && !session.user().is_unrestricted()).then(|| session.user().name().clone())
+}

@@ -1,0 +1,92 @@
+//! CLIENT LIST, KILL and UNBLOCK for the clients of all nodes.
+//!
+//! ```text
+//!  CLIENT LIST at A ──CLIENTS──> B, C ──their part──> A: the client is told all of it
+//! ```
+//!
+//! Nodes that do not answer are left out. Inside a transaction, which cannot wait, these commands cover this node only.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use dstore_resp::{CommandId, Reply};
+use dstore_rpc::Status;
+use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold};
+use dstore_wire::{Command, SessionId};
+
+use crate::output::Outbox;
+
+/// Time for other nodes to answer.
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+/// The answers so far to one command.
+pub(crate) struct Query {
+    command: CommandId,
+    /// Whether CLIENT KILL had only an address.
+    is_plain: bool,
+    text: BytesMut,
+    count: i64,
+    /// The tokens of the calls in progress.
+    calls: BTreeSet<u64>,
+}
+
+impl Query {
+    /// Begins with the answer of this node.
+    pub(crate) fn new(command: &Command, here: ClientsTold) -> Query {
+        let (command, is_plain) = (command.spec.id, command.args.len() == 3);
+        Query { command, is_plain, text: here.lines.into(), count: here.count, calls: BTreeSet::new() }
+    }
+
+    pub(crate) fn reply(self) -> Reply {
+        match self.command {
+            CommandId::ClientList => Reply::Text(self.text.freeze()),
+            CommandId::ClientKill if self.is_plain && self.count == 0 => Reply::error("ERR No such client"),
+            CommandId::ClientKill if self.is_plain => Reply::OK,
+            _ => Reply::Integer(self.count),
+        }
+    }
+}
+
+/// The queries that wait for other nodes.
+#[derive(Default)]
+pub(crate) struct ClientQueries(BTreeMap<SessionId, Query>);
+
+impl ClientQueries {
+    /// Asks these nodes. Returns the reply at once if there are none.
+    pub(crate) fn start(
+        &mut self,
+        id: SessionId,
+        command: &Command,
+        here: ClientsTold,
+        nodes: impl Iterator<Item = u64>,
+        out: &mut Outbox,
+    ) -> Option<Reply> {
+        let (mut query, asked) = (Query::new(command, here), ClientsAsked { args: command.args.clone() });
+        query.calls.extend(nodes.map(|node| out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN)));
+        if query.calls.is_empty() {
+            return Some(query.reply());
+        }
+        self.0.insert(id, query);
+        None
+    }
+
+    pub(crate) fn awaits(&self, token: u64) -> bool {
+        !self.0.is_empty() && self.0.values().any(|query| query.calls.contains(&token))
+    }
+
+    /// A call has ended. Returns its session if it was the last.
+    pub(crate) fn handle_reply(&mut self, token: u64, result: Result<Bytes, Status>) -> Option<SessionId> {
+        let (id, query) =
+            self.0.iter_mut().find_map(|(id, query)| query.calls.remove(&token).then_some((*id, query)))?;
+        let told = CLIENTS.decode_reply(result).unwrap_or_default();
+        query.text.extend_from_slice(&told.lines);
+        query.count += told.count;
+        query.calls.is_empty().then_some(id)
+    }
+
+    /// The reply from the answers so far. Later ones count for nothing.
+    pub(crate) fn finish(&mut self, id: SessionId) -> Option<Reply> {
+        self.0.remove(&id).map(Query::reply)
+    }
+}

@@ -1,0 +1,129 @@
+//! Connection commands: PING, HELLO, AUTH, SELECT. None of them reads data.
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::{CommandId, ProtocolVersion, Reply, parse_i64};
+use dstore_wire::{Command, DATABASES};
+
+use crate::auth::{Auth, Refusal, audit, brings_password};
+use crate::reply::{OrError, SYNTAX, fail, integer, one_line};
+use crate::session::Session;
+
+/// The Redis version whose behaviour we reproduce, as reported by HELLO and INFO.
+pub const REDIS_VERSION: &str = "7.2.4";
+/// The error for a wrong password.
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+/// Maximum length of a client's name, which every CLIENT LIST shows.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// PING [message]
+pub(crate) fn ping(args: &[Bytes], takes_only_messages: bool) -> Reply {
+    match args {
+        [_, message @ ..] if message.len() < 2 && takes_only_messages => {
+            let message = message.first().cloned().unwrap_or_default();
+            Reply::Array(vec![Reply::bulk_static("pong"), Reply::Bulk(message)])
+        }
+        [_] => Reply::Simple("PONG"),
+        [_, message] => Reply::Bulk(message.clone()),
+        _ => dstore_resp::CommandSpec::of(CommandId::Ping).arity_error(),
+    }
+}
+
+/// Parses the database number of SELECT.
+pub(crate) fn database(index: &[u8]) -> OrError<u8> {
+    let db = u8::try_from(integer(index)?).ok().filter(|db| *db < DATABASES);
+    db.ok_or_else(|| Reply::error("ERR DB index is out of range"))
+}
+
+/// AUTH [username] password, and HELLO. Also returns the refusal for ACL LOG if the password is wrong.
+pub(crate) fn authenticate(
+    now: Time,
+    session: &mut Session,
+    auth: &mut Auth,
+    command: &Command,
+) -> (OrError, Option<Refusal>) {
+    let (args, default, mut refusal) = (&command.args[..], auth.default_user().clone(), None);
+    let mut log_in = |session: &mut Session, name: &Bytes, given: &Bytes| {
+        let Some(user) = auth.verify(now, &session.client.address.remote, name, given) else {
+            let context = if session.transaction.is_open() { "multi" } else { "toplevel" };
+            refusal = Some(Refusal { reason: "auth", context, object: args[0].clone(), user: name.clone() });
+            return fail(WRONG_PASSWORD);
+        };
+        session.set_user(&user, true);
+        Ok(Reply::OK)
+    };
+    let reply = match args {
+        _ if command.spec.id == CommandId::Hello => hello(session, args, log_in),
+        [_, _] if default.takes_any_password() => fail(
+            "ERR AUTH <password> called without any password configured for the default user. \
+             Are you sure your configuration is correct?",
+        ),
+        [_, given] => log_in(session, default.name(), given),
+        [_, name, given] => log_in(session, name, given),
+        _ => fail(SYNTAX),
+    };
+    if reply.is_ok() && brings_password(command.spec.id, args) {
+        audit(session, "login", String::new);
+    }
+    (reply, refusal)
+}
+
+/// HELLO [version [AUTH user password] [SETNAME name]]
+fn hello(
+    session: &mut Session,
+    args: &[Bytes],
+    mut log_in: impl FnMut(&mut Session, &Bytes, &Bytes) -> OrError,
+) -> OrError {
+    let mut wanted = session.client.resp;
+    if let Some(version) = args.get(1) {
+        wanted = match parse_i64(version) {
+            None => return fail("ERR Protocol version is not an integer or out of range"),
+            Some(2) => ProtocolVersion::Resp2,
+            Some(3) => ProtocolVersion::Resp3,
+            Some(_) => return fail("NOPROTO unsupported protocol version"),
+        };
+    }
+    let mut name = None;
+    let mut rest = args.get(2..).unwrap_or_default();
+    while let Some(option) = rest.first() {
+        if option.eq_ignore_ascii_case(b"AUTH") && rest.len() >= 3 {
+            log_in(session, &rest[1], &rest[2])?;
+            rest = &rest[3..];
+        } else if option.eq_ignore_ascii_case(b"SETNAME") && rest.len() >= 2 {
+            name = Some(valid_name(&rest[1], "Client names")?);
+            rest = &rest[2..];
+        } else {
+            let option = one_line(option);
+            return fail(format!("ERR Syntax error in HELLO option '{option}'"));
+        }
+    }
+    if !session.is_authenticated() {
+        return fail(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
+             <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the \
+             same time",
+        );
+    }
+    session.client.name = name.unwrap_or_else(|| session.client.name.clone());
+    session.client.resp = wanted;
+    let field = |name: &'static str, value: Reply| (Reply::bulk_static(name), value);
+    Ok(Reply::Map(vec![
+        field("server", Reply::bulk_static("redis")),
+        field("version", Reply::bulk_static(REDIS_VERSION)),
+        field("proto", Reply::Integer(if wanted == ProtocolVersion::Resp3 { 3 } else { 2 })),
+        field("id", Reply::Integer(session.id().client().cast_signed())),
+        field("mode", Reply::bulk_static("standalone")),
+        field("role", Reply::bulk_static("master")),
+        field("modules", Reply::Array(Vec::new())),
+    ]))
+}
+
+/// Validates and copies a name. Names appear in CLIENT LIST, which separates fields by spaces and lines by newlines.
+pub(super) fn valid_name(name: &[u8], what: &str) -> OrError<Bytes> {
+    if name.len() > NAME_BYTES_MAX {
+        return fail(format!("ERR {what} may have {NAME_BYTES_MAX} bytes"));
+    }
+    let printable = name.iter().all(|byte| (b'!'..=b'~').contains(byte));
+    let refusal = || Reply::error(format!("ERR {what} cannot contain spaces, newlines or special characters."));
+    printable.then(|| Bytes::copy_from_slice(name)).ok_or_else(refusal)
+}

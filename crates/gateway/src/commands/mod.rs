@@ -1,0 +1,11 @@
+//! Commands that the gateway answers itself, as functions over the parts that they need. A command that concerns one
+//! part alone is a method of that part.
+
+pub(crate) mod client;
+pub(crate) mod client_query;
+pub(crate) mod config;
+pub(crate) mod connection;
+pub(crate) mod monitor;
+pub(crate) mod sentinel;
+pub(crate) mod server;
+pub(crate) mod topology;

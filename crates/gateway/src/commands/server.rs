@@ -1,0 +1,108 @@
+//! Commands about the node: SHUTDOWN, DEBUG, KV.BACKUP, LOLWUT and TIME.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_resp::{Reply, parse_i64, wrong_subcommand};
+use dstore_storage::layout::Stamp;
+use dstore_storage::{LogIndex, RangeId};
+use dstore_wire::{Command, Now};
+
+use super::connection::REDIS_VERSION;
+use crate::auth::{audit, text_of};
+use crate::output::{BackupStep, Outbox, Output};
+use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail, one_line};
+use crate::router::RangeMap;
+use crate::session::Session;
+
+/// SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [ABORT]: stops this node as a signal does. There is no reply; the
+/// connection closes. No save is needed: every acknowledged write is on disk.
+pub(crate) fn shutdown(session: &Session, args: &[Bytes], out: &mut Outbox) -> OrError<()> {
+    let (mut save, mut nosave, mut abort, mut others) = (false, false, false, false);
+    for arg in &args[1..] {
+        match arg.to_ascii_uppercase().as_slice() {
+            b"SAVE" => save = true,
+            b"NOSAVE" => nosave = true,
+            b"ABORT" => abort = true,
+            b"NOW" | b"FORCE" => others = true,
+            _ => return fail(SYNTAX),
+        }
+    }
+    if (save && nosave) || (abort && (save || nosave || others)) {
+        return fail(SYNTAX);
+    }
+    if abort {
+        return fail("ERR No shutdown in progress.");
+    }
+    audit(session, "shutdown", || text_of(args));
+    out.push(Output::Shutdown);
+    Ok(())
+}
+
+/// DEBUG: only SLEEP is supported. Returns its length.
+pub(crate) fn debug_sleep(args: &[Bytes]) -> OrError<Duration> {
+    if !args[1].eq_ignore_ascii_case(b"SLEEP") {
+        let name = one_line(&args[1]).to_ascii_uppercase();
+        return fail(format!(
+            "ERR DEBUG {name} is not supported: use OBJECT, MEMORY USAGE or INFO to look into a node, and signals to \
+                 stop one"
+        ));
+    }
+    let [_, _, seconds] = args else {
+        return Err(wrong_subcommand(args));
+    };
+    let seconds: f64 = std::str::from_utf8(seconds).ok().and_then(|text| text.parse().ok()).unwrap_or(0.0);
+    Ok(Duration::try_from_secs_f64(seconds.clamp(0.0, 1e6)).unwrap_or_default())
+}
+
+/// KV.BACKUP: hands out the records of a range, for `dstore backup`. `None`: the reply follows from another thread.
+///
+/// ```text
+///  KV.BACKUP RANGES                 the ranges: id and first key of each
+///  KV.BACKUP BEGIN range stamp      freezes the range's data on this node, if it has everything up to the stamp: index, term, stamp
+///  KV.BACKUP NEXT                   the next chunk, as snapshots have them; null behind the last one
+///  KV.BACKUP LOG range index        entries of the range's log that follow this one; null if there are none yet
+///  KV.BACKUP END                    releases the data, like the end of the connection
+/// ```
+pub(crate) fn back_up(
+    session: &Session,
+    command: &Command,
+    map: &RangeMap,
+    out: &mut Outbox,
+) -> OrError<Option<Reply>> {
+    if !session.user().may_read_all(command.spec, &command.args) {
+        return fail("NOPERM a backup has all keys, and this user may not read all of them");
+    }
+    let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
+    let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
+        (b"RANGES", []) => {
+            let pairs = map.spans().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
+            return Ok(Some(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));
+        }
+        (b"BEGIN", [range, stamp]) => BackupStep::Begin(RangeId(number(range)?), Stamp::from_u64(number(stamp)?)),
+        (b"LOG", [range, index]) => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?)),
+        (b"NEXT", []) => BackupStep::Next,
+        (b"END", []) => BackupStep::End,
+        _ => return fail(SYNTAX),
+    };
+    out.push(Output::BackUp { session: session.id(), step });
+    Ok(None)
+}
+
+/// LOLWUT [VERSION version]
+pub(crate) fn lolwut(args: &[Bytes], version: &str) -> Reply {
+    if let [_, option, number, ..] = args
+        && option.eq_ignore_ascii_case(b"VERSION")
+        && parse_i64(number).is_none()
+    {
+        return Reply::error(NOT_AN_INTEGER);
+    }
+    let picture = "   o---o---o\n   |\\ /|\\ /|\n   | X | X |    three nodes, or five, and one answer\n   |/ \\|/ \\|\n   o---o---o\n\n";
+    Reply::Text(Bytes::from(format!("{picture}dstore {version}. Redis ver. {REDIS_VERSION}\n")))
+}
+
+/// TIME
+pub(crate) fn time(now: Now) -> Reply {
+    let part = |number: u64| Reply::Bulk(Bytes::from(number.to_string()));
+    Reply::Array(vec![part(now.wall_us / 1_000_000), part(now.wall_us % 1_000_000)])
+}

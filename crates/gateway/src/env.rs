@@ -1,0 +1,144 @@
+//! [`LocalNode`]: the node that a gateway belongs to, and what the two tell each other.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use dstore_kv::Shared;
+use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::RangeId;
+use dstore_wire::Now;
+use dstore_wire::messages::Awaited;
+
+/// The time of an event, and the node that the gateway belongs to.
+#[derive(Clone, Copy)]
+pub struct Env<'a> {
+    /// The time.
+    pub now: Now,
+    /// The node.
+    pub node: &'a dyn LocalNode,
+}
+
+/// What a gateway asks its node while it answers a client.
+pub trait LocalNode {
+    /// Answers INFO and MEMORY, which concern the whole node.
+    fn describe(&self, now: Now, command: CommandId, args: &[Bytes], clients: &ClientStats<'_>) -> Reply;
+
+    /// The error reply for a command that a range on this node must not run because disks are full.
+    fn refuses(&self, range: RangeId, command: &CommandSpec) -> Option<String>;
+
+    /// The members of the cluster, this node included, for a client of the first port or of a port with TLS beside it.
+    fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode>;
+
+    /// The cluster-wide settings, as this node knows them.
+    fn shared(&self) -> Shared;
+
+    /// How often users were changed, as of [`LocalNode::shared`]. None while a node that has joined does not have them yet.
+    fn user_changes(&self) -> Option<u64>;
+
+    /// The replication state of a range, as this node knows it.
+    fn replication(&self, range: RangeId) -> Replication;
+
+    /// Those of this gateway's batches that a range on this node works on. They do not time out.
+    fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited;
+
+    /// Whether all nodes know the fences between messages, and PUBLISH within a block.
+    fn orders_messages(&self) -> bool;
+}
+
+/// A member of the cluster, for clients that discover nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterNode {
+    /// Its id.
+    pub node: u64,
+    /// Its address for clients, `host:port`; empty until it has announced it. This node's own may be that of all interfaces.
+    pub client_address: String,
+    /// Whether it leads the first range with user keys.
+    pub leads: bool,
+}
+
+/// The replication state of a range.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Replication {
+    /// Number of replicas besides the leader that certainly have every acknowledged write.
+    pub majority: u64,
+    /// The last entry of this node's log.
+    pub last: u64,
+    /// On the leader: the last durable log entry of each other member.
+    pub matched: Option<Vec<u64>>,
+}
+
+/// Figures about clients for INFO and MEMORY.
+pub struct ClientStats<'a> {
+    /// The node's facts.
+    pub facts: &'a ServerInfo,
+    /// Whether the client that asks has come to a port with TLS beside a plain one.
+    pub on_tls_port: bool,
+    /// CONFIG's `slowlog-log-slower-than`.
+    pub slow_log_slower_us: i64,
+    /// Clients connected.
+    pub clients: usize,
+    /// Clients that are blocked.
+    pub blocked: usize,
+    /// Clients with subscriptions.
+    pub listeners: usize,
+    /// Channels, patterns and shard channels with subscribers.
+    pub channels: [usize; 3],
+    /// Clients with CLIENT TRACKING; keys that they may cache, copies of those, and prefixes.
+    pub tracking: [usize; 4],
+    /// Memory of all clients.
+    pub client_bytes: usize,
+    /// Bytes of unanswered requests.
+    pub waiting_bytes: usize,
+    /// Counters.
+    pub counts: ClientCounts,
+    /// Commands per second.
+    pub per_second: u64,
+    /// Single-key reads that found the key.
+    pub hits: u64,
+    /// Single-key reads that did not.
+    pub misses: u64,
+    /// The lines of INFO's `commandstats`.
+    pub command_lines: Vec<String>,
+    /// The lines of INFO's `latencystats`.
+    pub latency_lines: Vec<String>,
+    /// The lines of INFO's `errorstats`.
+    pub error_lines: Vec<String>,
+}
+
+/// Counters of clients since the start or the last reset.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClientCounts {
+    /// Clients accepted.
+    pub connections: u64,
+    /// Commands executed, including those inside EXEC.
+    pub commands: u64,
+    /// Error replies.
+    pub errors: u64,
+}
+
+/// Facts about a node, given at its start.
+#[derive(Clone, Debug, Default)]
+pub struct ServerInfo {
+    /// The node's id, from its data directory.
+    pub node_id: String,
+    /// Process id.
+    pub pid: u32,
+    /// Port that clients connect to.
+    pub port: u16,
+    /// The listeners for clients: `tcp` or `tls`, and the address.
+    pub listeners: Vec<(&'static str, SocketAddr)>,
+    /// Version of the binary.
+    pub version: &'static str,
+    /// Settings for CONFIG GET, under Redis's names if they mean the same.
+    pub settings: Vec<(&'static str, String)>,
+    /// Maximum number of connected clients.
+    pub clients_max: usize,
+    /// The address that clients connect to, `ip:port`; empty until it is known.
+    pub client_address: String,
+    /// The listener with TLS, if there is a plain one too.
+    pub tls_beside_plain: Option<SocketAddr>,
+    /// The password of the user `default`, until the cluster stores that user.
+    pub password: Option<Bytes>,
+    /// Random and secret: passwords of ACL GENPASS are derived from it. Must differ at every start.
+    pub secret: [u8; 32],
+}

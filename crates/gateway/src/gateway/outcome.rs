@@ -1,0 +1,216 @@
+//! The way back: outcomes become replies in request order, and blocked sessions go on.
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply};
+use dstore_rpc::Status;
+use dstore_wire::{Command, Done, Now, Refused, SessionId, Work};
+
+use super::Gateway;
+use crate::auth::{Refusal, audit, unpack_change};
+use crate::env::Env;
+use crate::pubsub::ACK_TIMEOUT;
+use crate::reply::{WRONG_OUTCOME, error_text};
+use crate::router::Finished;
+use crate::session::{Blocked, Expects, Pending, Ready, Session, Wait};
+use crate::tracking::Invalidations;
+
+impl Gateway {
+    /// A range on this node returns the result of a session's batch, which begins with number `first`.
+    pub fn handle_outcome(&mut self, env: Env<'_>, id: SessionId, first: u64, result: Result<Vec<Done>, Refused>) {
+        match result {
+            Ok(outcomes) => {
+                let finished = self.router.complete(env.now.mono, id, first, outcomes);
+                self.finish(env, finished);
+            }
+            Err(why) => self.router.take_back(id, first, why),
+        }
+    }
+
+    /// A call that this gateway made has ended.
+    pub fn handle_reply(&mut self, env: Env<'_>, token: u64, result: Result<Bytes, Status>) {
+        if !self.queries.awaits(token) {
+            let finished = self.router.handle_reply(env.now.mono, token, result, &mut self.out);
+            self.finish(env, finished);
+        } else if let Some(id) = self.queries.handle_reply(token, result) {
+            self.wake(env, id);
+        }
+    }
+
+    /// A step of a client's backup is done.
+    pub fn backed_up(&mut self, env: Env<'_>, id: SessionId, reply: Reply) {
+        if self.sessions.is_blocked_by(id, &Blocked::Backup) {
+            self.answer(id, reply);
+            self.wake(env, id);
+        }
+    }
+
+    /// Sends the replies of a part, if one has ended, and those that waited behind them.
+    pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<Finished>) {
+        let Some(Finished { session: id, batch, outcomes, is_uncertain }) = finished else { return };
+        for (item, outcome) in batch.items.iter().zip(outcomes) {
+            if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
+                self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
+                self.log_leader_refusals(env.now, id, &item.work, &outcome);
+            }
+            self.flush(id);
+            self.fulfil(env, id, &item.work, outcome);
+        }
+        if is_uncertain { self.abort([id]) } else { self.resume(env, id) }
+    }
+
+    pub(super) fn finish_in_doubt(&mut self, env: Env<'_>) {
+        while let finished @ Some(_) = self.router.pop_in_doubt(&mut self.out) {
+            self.finish(env, finished);
+        }
+    }
+
+    /// Logs what the leader has refused for lack of rights: calls of scripts, and blocking commands.
+    fn log_leader_refusals(&mut self, now: Now, id: SessionId, work: &Work, outcome: &Done) {
+        let replies = match (work, outcome) {
+            (Work::One(Command { user: Some(_), .. }), Done::Reply(reply)) => std::slice::from_ref(reply),
+            (Work::Block { .. }, Done::Block(Some(replies))) => replies,
+            _ => return,
+        };
+        for (command, reply) in work.commands().iter().zip(replies) {
+            let (Some(user), Some(error)) = (&command.user, error_text(reply)) else { continue };
+            if let Some(refusal) = Refusal::in_script(error, user) {
+                self.log_refusal(now, id, refusal);
+            } else if command.waits().is_some() {
+                self.recheck(now, id, command, false);
+            }
+        }
+    }
+
+    /// Turns an outcome into the reply of the session's first slot.
+    fn fulfil(&mut self, env: Env<'_>, id: SessionId, work: &Work, outcome: Done) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        let Pending { expects, version, .. } = session.pop_pending();
+        let reply = match (expects, outcome) {
+            (Expects::Reply | Expects::Unblocked | Expects::Exec(_), Done::Reply(reply)) => reply,
+            (Expects::Versions { transaction }, outcome) => {
+                session.transaction.end_watch(transaction, self.router.is_unsent(id, transaction), work, outcome)
+            }
+            (Expects::Exec(steps), Done::Block(Some(replies))) => match self.combine(env, id, steps, replies) {
+                (reply, None) => reply,
+                (reply, Some(users)) => return self.answer_when_in_force(env, id, reply, users),
+            },
+            (Expects::Exec(_), Done::Block(None)) => Reply::NullArray,
+            (Expects::Users { what }, Done::Reply(reply)) => match self.users_changed(id, reply, what) {
+                (reply, None) => reply,
+                (reply, Some(users)) => return self.answer_when_in_force(env, id, reply, users),
+            },
+            (_, Done::Block(_) | Done::Versions(_)) => Reply::error(WRONG_OUTCOME),
+        };
+        self.send(id, reply, version);
+    }
+
+    /// Unpacks the reply to a change of users, and audits the change if it was made.
+    pub(super) fn users_changed(&self, id: SessionId, reply: Reply, what: String) -> (Reply, Option<u64>) {
+        let (reply, version) = unpack_change(reply);
+        if let Some(session) = version.and(self.sessions.get(id)) {
+            audit(session, "changed", || what);
+        }
+        (reply, version)
+    }
+
+    /// Answers a client that has changed users when all nodes have this version of them.
+    fn answer_when_in_force(&mut self, env: Env<'_>, id: SessionId, reply: Reply, version: u64) {
+        // Blocked first, so that it still gets its reply if it has deleted its own user.
+        self.sessions.block(id, Blocked::UserChange, env.now.mono + ACK_TIMEOUT);
+        self.load_users(env);
+        if !self.auth.is_in_force(version) {
+            return self.auth.hold_reply(id, reply, version);
+        }
+        self.sessions.unblock(id);
+        self.answer(id, reply);
+    }
+
+    /// Answers a session's current request, behind the replies still owed.
+    pub(super) fn answer(&mut self, id: SessionId, reply: Reply) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        let version = session.reply_version();
+        if let Some(reply) = session.queue_reply(reply, &mut self.out) {
+            self.send(id, reply, version);
+        }
+    }
+
+    /// Counts a reply, and sends it unless the client wants none.
+    fn send(&mut self, id: SessionId, reply: Reply, version: Option<ProtocolVersion>) {
+        self.stats.count_reply(&reply);
+        if let Some((session, version)) = self.sessions.get_mut(id).zip(version) {
+            session.send(reply, version, &mut self.out);
+        }
+    }
+
+    /// Sends what only waited for earlier replies.
+    fn flush(&mut self, id: SessionId) {
+        while let Some(ready) = self.sessions.get_mut(id).and_then(Session::pop_ready) {
+            match ready {
+                Ready::Reply(reply, version) => self.send(id, reply, Some(version)),
+                Ready::Invalidation(keys) => self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out),
+            }
+        }
+    }
+
+    /// Sends invalidations behind the replies still owed. A client that waits for data gets them at once; and again
+    /// behind its reply, if that may bring a copy of a key that is no longer tracked.
+    pub(super) fn invalidate(&mut self, invalidations: Invalidations) {
+        for (id, keys) in invalidations {
+            let Some(session) = self.sessions.get_mut(id) else { continue };
+            let (is_owed, blocking) = (session.replies_owed() > 0, self.router.blocking_command(id));
+            if is_owed && blocking.is_none_or(|command| !command.spec.writes()) {
+                session.queue_invalidation(keys.clone());
+            }
+            if !is_owed || blocking.is_some() {
+                self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);
+            }
+        }
+    }
+
+    /// Unblocks a session: its event has come, or its timer has expired.
+    pub(super) fn wake(&mut self, env: Env<'_>, id: SessionId) {
+        if self.sessions.is_blocked_by(id, &Blocked::EarlierReplies) {
+            return self.resume(env, id);
+        }
+        let Some((reason, session)) = self.sessions.unblock(id).zip(self.sessions.get(id)) else { return };
+        let reply = match reason {
+            Blocked::Barrier | Blocked::EarlierReplies => unreachable!("{reason:?} ends with a reply"),
+            Blocked::Paused | Blocked::Fence | Blocked::Backoff | Blocked::UsersUnknown | Blocked::Backup => None,
+            Blocked::Subscribing => {
+                self.pubsub.confirm(session, &mut self.out);
+                None
+            }
+            Blocked::UserChange => self.auth.take_reply(id),
+            Blocked::ClientQuery => self.queries.finish(id),
+            Blocked::Sleep => Some(Reply::OK),
+            Blocked::Wait(wait) => self.poll_wait(env, id, wait),
+        };
+        reply.into_iter().for_each(|reply| self.answer(id, reply));
+        self.resume(env, id);
+    }
+
+    /// The reply to a WAIT if it is over. Else the session is blocked, and looked at again soon.
+    pub(super) fn poll_wait(&mut self, env: Env<'_>, id: SessionId, mut wait: Box<Wait>) -> Option<Reply> {
+        let polled = wait.poll(env, self.router.map().ranges(), self.sessions.get(id)?.replies_owed() == 0);
+        polled.map_err(|again| self.sessions.block(id, Blocked::Wait(wait), again)).ok()
+    }
+
+    /// Sends the replies that are ready, starts the requests of the backlog, and schedules the next part.
+    fn resume(&mut self, env: Env<'_>, id: SessionId) {
+        self.flush(id);
+        let Some(session) = self.sessions.get(id) else { return };
+        if matches!(session.blocked(), Some(Blocked::EarlierReplies)) && session.replies_owed() == 0 {
+            self.sessions.unblock(id);
+        }
+        while let Some(session) = self.sessions.get_mut(id) {
+            match session.next_held() {
+                Some(Ok(args)) => self.start(env, id, args),
+                Some(Err(error)) => self.refuse(id, error),
+                None => {
+                    session.after_replies(&mut self.out);
+                    return self.schedule(id);
+                }
+            }
+        }
+    }
+}

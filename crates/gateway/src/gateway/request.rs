@@ -1,0 +1,276 @@
+//! The way of a request: it is admitted, may have to wait, and goes to the router or to `dispatch`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_acl::Denied;
+use dstore_raft::Time;
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, Traits, resolve};
+use dstore_storage::RangeId;
+use dstore_wire::{Command, Item, Now, Request, SessionId, Work};
+
+use super::Gateway;
+use crate::auth::{Refusal, may_be_guessing, redacted, script_user};
+use crate::commands::monitor;
+use crate::env::Env;
+use crate::pubsub::ACK_TIMEOUT;
+use crate::reply::{NO_AUTH, OrError, fail};
+use crate::session::{Blocked, Expects, Session};
+
+/// Maximum keys that one command may change, since no other client is served meanwhile.
+const CHANGED_KEYS_MAX: usize = 50_000;
+/// The start of HTTP request lines. If a malicious web page makes a browser send a request here, the connection closes
+/// before the commands in its body are read, as in Redis.
+const HTTP_WORDS: [&[u8]; 2] = [b"POST", b"Host:"];
+/// The delay of a PUBLISH that its turn has no time for.
+const NEXT_TURN: Duration = Duration::from_millis(1);
+
+impl Gateway {
+    /// Handles a request of a session. Replies come from [`Gateway::poll_output`] in request order: at once if this
+    /// node can answer alone, else after [`Gateway::end_turn`].
+    pub fn handle_request(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
+        let Some(session) = self.sessions.get_mut(id).filter(|session| !session.is_closing()) else { return };
+        session.client.active_us = env.now.wall_us;
+        if session.blocked().is_some() { session.hold(args, &mut self.out) } else { self.start(env, id, args) }
+    }
+
+    /// Answers input that is not a valid request, after the replies still owed, then closes the session.
+    pub fn refuse(&mut self, id: SessionId, reply: Reply) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        if session.blocked().is_some() {
+            return session.hold_error(reply);
+        }
+        session.begin_request();
+        self.answer(id, reply);
+        self.hang_up(id);
+    }
+
+    /// Starts a request of a session that is not blocked.
+    pub(super) fn start(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
+        if self.auth.version().is_none() {
+            self.load_users(env);
+            if let Some(until) = self.auth.waits_for_users(env.now.mono, &args) {
+                return self.sessions.defer(id, args, Blocked::UsersUnknown, until, &mut self.out);
+            }
+        }
+        let spec = match self.admit(env, id, &args) {
+            Ok(spec) => spec,
+            Err(refusal) => return self.reject(id, &args[0], refusal),
+        };
+        if let Some((reason, until)) = self.must_wait(env, id, spec, &args) {
+            return self.sessions.defer(id, args, reason, until, &mut self.out);
+        }
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        session.client.last_command = Some(spec);
+        session.begin_request();
+        self.stats.count_commands(1);
+        if session.transaction.is_open() && !spec.traits.has(Traits::CONTROLS) {
+            let reply = if may_be_guessing(session, spec.id, &args) {
+                // EXEC would check them all at once, without the backoff after a wrong one.
+                session.transaction.abort();
+                Reply::error("ERR a user with restricted rights cannot give a password inside MULTI")
+            } else {
+                session.transaction.queue(spec, args, self.settings.limits().multi_bytes_max)
+            };
+            return self.answer(id, reply);
+        }
+        let mut command = Command { spec, args, db: session.client.db, user: script_user(session, spec) };
+        if !spec.is_evaluated() {
+            return self.dispatch(env, id, &command);
+        }
+        let mut expects = Expects::Reply;
+        if command.waits().is_some() {
+            // The leader checks the rights of a blocking command again whenever it tries it.
+            (expects, command.user) = (Expects::Unblocked, Some(session.user().name().clone()));
+        }
+        if self.tracking.is_on(id) {
+            self.tracking.note_reads(session, std::slice::from_ref(&command), &self.settings.limits().commands);
+        }
+        self.show(env.now, id, &command);
+        self.submit(env, id, Work::One(command), None, expects);
+    }
+
+    /// Looks up a request's command and checks whether the client may run it.
+    fn admit(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes]) -> OrError<&'static CommandSpec> {
+        let Some(session) = self.sessions.get(id) else { return Err(Reply::Null) };
+        let spec = resolve(args).or_else(|unknown| match dstore_resp::absent(args) {
+            Some(_) if !session.is_authenticated() => fail(NO_AUTH),
+            // Redis has this command: the error names an alternative.
+            Some((name, why)) => {
+                fail(format!("ERR {} is not supported: {why}", name.replace('|', " ").to_ascii_uppercase()))
+            }
+            None => Err(unknown),
+        })?;
+        let in_multi = session.transaction.is_open();
+        if self.auth.admit(session, spec)? {
+            if let Err(denied) = session.user().check(spec, args) {
+                self.log_refusal(env.now, id, Refusal::new(denied, (spec, args), session.user().name(), in_multi));
+                return Err(denied.reply(spec));
+            }
+            session.user().refuses_options(spec, args).map_or(Ok(()), Err)?;
+        }
+        let subscribes = || spec.flags.has(CommandFlags::PUBSUB.with(CommandFlags::NOSCRIPT));
+        let is_for_subscribers =
+            || subscribes() || matches!(spec.id, CommandId::Ping | CommandId::Quit | CommandId::Reset);
+        if self.pubsub.takes_only_messages(session) && !is_for_subscribers() {
+            return fail(format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                spec.full_name
+            ));
+        }
+        // SUBSCRIBE and the like send one reply per argument, which does not fit into EXEC's array.
+        if in_multi && (spec.flags.has(CommandFlags::NO_MULTI) || subscribes()) {
+            return fail("ERR Command not allowed inside a transaction");
+        }
+        // In Redis it removes replies from EXEC's array, which clients then cannot parse.
+        if in_multi && spec.id == CommandId::ClientReply {
+            return fail("ERR CLIENT REPLY is not allowed inside a transaction");
+        }
+        // KEYS and SCAN check their patterns themselves.
+        let is_long = |arg: &Bytes| arg.len() > self.settings.limits().commands.pattern_bytes_max;
+        if spec.traits.has(Traits::MATCHES) && args.iter().any(is_long) {
+            return fail("ERR the pattern is too long");
+        }
+        if args.len() > CHANGED_KEYS_MAX && spec.writes() && spec.keys(args).count() > CHANGED_KEYS_MAX {
+            return fail(format!("ERR too many keys: one command may change {CHANGED_KEYS_MAX}; use several commands"));
+        }
+        // For a full range on another node, its leader refuses the whole block.
+        if in_multi && spec.is_evaluated() {
+            self.router.map().ranges().iter().find_map(|range| env.node.refuses(*range, spec)).map_or(Ok(()), fail)?;
+        }
+        Ok(spec)
+    }
+
+    /// Answers a request that was not admitted.
+    fn reject(&mut self, id: SessionId, name: &[u8], refusal: Reply) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        session.begin_request();
+        session.transaction.abort();
+        if name.eq_ignore_ascii_case(b"EXEC") {
+            // A malformed EXEC still ends the transaction, as its error says.
+            session.transaction.end();
+        }
+        self.stats.count_rejected(name);
+        if HTTP_WORDS.iter().any(|word| name.eq_ignore_ascii_case(word)) {
+            self.hang_up(id)
+        } else {
+            self.answer(id, refusal)
+        }
+    }
+
+    /// Why an admitted request cannot start yet, and when to look at it again.
+    fn must_wait(
+        &mut self,
+        env: Env<'_>,
+        id: SessionId,
+        spec: &CommandSpec,
+        args: &[Bytes],
+    ) -> Option<(Blocked, Time)> {
+        let (now, session) = (env.now.mono, self.sessions.get(id)?);
+        if let Some(until) = self.sessions.paused_until(now, session, spec) {
+            return Some((Blocked::Paused, until));
+        }
+        if may_be_guessing(session, spec.id, args)
+            && let Some(until) = self.auth.delay(now, session)
+        {
+            return Some((Blocked::Backoff, until));
+        }
+        let is_pubsub = spec.flags.has(CommandFlags::PUBSUB) && !session.transaction.is_open();
+        if is_pubsub && (session.replies_owed() > 0 || (spec.id == CommandId::Publish && self.pubsub.is_busy())) {
+            return Some((Blocked::EarlierReplies, now + NEXT_TURN));
+        }
+        let senders = self.router.fence_before(env, session, spec, &self.pubsub)?;
+        if session.replies_owed() > 0 {
+            return Some((Blocked::EarlierReplies, now + ACK_TIMEOUT));
+        }
+        self.router.request_fence(now, id, &senders, &mut self.out);
+        Some((Blocked::Fence, now + ACK_TIMEOUT))
+    }
+
+    /// Queues work for a range and a slot for its reply.
+    pub(super) fn submit(
+        &mut self,
+        env: Env<'_>,
+        id: SessionId,
+        work: Work,
+        transaction: Option<u64>,
+        expects: Expects,
+    ) {
+        let Some(session) = self.sessions.get_mut(id) else { return };
+        let (bytes, version) = (work.bytes(), session.client.resp);
+        session.expect(expects, bytes, &mut self.out);
+        if self.router.submit(id, Item { work, version, arrived: env.now.mono }, transaction, bytes) {
+            self.sessions.schedule(id, self.out.turn());
+        }
+    }
+
+    /// Schedules a session if its next part can be cut.
+    pub(super) fn schedule(&mut self, id: SessionId) {
+        if self.router.can_cut(id) {
+            self.sessions.schedule(id, self.out.turn());
+        }
+    }
+
+    /// Forms batches from queued work and sends them. Returns the next one for a range on this node.
+    pub fn poll_request(&mut self, now: Now) -> Option<(RangeId, Request)> {
+        loop {
+            let id = match self.router.pop_retry() {
+                Some(id) => id,
+                None => self.cut_next()?,
+            };
+            if let Some(request) = self.router.route(now.mono, id, &mut self.out) {
+                return Some(request);
+            }
+        }
+    }
+
+    /// The next session with a new part.
+    fn cut_next(&mut self) -> Option<SessionId> {
+        loop {
+            let session = self.sessions.pop_ready(self.out.turn_reply_bytes())?;
+            let id = session.id();
+            if self.router.cut(id, &mut session.transaction) {
+                if !session.client.is_half_closed || self.router.blocking_command(id).is_none() {
+                    return Some(id);
+                }
+                self.abort([id]);
+            }
+        }
+    }
+
+    /// The commands for ranges led by this node that will be alone in their batches, if there are several such batches.
+    pub fn single_commands(&self) -> impl Iterator<Item = &Command> {
+        let ready = if self.ready_len() > 1 { self.sessions.ready().iter() } else { Default::default() };
+        ready.filter_map(|id| self.router.single_work(*id)).flat_map(Work::commands)
+    }
+
+    /// The number of clients with work for a new batch.
+    pub fn ready_len(&self) -> usize {
+        self.sessions.ready().len()
+    }
+
+    /// Shows a session's command to the monitors.
+    #[inline]
+    pub(super) fn show(&mut self, now: Now, id: SessionId, Command { spec, args, db, .. }: &Command) {
+        if self.monitors.want(spec)
+            && let Some(Session { client, .. }) = self.sessions.get(id)
+        {
+            let shown = redacted(spec.id, args);
+            self.tell_monitors(&monitor::line(now, *db, &client.address.remote, shown.as_deref().unwrap_or(args)));
+        }
+    }
+
+    /// Checks the rights of a command again, since they may have changed, and logs a refusal.
+    pub(super) fn recheck(&mut self, now: Now, id: SessionId, command: &Command, in_multi: bool) -> Option<Denied> {
+        let user = self.sessions.get(id)?.user();
+        let denied = user.check(command.spec, &command.args).err()?;
+        self.log_refusal(now, id, Refusal::new(denied, (command.spec, &command.args), user.name(), in_multi));
+        Some(denied)
+    }
+
+    pub(super) fn log_refusal(&mut self, now: Now, id: SessionId, refusal: Refusal) {
+        let Some(session) = self.sessions.get(id) else { return };
+        let line = self.client_view().describe(now, id, None);
+        self.auth.log_refusal(now, session, &line, refusal, self.settings.config());
+    }
+}

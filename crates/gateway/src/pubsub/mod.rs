@@ -1,0 +1,456 @@
+//! Pub/sub across all nodes: SUBSCRIBE, PUBLISH and related commands.
+//!
+//! ```text
+//!  SUBSCRIBE c at A ──WANTS──> B ──HEARD──> A: the client is told       PUBLISH c at B ──> those who listen at B
+//!                                                                                      └─PUBLISHED──> A, for those there
+//! ```
+//!
+//! Messages are not stored. Every node knows the subscriptions on the other nodes, so a message is sent only to nodes
+//! with subscribers, and its sender learns at once how many clients receive it on all nodes.
+//!
+//! Invariants:
+//!
+//! 1. After a client's subscription is confirmed, it receives every later message, from any node. So it is confirmed
+//!    only when every connected node knows of it, or after [`ACK_TIMEOUT`] if a node is stalled.
+//! 2. A message is published after the sender's earlier commands on the same connection are done: its receivers see their effects.
+//! 3. Messages of one sender arrive in order (see `router/fences.rs`) and at most once. They are lost if the connection between two nodes breaks, or if a
+//!    node receives more than it can take; then the subscribers there are disconnected as soon as it is reached again. So are clients that do not
+//!    read, at [`UNREAD_BYTES_MAX`]. Messages that a leader sends are not logged: they are lost if it steps down before their entry is applied.
+
+mod peer;
+mod topic;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::Limits;
+use dstore_raft::Time;
+use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
+use dstore_rpc::Identity;
+use dstore_wire::SessionId;
+use dstore_wire::channels::{HEARD, Heard, Publication, Published, Wanted, Wants};
+
+use self::peer::Peer;
+pub(crate) use self::topic::{Topic, TopicKind};
+use self::topic::{matching, patterns};
+use crate::output::Outbox;
+use crate::reply::OrError;
+use crate::session::{PerSession, Session, Sessions};
+
+/// Maximum time to wait until all nodes know of a subscription; also the time before unacknowledged subscriptions are resent.
+pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(1);
+/// A subscriber with more unread bytes than this is disconnected.
+const UNREAD_BYTES_MAX: usize = 32 << 20;
+/// After this many steps of matching patterns with channels, the next message waits for another turn. So a client with
+/// expensive patterns does not delay the others.
+const STEPS_A_TURN: u64 = 10_000_000;
+/// Maximum number of messages that wait for another turn. More are dropped.
+const DEFERRED_MAX: usize = 100_000;
+
+/// The subscriptions of a session.
+#[derive(Debug, Default)]
+struct Subscriber {
+    topics: BTreeSet<Topic>,
+    /// Confirmed subscriptions, by their kind.
+    confirmed: [usize; 3],
+    /// Memory of the topics.
+    bytes: usize,
+    /// Bytes sent in this turn, or while the client was not reading.
+    unread_bytes: usize,
+    /// The turn of the last message.
+    turn: u64,
+}
+
+impl Subscriber {
+    /// The reply for one name of a command that subscribes or unsubscribes. Shard channels are counted separately.
+    fn confirmation(&self, command: CommandId, name: Reply) -> Reply {
+        let [channels, patterns, shards] = self.confirmed;
+        let count = if TopicKind::of(command) == TopicKind::Shard { shards } else { channels + patterns };
+        Reply::Push(vec![Reply::bulk_static(CommandSpec::of(command).full_name), name, Reply::Integer(count as i64)])
+    }
+}
+
+/// A subscription that is confirmed when all nodes know `version`.
+#[derive(Debug)]
+struct Unconfirmed {
+    command: CommandId,
+    topics: Vec<Topic>,
+    version: u64,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct PubSub {
+    subscribers: PerSession<Subscriber>,
+    /// The same by topic, and whether each subscription is confirmed.
+    topics: BTreeMap<Topic, BTreeMap<SessionId, bool>>,
+    /// Incremented with every change of `topics`.
+    version: u64,
+    /// Topics with changes that were not sent to other nodes yet.
+    changed: BTreeSet<Topic>,
+    /// Whether other nodes must get changes or messages at the end of the turn.
+    needs_flush: bool,
+    unconfirmed: BTreeMap<SessionId, Unconfirmed>,
+    peers: BTreeMap<u64, Peer>,
+    /// Steps of pattern matching in this turn.
+    steps: u64,
+    /// Messages of scripts and keyspace events that wait for the next turn, because this one has compared enough.
+    deferred: VecDeque<(Topic, Bytes)>,
+    /// Subscribers that have missed a message. They get no later one, and must be disconnected.
+    dropped: BTreeSet<SessionId>,
+}
+
+impl PubSub {
+    /// SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE. [`PubSub::confirm`] sends the replies.
+    pub(crate) fn subscribe(
+        &mut self,
+        id: SessionId,
+        command: CommandId,
+        names: &[Bytes],
+        limits: &Limits,
+    ) -> OrError<()> {
+        names.iter().try_for_each(|name| Topic::check_name(name, limits))?;
+        let topics: Vec<Topic> = names.iter().map(|name| Topic::copied(TopicKind::of(command), name)).collect();
+        for topic in &topics {
+            let subscriber = self.subscribers.get_or_default(id);
+            if subscriber.topics.insert(topic.clone()) {
+                subscriber.bytes += topic.memory_bytes();
+                self.topics.entry(topic.clone()).or_default().insert(id, false);
+                self.note_change(topic);
+            }
+        }
+        self.unconfirmed.insert(id, Unconfirmed { command, topics, version: self.version });
+        Ok(())
+    }
+
+    /// Confirms a session's subscription: it gets messages from here on.
+    pub(crate) fn confirm(&mut self, session: &Session, out: &mut Outbox) {
+        let Some(Unconfirmed { command, topics, .. }) = self.unconfirmed.remove(&session.id()) else { return };
+        let subscriber = self.subscribers.get_or_default(session.id());
+        for topic in topics {
+            let was_confirmed = self.topics.get_mut(&topic).and_then(|clients| clients.insert(session.id(), true));
+            subscriber.confirmed[topic.kind as usize] += usize::from(was_confirmed == Some(false));
+            session.push(subscriber.confirmation(command, Reply::Bulk(topic.name)), out);
+        }
+    }
+
+    /// UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE: without names, all subscriptions.
+    pub(crate) fn unsubscribe(&mut self, session: &Session, command: CommandId, names: &[Bytes], out: &mut Outbox) {
+        let (id, kind) = (session.id(), TopicKind::of(command));
+        let topics: Vec<Topic> = match names {
+            [] => self.topics_of(id).filter(|topic| topic.kind == kind).cloned().collect(),
+            _ => names.iter().map(|name| Topic { kind, name: name.clone() }).collect(),
+        };
+        if topics.is_empty() {
+            session.push(self.subscribers.get_or_default(id).confirmation(command, Reply::Null), out);
+        }
+        for topic in topics {
+            let subscriber = self.subscribers.get_or_default(id);
+            if subscriber.topics.remove(&topic) {
+                subscriber.bytes -= topic.memory_bytes();
+                subscriber.confirmed[kind as usize] -= 1;
+                self.leave(&topic, id);
+            }
+            session.push(self.subscribers.get_or_default(id).confirmation(command, Reply::Bulk(topic.name)), out);
+        }
+    }
+
+    /// Removes the subscriptions of a client that is gone or has sent RESET.
+    pub(crate) fn remove(&mut self, id: SessionId) {
+        self.unconfirmed.remove(&id);
+        self.subscribers.remove(id).unwrap_or_default().topics.iter().for_each(|topic| self.leave(topic, id));
+    }
+
+    fn leave(&mut self, topic: &Topic, id: SessionId) {
+        if self.topics.get_mut(topic).is_some_and(|clients| clients.remove(&id).is_some() && clients.is_empty()) {
+            self.topics.remove(topic);
+        }
+        self.note_change(topic);
+    }
+
+    fn note_change(&mut self, topic: &Topic) {
+        (self.version, self.needs_flush) = (self.version + 1, true);
+        self.changed.insert(topic.clone());
+    }
+
+    /// Sends a message. Returns the number of receivers on all nodes.
+    pub(crate) fn publish(&mut self, channel: &Topic, payload: &Bytes, sessions: &Sessions, out: &mut Outbox) -> u64 {
+        if channel.kind == TopicKind::Channel {
+            let elsewhere = self.linked().flat_map(|peer| patterns(peer.topics())).map(|(topic, _)| topic);
+            let all = patterns(&self.topics).map(|(topic, _)| topic).chain(elsewhere);
+            self.steps += all.map(|topic| (topic.name.len() * channel.name.len()) as u64).sum::<u64>();
+        }
+        let elsewhere: u64 = self.peers.values_mut().map(|peer| peer.publish(channel, payload)).sum();
+        self.needs_flush |= elsewhere > 0;
+        self.deliver(channel, payload, sessions, out) + elsewhere
+    }
+
+    /// Queues a message of a range, for [`PubSub::publish_deferred`].
+    pub(crate) fn defer(&mut self, message: dstore_kv::Message, limits: &Limits) {
+        let command = if message.is_shard { CommandId::SPublish } else { CommandId::Publish };
+        if self.deferred.len() >= DEFERRED_MAX {
+            tracing::debug!("a message is dropped: comparing the patterns of subscribers takes too long");
+        } else if let Ok(channel) = Topic::to_publish(command, &message.channel, &message.payload, limits) {
+            self.deferred.push_back((channel, message.payload));
+        }
+    }
+
+    /// Publishes queued messages while this turn has time.
+    pub(crate) fn publish_deferred(&mut self, sessions: &Sessions, out: &mut Outbox) {
+        while !self.is_busy()
+            && let Some((channel, payload)) = self.deferred.pop_front()
+        {
+            self.publish(&channel, &payload, sessions, out);
+        }
+    }
+
+    /// Sends a message to this node's subscribers.
+    fn deliver(&mut self, channel: &Topic, payload: &Bytes, sessions: &Sessions, out: &mut Outbox) -> u64 {
+        let mut delivered = 0;
+        for (topic, clients) in matching(&self.topics, channel) {
+            let mut encoded = [None, None];
+            for (&id, _) in clients.iter().filter(|(_, is_confirmed)| **is_confirmed) {
+                let session = sessions.get(id).filter(|session| !session.is_closing() && !self.dropped.contains(&id));
+                let Some((session, subscriber)) = session.zip(self.subscribers.get_mut(id)) else { continue };
+                if std::mem::replace(&mut subscriber.turn, out.turn()) != out.turn() && !session.client.is_slow {
+                    subscriber.unread_bytes = 0;
+                }
+                // One message may be as large as a value. Clients with many patterns get it many times.
+                if subscriber.unread_bytes > 0 && subscriber.unread_bytes + payload.len() > UNREAD_BYTES_MAX {
+                    tracing::warn!("closed client {}: it does not read its messages", session.client.address.remote);
+                    self.dropped.insert(id);
+                    continue;
+                }
+                let bytes: &Bytes = encoded[usize::from(session.client.resp == ProtocolVersion::Resp3)]
+                    .get_or_insert_with(|| topic.encode_message(&channel.name, payload, session.client.resp));
+                subscriber.unread_bytes += bytes.len();
+                delivered += 1;
+                session.push(Reply::Encoded(bytes.clone()), out);
+            }
+        }
+        delivered
+    }
+
+    /// The next subscriber to disconnect. So it learns that it has missed messages, and subscribes again.
+    pub(crate) fn pop_dropped(&mut self) -> Option<SessionId> {
+        self.dropped.pop_first()
+    }
+
+    /// Sends changed subscriptions and pending messages to other nodes. Returns the sessions whose subscription all know.
+    pub(crate) fn end_turn(&mut self, now: Time, out: &mut Outbox) -> Vec<SessionId> {
+        self.steps = 0;
+        if !std::mem::take(&mut self.needs_flush) && self.unconfirmed.is_empty() {
+            return Vec::new();
+        }
+        let changed = std::mem::take(&mut self.changed);
+        let changes: Vec<Wanted> = changed.iter().map(|topic| topic.wanted_by(self.clients_here(topic))).collect();
+        for peer in self.peers.values_mut().filter(|peer| peer.is_linked()) {
+            if !changes.is_empty() {
+                peer.send_topics(now, self.version, false, &changes, out);
+            }
+            peer.flush(out);
+        }
+        let known = self.unconfirmed.iter().filter(|(_, new)| self.linked().all(|peer| peer.knows(new.version)));
+        known.map(|(id, _)| *id).collect()
+    }
+
+    /// The connection to a node is up or down.
+    pub(crate) fn handle_link(&mut self, now: Time, node: u64, is_up: bool, out: &mut Outbox) {
+        self.peer(node).set_linked(is_up);
+        if is_up {
+            self.needs_flush = true;
+            self.send_all_topics(now, node, out);
+        }
+    }
+
+    fn send_all_topics(&mut self, now: Time, node: u64, out: &mut Outbox) {
+        if let version @ 1.. = self.version {
+            let all: Vec<_> =
+                self.topics.iter().map(|(topic, clients)| topic.wanted_by(clients.len() as u64)).collect();
+            self.peer(node).send_topics(now, version, true, &all, out);
+        }
+    }
+
+    /// Resends subscriptions to nodes that have not acknowledged them, and stops waiting for messages that were lost.
+    pub(crate) fn keep_house(&mut self, now: Time, out: &mut Outbox) {
+        let late = self.peers.iter_mut().filter_map(|(node, peer)| peer.check(now, self.version).then_some(*node));
+        late.collect::<Vec<_>>().into_iter().for_each(|node| self.send_all_topics(now, node, out));
+    }
+
+    pub(crate) fn peer_started(&mut self, from: Identity) {
+        self.peers.entry(from.node.0).and_modify(|peer| peer.started(from.incarnation.0));
+    }
+
+    pub(crate) fn handle_wants(&mut self, from: Identity, wants: Wants, out: &mut Outbox) {
+        self.peer(from.node.0).handle_wants(from.incarnation.0, wants, out);
+    }
+
+    pub(crate) fn handle_heard(&mut self, now: Time, node: u64, heard: &Heard) {
+        self.peers.entry(node).and_modify(|peer| peer.acknowledge(now, heard.version.min(self.version), heard.bytes));
+    }
+
+    /// Delivers another node's messages, and drops the subscribers of channels whose messages were lost.
+    pub(crate) fn handle_published(
+        &mut self,
+        me: Identity,
+        from: u64,
+        published: &Published,
+        sessions: &Sessions,
+        out: &mut Outbox,
+    ) {
+        for lost in published.lost.iter().filter(|_| published.lost_for == me.incarnation.0) {
+            let clients: BTreeSet<SessionId> = self.subscribers_of(&Topic::of(lost)).map(|(_, id, _)| id).collect();
+            if let count @ 1.. = clients.len() {
+                tracing::warn!("closed {count} subscribers: this node was cut off, and they have missed messages");
+            }
+            self.dropped.extend(clients);
+        }
+        for message in &published.messages {
+            self.deliver(&Topic::of(message), &message.payload, sessions, out);
+        }
+        let bytes = published.messages.iter().map(Publication::bytes).sum();
+        out.send(from, HEARD.number, &Heard { bytes, ..Heard::default() });
+    }
+
+    /// PUBSUB: covers all nodes.
+    pub(crate) fn command(&self, command: CommandId, args: &[Bytes]) -> Reply {
+        let all = |kind| -> BTreeSet<&Bytes> {
+            let topics = self.topics.keys().chain(self.linked().flat_map(|peer| peer.topics().keys()));
+            topics.filter(|topic| topic.kind == kind).map(|topic| &topic.name).collect()
+        };
+        let names = |kind| {
+            let all = all(kind).into_iter();
+            let kept = all.filter(|name| args.get(2).is_none_or(|pattern| glob_matches(pattern, name)));
+            Reply::Array(kept.map(|name| Reply::Bulk(name.clone())).collect())
+        };
+        let numbers = |kind| {
+            let pair = |name: &Bytes| {
+                let topic = Topic { kind, name: name.clone() };
+                let elsewhere: u64 = self.linked().filter_map(|peer| peer.topics().get(&topic)).sum();
+                let clients = self.clients_here(&topic) + elsewhere;
+                [Reply::Bulk(name.clone()), Reply::Integer(clients.cast_signed())]
+            };
+            Reply::Array(args[2..].iter().flat_map(pair).collect())
+        };
+        match command {
+            CommandId::PubSubChannels | CommandId::PubSubShardChannels if args.len() > 3 => {
+                let name = if command == CommandId::PubSubChannels { "channels" } else { "shardchannels" };
+                Reply::error(format!("ERR wrong number of arguments for 'pubsub|{name}' command"))
+            }
+            CommandId::PubSubChannels => names(TopicKind::Channel),
+            CommandId::PubSubShardChannels => names(TopicKind::Shard),
+            CommandId::PubSubNumSub => numbers(TopicKind::Channel),
+            CommandId::PubSubShardNumSub => numbers(TopicKind::Shard),
+            CommandId::PubSubNumPat => Reply::Integer(all(TopicKind::Pattern).len() as i64),
+            _ => help(CommandId::PubSub),
+        }
+    }
+
+    fn peer(&mut self, node: u64) -> &mut Peer {
+        self.peers.entry(node).or_insert_with(|| Peer::new(node))
+    }
+
+    fn linked(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.values().filter(|peer| peer.is_linked())
+    }
+
+    fn clients_here(&self, topic: &Topic) -> u64 {
+        self.topics.get(topic).map_or(0, BTreeMap::len) as u64
+    }
+
+    /// The nodes that this one has a connection to.
+    pub(crate) fn linked_nodes(&self) -> impl Iterator<Item = u64> {
+        self.peers.iter().filter(|(_, peer)| peer.is_linked()).map(|(node, _)| *node)
+    }
+
+    /// This node's subscriptions that match a channel, and whether each is confirmed.
+    pub(crate) fn subscribers_of<'a>(
+        &'a self,
+        channel: &'a Topic,
+    ) -> impl Iterator<Item = (&'a Topic, SessionId, bool)> {
+        matching(&self.topics, channel)
+            .flat_map(|(topic, all)| all.iter().map(move |(id, is_confirmed)| (topic, *id, *is_confirmed)))
+    }
+
+    /// The number of clients on all nodes that would receive a message.
+    pub(crate) fn receivers(&self, channel: &Topic) -> u64 {
+        let here = self.subscribers_of(channel).filter(|(.., is_confirmed)| *is_confirmed).count();
+        here as u64 + self.linked().map(|peer| peer.receivers(channel)).sum::<u64>()
+    }
+
+    /// Each other node with the bytes of all messages sent to it; none while some are not sent yet.
+    pub(crate) fn sent_offsets(&self) -> Option<Vec<(u64, u64)>> {
+        let offsets = self.peers.iter().map(|(node, peer)| Some((*node, peer.sent_offset()?)));
+        if self.has_deferred() { None } else { offsets.collect() }
+    }
+
+    /// Whether the nodes have acknowledged these offsets.
+    pub(crate) fn has_delivered(&self, offsets: &[(u64, u64)]) -> bool {
+        offsets.iter().all(|(node, offset)| self.peers.get(node).is_none_or(|peer| peer.has_received(*offset)))
+    }
+
+    /// Whether no node has a subscriber.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.topics.is_empty() && self.peers.values().all(|peer| peer.topics().is_empty())
+    }
+
+    /// Whether this turn has no time for another message.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.steps > STEPS_A_TURN
+    }
+
+    pub(crate) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    /// Number of channels, patterns and shard channels with subscribers on this node.
+    pub(crate) fn counts(&self) -> [usize; 3] {
+        let mut counts = [0; 3];
+        self.topics.keys().for_each(|topic| counts[topic.kind as usize] += 1);
+        counts
+    }
+
+    /// The same for the confirmed subscriptions of one session.
+    pub(crate) fn counts_of(&self, id: SessionId) -> [usize; 3] {
+        self.subscribers.get(id).map_or([0; 3], |subscriber| subscriber.confirmed)
+    }
+
+    pub(crate) fn topics_of(&self, id: SessionId) -> impl Iterator<Item = &Topic> {
+        self.subscribers.get(id).into_iter().flat_map(|subscriber| &subscriber.topics)
+    }
+
+    pub(crate) fn has_topic(&self, id: SessionId, topic: &Topic) -> bool {
+        self.subscribers.get(id).is_some_and(|subscriber| subscriber.topics.contains(topic))
+    }
+
+    pub(crate) fn is_subscriber(&self, id: SessionId) -> bool {
+        self.subscribers.get(id).is_some_and(|subscriber| subscriber.confirmed != [0; 3])
+    }
+
+    /// Whether it is a RESP2 client with subscriptions: it could not tell messages from replies.
+    pub(crate) fn takes_only_messages(&self, session: &Session) -> bool {
+        self.is_subscriber(session.id()) && session.client.resp == ProtocolVersion::Resp2
+    }
+
+    pub(crate) fn memory_bytes(&self, id: SessionId) -> usize {
+        self.subscribers.get(id).map_or(0, |subscriber| subscriber.bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subscription_waits_for_every_connected_node() {
+        let (mut pubsub, out) = (PubSub::default(), &mut Outbox::default());
+        let (now, id) = (Time::default(), SessionId::new(0, 1));
+        [8, 9].into_iter().for_each(|node| pubsub.handle_link(now, node, true, out));
+        pubsub.subscribe(id, CommandId::Subscribe, &["news".into()], &Limits::default()).unwrap();
+        pubsub.handle_heard(now, 8, &Heard { version: 1, ..Heard::default() });
+        assert_eq!(pubsub.end_turn(now, out), []);
+        pubsub.handle_link(now, 9, false, out);
+        assert_eq!(pubsub.end_turn(now, out), [id]);
+    }
+}

@@ -1,0 +1,189 @@
+//! [`Peer`]: the subscriptions of another node, and the messages on their way to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_wire::channels::{HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants};
+
+use super::ACK_TIMEOUT;
+use super::topic::{Topic, TopicKind, matching};
+use crate::output::Outbox;
+
+/// Maximum number of channels of which another node's clients have missed messages.
+const LOST_MAX: usize = 1000;
+/// Maximum bytes in flight to another node. More is dropped, since consensus messages would wait behind it.
+const FLYING_BYTES_MAX: u64 = 16 << 20;
+/// Maximum size of a message to another node; a single larger publication is allowed.
+const PUBLISHED_BYTES: u64 = 1 << 20;
+/// Maximum number of subscriptions in a message to another node.
+const TOPICS_A_MESSAGE: usize = 10_000;
+/// Messages to another node that are not acknowledged for this long were dropped on the way.
+const LOST_AFTER: Duration = Duration::from_secs(10);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Peer {
+    node: u64,
+    /// Whether there is a connection to it.
+    is_linked: bool,
+    /// The number of the last update sent, its time, and the version that it has acknowledged.
+    number: u64,
+    sent_at: Time,
+    known_version: u64,
+    /// Messages to send at the end of the turn, and the bytes that it has not acknowledged.
+    pending: Vec<Publication>,
+    flying_bytes: u64,
+    /// Bytes of all messages that were sent to it. `flying_bytes <= sent_bytes`.
+    sent_bytes: u64,
+    /// When there were none, or fewer than before, for the last time.
+    caught_up_at: Time,
+    /// Channels of which its clients have missed messages. They are told when it is reached again.
+    lost: BTreeSet<Topic>,
+    /// Its subscriptions, the start that they are from, and the number of its last update.
+    topics: BTreeMap<Topic, u64>,
+    incarnation: u64,
+    last_number: u64,
+}
+
+impl Peer {
+    pub(super) fn new(node: u64) -> Peer {
+        Peer { node, ..Peer::default() }
+    }
+
+    pub(super) fn set_linked(&mut self, is_up: bool) {
+        (self.is_linked, self.flying_bytes, self.known_version) = (is_up, 0, 0);
+        std::mem::take(&mut self.pending).iter().for_each(|message| self.lose(&Topic::of(message)));
+    }
+
+    /// Removes the subscriptions of its earlier starts.
+    pub(super) fn started(&mut self, incarnation: u64) {
+        if self.incarnation < incarnation {
+            self.topics.clear();
+            self.lost.clear();
+            (self.incarnation, self.last_number) = (incarnation, 0);
+        }
+    }
+
+    /// Sends it this node's topics; with `anew` they replace all earlier ones.
+    pub(super) fn send_topics(&mut self, now: Time, version: u64, anew: bool, topics: &[Wanted], out: &mut Outbox) {
+        let (anew, last) = (anew || self.number == 0, topics.len().saturating_sub(1) / TOPICS_A_MESSAGE);
+        let mut chunks = topics.chunks(TOPICS_A_MESSAGE);
+        for at in 0..=last {
+            (self.number, self.sent_at) = (self.number + 1, now);
+            let (version, topics) = (if at == last { version } else { 0 }, chunks.next().unwrap_or_default().to_vec());
+            out.send(self.node, WANTS.number, &Wants { number: self.number, anew: anew && at == 0, version, topics });
+        }
+    }
+
+    /// Takes in its topics.
+    pub(super) fn handle_wants(&mut self, incarnation: u64, wants: Wants, out: &mut Outbox) {
+        let follows = wants.anew || (self.incarnation == incarnation && wants.number == self.last_number + 1);
+        if incarnation < self.incarnation || !follows {
+            // A message in between was lost. The sender will resend all subscriptions.
+            return;
+        }
+        if wants.anew {
+            self.topics.clear();
+        }
+        (self.incarnation, self.last_number) = (incarnation, wants.number);
+        for Wanted { kind, name, clients } in wants.topics {
+            let Some(kind) = TopicKind::from_wire(kind) else { continue };
+            let topic = Topic::copied(kind, &name);
+            match clients {
+                0 => self.topics.remove(&topic),
+                _ => self.topics.insert(topic, clients),
+            };
+        }
+        if wants.version > 0 {
+            out.send(self.node, HEARD.number, &Heard { version: wants.version, ..Heard::default() });
+        }
+    }
+
+    /// It knows this version of this node's topics, and has received so many more bytes of messages.
+    pub(super) fn acknowledge(&mut self, now: Time, version: u64, bytes: u64) {
+        self.known_version = self.known_version.max(version);
+        if bytes > 0 {
+            (self.flying_bytes, self.caught_up_at) = (self.flying_bytes.saturating_sub(bytes), now);
+        }
+    }
+
+    /// Stops waiting for messages that were lost. True if its acknowledgement of `version` is overdue.
+    pub(super) fn check(&mut self, now: Time, version: u64) -> bool {
+        if self.flying_bytes == 0 || now.since(self.caught_up_at) >= LOST_AFTER {
+            (self.flying_bytes, self.caught_up_at) = (0, now);
+        }
+        self.is_linked && !self.knows(version) && now.since(self.sent_at) >= ACK_TIMEOUT
+    }
+
+    /// Queues a message if it has subscribers. Returns how many of them will receive it.
+    pub(super) fn publish(&mut self, channel: &Topic, payload: &Bytes) -> u64 {
+        let receivers = self.receivers(channel);
+        if receivers > 0 && !self.is_linked {
+            self.lose(channel);
+            return 0;
+        }
+        self.pending.extend((receivers > 0).then(|| channel.publication(payload.clone())));
+        receivers
+    }
+
+    /// Sends the queued messages.
+    pub(super) fn flush(&mut self, out: &mut Outbox) {
+        let (to, mut messages, mut bytes) = (self.node, Vec::new(), 0);
+        if self.flying_bytes == 0 && !self.lost.is_empty() {
+            let lost = std::mem::take(&mut self.lost).iter().map(|topic| topic.publication(Bytes::new())).collect();
+            out.send(to, PUBLISHED.number, &Published { lost, lost_for: self.incarnation, ..Published::default() });
+        }
+        let mut pending = std::mem::take(&mut self.pending).into_iter().peekable();
+        while let Some(message) = pending.next() {
+            bytes += message.bytes();
+            messages.push(message);
+            if bytes < PUBLISHED_BYTES && pending.peek().is_some() {
+                continue;
+            }
+            let (messages, bytes) = (std::mem::take(&mut messages), std::mem::take(&mut bytes));
+            if self.flying_bytes > 0 && self.flying_bytes + bytes > FLYING_BYTES_MAX {
+                tracing::debug!("{} messages of clients are dropped: node {to:016x} is too slow", messages.len());
+                messages.iter().for_each(|message| self.lose(&Topic::of(message)));
+                continue;
+            }
+            self.flying_bytes += bytes;
+            self.sent_bytes += bytes;
+            out.send(to, PUBLISHED.number, &Published { messages, ..Published::default() });
+        }
+    }
+
+    /// A message does not reach its clients.
+    fn lose(&mut self, channel: &Topic) {
+        if self.lost.len() < LOST_MAX {
+            self.lost.insert(Topic::copied(channel.kind, &channel.name));
+        }
+    }
+
+    pub(super) fn is_linked(&self) -> bool {
+        self.is_linked
+    }
+
+    pub(super) fn knows(&self, version: u64) -> bool {
+        self.known_version >= version
+    }
+
+    /// Its topics, each with the number of subscribers.
+    pub(super) fn topics(&self) -> &BTreeMap<Topic, u64> {
+        &self.topics
+    }
+
+    pub(super) fn receivers(&self, channel: &Topic) -> u64 {
+        matching(&self.topics, channel).map(|(_, clients)| clients).sum()
+    }
+
+    /// The bytes of all messages for it; none while some are queued.
+    pub(super) fn sent_offset(&self) -> Option<u64> {
+        self.pending.is_empty().then_some(self.sent_bytes)
+    }
+
+    pub(super) fn has_received(&self, offset: u64) -> bool {
+        self.sent_bytes - self.flying_bytes >= offset
+    }
+}

@@ -1,0 +1,157 @@
+//! Keeps the messages of one connection in order, although they take two paths.
+//!
+//! ```text
+//!  PUBLISH                          gateway ─────────────> the subscriber's node
+//!  a script, a keyspace event       gateway ──> leader ──> the subscriber's node
+//! ```
+//!
+//! Each path keeps its order. Before a connection changes the path, it waits at a *fence*: until the other nodes have acknowledged
+//! what was sent on the old one. A MULTI cannot wait in its middle, so the leader sends all its messages if it may send one.
+
+use dstore_raft::Time;
+use dstore_resp::{CommandId, CommandSpec, Group};
+use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence};
+use dstore_wire::{SessionId, Work, planted, publishes};
+
+use super::Router;
+use crate::env::Env;
+use crate::output::Outbox;
+use crate::pubsub::{ACK_TIMEOUT, PubSub};
+use crate::session::{Blocked, Multi, Session, Sessions};
+
+/// The paths on which a connection's messages may still travel.
+#[derive(Debug, Default)]
+pub(super) struct MessagePaths {
+    /// What it has done since its last fence.
+    published: bool,
+    wrote: bool,
+    ran_script: bool,
+    /// The number of that fence, and how many nodes have not opened it.
+    fence: u64,
+    senders: usize,
+}
+
+impl MessagePaths {
+    pub(super) fn note_work(&mut self, work: &Work) {
+        if work.writes() {
+            self.wrote = true;
+            self.ran_script |= work.runs_script();
+        }
+    }
+}
+
+/// The fences behind this node's messages.
+#[derive(Debug, Default)]
+pub(super) struct Fences {
+    closed: Vec<ClosedFence>,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct ClosedFence {
+    /// The node whose session waits; it may be this one.
+    node: u64,
+    fence: Fence,
+    /// What each node must acknowledge; unknown while earlier messages are not sent yet.
+    offsets: Option<Vec<(u64, u64)>>,
+    /// It opens anyway at this time.
+    until: Time,
+}
+
+fn has_events(env: Env<'_>) -> bool {
+    env.node.shared().events.is_any()
+}
+
+/// Whether the leader may send messages when it runs a command.
+fn leader_may_publish(env: Env<'_>, spec: &CommandSpec) -> bool {
+    spec.writes() && (spec.group == Group::Scripting || has_events(env))
+}
+
+/// Whether the leader sends the messages of a transaction.
+pub(crate) fn leader_publishes_for(env: Env<'_>, multi: &Multi) -> bool {
+    env.node.orders_messages() && multi.any(|spec| leader_may_publish(env, spec))
+}
+
+impl Router {
+    /// The gateway sends a message for a session.
+    pub(crate) fn note_publish(&mut self, id: SessionId) {
+        self.queues.get_or_default(id).paths.published = true;
+    }
+
+    /// The nodes whose messages must have arrived before a session runs this command, if any.
+    #[inline]
+    pub(crate) fn fence_before(
+        &self,
+        env: Env<'_>,
+        session: &Session,
+        spec: &CommandSpec,
+        pubsub: &PubSub,
+    ) -> Option<Vec<u64>> {
+        let paths = &self.queues.get(session.id())?.paths;
+        if !(paths.published || publishes(spec) || spec.id == CommandId::Exec) || pubsub.is_unused() {
+            return None;
+        }
+        let (by_leader, by_gateway) = match session.transaction.multi() {
+            None => (leader_may_publish(env, spec), publishes(spec)),
+            Some(multi) if spec.id == CommandId::Exec => (leader_publishes_for(env, multi), multi.any(publishes)),
+            Some(_) => return None,
+        };
+        let leaders = || self.map.leaders().map(|(_, (leader, _))| leader);
+        let is_one_path = leaders().all(|leader| leader == self.node) && !pubsub.has_deferred();
+        if is_one_path || !env.node.orders_messages() || planted!(self, SkipFences) {
+            None
+        } else if by_leader {
+            paths.published.then(|| vec![self.node])
+        } else {
+            (by_gateway && (paths.ran_script || (paths.wrote && has_events(env)))).then(|| leaders().collect())
+        }
+    }
+
+    /// Asks these nodes for a fence behind their messages so far.
+    pub(crate) fn request_fence(&mut self, now: Time, id: SessionId, senders: &[u64], out: &mut Outbox) {
+        self.fences.last_number += 1;
+        let number = self.fences.last_number;
+        self.queues.get_or_default(id).paths =
+            MessagePaths { fence: number, senders: senders.len(), ..MessagePaths::default() };
+        for &sender in senders {
+            let fence = Fence { slot: id.slot() as u32, connection: id.client(), number };
+            if sender == self.node {
+                self.add_fence(now, sender, fence)
+            } else {
+                out.send(sender, FENCE.number, &fence)
+            }
+        }
+    }
+
+    /// Adds a fence behind this node's messages so far, for a session of `node`.
+    pub(crate) fn add_fence(&mut self, now: Time, node: u64, fence: Fence) {
+        self.fences.closed.push(ClosedFence { node, fence, offsets: None, until: now + ACK_TIMEOUT });
+    }
+
+    /// Opens the fences whose messages are acknowledged.
+    pub(crate) fn open_fences(&mut self, now: Time, pubsub: &PubSub, sessions: &mut Sessions, out: &mut Outbox) {
+        if self.fences.closed.is_empty() {
+            return;
+        }
+        for mut closed in std::mem::take(&mut self.fences.closed) {
+            closed.offsets = closed.offsets.or_else(|| pubsub.sent_offsets());
+            if closed.until > now && !closed.offsets.as_ref().is_some_and(|offsets| pubsub.has_delivered(offsets)) {
+                self.fences.closed.push(closed);
+            } else if closed.node == self.node {
+                self.fence_opened(now, &closed.fence, sessions);
+            } else {
+                out.send(closed.node, FENCE_OPEN.number, &closed.fence);
+            }
+        }
+    }
+
+    /// A node has opened a session's fence. The session goes on if that node was the last.
+    pub(crate) fn fence_opened(&mut self, now: Time, fence: &Fence, sessions: &mut Sessions) {
+        let id = SessionId::new(fence.slot, fence.connection);
+        let Some(queue) = self.queues.get_mut(id).filter(|queue| queue.paths.fence == fence.number) else { return };
+        queue.paths.senders = queue.paths.senders.saturating_sub(1);
+        if queue.paths.senders == 0 {
+            sessions.wake_soon(now, id, Blocked::Fence);
+        }
+    }
+}

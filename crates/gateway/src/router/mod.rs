@@ -1,0 +1,557 @@
+//! [`Router`]: sends the work of sessions to the leaders of its ranges, and resends it when leadership moves.
+//!
+//! ```text
+//!  submit ──> Queue ──cut──> Part ──route──> Here ── complete ──────────────────────> Finished
+//!                              ^        ├──> Sent ── handle_reply ──> Kept ──fetch──> Finished
+//!                              └─retry──┴─── Held <── refused, lost, or a new leader
+//! ```
+//!
+//! A part that ran on this node leaves no request record: if leadership is lost before its entry is known to be committed, the range
+//! waits for the log to decide. A part sent to another node does leave a record, so it can safely be resent with the same numbers to
+//! any later leader, including this node.
+//!
+//! A part fails `request_timeout` after the last sign of progress. The router names its slow parts to their leader, which names those
+//! that it works on. Each side gives a part up when the other falls silent.
+
+mod fences;
+mod fetches;
+mod queue;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::Reply;
+use dstore_rpc::{Code, Execution, Identity, Status};
+use dstore_storage::RangeId;
+use dstore_wire::large_answer::DISCARD;
+use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unblock};
+use dstore_wire::{
+    Batch, CLAIM_INTERVAL, Command, Done, Execute, Executed, Item, NodeLimits, Origin, Refused, ReplyTo, Request,
+    SessionId, Work, planted,
+};
+use prost::Message as _;
+
+use self::fences::Fences;
+pub(crate) use self::fences::leader_publishes_for;
+use self::fetches::Fetches;
+pub(crate) use self::queue::RangeMap;
+pub use self::queue::Route;
+use self::queue::{Part, Place, Queue};
+use crate::env::Env;
+use crate::output::{Notice, Outbox, Output};
+use crate::session::{PerSession, Transaction};
+
+/// Delay before a part without a leader is retried, unless an event triggers it earlier.
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// The timeout of a call to a leader, after which the part is sent again. The part's own deadline may move.
+const CALL_MAX: Duration = Duration::from_secs(3600);
+/// The leader is asked about a part after this long without a sign of progress, or after a quarter of a shorter timeout.
+const ASK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A part has ended: its session gets these outcomes.
+pub(crate) struct Finished {
+    pub(crate) session: SessionId,
+    pub(crate) batch: Arc<Batch>,
+    /// For the first items of the batch.
+    pub(crate) outcomes: Vec<Done>,
+    /// It is unknown whether the part was executed. The connection must close, so that nothing of it is ever retried.
+    pub(crate) is_uncertain: bool,
+}
+
+/// Sessions whose part has come back without an outcome.
+#[derive(Default)]
+struct Retries {
+    /// No leader accepts it; it is due at `next_at`.
+    held: Vec<SessionId>,
+    next_at: Time,
+    due: VecDeque<SessionId>,
+    /// Its outcome can no longer be known, and a retry is not safe.
+    in_doubt: VecDeque<SessionId>,
+}
+
+impl Retries {
+    fn hold(&mut self, id: SessionId, part: &mut Part) {
+        part.place = Place::Held;
+        self.held.push(id);
+    }
+}
+
+/// See the [module](self).
+#[derive(Default)]
+pub(crate) struct Router {
+    node: u64,
+    incarnation: u64,
+    /// Number of peer connections established so far. Leaders refuse late copies by it.
+    epoch: u64,
+    timeout: Duration,
+    follower_reads: bool,
+    map: RangeMap,
+    queues: PerSession<Queue>,
+    /// The sum of their bytes.
+    waiting_bytes: usize,
+    /// The sessions of parts at other nodes, by the token of the call.
+    calls: BTreeMap<u64, SessionId>,
+    retries: Retries,
+    fetches: Fetches,
+    fences: Fences,
+    /// Closed connections that a leader may still have request records of.
+    closed: Vec<u64>,
+    /// Whether one of them was blocked: leaders must learn quickly that it takes no more data.
+    closed_is_urgent: bool,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+}
+
+impl Router {
+    pub(crate) fn new(identity: Identity, limits: &NodeLimits, spans: BTreeMap<Bytes, RangeId>) -> Router {
+        let (node, incarnation, timeout) = (identity.node.0, identity.incarnation.0, limits.request_timeout);
+        let mut router =
+            Router { node, incarnation, timeout, follower_reads: limits.follower_reads, ..Router::default() };
+        router.set_spans(spans);
+        router
+    }
+
+    /// Queues an item with so many bytes of arguments. True if the session has no part in flight.
+    #[inline]
+    pub(crate) fn submit(&mut self, id: SessionId, item: Item, transaction: Option<u64>, bytes: usize) -> bool {
+        let queue = self.queues.get_or_default(id);
+        queue.push(item, transaction, bytes);
+        self.waiting_bytes += bytes;
+        queue.part().is_none()
+    }
+
+    /// Cuts a session's next part, which must be routed then. False if there is none.
+    pub(crate) fn cut(&mut self, id: SessionId, watches: &mut Transaction) -> bool {
+        self.queues.get_mut(id).is_some_and(|queue| queue.cut(&self.map, self.timeout, watches))
+    }
+
+    /// Sends a session's part to the leader, or holds it until there is one. Returns it if this node executes it.
+    pub(crate) fn route(&mut self, now: Time, id: SessionId, out: &mut Outbox) -> Option<(RangeId, Request)> {
+        let origin = self.origin(id);
+        let queue = self.queues.get_mut(id)?;
+        let part = queue.part_mut()?;
+        let Route { leader, is_served_here } = self.map.route(part.range);
+        let may_follow = self.follower_reads && !part.needs_leader && leader.is_some();
+        if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
+            part.place = Place::Here;
+            let (is_remembered, batch) = (part.is_recorded, part.batch.clone());
+            return Some((part.range, Request { reply_to: ReplyTo::Session(id), origin, is_remembered, batch }));
+        }
+        // A part past its deadline is not sent: the next check answers it.
+        let Some((leader, term)) = leader.filter(|(leader, _)| *leader != self.node && part.deadline > now) else {
+            self.retries.hold(id, part);
+            return None;
+        };
+        let mut execute = Execute {
+            range: part.range.0,
+            term: term.0,
+            epoch: self.epoch,
+            incarnation: self.incarnation,
+            connection: id.client(),
+            fetches: true,
+            ..Execute::default()
+        };
+        execute.set_batch(now, &part.batch);
+        let token = out.call(leader, EXECUTE.number, &execute, CALL_MAX);
+        self.calls.insert(token, id);
+        part.place = Place::Sent { token, leader, term };
+        part.is_recorded |= part.batch.writes();
+        queue.has_remote_state |= part.is_recorded || part.batch.waiting_command().is_some();
+        None
+    }
+
+    /// A range has executed a session's part that begins with number `first`, or its first items.
+    pub(crate) fn complete(
+        &mut self,
+        now: Time,
+        id: SessionId,
+        first: u64,
+        mut outcomes: Vec<Done>,
+    ) -> Option<Finished> {
+        let batch = self.update(id, |queue| queue.complete(now, first, &mut outcomes))?;
+        Some(Finished { session: id, batch, outcomes, is_uncertain: false })
+    }
+
+    /// A part was refused or its outcome is unknown: retries it if that is safe.
+    pub(crate) fn take_back(&mut self, id: SessionId, first: u64, why: Refused) {
+        let part = self.queues.get_mut(id).and_then(Queue::part_mut);
+        let Some(part) = part.filter(|part| part.batch.first == first) else { return };
+        part.needs_leader |= part.place == Place::Here;
+        match why {
+            Refused::Lost if part.is_recorded => part.maybe_executed |= part.batch.writes(),
+            // Either it ran here and the part of the log that could tell is gone, or it ran elsewhere and its reply is lost.
+            Refused::Lost | Refused::Forgotten if part.batch.writes() => return self.retries.in_doubt.push_back(id),
+            _ => {}
+        }
+        self.retries.hold(id, part);
+    }
+
+    /// A call to a leader has ended.
+    pub(crate) fn handle_reply(
+        &mut self,
+        now: Time,
+        token: u64,
+        result: Result<Bytes, Status>,
+        out: &mut Outbox,
+    ) -> Option<Finished> {
+        if let Some(fetching) = self.fetches.take_running(token) {
+            return self.handle_fetched(now, fetching, result, out);
+        }
+        let result = result.map(Executed::decode);
+        let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.part_mut()?)));
+        let is_current = |place| matches!(place, Place::Sent { token: current, .. } if current == token);
+        let Some((id, part)) = waiting.filter(|(_, part)| is_current(part.place)) else {
+            // The client is gone, or the part was given up or sent elsewhere.
+            if let Ok(Ok(Executed { kept: Some(answer), .. })) = result {
+                out.send(answer.node, DISCARD.number, &answer);
+            }
+            return None;
+        };
+        let first = part.batch.first;
+        match result {
+            Ok(Ok(executed @ Executed { kept: Some(answer), .. })) => {
+                part.place = Place::Kept(answer);
+                self.fetches.add(id, answer, executed, out.budget().claim());
+            }
+            Ok(Ok(executed)) if executed.refused() == Refused::No => {
+                return self.take_answer(now, id, executed.done(), out);
+            }
+            Ok(Ok(executed)) => self.take_back(id, first, executed.refused()),
+            Ok(Err(error)) => return self.give_up_unreadable(id, &error.to_string(), out),
+            // Resending it would not help.
+            Err(Status { code: Code::InvalidRequest | Code::InvalidReply, execution, message, .. }) => {
+                if execution != Execution::NotExecuted {
+                    return self.give_up_unreadable(id, &message, out);
+                }
+                let text = format!("ERR not executed: the leader does not take it: {message}");
+                return self.give_up(id, &text, false, out);
+            }
+            Err(status) => {
+                part.maybe_executed |= status.execution != Execution::NotExecuted && part.batch.writes();
+                self.retries.hold(id, part);
+            }
+        }
+        None
+    }
+
+    /// Completes a part with the outcomes from another node; `None` if they cannot be read.
+    fn take_answer(&mut self, now: Time, id: SessionId, done: Option<Vec<Done>>, out: &mut Outbox) -> Option<Finished> {
+        let batch = &self.part(id)?.batch;
+        match done.filter(|done| (1..=batch.items.len()).contains(&done.len())) {
+            Some(done) => self.complete(now, id, batch.first, done),
+            None => self.give_up_unreadable(id, "it makes no sense", out),
+        }
+    }
+
+    /// Sets the ranges with user keys, each by its first data key.
+    pub(crate) fn set_spans(&mut self, spans: BTreeMap<Bytes, RangeId>) {
+        self.map.set_spans(spans);
+    }
+
+    /// Sets the route to a range, and resends the parts that went to an earlier leader. Returns the previous route.
+    pub(crate) fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
+        let before = self.map.set_route(range, route);
+        if let Some((_, current)) = route.leader.filter(|_| route.leader != before.leader) {
+            self.calls.retain(|call, id| {
+                let Some(part) = self.queues.get_mut(*id).and_then(Queue::part_mut) else { return false };
+                let Place::Sent { token, term, .. } = part.place else { return false };
+                if token == *call && part.range == range && term != current {
+                    mark!(BatchRerouted);
+                    part.maybe_executed |= part.batch.writes();
+                    self.retries.hold(*id, part);
+                    return false;
+                }
+                token == *call
+            });
+        }
+        if route.leader != before.leader || (route.is_served_here && !before.is_served_here) {
+            self.retry_held(now);
+        }
+        before
+    }
+
+    /// A connection to a peer was established.
+    pub(crate) fn next_epoch(&mut self) {
+        self.epoch += 1;
+    }
+
+    /// Retries the held parts if it is time.
+    pub(crate) fn handle_timeout(&mut self, now: Time) {
+        if !self.retries.held.is_empty() && now >= self.retries.next_at {
+            self.retry_held(now);
+        }
+    }
+
+    /// When a retry or a fetch is due.
+    pub(crate) fn next_due(&self, now: Time) -> Time {
+        let retry = if self.retries.held.is_empty() { Time::FAR_FUTURE } else { self.retries.next_at };
+        if self.fetches.is_any_waiting() { retry.min(now + CLAIM_INTERVAL) } else { retry }
+    }
+
+    fn retry_held(&mut self, now: Time) {
+        self.retries.next_at = now + RETRY_INTERVAL;
+        let mut held = std::mem::take(&mut self.retries.held);
+        held.sort_unstable();
+        held.dedup();
+        held.retain(|id| self.part(*id).is_some_and(|part| part.place == Place::Held));
+        self.retries.due.extend(held);
+    }
+
+    /// The next session whose part must be routed again.
+    pub(crate) fn pop_retry(&mut self) -> Option<SessionId> {
+        self.retries.due.pop_front()
+    }
+
+    /// Asks the leaders about slow parts. Returns the sessions whose part is past its deadline, for [`Router::time_out`].
+    pub(crate) fn check_deadlines(&mut self, env: Env<'_>, out: &mut Outbox) -> Vec<SessionId> {
+        let (now, interval) = (env.now.mono, ASK_INTERVAL.min(self.timeout / 4));
+        let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+        for (id, part) in parts(&mut self.queues) {
+            let is_slow = part.deadline.since(now) + interval <= self.timeout;
+            let leader = match part.place {
+                Place::Here if is_slow => self.node,
+                Place::Sent { leader, .. } if is_slow => leader,
+                Place::Kept(answer) => answer.node,
+                Place::Here | Place::Sent { .. } | Place::Held => continue,
+            };
+            if now.since(part.asked_at) >= interval {
+                part.asked_at = now;
+                slow.entry((leader, part.range)).or_default().push(id.client());
+            }
+        }
+        for ((leader, range), mut connections) in slow {
+            connections.sort_unstable();
+            let awaited = Awaited { range: range.0, incarnation: self.incarnation, connections };
+            if leader == self.node {
+                self.prolong(now, &env.node.working_on(env.now, &awaited));
+            } else {
+                out.send(leader, AWAITED.number, &awaited);
+            }
+        }
+        parts(&mut self.queues).filter(|(_, part)| part.deadline <= now).map(|(id, _)| id).collect()
+    }
+
+    /// A leader works on the parts of these connections: their timeouts begin again.
+    pub(crate) fn prolong(&mut self, now: Time, working: &Awaited) {
+        for (id, part) in parts(&mut self.queues) {
+            if working.incarnation == self.incarnation && working.connections.binary_search(&id.client()).is_ok() {
+                mark!(BatchProlonged);
+                part.deadline = part.deadline.max(now + self.timeout);
+            }
+        }
+    }
+
+    pub(crate) fn time_out(&mut self, id: SessionId, out: &mut Outbox) -> Option<Finished> {
+        let (part, timeout_ms) = (self.part(id)?, self.timeout.as_millis());
+        let under_way = part.place != Place::Held && part.batch.writes();
+        if (under_way || part.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
+            mark!(BatchToldUncertain);
+            let text = format!(
+                "UNCERTAIN whether the command was executed is unknown: no answer within {timeout_ms} ms; the \
+                 connection closes"
+            );
+            self.give_up(id, &text, true, out)
+        } else {
+            mark!(BatchToldNotExecuted);
+            let text = format!("NOQUORUM not executed: no quorum of nodes answered within {timeout_ms} ms");
+            self.give_up(id, &text, false, out)
+        }
+    }
+
+    /// Gives up the next part whose outcome can never be known.
+    pub(crate) fn pop_in_doubt(&mut self, out: &mut Outbox) -> Option<Finished> {
+        loop {
+            let id = self.retries.in_doubt.pop_front()?;
+            mark!(BatchInDoubtAtOnce);
+            let text = "UNCERTAIN whether the command was executed is unknown, or it was and its reply is lost; \
+                        the connection closes";
+            if let Some(finished) = self.give_up(id, text, true, out) {
+                return Some(finished);
+            }
+        }
+    }
+
+    fn give_up_unreadable(&mut self, id: SessionId, why: &str, out: &mut Outbox) -> Option<Finished> {
+        self.give_up(id, &format!("UNCERTAIN the leader's answer cannot be read: {why}"), true, out)
+    }
+
+    /// Ends a part with an error: for each item, or only for the first if the connection closes.
+    fn give_up(&mut self, id: SessionId, text: &str, is_uncertain: bool, out: &mut Outbox) -> Option<Finished> {
+        let uses_numbers = !planted!(self, ReuseNumbers);
+        let part = self.update(id, |queue| queue.abandon(uses_numbers))?;
+        self.leave(id, &part, out);
+        let outcomes = vec![Done::Reply(Reply::error(text)); if is_uncertain { 1 } else { part.batch.items.len() }];
+        Some(Finished { session: id, batch: part.batch, outcomes, is_uncertain })
+    }
+
+    /// Tells a range on this node that a session no longer waits for a part.
+    fn leave(&self, id: SessionId, part: &Part, out: &mut Outbox) {
+        if part.place == Place::Here {
+            out.push(Output::Notice(part.range, Notice::Leave(self.origin(id))));
+        }
+    }
+
+    /// Drops a session's work. Its part in flight may still take effect.
+    pub(crate) fn cancel(&mut self, id: SessionId, out: &mut Outbox) {
+        let Some(part) = self.update(id, Queue::clear) else { return };
+        self.leave(id, &part, out);
+        if part.batch.waiting_command().is_some() {
+            // Its wait at another node must end before it takes an element.
+            self.closed_is_urgent = true;
+            if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {
+                self.closed.push(id.client());
+            }
+        }
+    }
+
+    /// A session is gone.
+    pub(crate) fn remove(&mut self, id: SessionId, out: &mut Outbox) {
+        self.cancel(id, out);
+        if self.queues.remove(id).is_some_and(|queue| queue.has_remote_state) {
+            self.closed.push(id.client());
+        }
+    }
+
+    pub(crate) fn begin_turn(&mut self, out: &mut Outbox) {
+        if std::mem::take(&mut self.closed_is_urgent) {
+            self.send_forgets(out);
+        }
+    }
+
+    /// Tells the leaders which connections are closed, once each range has one.
+    pub(crate) fn send_forgets(&mut self, out: &mut Outbox) {
+        if self.map.leaders().count() < self.map.ranges().len() {
+            return;
+        }
+        let (epoch, incarnation) = (self.epoch, self.incarnation);
+        for closed in std::mem::take(&mut self.closed).chunks(FORGET_MAX) {
+            for (range, (leader, term)) in self.map.leaders() {
+                let forget = Forget { range: range.0, term: term.0, epoch, incarnation, connections: closed.to_vec() };
+                if leader == self.node {
+                    out.push(Output::Notice(range, Notice::Forget(forget)));
+                } else {
+                    out.send(leader, FORGET.number, &forget);
+                }
+            }
+        }
+    }
+
+    /// Asks the leader to end a session's blocking command; the client is answered then. False if it has none.
+    pub(crate) fn unblock(&self, id: SessionId, with_error: bool, out: &mut Outbox) -> bool {
+        let Some(part) = self.part(id).filter(|part| part.batch.waiting_command().is_some()) else { return false };
+        let unblock = Unblock { range: part.range.0, connection: id.client(), with_error };
+        match self.map.route(part.range).leader {
+            Some((leader, _)) if leader == self.node => out.push(Output::Notice(part.range, Notice::Unblock(unblock))),
+            Some((leader, _)) => out.send(leader, UNBLOCK.number, &unblock),
+            None => {}
+        }
+        true
+    }
+
+    /// Changes a session's queue, and keeps `waiting_bytes` in step.
+    fn update<T>(&mut self, id: SessionId, change: impl FnOnce(&mut Queue) -> Option<T>) -> Option<T> {
+        let queue = self.queues.get_mut(id)?;
+        let others = self.waiting_bytes - queue.bytes();
+        let result = change(queue);
+        self.waiting_bytes = others + queue.bytes();
+        result
+    }
+
+    fn part(&self, id: SessionId) -> Option<&Part> {
+        self.queues.get(id)?.part()
+    }
+
+    pub(crate) fn map(&self) -> &RangeMap {
+        &self.map
+    }
+
+    /// The id of a session towards ranges.
+    pub(crate) fn origin(&self, id: SessionId) -> Origin {
+        Origin { node: self.node, incarnation: self.incarnation, connection: id.client() }
+    }
+
+    /// Whether a session has work and no part in flight.
+    pub(crate) fn can_cut(&self, id: SessionId) -> bool {
+        self.queues.get(id).is_some_and(Queue::can_cut)
+    }
+
+    /// The blocking command that a session has in flight.
+    pub(crate) fn blocking_command(&self, id: SessionId) -> Option<&Command> {
+        self.part(id)?.batch.waiting_command()
+    }
+
+    /// A session's only unsent work, if this node serves its range.
+    pub(crate) fn single_work(&self, id: SessionId) -> Option<&Work> {
+        let (item, _) = Some(self.queues.get(id)?.unsent()).filter(|unsent| unsent.len() == 1)?.front()?;
+        self.map.route(self.map.range_of(&item.work)).is_served_here.then_some(&item.work)
+    }
+
+    /// Whether a session's transaction with this number is still to be sent.
+    pub(crate) fn is_unsent(&self, id: SessionId, transaction: u64) -> bool {
+        self.queues.get(id).is_some_and(|queue| queue.unsent().iter().any(|(_, of)| *of == Some(transaction)))
+    }
+
+    pub(crate) fn unsent_len(&self, id: SessionId) -> usize {
+        self.queues.get(id).map_or(0, |queue| queue.unsent().len())
+    }
+
+    pub(crate) fn has_retries(&self) -> bool {
+        !self.retries.due.is_empty()
+    }
+
+    pub(crate) fn held_len(&self) -> usize {
+        self.retries.held.len()
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+}
+
+/// All parts in flight.
+fn parts(queues: &mut PerSession<Queue>) -> impl Iterator<Item = (SessionId, &mut Part)> {
+    queues.iter_mut().filter_map(|(id, queue)| Some((id, queue.part_mut()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Time = Time::from_millis(1);
+
+    /// A router that has routed one command, while node 9 leads or none does.
+    fn routed(line: &'static str, has_leader: bool) -> (Router, SessionId, Outbox) {
+        let mut router = Router { timeout: Duration::from_secs(1), ..Router::default() };
+        let (id, mut out, item) = (SessionId::new(0, 1), Outbox::default(), queue::tests::item(line));
+        router.set_spans([(Bytes::new(), RangeId(1))].into());
+        let leader = has_leader.then_some((9, dstore_storage::Term(1)));
+        router.set_route(NOW, RangeId(1), Route { leader, is_served_here: false });
+        router.submit(id, item.clone(), None, item.work.bytes());
+        assert!(router.cut(id, &mut Transaction::default()) && router.route(NOW, id, &mut out).is_none());
+        (router, id, out)
+    }
+
+    #[test]
+    fn only_a_write_that_was_sent_is_uncertain_at_its_deadline() {
+        for (line, has_leader, is_uncertain) in [("DEL a", true, true), ("DEL a", false, false), ("GET a", true, false)]
+        {
+            let (mut router, id, mut out) = routed(line, has_leader);
+            assert_eq!(
+                (router.time_out(id, &mut out).unwrap().is_uncertain, router.waiting_bytes()),
+                (is_uncertain, 0)
+            );
+        }
+    }
+
+    #[test]
+    fn a_write_goes_to_the_next_leader_with_its_number_and_its_record() {
+        let (mut router, id, mut out) = routed("DEL a", true);
+        router.set_route(NOW, RangeId(1), Route { leader: Some((0, dstore_storage::Term(2))), is_served_here: true });
+        assert_eq!(router.pop_retry(), Some(id));
+        let (_, request) = router.route(NOW, id, &mut out).unwrap();
+        assert_eq!((request.batch.first, request.is_remembered), (1, true));
+    }
+}

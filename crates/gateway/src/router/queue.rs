@@ -1,0 +1,315 @@
+//! Which range gets which work: the [`RangeMap`], and the [`Queue`] that cuts a session's work into [`Part`]s by it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::{CommandId, CommandSpec, Decoded, ProtocolVersion, Reply, ReplyDecoder, ReplyLimits, encode};
+use dstore_storage::layout::key;
+use dstore_storage::{RangeId, Term};
+use dstore_wire::large_answer::KeptAnswer;
+use dstore_wire::{Batch, Command, Done, Item, Work};
+
+use super::fences::MessagePaths;
+use crate::session::Transaction;
+
+/// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const BATCH_ITEMS_MAX: usize = 1024;
+
+/// The route to a range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Route {
+    /// The leader and its term, if known.
+    pub leader: Option<(u64, Term)>,
+    /// Whether this node leads the range and executes commands.
+    pub is_served_here: bool,
+}
+
+/// Which range has which keys, and which node leads it. This may be outdated: a node refuses requests for a range that it
+/// does not lead.
+#[derive(Debug, Default)]
+pub(crate) struct RangeMap {
+    /// The first data key of each of `ranges`, ascending from the empty key. Each range ends where the next begins.
+    starts: Vec<Bytes>,
+    ranges: Vec<RangeId>,
+    routes: BTreeMap<RangeId, Route>,
+}
+
+impl RangeMap {
+    pub(super) fn set_spans(&mut self, spans: BTreeMap<Bytes, RangeId>) {
+        assert!(spans.contains_key(&Bytes::new()), "some range has the first key");
+        (self.starts, self.ranges) = spans.into_iter().unzip();
+    }
+
+    /// Returns the previous route.
+    pub(super) fn set_route(&mut self, range: RangeId, route: Route) -> Route {
+        self.routes.insert(range, route).unwrap_or_default()
+    }
+
+    pub(super) fn route(&self, range: RangeId) -> Route {
+        self.routes.get(&range).copied().unwrap_or_default()
+    }
+
+    /// All ranges with user keys.
+    pub(crate) fn ranges(&self) -> &[RangeId] {
+        &self.ranges
+    }
+
+    /// The same, each with its first data key.
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
+        self.starts.iter().zip(&self.ranges)
+    }
+
+    /// The ranges whose leader is known, with that leader and its term.
+    pub(super) fn leaders(&self) -> impl Iterator<Item = (RangeId, (u64, Term))> {
+        self.ranges.iter().filter_map(|range| Some((*range, self.route(*range).leader?)))
+    }
+
+    /// The range for a piece of work: the one with its first key. Work without keys goes to the first range.
+    pub(super) fn range_of(&self, work: &Work) -> RangeId {
+        if let [only] = self.ranges[..] {
+            return only;
+        }
+        let first = match work {
+            Work::Watch { db, keys } => keys.first().map(|name| (*db, name)),
+            Work::One(_) | Work::Block { .. } => {
+                work.commands().iter().find_map(|command| Some((command.db, command.spec.keys(&command.args).next()?)))
+            }
+        };
+        let Some(first) = first.map(|(db, name)| key::encode_buf(db, name)) else { return self.ranges[0] };
+        self.ranges[self.starts.partition_point(|start| start[..] <= first[..]) - 1]
+    }
+}
+
+/// The items of a session that are in flight to one range.
+#[derive(Debug)]
+pub(super) struct Part {
+    /// It stays with this range until its outcome is known, even if the map changes.
+    pub(super) range: RangeId,
+    pub(super) batch: Arc<Batch>,
+    pub(super) place: Place,
+    /// The client gets an error at this time if there is no outcome.
+    pub(super) deadline: Time,
+    /// When its leader was last asked about it.
+    pub(super) asked_at: Time,
+    /// Whether a leader that never answered may have executed it.
+    pub(super) maybe_executed: bool,
+    /// Whether it writes and was sent to another node, which may have a request record.
+    pub(super) is_recorded: bool,
+    /// Whether it needs the leader because a follower could not answer it.
+    pub(super) needs_leader: bool,
+    bytes: usize,
+    /// The client's request, if this part only looks up stream ids for it: see [`ask_last_ids`].
+    xread: Option<Box<Item>>,
+}
+
+/// The location of a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// Held: no leader is known.
+    Held,
+    /// At a range on this node.
+    Here,
+    /// At the leader of a term on another node.
+    Sent { token: u64, leader: u64, term: Term },
+    /// Executed. Another node keeps the answer until it is fetched.
+    Kept(KeptAnswer),
+}
+
+/// The work of one session. One part is in flight at a time, so its commands take effect in order.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// Items that are in no part yet. A block has the number of the transaction whose watched keys it checks.
+    unsent: VecDeque<(Item, Option<u64>)>,
+    part: Option<Part>,
+    /// Bytes of the arguments in both.
+    bytes: usize,
+    /// The number of the last item that was finished or given up.
+    last_number: u64,
+    /// When the last part finished: the timeout of the items behind it starts then.
+    answered: Time,
+    /// Whether a leader on another node may have a request record or a blocked command of this session.
+    pub(super) has_remote_state: bool,
+    pub(super) paths: MessagePaths,
+}
+
+impl Queue {
+    pub(super) fn push(&mut self, item: Item, transaction: Option<u64>, bytes: usize) {
+        self.paths.note_work(&item.work);
+        self.bytes += bytes;
+        self.unsent.push_back((item, transaction));
+    }
+
+    pub(super) fn unsent(&self) -> &VecDeque<(Item, Option<u64>)> {
+        &self.unsent
+    }
+
+    pub(super) fn part(&self) -> Option<&Part> {
+        self.part.as_ref()
+    }
+
+    pub(super) fn part_mut(&mut self) -> Option<&mut Part> {
+        self.part.as_mut()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn can_cut(&self) -> bool {
+        self.part.is_none() && !self.unsent.is_empty()
+    }
+
+    /// Cuts the next part: the longest run of items for one range that may travel together. False if there is no work, or
+    /// a part in flight.
+    pub(super) fn cut(&mut self, map: &RangeMap, timeout: Duration, watches: &mut Transaction) -> bool {
+        let (None, Some((first, _))) = (&self.part, self.unsent.front()) else { return false };
+        let (range, start) = (map.range_of(&first.work), first.arrived.max(self.answered));
+        let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
+        let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
+        while let Some((Item { work, .. }, transaction)) = self.unsent.front() {
+            let more = work.bytes();
+            let wait = if let Work::One(command) = work { command.waits().map(|wait| wait.timeout) } else { None };
+            let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
+            // The versions for a transaction must be known before it is sent.
+            let needs_versions = has_watch && transaction.is_some();
+            if !items.is_empty() && (is_full || needs_versions || wait.is_some() || map.range_of(work) != range) {
+                break;
+            }
+            let Some((mut item, transaction)) = self.unsent.pop_front() else { break };
+            bytes += more;
+            has_watch |= matches!(item.work, Work::Watch { .. });
+            if let (Work::Block { watched, .. }, Some(number)) = (&mut item.work, transaction) {
+                *watched = watches.take_watched(number);
+            }
+            items.push(item);
+            if let Some(wait) = wait {
+                // A blocking command travels alone. Its own timeout starts when the requests before it are answered.
+                (items[0].arrived, deadline) = (start, deadline + wait);
+                xread = ask_last_ids(&mut items[0]);
+                break;
+            }
+        }
+        self.part = Some(Part {
+            range,
+            batch: Arc::new(Batch { first: self.last_number + 1, items }),
+            place: Place::Held,
+            deadline,
+            asked_at: Time::default(),
+            maybe_executed: false,
+            is_recorded: false,
+            needs_leader: false,
+            bytes,
+            xread,
+        });
+        true
+    }
+
+    /// The part that begins with number `first` has outcomes for its first items; the others are queued again. Returns
+    /// the items that the outcomes answer.
+    pub(super) fn complete(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
+        let Part { mut batch, bytes, xread, .. } = self.part.take_if(|part| part.batch.first == first)?;
+        assert!((1..=batch.items.len()).contains(&outcomes.len()), "{} outcomes", outcomes.len());
+        self.last_number += outcomes.len() as u64;
+        self.bytes -= bytes;
+        batch.items[outcomes.len()..].iter().rev().for_each(|item| self.requeue(item.clone()));
+        if let Some(mut item) = xread {
+            if let (Some(ids), Work::One(command)) = (ids_of(&outcomes[0]), &mut item.work) {
+                command.args = dstore_kv::with_last_ids(command.spec, &command.args, ids);
+                self.requeue(*item);
+                outcomes.clear();
+                return Some(batch);
+            }
+            // The error of the lookup is the reply.
+            batch = Arc::new(Batch { first, items: vec![*item] });
+        }
+        self.answered = now;
+        Some(batch)
+    }
+
+    fn requeue(&mut self, item: Item) {
+        self.bytes += item.work.bytes();
+        self.unsent.push_front((item, None));
+    }
+
+    /// Gives up the part in flight. Its numbers must be used up, so that a late outcome is not taken for the next part's.
+    pub(super) fn abandon(&mut self, uses_numbers: bool) -> Option<Part> {
+        let part = self.part.take()?;
+        self.bytes -= part.bytes;
+        self.last_number += if uses_numbers { part.batch.items.len() as u64 } else { 0 };
+        Some(part)
+    }
+
+    /// Drops all work. Returns the part that was in flight.
+    pub(super) fn clear(&mut self) -> Option<Part> {
+        self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
+        self.abandon(true)
+    }
+}
+
+/// Replaces an XREAD that waits behind `$` by a lookup of the last ids, and returns it. A blocked request may be resent
+/// to another leader, where `$` would mean a later entry.
+///
+/// ```text
+///  XREAD BLOCK 0 STREAMS key $ ── KV.LASTID key ──> 7-0 ──> XREAD BLOCK 0 STREAMS key 7-0 ──> waits
+/// ```
+fn ask_last_ids(item: &mut Item) -> Option<Box<Item>> {
+    let Work::One(command) = &item.work else { return None };
+    let args = dstore_kv::last_ids_wanted(command.spec, &command.args)?;
+    let question = Command { spec: CommandSpec::of(CommandId::KvLastId), args, db: command.db, user: None };
+    Some(Box::new(Item { work: std::mem::replace(&mut item.work, Work::One(question)), ..*item }))
+}
+
+/// The ids from the range; none if it returned an error.
+fn ids_of(outcome: &Done) -> Option<Vec<Bytes>> {
+    let Done::Reply(reply) = outcome else { return None };
+    // It may be encoded already, in one piece or in several.
+    let mut bytes = Vec::new();
+    encode(reply, ProtocolVersion::Resp2, &mut bytes);
+    let decoded = ReplyDecoder::new(ReplyLimits::default()).decode(&bytes);
+    let Ok(Decoded::Message(Reply::Array(ids), _)) = decoded else { return None };
+    ids.into_iter().map(|id| if let Reply::Bulk(id) = id { Some(id) } else { None }).collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub(crate) fn item(line: &'static str) -> Item {
+        let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+        let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None };
+        Item { work: Work::One(command), version: ProtocolVersion::Resp2, arrived: Time::default() }
+    }
+
+    /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.
+    fn parts(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
+        let (mut map, mut queue, mut parts) = (RangeMap::default(), Queue::default(), Vec::new());
+        let start = |name| Bytes::copy_from_slice(&key::encode_buf(0, name));
+        map.set_spans([Bytes::new(), start(b"h"), start(b"p")].into_iter().zip((1..).map(RangeId)).collect());
+        lines.iter().for_each(|line| queue.push(item(line), None, item(line).work.bytes()));
+        while queue.cut(&map, Duration::ZERO, &mut Transaction::default()) {
+            assert!(!queue.can_cut(), "one part at a time");
+            let Part { range, batch, .. } = queue.part().unwrap();
+            let (first, len) = (batch.first, batch.items.len());
+            parts.push((range.0, first, len));
+            queue.complete(Time::default(), first, &mut vec![Done::Reply(Reply::OK); len.min(outcomes_max)]);
+        }
+        assert_eq!(queue.bytes(), 0);
+        parts
+    }
+
+    #[test]
+    fn a_pipeline_is_cut_where_its_range_changes() {
+        let lines = ["SET a 1", "GET g", "GET h", "SET z 1", "GET p", "DBSIZE", "GET b"];
+        assert_eq!(parts(&lines, 9), [(1, 1, 2), (2, 3, 1), (3, 4, 2), (1, 6, 2)]);
+    }
+
+    #[test]
+    fn unanswered_items_keep_their_numbers_and_a_blocking_command_travels_alone() {
+        let lines = ["GET a", "GET a", "GET a", "BLPOP a 0", "GET a"];
+        assert_eq!(parts(&lines, 2), [(1, 1, 3), (1, 3, 1), (1, 4, 1), (1, 5, 1)]);
+    }
+}

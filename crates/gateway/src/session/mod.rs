@@ -1,0 +1,493 @@
+//! [`Session`]: one connected client, the replies that it is owed, and its requests that have not started.
+//!
+//! ```text
+//!  request ──> backlog (while blocked) ──> Slot::Ready                    answered here
+//!                                     └──> Slot::Pending ──outcome──>     its work is in the router
+//! ```
+//!
+//! Invariants: each pending slot belongs to one item in the router, in the same order. A reply is sent when its slot is
+//! the first.
+
+mod table;
+mod transaction;
+mod wait;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_acl::User;
+use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
+use dstore_wire::{SessionId, bytes_of};
+
+pub(crate) use self::table::{PerSession, Sessions};
+pub(crate) use self::transaction::{Multi, Step, Transaction};
+pub(crate) use self::wait::Wait;
+use crate::output::{Outbox, Output};
+use crate::reply::{OrError, SYNTAX, fail};
+
+/// A session's requests are no longer read when this many replies are owed. Deep enough for usual pipelines; small
+/// enough that a flood of requests costs only kilobytes.
+const SLOTS_MAX: usize = 4096;
+/// The same limit for the memory of those replies and their requests.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+/// Estimated overhead of a waiting request or reply, in bytes.
+const WAITING_OVERHEAD_BYTES: usize = 256;
+/// Maximum memory of invalidations that wait behind a client's replies.
+const INVALIDATION_BYTES_MAX: usize = 1 << 20;
+
+/// Why a session starts no further request. Its earlier requests go on; later ones wait in its backlog.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Blocked {
+    /// The session or its rights may change before its last request is answered: see [`Expects::is_barrier`].
+    Barrier,
+    /// CLIENT PAUSE holds the next request.
+    Paused,
+    /// The next request concerns pub/sub: all earlier ones must be answered, and the turn must have time for it.
+    EarlierReplies,
+    /// The next request may send messages on another path than earlier ones, which must arrive first.
+    Fence,
+    /// The next request has a password, and wrong ones have come from the same address.
+    Backoff,
+    /// The node has just started and does not know the users yet.
+    UsersUnknown,
+    /// Its change of users is not in force on all nodes yet.
+    UserChange,
+    /// Its subscription is not known to all nodes yet.
+    Subscribing,
+    /// Other nodes have not answered its CLIENT LIST, KILL or UNBLOCK yet.
+    ClientQuery,
+    /// Another thread carries out a step of its backup.
+    Backup,
+    /// DEBUG SLEEP.
+    Sleep,
+    /// WAIT or WAITAOF.
+    Wait(Box<Wait>),
+}
+
+/// How near a session is to its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Open,
+    /// The current request has killed its own client or deleted its user.
+    LastRequest,
+    /// It accepts no more requests and closes after the last reply, as after QUIT.
+    Closing,
+}
+
+/// The addresses of a client's connection, for `CLIENT LIST`.
+#[derive(Clone, Debug, Default)]
+pub struct ClientAddress {
+    /// The client's address, `ip:port`.
+    pub remote: String,
+    /// This node's address, `ip:port`.
+    pub local: String,
+}
+
+/// The attributes of a client, as CLIENT LIST shows them. Any combination of values is valid.
+#[derive(Debug, Default)]
+pub(crate) struct Client {
+    pub(crate) address: ClientAddress,
+    pub(crate) connected_us: u64,
+    pub(crate) active_us: u64,
+    pub(crate) db: u8,
+    pub(crate) resp: ProtocolVersion,
+    pub(crate) name: Bytes,
+    pub(crate) lib_name: Bytes,
+    pub(crate) lib_version: Bytes,
+    pub(crate) last_command: Option<&'static CommandSpec>,
+    /// CLIENT NO-EVICT: it is evicted last when clients use too much memory.
+    pub(crate) no_evict: bool,
+    /// Whether it reads too slowly: none of its work is started.
+    pub(crate) is_slow: bool,
+    /// Whether it has closed its sending side. It is probably gone, so it must not wait for data any more.
+    pub(crate) is_half_closed: bool,
+}
+
+/// A reply that is still owed.
+#[derive(Debug)]
+enum Slot {
+    Ready(Ready),
+    Pending(Pending),
+}
+
+/// What only waits for earlier replies.
+#[derive(Debug)]
+pub(crate) enum Ready {
+    Reply(Reply, ProtocolVersion),
+    Invalidation(Invalidation),
+}
+
+/// A reply that waits for an outcome.
+#[derive(Debug)]
+pub(crate) struct Pending {
+    pub(crate) expects: Expects,
+    /// None if the client wants no reply.
+    pub(crate) version: Option<ProtocolVersion>,
+    request_bytes: usize,
+}
+
+/// What an outcome is used for.
+#[derive(Debug)]
+pub(crate) enum Expects {
+    /// A command's reply.
+    Reply,
+    /// The reply of a blocking command.
+    Unblocked,
+    /// The result of a change of users, and the request without its passwords, for the audit log.
+    Users { what: String },
+    /// The replies of an EXEC; some of its commands may run on the gateway.
+    Exec(Vec<Step>),
+    /// The versions of watched keys, for the transaction with this number.
+    Versions { transaction: u64 },
+}
+
+impl Expects {
+    /// Whether later requests wait for this reply, so that they run with the settings and rights of that time.
+    fn is_barrier(&self) -> bool {
+        match self {
+            Expects::Reply | Expects::Versions { .. } => false,
+            Expects::Unblocked | Expects::Users { .. } => true,
+            Expects::Exec(steps) => steps.iter().any(|step| matches!(step, Step::Here(_) | Step::Users { .. })),
+        }
+    }
+}
+
+/// The keys to invalidate: some, or all.
+#[derive(Clone, Debug)]
+pub(crate) enum Invalidation {
+    Keys(Vec<Bytes>),
+    All,
+}
+
+impl Invalidation {
+    /// Its approximate size in memory.
+    pub(crate) fn bytes_len(&self) -> usize {
+        let names = if let Invalidation::Keys(names) = self { &names[..] } else { &[] };
+        size_of::<Slot>() + names.iter().map(|name| size_of::<Bytes>() + name.len()).sum::<usize>()
+    }
+}
+
+/// The mode of CLIENT REPLY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReplyMode {
+    On,
+    Off,
+    SkipNext,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct Session {
+    id: SessionId,
+    pub(crate) client: Client,
+    pub(crate) transaction: Transaction,
+    user: Arc<User>,
+    /// Whether it may send commands: it has authenticated, or needs not.
+    is_authenticated: bool,
+    phase: Phase,
+    blocked: Option<Blocked>,
+    backlog: VecDeque<Vec<Bytes>>,
+    /// The error for invalid input that came behind the backlog.
+    protocol_error: Option<Reply>,
+    /// Replies still owed, in request order.
+    slots: VecDeque<Slot>,
+    /// Memory of owed replies and unanswered requests, and of the invalidations among the slots.
+    bytes: usize,
+    invalidation_bytes: usize,
+    is_reading: bool,
+    /// The CLIENT REPLY mode, and whether the current request gets no reply.
+    reply_mode: ReplyMode,
+    is_muted: bool,
+    schedule: table::Schedule,
+}
+
+impl Session {
+    fn new(id: SessionId, client: Client, user: &Arc<User>) -> Session {
+        Session {
+            id,
+            client,
+            transaction: Transaction::default(),
+            user: user.clone(),
+            is_authenticated: user.is_open(),
+            phase: Phase::Open,
+            blocked: None,
+            backlog: VecDeque::new(),
+            protocol_error: None,
+            slots: VecDeque::new(),
+            bytes: 0,
+            invalidation_bytes: 0,
+            is_reading: true,
+            reply_mode: ReplyMode::On,
+            is_muted: false,
+            schedule: table::Schedule::default(),
+        }
+    }
+
+    pub(crate) fn id(&self) -> SessionId {
+        self.id
+    }
+
+    /// The user whose rights it has.
+    pub(crate) fn user(&self) -> &Arc<User> {
+        &self.user
+    }
+
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.is_authenticated
+    }
+
+    pub(crate) fn set_user(&mut self, user: &Arc<User>, is_authenticated: bool) {
+        (self.user, self.is_authenticated) = (user.clone(), is_authenticated);
+    }
+
+    pub(crate) fn blocked(&self) -> Option<&Blocked> {
+        self.blocked.as_ref()
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.phase == Phase::Closing
+    }
+
+    pub(crate) fn is_reading(&self) -> bool {
+        self.is_reading
+    }
+
+    pub(crate) fn replies_owed(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Bytes of owed replies and unanswered requests.
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Approximate memory of its requests, replies and transaction, with `queued` items in the router.
+    pub(crate) fn memory_bytes(&self, queued: usize) -> usize {
+        let waiting = self.slots.len() + self.backlog.len() + queued;
+        self.bytes + waiting * WAITING_OVERHEAD_BYTES + self.transaction.memory_bytes()
+    }
+
+    /// Whether it waits for the reply to its own change of users.
+    pub(crate) fn changes_users(&self) -> bool {
+        let changes = |slot: &Slot| matches!(slot, Slot::Pending(Pending { expects: Expects::Users { .. }, .. }));
+        self.blocked == Some(Blocked::UserChange) || self.slots.iter().any(changes)
+    }
+
+    /// Adds a request to the backlog.
+    pub(crate) fn hold(&mut self, args: Vec<Bytes>, out: &mut Outbox) {
+        self.bytes += bytes_of(&args);
+        self.backlog.push_back(args);
+        self.maybe_stop_reading(out);
+    }
+
+    /// Keeps the error for invalid input until the backlog has started.
+    pub(crate) fn hold_error(&mut self, error: Reply) {
+        self.protocol_error = Some(error);
+    }
+
+    /// The next request of the backlog or the error behind it, unless the session is blocked.
+    #[inline]
+    pub(crate) fn next_held(&mut self) -> Option<OrError<Vec<Bytes>>> {
+        if self.blocked.is_some() {
+            return None;
+        }
+        let Some(args) = self.backlog.pop_front() else { return self.protocol_error.take().map(Err) };
+        self.bytes -= bytes_of(&args);
+        Some(Ok(args))
+    }
+
+    pub(crate) fn drop_backlog(&mut self) {
+        self.bytes -= self.backlog.drain(..).map(|args| bytes_of(&args)).sum::<usize>();
+        self.protocol_error = None;
+    }
+
+    /// Begins the next request: decides whether it gets a reply.
+    pub(crate) fn begin_request(&mut self) {
+        self.is_muted = self.reply_mode != ReplyMode::On;
+        if self.reply_mode == ReplyMode::SkipNext {
+            self.reply_mode = ReplyMode::On;
+        }
+    }
+
+    /// CLIENT REPLY ON|OFF|SKIP. Only ON has a reply.
+    pub(crate) fn set_reply_mode(&mut self, mode: &[u8]) -> OrError<Option<Reply>> {
+        match mode.to_ascii_uppercase().as_slice() {
+            b"ON" => (self.reply_mode, self.is_muted) = (ReplyMode::On, false),
+            b"SKIP" if self.reply_mode != ReplyMode::Off => self.reply_mode = ReplyMode::SkipNext,
+            b"OFF" | b"SKIP" => self.reply_mode = ReplyMode::Off,
+            _ => return fail(SYNTAX),
+        }
+        Ok((self.reply_mode == ReplyMode::On).then_some(Reply::OK))
+    }
+
+    /// The protocol version for the reply to the current request; none if the client wants no reply.
+    pub(crate) fn reply_version(&self) -> Option<ProtocolVersion> {
+        (!self.is_muted).then_some(self.client.resp)
+    }
+
+    /// Adds a slot for the reply to the current request, which a range executes.
+    #[inline]
+    pub(crate) fn expect(&mut self, expects: Expects, request_bytes: usize, out: &mut Outbox) {
+        if expects.is_barrier() {
+            self.blocked = Some(Blocked::Barrier);
+        }
+        self.bytes += request_bytes;
+        self.slots.push_back(Slot::Pending(Pending { expects, version: self.reply_version(), request_bytes }));
+        self.maybe_stop_reading(out);
+    }
+
+    /// Queues the reply to the current request behind those still owed. Returns it if it need not wait.
+    pub(crate) fn queue_reply(&mut self, reply: Reply, out: &mut Outbox) -> Option<Reply> {
+        if self.slots.is_empty() || self.is_muted {
+            return Some(reply);
+        }
+        self.bytes += reply.bytes_len();
+        self.slots.push_back(Slot::Ready(Ready::Reply(reply, self.client.resp)));
+        self.maybe_stop_reading(out);
+        None
+    }
+
+    /// Queues an invalidation behind the replies still owed. If too many wait, the client drops everything instead.
+    pub(crate) fn queue_invalidation(&mut self, mut keys: Invalidation) {
+        if matches!(self.slots.back(), Some(Slot::Ready(Ready::Invalidation(Invalidation::All)))) {
+            return;
+        }
+        if self.invalidation_bytes + keys.bytes_len() > INVALIDATION_BYTES_MAX {
+            self.slots.retain(|slot| !matches!(slot, Slot::Ready(Ready::Invalidation(_))));
+            (self.invalidation_bytes, keys) = (0, Invalidation::All);
+        }
+        self.invalidation_bytes += keys.bytes_len();
+        self.slots.push_back(Slot::Ready(Ready::Invalidation(keys)));
+    }
+
+    /// Removes the first slot, unless it waits for an outcome.
+    #[inline]
+    pub(crate) fn pop_ready(&mut self) -> Option<Ready> {
+        let Slot::Ready(ready) = self.slots.pop_front_if(|slot| matches!(slot, Slot::Ready(_)))? else { return None };
+        match &ready {
+            Ready::Reply(reply, _) => self.bytes -= reply.bytes_len(),
+            Ready::Invalidation(keys) => self.invalidation_bytes -= keys.bytes_len(),
+        }
+        Some(ready)
+    }
+
+    /// Removes the first slot, whose outcome has come.
+    #[inline]
+    pub(crate) fn pop_pending(&mut self) -> Pending {
+        let Some(Slot::Pending(pending)) = self.slots.pop_front() else {
+            panic!("an outcome came that no reply waits for");
+        };
+        self.bytes -= pending.request_bytes;
+        if pending.expects.is_barrier() {
+            self.blocked = None;
+        }
+        pending
+    }
+
+    /// Sends a reply that no earlier one is owed before.
+    #[inline]
+    pub(crate) fn send(&mut self, reply: Reply, version: ProtocolVersion, out: &mut Outbox) {
+        let bytes = out.reply(self.id, reply, version);
+        self.schedule.count_reply(out.turn(), bytes);
+    }
+
+    /// Sends a message outside the order of replies.
+    pub(crate) fn push(&self, reply: Reply, out: &mut Outbox) {
+        out.push(Output::Reply { session: self.id, reply, version: self.client.resp });
+    }
+
+    /// Whether the limits, divided by `divisor`, are reached. Before authentication and during a backoff only one
+    /// request may wait.
+    fn is_full(&self, divisor: usize) -> bool {
+        self.slots.len() + self.backlog.len() >= SLOTS_MAX / divisor
+            || self.bytes >= WAITING_BYTES_MAX / divisor
+            || (!self.backlog.is_empty() && (!self.is_authenticated || self.blocked == Some(Blocked::Backoff)))
+    }
+
+    fn maybe_stop_reading(&mut self, out: &mut Outbox) {
+        if self.is_full(1) && std::mem::take(&mut self.is_reading) {
+            out.push(Output::Pause { session: self.id });
+        }
+    }
+
+    /// After replies were sent: reads again if little waits, and closes if they were the last.
+    pub(crate) fn after_replies(&mut self, out: &mut Outbox) {
+        if !self.is_reading && !self.is_full(2) {
+            self.is_reading = true;
+            out.push(Output::Resume { session: self.id });
+        }
+        if self.phase != Phase::Open {
+            self.hang_up(out);
+        }
+    }
+
+    /// Makes the current request the last one.
+    pub(crate) fn close_after_request(&mut self) {
+        self.phase = self.phase.max(Phase::LastRequest);
+    }
+
+    /// Hangs up if the current request was the last one.
+    pub(crate) fn end_request(&mut self, out: &mut Outbox) {
+        if self.phase == Phase::LastRequest {
+            self.hang_up(out);
+        }
+    }
+
+    /// Accepts no more requests, and closes after the last reply.
+    pub(crate) fn hang_up(&mut self, out: &mut Outbox) {
+        self.phase = Phase::Closing;
+        if self.slots.is_empty() && self.backlog.is_empty() && self.blocked.is_none() && self.protocol_error.is_none() {
+            out.push(Output::Close { session: self.id });
+        }
+    }
+
+    /// Closes without sending the replies still owed.
+    pub(crate) fn abort(&mut self, out: &mut Outbox) {
+        self.drop_backlog();
+        self.slots.clear();
+        (self.blocked, self.bytes, self.invalidation_bytes) = (None, 0, 0);
+        self.hang_up(out);
+    }
+
+    /// RESET. Replies still owed are kept.
+    pub(crate) fn reset(&mut self, default: &Arc<User>) {
+        self.set_user(default, default.is_open());
+        let client = &mut self.client;
+        (client.db, client.resp, client.name, client.no_evict) = (0, ProtocolVersion::Resp2, Bytes::new(), false);
+        (self.reply_mode, self.is_muted) = (ReplyMode::On, false);
+        self.transaction.end();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn session() -> Session {
+        Session::new(SessionId::new(0, 1), Client::default(), &Arc::new(User::default_user(None)))
+    }
+
+    #[test]
+    fn only_its_own_reply_lifts_a_barrier() {
+        let (mut session, out) = (session(), &mut Outbox::default());
+        session.expect(Expects::Exec(vec![Step::Range]), 5, out);
+        session.expect(Expects::Unblocked, 7, out);
+        session.hold(vec!["PING".into()], out);
+        session.pop_pending();
+        assert_eq!(session.next_held(), None);
+        session.pop_pending();
+        assert_eq!((session.next_held(), session.waiting_bytes()), (Some(Ok(vec!["PING".into()])), 0));
+    }
+
+    #[test]
+    fn reading_stops_at_the_limit_and_resumes_below_half_of_it() {
+        let (mut session, out) = (session(), &mut Outbox::default());
+        (0..SLOTS_MAX).for_each(|_| session.expect(Expects::Reply, 1, out));
+        while !session.is_reading() {
+            session.pop_pending();
+            session.after_replies(out);
+        }
+        assert_eq!(session.replies_owed(), SLOTS_MAX / 2 - 1);
+    }
+}

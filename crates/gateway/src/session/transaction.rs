@@ -1,0 +1,177 @@
+//! [`Transaction`]: the commands that a session has queued since MULTI, and the keys that it watches.
+
+use bytes::Bytes;
+use dstore_resp::{ARG_OVERHEAD_BYTES, CommandSpec, Reply};
+use dstore_wire::{Command, Done, Watched, Work, bytes_of};
+
+use super::WAITING_OVERHEAD_BYTES;
+use crate::reply::{OrError, WRONG_OUTCOME, fail};
+
+/// Commands queued by one MULTI, or the number of their keys: no other client is served while they run. Their bytes are
+/// limited too, by the maximum request size.
+const MULTI_COMMANDS_MAX: usize = 100_000;
+/// The weight of a command that scans keys.
+const WALK_WEIGHT: usize = 1_000;
+
+/// A command within a transaction.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Runs on the range.
+    Range,
+    /// Runs on the gateway after the range has succeeded.
+    Here(Command),
+    /// A PUBLISH that runs on the range, with its reply.
+    Published(Reply),
+    /// Changes users on the range.
+    Users {
+        /// The request, for the audit log.
+        what: String,
+    },
+    /// Does not run: the client has lost the right since it was queued.
+    Refused(Reply),
+}
+
+/// A MULTI that is being queued.
+#[derive(Debug, Default)]
+pub(crate) struct Multi {
+    commands: Vec<(&'static CommandSpec, Vec<Bytes>)>,
+    bytes: usize,
+    /// Number of arguments of all commands.
+    args: usize,
+    /// Their total weight: commands on several keys count more than once.
+    weight: usize,
+    /// Whether a command could not be queued: EXEC returns EXECABORT.
+    is_aborted: bool,
+}
+
+impl Multi {
+    pub(crate) fn any(&self, condition: impl Fn(&CommandSpec) -> bool) -> bool {
+        self.commands.iter().any(|(spec, _)| condition(spec))
+    }
+
+    /// The number of commands, and their bytes.
+    pub(crate) fn size(&self) -> (i64, usize) {
+        (self.commands.len() as i64, self.bytes)
+    }
+
+    pub(crate) fn into_commands(self) -> Vec<(&'static CommandSpec, Vec<Bytes>)> {
+        self.commands
+    }
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    multi: Option<Multi>,
+    /// Incremented by each transaction and UNWATCH, so that keys watched earlier do not affect later transactions.
+    number: u64,
+    /// Watched keys, each with the number of its transaction.
+    watched: Vec<(u64, Watched)>,
+    /// WATCH commands without a reply yet.
+    watches_pending: usize,
+}
+
+impl Transaction {
+    pub(crate) fn multi(&self) -> Option<&Multi> {
+        self.multi.as_ref()
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.multi.is_some()
+    }
+
+    /// MULTI
+    pub(crate) fn begin(&mut self) -> OrError {
+        if self.is_open() {
+            return fail("ERR MULTI calls can not be nested");
+        }
+        self.multi = Some(Multi::default());
+        Ok(Reply::OK)
+    }
+
+    pub(crate) fn queue(&mut self, spec: &'static CommandSpec, args: Vec<Bytes>, bytes_max: usize) -> Reply {
+        let multi = self.multi.get_or_insert_default();
+        let bytes = bytes_of(&args);
+        let weight = if spec.walks() { WALK_WEIGHT } else { spec.keys(&args).count().max(1) };
+        if multi.weight + weight > MULTI_COMMANDS_MAX || multi.bytes + bytes > bytes_max {
+            multi.is_aborted = true;
+            return Reply::error(format!(
+                "ERR the transaction is too large: it may hold {MULTI_COMMANDS_MAX} commands, or keys of commands, and \
+                 {bytes_max} bytes"
+            ));
+        }
+        if !multi.is_aborted {
+            multi.bytes += bytes;
+            multi.args += args.len();
+            multi.weight += weight;
+            multi.commands.push((spec, args));
+        }
+        Reply::Simple("QUEUED")
+    }
+
+    /// A command was refused: EXEC will fail.
+    pub(crate) fn abort(&mut self) {
+        self.multi.iter_mut().for_each(|multi| multi.is_aborted = true);
+    }
+
+    /// EXEC: returns the commands, the transaction's number, and whether keys are watched for it or about to be.
+    pub(crate) fn exec(&mut self) -> OrError<(Multi, u64, bool)> {
+        let Some(multi) = self.multi.take() else { return fail("ERR EXEC without MULTI") };
+        if multi.is_aborted {
+            self.unwatch();
+            return fail("EXECABORT Transaction discarded because of previous errors.");
+        }
+        let number = self.number;
+        self.number += 1;
+        Ok((multi, number, self.watches_pending > 0 || self.watched.iter().any(|(of, _)| *of == number)))
+    }
+
+    /// Drops the queued commands and watched keys.
+    pub(crate) fn end(&mut self) {
+        self.multi = None;
+        self.unwatch();
+    }
+
+    /// WATCH: returns the number of the transaction that it is for. The range returns the versions after everything that
+    /// is logged. If one of those entries is lost, EXEC finds another version and does nothing.
+    pub(crate) fn begin_watch(&mut self) -> OrError<u64> {
+        if self.is_open() {
+            return fail("ERR WATCH inside MULTI is not allowed");
+        }
+        self.watches_pending += 1;
+        Ok(self.number)
+    }
+
+    /// Takes in the outcome of a WATCH, and returns its reply. `is_queued`: the EXEC of transaction `number` waits for it.
+    pub(crate) fn end_watch(&mut self, number: u64, is_queued: bool, work: &Work, outcome: Done) -> Reply {
+        self.watches_pending -= 1;
+        match (work, outcome) {
+            (Work::Watch { db, keys }, Done::Versions(versions)) => {
+                let keys = keys.iter().cloned().zip(versions).filter(|_| is_queued || number == self.number);
+                self.watched.extend(keys.map(|(key, version)| (number, Watched { db: *db, key, version })));
+                Reply::OK
+            }
+            (_, Done::Reply(error)) => error,
+            _ => Reply::error(WRONG_OUTCOME),
+        }
+    }
+
+    /// Drops the keys watched for the next transaction. A transaction in progress keeps its own.
+    pub(crate) fn unwatch(&mut self) {
+        self.watched.retain(|(of, _)| *of != self.number);
+        self.number += 1;
+    }
+
+    /// Removes the keys watched for a transaction that is being sent.
+    pub(crate) fn take_watched(&mut self, number: u64) -> Vec<Watched> {
+        self.watched.extract_if(.., |(of, _)| *of == number).map(|(_, watched)| watched).collect()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        let queued = self.multi.as_ref().map_or(0, |multi| {
+            multi.bytes + multi.args * ARG_OVERHEAD_BYTES + multi.commands.len() * WAITING_OVERHEAD_BYTES
+        });
+        let watched: usize = self.watched.iter().map(|(_, watched)| watched.key.len() + size_of::<Watched>()).sum();
+        queued + watched
+    }
+}

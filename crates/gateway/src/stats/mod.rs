@@ -1,0 +1,209 @@
+//! [`Stats`]: what clients have done and how long it took, for INFO, SLOWLOG, LATENCY, metrics and the web console.
+
+mod calls;
+mod history;
+mod latency;
+mod slowlog;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::ScriptCalls;
+use dstore_raft::Time;
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Kind, Reply};
+use dstore_storage::PowerHistogram;
+use dstore_wire::overview::Overview;
+use dstore_wire::{Done, Item, Now, SessionId, Work};
+
+use self::calls::Calls;
+use self::history::History;
+use self::latency::Latency;
+use self::slowlog::SlowLog;
+use crate::auth::redacted;
+use crate::commands::client::Clients;
+use crate::env::{ClientCounts, ClientStats};
+use crate::output::{Outbox, Output};
+use crate::reply::error_text;
+use crate::session::{Client, Session};
+use crate::settings::{Config, Settings};
+
+/// What CONFIG RESETSTAT resets.
+#[derive(Default)]
+struct Counters {
+    totals: ClientCounts,
+    calls: Calls,
+    /// Single-key reads that found the key, and those that did not.
+    hits: u64,
+    misses: u64,
+    /// When the rate was last measured, and the commands until then.
+    measured: Option<(Time, u64)>,
+    per_second: u64,
+}
+
+/// See the [module](self).
+#[derive(Default)]
+pub(crate) struct Stats {
+    counters: Counters,
+    /// Microseconds from arrival to reply, by the number of the command's kind.
+    command_us: [PowerHistogram; Kind::ALL.len()],
+    history: History,
+    slow_log: SlowLog,
+    latency: Latency,
+}
+
+impl Stats {
+    pub(crate) fn count_connection(&mut self) {
+        self.counters.totals.connections += 1;
+    }
+
+    pub(crate) fn count_commands(&mut self, count: usize) {
+        self.counters.totals.commands += count as u64;
+    }
+
+    /// Counts a request that was refused before it ran.
+    pub(crate) fn count_rejected(&mut self, name: &[u8]) {
+        CommandSpec::lookup(name).into_iter().for_each(|spec| self.counters.calls.reject(spec.id));
+    }
+
+    /// Counts a reply if it is an error, and tells whether it is.
+    pub(crate) fn count_reply(&mut self, reply: &Reply) -> bool {
+        error_text(reply).inspect(|text| self.count_errors(text, 1)).is_some()
+    }
+
+    fn count_errors(&mut self, text: &[u8], count: u64) {
+        self.counters.totals.errors += count;
+        self.counters.calls.note_errors(text, count);
+    }
+
+    /// Counts what scripts have called. Those of other nodes' clients count too: they ran here.
+    pub(crate) fn count_script_calls(&mut self, called: &ScriptCalls) {
+        called.counts.iter().for_each(|count| self.counters.calls.note_called(count));
+        called.errors.iter().filter(|(_, count)| **count > 0).for_each(|(code, count)| self.count_errors(code, *count));
+    }
+
+    /// Records an answered command.
+    pub(crate) fn record(&mut self, now: Now, call: &Answered<'_>, client: &Client, config: &Config) {
+        let (Answered { spec, args, took, failed }, seconds) = (*call, now.wall_us / 1_000_000);
+        self.command_us[spec.kind() as usize].record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        self.counters.calls.note(spec.id, config.latency_tracking.then_some(took), failed);
+        self.latency.note(seconds, spec, took, config.latency_threshold_ms);
+        if u128::try_from(config.slow_log_slower_us).is_ok_and(|slower_us| took.as_micros() >= slower_us) {
+            let shown = redacted(spec.id, args);
+            self.slow_log.note(seconds, took, shown.as_deref().unwrap_or(args), client, config.slow_log_len_max);
+        }
+    }
+
+    /// Records an item that a range has answered.
+    pub(crate) fn record_item(&mut self, now: Now, item: &Item, outcome: &Done, client: &Client, config: &Config) {
+        static EXEC: [Bytes; 1] = [Bytes::from_static(b"EXEC")];
+        let is_refused = matches!(outcome, Done::Reply(_));
+        let (spec, args, failed) = match (&item.work, outcome) {
+            (Work::One(command), Done::Reply(reply)) => {
+                let (spec, failed, counters) = (command.spec, error_text(reply).is_some(), &mut self.counters);
+                if !failed && spec.flags.has(CommandFlags::READONLY) && spec.has_one_key() {
+                    *(if is_nothing(reply) { &mut counters.misses } else { &mut counters.hits }) += 1;
+                }
+                if command.waits().is_some() {
+                    // The time that it has waited for data says nothing about this node.
+                    return counters.calls.note(spec.id, None, failed);
+                }
+                (spec, &command.args[..], failed)
+            }
+            (Work::Block { commands, .. }, _) => {
+                if let Done::Block(Some(replies)) = outcome {
+                    for (command, reply) in commands.iter().zip(replies) {
+                        let failed = self.count_reply(reply);
+                        self.counters.calls.note(command.spec.id, None, failed);
+                    }
+                }
+                (CommandSpec::of(CommandId::Exec), &EXEC[..], is_refused)
+            }
+            (Work::Watch { keys, .. }, _) => (CommandSpec::of(CommandId::Watch), &keys[..], is_refused),
+            (Work::One(_), _) => return,
+        };
+        self.record(now, &Answered { spec, args, took: now.mono.since(item.arrived), failed }, client, config);
+    }
+
+    /// Measures the command rate, and continues the history. To be called once per second.
+    pub(crate) fn sample(&mut self, now: Now) {
+        let commands = self.counters.totals.commands;
+        if let Some((then, before)) = self.counters.measured.replace((now.mono, commands)) {
+            let passed = now.mono.since(then).max(Duration::from_millis(1)).as_secs_f64();
+            self.counters.per_second = ((commands - before) as f64 / passed).round() as u64;
+        }
+        self.history.note(now, &self.command_us);
+    }
+
+    /// CONFIG RESETSTAT
+    pub(crate) fn reset(&mut self, out: &mut Outbox) -> Reply {
+        self.counters = Counters::default();
+        out.push(Output::ResetStats);
+        Reply::OK
+    }
+
+    /// SLOWLOG and LATENCY.
+    pub(crate) fn command(&mut self, spec: &CommandSpec, args: &[Bytes], config: &Config) -> Reply {
+        match spec.parent.unwrap_or(spec.id) {
+            CommandId::SlowLog => self.slow_log.answer(spec.id, args),
+            _ => self.latency.answer(spec.id, args, &self.counters.calls, config.latency_threshold_ms),
+        }
+    }
+
+    pub(crate) fn counts(&self) -> ClientCounts {
+        self.counters.totals
+    }
+
+    pub(crate) fn command_times(&self) -> &[PowerHistogram; Kind::ALL.len()] {
+        &self.command_us
+    }
+
+    /// The figures for an INFO or MEMORY of `asker`.
+    pub(crate) fn report<'a>(&self, clients: Clients<'_>, settings: &'a Settings, asker: SessionId) -> ClientStats<'a> {
+        let Clients { sessions, router, pubsub, tracking, .. } = clients;
+        let Counters { totals, ref calls, hits, misses, per_second, .. } = self.counters;
+        ClientStats {
+            facts: settings.info(),
+            on_tls_port: sessions.get(asker).is_some_and(|asker| settings.is_tls_port(&asker.client.address.local)),
+            slow_log_slower_us: settings.config().slow_log_slower_us,
+            clients: sessions.len(),
+            blocked: sessions.iter().filter(|session| clients.is_blocked(session)).count(),
+            listeners: sessions.iter().filter(|session| pubsub.is_subscriber(session.id())).count(),
+            channels: pubsub.counts(),
+            tracking: tracking.counts(),
+            client_bytes: sessions.iter().map(|session| session.waiting_bytes() + size_of::<Session>()).sum(),
+            waiting_bytes: router.waiting_bytes(),
+            counts: totals,
+            per_second,
+            hits,
+            misses,
+            command_lines: calls.command_lines(),
+            latency_lines: calls.latency_lines(settings.config()),
+            error_lines: calls.error_lines(),
+        }
+    }
+
+    /// Fills in what a gateway knows of a node's overview.
+    pub(crate) fn describe(&self, after_s: u64, overview: &mut Overview) {
+        overview.commands_per_second = self.counters.per_second;
+        overview.samples = self.history.after(after_s);
+        overview.slow = self.slow_log.newest();
+    }
+}
+
+/// A command that was answered.
+#[derive(Clone, Copy)]
+pub(crate) struct Answered<'a> {
+    pub(crate) spec: &'a CommandSpec,
+    pub(crate) args: &'a [Bytes],
+    pub(crate) took: Duration,
+    pub(crate) failed: bool,
+}
+
+/// Whether a reply is empty.
+fn is_nothing(reply: &Reply) -> bool {
+    match reply {
+        Reply::Null => true,
+        Reply::Encoded(bytes) => matches!(&bytes[..], b"$-1\r\n" | b"_\r\n"),
+        _ => false,
+    }
+}

@@ -1,0 +1,259 @@
+//! CLIENT TRACKING: invalidation messages for clients that cache keys.
+//!
+//! ```text
+//!  GET k ──> the range          every node applies every change ──> who has k here? ──> its client: k is not valid any more
+//!    └── this node notes: the client may keep k ─────────────────────────^
+//! ```
+//!
+//! Invariant: a client is told of every change after the value that it was sent. So a key is recorded before it is
+//! read, and an invalidation is queued behind the replies still owed, since one of them may hold an older value. A
+//! client that is blocked gets it at once, and again behind the replies if they may hold values. When this node loses
+//! contact with the leader, it may miss changes, so all caches are invalidated.
+
+mod keys;
+mod options;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use bytes::Bytes;
+use dstore_kv::Limits;
+use dstore_resp::{CommandFlags, CommandSpec, Group, ProtocolVersion, Reply};
+use dstore_storage::layout::key;
+use dstore_wire::{Command, Origin, SessionId, Touched, planted};
+
+use self::keys::TrackedKeys;
+use self::options::Options;
+use crate::output::{Outbox, Output};
+use crate::pubsub::{PubSub, Topic, TopicKind};
+use crate::reply::{OrError, either, fail};
+use crate::session::{Invalidation, PerSession, Session, Sessions};
+use crate::settings::Settings;
+
+/// The channel for invalidations to RESP2 clients.
+const CHANNEL: &[u8] = b"__redis__:invalidate";
+
+/// Invalidations, each with the client that must get it.
+pub(crate) type Invalidations = Vec<(SessionId, Invalidation)>;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Tracking {
+    clients: PerSession<Options>,
+    keys: TrackedKeys,
+    prefixes: BTreeMap<Bytes, BTreeSet<SessionId>>,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+}
+
+impl Tracking {
+    /// CLIENT TRACKING ON|OFF [options]
+    pub(crate) fn switch(
+        &mut self,
+        id: SessionId,
+        args: &[Bytes],
+        sessions: &Sessions,
+        limits: &Limits,
+        out: &mut Outbox,
+    ) -> OrError {
+        if !either(&args[0], "on", "off")? {
+            self.remove(id, out);
+            return Ok(Reply::OK);
+        }
+        if args.iter().any(|arg| arg.len() > limits.pattern_bytes_max) {
+            return fail(format!("ERR a prefix is longer than {} bytes", limits.pattern_bytes_max));
+        }
+        let options = Options::parse(&args[1..], self.clients.get(id), |client| sessions.find(client).is_some())?;
+        for prefix in options.prefixes.iter().flatten() {
+            self.prefixes.entry(prefix.clone()).or_default().insert(id);
+        }
+        *self.clients.get_or_default(id) = options;
+        out.push(Output::ReportChanges(true));
+        Ok(Reply::OK)
+    }
+
+    /// CLIENT CACHING YES|NO
+    pub(crate) fn set_caching(&mut self, id: SessionId, word: &[u8]) -> OrError {
+        let Some(options) = self.clients.get_mut(id) else {
+            return fail(
+                "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
+                 enabled",
+            );
+        };
+        let caches = either(word, "yes", "no")?;
+        let (is_valid, word, mode) =
+            if caches { (options.opt_in, "YES", "OPTIN") } else { (options.opt_out, "NO", "OPTOUT") };
+        if !is_valid {
+            return fail(format!("ERR CLIENT CACHING {word} is only valid when tracking is enabled in {mode} mode."));
+        }
+        options.caching = Some(caches);
+        Ok(Reply::OK)
+    }
+
+    /// CLIENT TRACKINGINFO
+    pub(crate) fn info(&self, id: SessionId) -> Reply {
+        let (name, options) = (Reply::bulk_static, self.clients.get(id));
+        let prefixes = options.and_then(|options| options.prefixes.clone()).unwrap_or_default();
+        Reply::Map(vec![
+            (name("flags"), Reply::Set(options.map_or_else(|| vec![name("off")], Options::flags))),
+            (name("redirect"), Reply::Integer(self.redirect(id))),
+            (name("prefixes"), Reply::Array(prefixes.into_iter().map(Reply::Bulk).collect())),
+        ])
+    }
+
+    /// Ends tracking for a client that turned it off or disconnected.
+    pub(crate) fn remove(&mut self, id: SessionId, out: &mut Outbox) {
+        if self.clients.remove(id).is_none() {
+            return;
+        }
+        self.prefixes.retain(|_, clients| !(clients.remove(&id) && clients.is_empty()));
+        if self.clients.is_empty() {
+            // Keys of clients that are gone stay until they change or no client tracks any more.
+            self.keys.clear();
+            out.push(Output::ReportChanges(false));
+        }
+    }
+
+    /// Records the keys that a client reads and may cache.
+    pub(crate) fn note_reads(&mut self, session: &Session, commands: &[Command], limits: &Limits) {
+        let id = session.id();
+        let Some(options) = self.clients.get_mut(id).filter(|options| options.prefixes.is_none()) else { return };
+        options.of_script.clear();
+        let caching = options.caching.take();
+        if options.opt_in && caching != Some(true) || options.opt_out && caching == Some(false) {
+            return;
+        }
+        // Of several commands it is not known which one reads a key.
+        let mut is_alone = session.replies_owed() == 0;
+        let reads = |spec: &CommandSpec| spec.flags.has(CommandFlags::READONLY) || spec.group == Group::Scripting;
+        for (at, Command { spec, args, .. }) in commands.iter().filter(|command| reads(command.spec)).enumerate() {
+            if at > 0 {
+                (is_alone, options.of_script) = (false, Vec::new());
+            }
+            // A key with a longer name cannot exist.
+            let names = spec.keys(args).filter(|name| name.len() <= limits.key_bytes_max);
+            for name in names {
+                if self.keys.note(name, id) && is_alone && spec.group == Group::Scripting {
+                    options.of_script.push(Bytes::copy_from_slice(name));
+                }
+            }
+        }
+    }
+
+    /// The client's script has read nothing, so there is nothing to cache.
+    pub(crate) fn forget_keys_of_script(&mut self, id: SessionId) {
+        let Some(options) = self.clients.get_mut(id) else { return };
+        std::mem::take(&mut options.of_script).iter().for_each(|name| self.keys.forget_copy(name, id));
+    }
+
+    /// Drops a key if all of them take too much memory; its clients are told that it has changed. Call it when the
+    /// requests that read these keys have their slots, so that the invalidations follow their replies.
+    pub(crate) fn evict(&mut self, settings: &Settings) -> Option<Invalidations> {
+        let keys_max = usize::try_from(settings.config().tracked_keys_max).ok().filter(|limit| *limit > 0);
+        let (name, clients) =
+            self.keys.take_surplus(keys_max.unwrap_or(usize::MAX), settings.limits().tracked_bytes_max)?;
+        Some(clients.into_iter().map(|id| (id, Invalidation::Keys(vec![name.clone()]))).collect())
+    }
+
+    /// Handles changed keys, in any database. `origin` gives the id of a session towards ranges.
+    pub(crate) fn keys_changed(&mut self, touched: &Touched, origin: impl Fn(SessionId) -> Origin) -> Invalidations {
+        let mut all = Vec::new();
+        if self.clients.is_empty() || planted!(self, KeepCopies) {
+            return all;
+        }
+        if touched.all {
+            return self.invalidate_all();
+        }
+        let (mut names, mut in_order) = (BTreeMap::<Bytes, Option<Origin>>::new(), Vec::new());
+        for (data_key, writer) in &touched.keys {
+            let Ok(name) = key::decode(data_key) else { continue };
+            let name = Bytes::from(name.key);
+            let known = names.entry(name.clone()).or_insert(*writer);
+            *known = known.filter(|_| known == writer);
+            in_order.push(name);
+        }
+        let ignores = |id, writer| writer == Some(origin(id)) && self.clients.get(id).is_some_and(|it| it.no_loop);
+        for name in &in_order {
+            // A client that has gone over to prefixes is told of those alone.
+            let clients =
+                self.keys.take(name).into_iter().filter(|id| !self.is_broadcast(*id) && !ignores(*id, names[name]));
+            all.extend(clients.map(|id| (id, Invalidation::Keys(vec![name.clone()]))));
+        }
+        // As in Redis, one message for all keys with a prefix that changed together.
+        for (prefix, clients) in &self.prefixes {
+            let from = names.range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
+            let changed: Vec<_> = from.take_while(|(name, _)| name.starts_with(prefix)).collect();
+            for &id in clients {
+                let wanted = changed.iter().filter(|(_, writer)| !ignores(id, **writer));
+                let wanted: Vec<Bytes> = wanted.map(|(name, _)| (*name).clone()).collect();
+                all.extend((!wanted.is_empty()).then_some((id, Invalidation::Keys(wanted))));
+            }
+        }
+        all
+    }
+
+    /// Invalidates everything: changes may have been missed, or all keys were deleted.
+    pub(crate) fn invalidate_all(&mut self) -> Invalidations {
+        self.keys.clear();
+        self.clients.ids().map(|id| (id, Invalidation::All)).collect()
+    }
+
+    /// Sends an invalidation to a client, or to the one that it redirects to.
+    pub(crate) fn send(
+        &mut self,
+        id: SessionId,
+        keys: Invalidation,
+        sessions: &Sessions,
+        pubsub: &PubSub,
+        out: &mut Outbox,
+    ) {
+        let is_open = |session: &&Session| !session.is_closing();
+        let Some((mut target, options)) = sessions.get(id).filter(is_open).zip(self.clients.get_mut(id)) else {
+            return;
+        };
+        let word = Reply::bulk_static;
+        if let Some(client) = options.redirect {
+            let Some(other) = sessions.find(client).filter(is_open) else {
+                if !std::mem::replace(&mut options.is_broken, true) && target.client.resp == ProtocolVersion::Resp3 {
+                    target.push(Reply::Push(vec![word("tracking-redir-broken"), Reply::Integer(client)]), out);
+                }
+                return;
+            };
+            target = other;
+        }
+        let keys = match keys {
+            Invalidation::Keys(names) => Reply::Array(names.into_iter().map(Reply::Bulk).collect()),
+            Invalidation::All => Reply::Null,
+        };
+        let channel = Topic { kind: TopicKind::Channel, name: Bytes::from_static(CHANNEL) };
+        if target.client.resp == ProtocolVersion::Resp3 {
+            target.push(Reply::Push(vec![word("invalidate"), keys]), out);
+        } else if options.redirect.is_some() && pubsub.has_topic(target.id(), &channel) {
+            // RESP2 has no other push messages.
+            target.push(Reply::Push(vec![word("message"), Reply::Bulk(channel.name), keys]), out);
+        }
+    }
+
+    pub(crate) fn is_on(&self, id: SessionId) -> bool {
+        self.clients.get(id).is_some()
+    }
+
+    pub(crate) fn is_broadcast(&self, id: SessionId) -> bool {
+        self.clients.get(id).is_some_and(|options| options.prefixes.is_some())
+    }
+
+    /// CLIENT GETREDIR
+    pub(crate) fn redirect(&self, id: SessionId) -> i64 {
+        self.clients.get(id).map_or(-1, |options| options.redirect.unwrap_or(0))
+    }
+
+    pub(crate) fn memory_bytes(&self, id: SessionId) -> usize {
+        self.clients.get(id).map_or(0, Options::bytes)
+    }
+
+    /// The number of clients, keys, copies of keys, and prefixes.
+    pub(crate) fn counts(&self) -> [usize; 4] {
+        let [keys, copies] = self.keys.counts();
+        [self.clients.ids().count(), keys, copies, self.prefixes.len()]
+    }
+}
