@@ -1,12 +1,12 @@
 //! `dstore cluster`: shows and manages a cluster from outside. The status is available to any client; changes require
 //! the cluster's secret, see [`administer`].
 //!
-//! [`command`] is the command line, [`info`] parses a node's answer, [`gathering`] queries all nodes, and [`status`]
+//! [`command`] is the command line, [`info`] parses a node's answer, [`survey`] queries all nodes, and [`status`]
 //! combines and evaluates their answers.
 
 pub mod access;
 pub mod administer;
 pub mod command;
-mod gathering;
 pub mod info;
 pub mod status;
+mod survey;

@@ -7,8 +7,8 @@ use anyhow::bail;
 use serde::Serialize;
 
 use super::access::Credentials;
-use super::gathering;
 use super::info::{Asked, LEARNER, Member, NodeInfo, VOTER};
+use super::survey;
 use crate::console::aligned;
 
 /// A healthy node may be this many entries behind.
@@ -65,11 +65,11 @@ impl ClusterStatus {
     ///
     /// No node answers.
     pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        let gathered = gathering::gather(addresses, credentials);
-        if gathered.nodes.is_empty() {
-            bail!("no node answers; name one with --node HOST:PORT: {}", gathered.silent.join("; "));
+        let survey = survey::gather(addresses, credentials);
+        if survey.nodes.is_empty() {
+            bail!("no node answers; name one with --node HOST:PORT: {}", survey.silent.join("; "));
         }
-        Ok(judge(&gathered.nodes))
+        Ok(judge(&survey.nodes))
     }
 
     /// The same for default addresses, which may belong to different clusters: uses the first one that answers.
@@ -78,7 +78,7 @@ impl ClusterStatus {
     ///
     /// No node answers.
     pub fn gather_from_first(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        match gathering::first(addresses, credentials) {
+        match survey::first(addresses, credentials) {
             Some(first) => ClusterStatus::gather(&[first], credentials),
             None => ClusterStatus::gather(addresses, credentials),
         }

@@ -9,7 +9,7 @@ use dstore_rpc::blocking::Client;
 use dstore_rpc::service::Caller;
 use dstore_rpc::{CallOptions, CloseReason, ClusterId, Config};
 
-use super::gathering::Heard;
+use super::agreement::Heard;
 use super::wire::{Tell, founders};
 use crate::config::PeerAddress;
 use crate::identity::Founder;

@@ -13,8 +13,8 @@ use dstore_rpc::driver::{self, Host, Rpc, RpcTimer};
 use dstore_rpc::service::{Incoming, Origin, Reply};
 use dstore_rpc::{Admission, Answer, ClusterId, Config, Identity, NodeId, Secrets};
 
+use super::agreement::{Agreement, Heard, Step};
 use super::asker::Asker;
-use super::gathering::{Gathering, Heard, Step};
 use super::wire::{Tell, founders};
 use crate::config::PeerAddress;
 use crate::data_dir::DataDir;
@@ -54,7 +54,7 @@ pub(super) struct Meeting {
 /// # Errors
 ///
 /// The address for peers cannot be listened on, a write fails, or the cluster cannot be founded: see
-/// [`super::gathering::FoundingError`].
+/// [`super::agreement::FoundingError`].
 pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, Plan)> {
     let own = dir.identity().context("a founder has an id")?.clone();
     let planned = match own.membership {
@@ -69,7 +69,7 @@ pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, P
     let config = Config::new(identity, meeting.secrets, dir.key().clone());
     let mut table = Table {
         rpc: Rpc::new(config.clone(), Admission::default(), random::bytes()?, Instant::now()),
-        gathering: Gathering::new(meeting.peers.clone(), meeting.own, own.node, planned),
+        agreement: Agreement::new(meeting.peers.clone(), meeting.own, own.node, planned),
         peers: meeting.peers.clone(),
         own: meeting.own,
         dir,
@@ -78,7 +78,7 @@ pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, P
         fresh: ClusterId(random::nonzero_u128()?),
         outcome: None,
     };
-    let begun = table.gathering.begin(table.fresh);
+    let begun = table.agreement.begin(table.fresh);
     if let Some(result) = table.take(begun) {
         return result.map(|plan| (table.dir, plan));
     }
@@ -103,7 +103,7 @@ pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, P
 /// The application of the loop: answers peers and decides.
 struct Table {
     rpc: Rpc<Table>,
-    gathering: Gathering,
+    agreement: Agreement,
     peers: Vec<PeerAddress>,
     /// The index of this node in `peers`.
     own: usize,
@@ -126,7 +126,7 @@ impl Table {
                     if let Err(error) = self.note(Membership::Planned(plan.clone())) {
                         return Some(Err(error));
                     }
-                    let next = self.gathering.handle_written(plan);
+                    let next = self.agreement.handle_written(plan);
                     // Otherwise the others would learn of it only with their next request.
                     let tell = self.tell();
                     for asker in &self.askers {
@@ -142,7 +142,7 @@ impl Table {
 
     /// This node's current message.
     fn tell(&self) -> Tell {
-        Tell::new(&self.peers, self.own, self.gathering.plan())
+        Tell::new(&self.peers, self.own, self.agreement.plan())
     }
 
     /// Handles an answer of a peer and carries out the next step.
@@ -150,7 +150,7 @@ impl Table {
         if self.outcome.is_some() {
             return;
         }
-        self.outcome = match self.gathering.handle(place, heard, self.fresh) {
+        self.outcome = match self.agreement.handle(place, heard, self.fresh) {
             Ok(step) => self.take(step),
             Err(error) => Some(Err(error.into())),
         };
@@ -197,7 +197,7 @@ impl Application for Table {
         match timer {
             Timer::Rpc(RpcTimer) => driver::on_timer(self, net),
             Timer::Report => {
-                if let Some(missing) = self.gathering.missing() {
+                if let Some(missing) = self.agreement.missing() {
                     tracing::info!("{missing}");
                 }
                 self.report(net, NEXT_REPORT);
@@ -337,7 +337,7 @@ mod tests {
                 let config = Config::new(identity, Secret::new(SECRET).unwrap(), KeyPair::new([7; 32]));
                 let table = Table {
                     rpc: Rpc::new(config, Admission::default(), [7; 32], Instant::now()),
-                    gathering: Gathering::new(Vec::new(), 0, NodeId(node), Some(plan)),
+                    agreement: Agreement::new(Vec::new(), 0, NodeId(node), Some(plan)),
                     peers: Vec::new(),
                     own: 0,
                     dir: DataDir::open(scratch.path()).unwrap(),

@@ -40,11 +40,11 @@
 //! (empty) --before anything is written--> [restoring] --when everything is there--> [member]
 //! ```
 //!
-//! [`gathering`] decides; [`meeting`] answers and [`asker`] polls over sockets; [`wire`] defines the messages.
+//! [`agreement`] decides; [`meeting`] answers and [`asker`] polls over sockets; [`wire`] defines the messages.
 
+mod agreement;
 mod asker;
 mod founded;
-mod gathering;
 mod joining;
 mod meeting;
 mod place;

@@ -4,7 +4,7 @@ use dstore_rpc::service::{Incoming, Origin, Outcome, Reply};
 use dstore_rpc::{Answer, ClusterId, NodeId};
 use prost::Message;
 
-use super::gathering::Heard;
+use super::agreement::Heard;
 use crate::config::PeerAddress;
 use crate::identity::{Founder, Plan};
 

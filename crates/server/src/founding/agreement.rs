@@ -5,9 +5,9 @@ use dstore_rpc::{ClusterId, NodeId};
 use crate::config::PeerAddress;
 use crate::identity::{Founder, Plan, node_text};
 
-/// The state of one founder.
+/// How far the founders agree on a plan, as one of them sees it.
 #[derive(Debug)]
-pub struct Gathering {
+pub struct Agreement {
     peers: Vec<PeerAddress>,
     /// The index of this node in `peers`.
     own: usize,
@@ -57,7 +57,7 @@ pub enum Heard {
 pub enum Step {
     /// Continue to poll.
     Wait,
-    /// Store this plan on disk, then call [`Gathering::handle_written`].
+    /// Store this plan on disk, then call [`Agreement::handle_written`].
     Write(Plan),
     /// All founders have this plan: the node is a member.
     Found(Plan),
@@ -126,11 +126,11 @@ pub enum FoundingError {
     },
 }
 
-impl Gathering {
+impl Agreement {
     /// Creates the state for node `node` at index `own` of `peers`, with the plan on its disk, if any.
-    pub fn new(peers: Vec<PeerAddress>, own: usize, node: NodeId, plan: Option<Plan>) -> Gathering {
+    pub fn new(peers: Vec<PeerAddress>, own: usize, node: NodeId, plan: Option<Plan>) -> Agreement {
         let seen = vec![Seen::Away("not asked yet".to_owned()); peers.len()];
-        Gathering { peers, own, node, plan, seen }
+        Agreement { peers, own, node, plan, seen }
     }
 
     /// The plan on disk, if any.

@@ -14,7 +14,7 @@ use crate::ports;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The combined answers.
-pub(super) struct Gathered {
+pub(super) struct Survey {
     /// The current and former members.
     pub(super) nodes: Vec<Asked>,
     /// Errors of the given addresses that did not answer.
@@ -22,7 +22,7 @@ pub(super) struct Gathered {
 }
 
 /// Queries `addresses`, then the nodes that they name, and so on. Each group is queried in parallel, so one that hangs delays no other.
-pub(super) fn gather(addresses: &[String], credentials: &Credentials) -> Gathered {
+pub(super) fn gather(addresses: &[String], credentials: &Credentials) -> Survey {
     let ask = |address: &str| NodeInfo::ask(address, credentials, TIMEOUT).map_err(|error| brief(&error));
     gather_with(addresses, ask)
 }
@@ -32,7 +32,7 @@ pub(super) fn first(addresses: &[String], credentials: &Credentials) -> Option<S
     addresses.iter().find(|address| NodeInfo::ask(address, credentials, TIMEOUT).is_ok()).cloned()
 }
 
-fn gather_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, String> + Sync) -> Gathered {
+fn gather_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, String> + Sync) -> Survey {
     let mut answers: BTreeMap<String, Result<NodeInfo, String>> = BTreeMap::new();
     let mut addresses = addresses.to_vec();
     let mut wanted = addresses.clone();
@@ -70,7 +70,7 @@ fn gather_with(addresses: &[String], ask: impl Fn(&str) -> Result<NodeInfo, Stri
     let mut given = addresses.iter().filter_map(|address| answers.get(address)?.as_ref().ok());
     let cluster = given.next().map(|info| info.cluster.clone());
     answers.retain(|_, answer| answer.as_ref().map_or(true, |info| Some(&info.cluster) == cluster.as_ref()));
-    Gathered { nodes: by_node(&answers), silent }
+    Survey { nodes: by_node(&answers), silent }
 }
 
 /// The answer or error of each node, ordered by id.
@@ -129,8 +129,8 @@ mod tests {
         info
     }
 
-    fn asked(gathered: &Gathered) -> Vec<(&str, Result<(), &str>)> {
-        let nodes = gathered.nodes.iter();
+    fn asked(survey: &Survey) -> Vec<(&str, Result<(), &str>)> {
+        let nodes = survey.nodes.iter();
         nodes.map(|asked| (&asked.address[..2], asked.answer.as_ref().map(|_| ()).map_err(String::as_str))).collect()
     }
 
@@ -141,8 +141,8 @@ mod tests {
             "h2:7001" => Ok(knows(2, &[2, 3])),
             _ => Err("Connection refused".to_owned()),
         };
-        let gathered = gather_with(&["h1:7001".to_owned()], cluster);
-        assert_eq!(asked(&gathered), [("h1", Ok(())), ("h2", Ok(())), ("h3", Err("Connection refused"))]);
+        let survey = gather_with(&["h1:7001".to_owned()], cluster);
+        assert_eq!(asked(&survey), [("h1", Ok(())), ("h2", Ok(())), ("h3", Err("Connection refused"))]);
         // A node that has just returned and knows only itself does not hide the others that were given.
         let returned = |address: &str| if address == "h1:7001" { Ok(knows(1, &[1])) } else { cluster(address) };
         assert_eq!(asked(&gather_with(&["h1:7001".to_owned()], returned)).len(), 1);
@@ -162,8 +162,8 @@ mod tests {
             "h2:7001" => Ok(knows(2, &[1, 2, 3])),
             _ => Err("Connection refused".to_owned()),
         };
-        let gathered = gather_with(&["h1:7001".to_owned(), "h3:7001".to_owned()], cluster);
-        assert_eq!(asked(&gathered), [("h1", Ok(())), ("h2", Ok(())), ("h3", Ok(()))]);
+        let survey = gather_with(&["h1:7001".to_owned(), "h3:7001".to_owned()], cluster);
+        assert_eq!(asked(&survey), [("h1", Ok(())), ("h2", Ok(())), ("h3", Ok(()))]);
     }
 
     #[test]
@@ -174,9 +174,9 @@ mod tests {
             _ => Err("no reply in time".to_owned()),
         };
         let given = ["h3:7001".to_owned(), "h1:7001".to_owned(), "h2:7001".to_owned()];
-        let gathered = gather_with(&given, cluster);
-        assert_eq!(asked(&gathered), [("h1", Ok(()))]);
-        assert_eq!(gathered.silent, ["h3:7001: no reply in time"]);
+        let survey = gather_with(&given, cluster);
+        assert_eq!(asked(&survey), [("h1", Ok(()))]);
+        assert_eq!(survey.silent, ["h3:7001: no reply in time"]);
     }
 
     #[test]
@@ -187,9 +187,9 @@ mod tests {
             "h2:7001" => Ok(knows(2, &[1, 2])),
             _ => Err("Connection refused".to_owned()),
         };
-        let gathered = gather_with(&["h1:7101".to_owned()], cluster);
-        assert_eq!(asked(&gathered), [("h1", Ok(())), ("h2", Ok(()))]);
-        assert_eq!(gathered.nodes[0].address, "h1:7001");
+        let survey = gather_with(&["h1:7101".to_owned()], cluster);
+        assert_eq!(asked(&survey), [("h1", Ok(())), ("h2", Ok(()))]);
+        assert_eq!(survey.nodes[0].address, "h1:7001");
         // Nodes that refer to each other in circles must not cause a loop.
         let circle = |address: &str| {
             let other = if address.ends_with('1') { 2 } else { 1 };

@@ -20,8 +20,8 @@ fn says(node: u64, plan: Option<Plan>) -> Heard {
     Heard::Founder { node: NodeId(node), peers: texts(&addresses(3)), plan }
 }
 
-fn gathering(own: usize, node: u64, plan: Option<Plan>) -> Gathering {
-    Gathering::new(addresses(3), own, NodeId(node), plan)
+fn agreement(own: usize, node: u64, plan: Option<Plan>) -> Agreement {
+    Agreement::new(addresses(3), own, NodeId(node), plan)
 }
 
 /// A member that reports only its cluster.
@@ -33,7 +33,7 @@ const FRESH: ClusterId = ClusterId(77);
 
 #[test]
 fn the_first_plans_when_all_have_answered_and_founds_when_all_hold_the_plan() {
-    let mut first = gathering(0, 1, None);
+    let mut first = agreement(0, 1, None);
     assert_eq!(first.begin(FRESH), Step::Wait);
     assert_eq!(first.handle(1, says(2, None), FRESH), Ok(Step::Wait));
     assert_eq!(first.missing().unwrap(), "waiting for 1 of 2 peers: 10.0.0.3:7101 not asked yet");
@@ -54,7 +54,7 @@ fn the_first_plans_when_all_have_answered_and_founds_when_all_hold_the_plan() {
 #[test]
 fn the_others_take_the_plan_over_and_believe_a_member() {
     let planned = plan(9, &[1, 2, 3]);
-    let mut second = gathering(1, 2, None);
+    let mut second = agreement(1, 2, None);
     assert_eq!(second.handle(2, says(3, None), FRESH), Ok(Step::Wait), "only the first plans");
     assert_eq!(second.handle(0, says(1, None), FRESH), Ok(Step::Wait));
     assert_eq!(second.handle(0, says(1, Some(planned.clone())), FRESH), Ok(Step::Write(planned.clone())));
@@ -64,7 +64,7 @@ fn the_others_take_the_plan_over_and_believe_a_member() {
 
 #[test]
 fn a_cluster_of_one_peer_has_nobody_to_wait_for() {
-    let mut alone = Gathering::new(addresses(1), 0, NodeId(1), None);
+    let mut alone = Agreement::new(addresses(1), 0, NodeId(1), None);
     let planned = plan(FRESH.0, &[1]);
     assert_eq!(alone.begin(FRESH), Step::Write(planned.clone()));
     assert_eq!(alone.handle_written(planned.clone()), Step::Found(planned));
@@ -72,7 +72,7 @@ fn a_cluster_of_one_peer_has_nobody_to_wait_for() {
 
 #[test]
 fn a_new_node_among_members_founds_nothing() {
-    let told = |heard: Heard| gathering(1, 20, None).handle(0, heard, FRESH).unwrap_err().to_string();
+    let told = |heard: Heard| agreement(1, 20, None).handle(0, heard, FRESH).unwrap_err().to_string();
     let lost = told(Heard::Member { cluster: ClusterId(9), founders: plan(9, &[1, 2, 3]).founders });
     for part in ["10.0.0.2:7101 was node 0000000000000002 of cluster 00000000000000000000000000000009", "removed"] {
         assert!(lost.contains(part), "{part} is missing in: {lost}");
@@ -93,14 +93,14 @@ fn a_disk_lost_between_plan_and_founding_is_noticed_on_both_sides() {
         let text = result.unwrap_err().to_string();
         assert!(text.contains("10.0.0.2:7101 stands in the plan") && text.contains("0000000000000014"), "{text}");
     };
-    replaced(gathering(1, 20, None).handle(0, says(1, Some(planned.clone())), FRESH));
-    replaced(gathering(0, 1, Some(planned)).handle(1, says(20, None), FRESH));
+    replaced(agreement(1, 20, None).handle(0, says(1, Some(planned.clone())), FRESH));
+    replaced(agreement(0, 1, Some(planned)).handle(1, says(20, None), FRESH));
 }
 
 #[test]
 fn two_plans_and_two_clusters_do_not_mix() {
     let ours = plan(9, &[1, 2, 3]);
-    let mut node = gathering(1, 2, Some(ours));
+    let mut node = agreement(1, 2, Some(ours));
     let other = FoundingError::OtherPlan { peer: addresses(3)[2].clone() };
     assert_eq!(node.handle(2, says(3, Some(plan(10, &[1, 2, 3]))), FRESH), Err(other));
     let error = node.handle(2, member(10), FRESH).unwrap_err();
@@ -109,7 +109,7 @@ fn two_plans_and_two_clusters_do_not_mix() {
 
 #[test]
 fn other_lists_and_double_nodes_are_waited_for_by_name() {
-    let mut first = gathering(0, 1, None);
+    let mut first = agreement(0, 1, None);
     let other = Heard::Founder { node: NodeId(2), peers: texts(&addresses(2)), plan: None };
     assert_eq!(first.handle(1, other, FRESH), Ok(Step::Wait));
     assert_eq!(first.handle(2, says(3, None), FRESH), Ok(Step::Wait));
@@ -144,8 +144,8 @@ fn random_founding(seed: u64) {
     let peers = addresses(count);
     let mut disks = vec![Disk::default(); count];
     let node_at = |place: usize| NodeId(100 + place as u64);
-    let start = |place: usize, disk: &Disk| Gathering::new(peers.clone(), place, node_at(place), disk.plan.clone());
-    let mut running: Vec<Gathering> = (0..count).map(|place| start(place, &disks[place])).collect();
+    let start = |place: usize, disk: &Disk| Agreement::new(peers.clone(), place, node_at(place), disk.plan.clone());
+    let mut running: Vec<Agreement> = (0..count).map(|place| start(place, &disks[place])).collect();
     let mut asked = 0;
     while disks.iter().any(|disk| !disk.member) {
         asked += 1;
