@@ -2,7 +2,7 @@
 
 use dstore_testkit::powerloss;
 
-use super::fault::{Fault, Who};
+use super::{Fault, Who};
 use crate::world::{Act, World};
 
 /// The calls that a slow disk delays.

@@ -1,6 +1,6 @@
 //! Operations of an administrator, at inconvenient moments.
 
-use super::fault::{Fault, Who};
+use super::{Fault, Who};
 use crate::world::{Act, World};
 
 /// Removes a node for good, and lets a new one with an empty disk join in its place. Both continue until they are done,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use dstore_testkit::namespaces::Drops;
 
-use super::fault::{Fault, Who};
+use super::{Fault, Who};
 use crate::world::{Act, World};
 
 /// The rule that drops packets between two nodes in both directions, and the node where it applies.

@@ -10,10 +10,10 @@ use std::time::Duration;
 use dstore_testkit::powerloss::{Choose as _, Seeded, Style};
 
 use super::disks::{Fail, Failing, FullDisk, Slow, Slowly};
-use super::fault::{Fault, Who};
 use super::members::{Replace, Transfer};
 use super::network::{Bridge, Delay, Flapping, Isolate, Loss, Partition};
 use super::processes::{Kill, Pause, PowerCut, Restart};
+use super::{Fault, Who};
 use crate::world::Setting;
 
 /// Length of a chapter, and of its part in which faults start.

@@ -2,7 +2,7 @@
 
 use dstore_testkit::powerloss::Style;
 
-use super::fault::{Fault, Who};
+use super::{Fault, Who};
 use crate::world::{Act, World};
 
 /// Starts a node that is down.

@@ -11,7 +11,7 @@
 //!   to the leader is lost, it may vote.
 //! - A restarted node does not know when it last heard from a leader, so it grants no vote for one lease either.
 
-use super::state::Raft;
+use super::Raft;
 use crate::message::{Body, Handover, Message};
 use crate::progress::{Progress, ProgressState};
 use crate::quorum::Tally;

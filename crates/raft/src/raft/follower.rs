@@ -7,7 +7,7 @@
 //! - Only a conflicting entry truncates the log. A delayed append must not remove entries of a later one.
 //! - An append is acknowledged when it is durable, and only up to its last entry.
 
-use super::state::Raft;
+use super::Raft;
 use crate::configuration::{Configuration, History};
 use crate::message::{Body, Handover, Message, SnapshotMeta};
 use crate::ready::{Role, StepError};

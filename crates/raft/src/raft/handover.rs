@@ -8,7 +8,7 @@
 //! heard a later round treats it as withdrawn: a quorum that renews the leader's lease will not honour the old
 //! permission.
 
-use super::state::{Raft, Transfer};
+use super::{Raft, Transfer};
 use crate::message::{Body, Handover};
 use crate::ready::{Role, TransferRefused};
 use crate::storage::LogStorage;

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 
-use super::state::Raft;
+use super::Raft;
 use crate::configuration::{Change, Configuration};
 use crate::message::{Body, SnapshotMeta};
 use crate::progress::{Progress, ProgressState};

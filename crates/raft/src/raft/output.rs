@@ -1,6 +1,6 @@
 //! The actions for the driver, and its reports.
 
-use super::state::Raft;
+use super::Raft;
 use crate::ready::{Leadership, Persist, Ready, Role};
 use crate::storage::LogStorage;
 use crate::types::{LogIndex, Time};

@@ -1,7 +1,7 @@
 //! Reads without log entries: on the leader, on followers, and under the lease. [`crate::reads`] explains why they are
 //! correct.
 
-use super::state::Raft;
+use super::Raft;
 use crate::message::{Body, ReadContext};
 use crate::reads::Waiting;
 use crate::ready::{ReadDropped, ReadId, ReadReady, Role};

@@ -1,6 +1,6 @@
 //! The start of a node from its durable state.
 
-use super::state::{Outbox, Raft};
+use super::{Outbox, Raft};
 use crate::config::Config;
 use crate::configuration::{Configuration, History};
 use crate::log::{Gap, Log};

@@ -1,6 +1,6 @@
 //! The status of a node, for operators.
 
-use super::state::Raft;
+use super::Raft;
 use crate::configuration::Configuration;
 use crate::progress::{Progress, ProgressState};
 use crate::ready::Role;

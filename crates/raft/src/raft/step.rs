@@ -1,7 +1,7 @@
 //! The inputs of a node: messages and the time.
 
+use super::Raft;
 use super::election::TERM_LEAP_MAX;
-use super::state::Raft;
 use crate::configuration::Configuration;
 use crate::message::{Body, Message};
 use crate::ready::{Role, StepError};

@@ -1,7 +1,7 @@
 //! [`CollectionReader`]: the elements of lists, sets, sorted sets and hashes, however they are kept.
 
-use super::element::{Element, Kind, VALKEY_VERSION_MIN};
 use super::node::{Packed, check_distinct};
+use super::{Element, Kind, VALKEY_VERSION_MIN};
 use crate::codec::{Input, Stop};
 use crate::error::RdbError;
 use crate::listpack::edit::ListpackBuf;

@@ -35,24 +35,77 @@
 
 mod array;
 mod collection;
-mod element;
 mod node;
 mod stream;
-mod stream_id;
 mod stream_node;
 mod write;
 
 use self::array::ArrayReader;
 use self::collection::CollectionReader;
-pub(crate) use self::element::VALKEY_VERSION_MIN;
-pub use self::element::{Element, Kind};
-pub use self::stream::StreamPart;
 use self::stream::StreamReader;
-pub use self::stream_id::StreamId;
+pub use self::stream::{StreamId, StreamPart};
 pub use self::stream_node::{Fields, StreamEntry, StreamNode, StreamNodeBuf};
 pub use self::write::{Dialect, Packing, Shape, ValueWriter};
 use crate::codec::{Input, Stop};
 use crate::error::{ModuleName, RdbError};
+use crate::listpack::Entry;
+
+/// From this version on the numbers of types from 22 on are Valkey's.
+pub(crate) const VALKEY_VERSION_MIN: u16 = 80;
+
+/// What a value is to a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A string.
+    String,
+    /// A list.
+    List,
+    /// A set.
+    Set,
+    /// A sorted set.
+    SortedSet,
+    /// A hash.
+    Hash,
+    /// A stream.
+    Stream,
+    /// A type that a module brings: nobody else can read it.
+    Module,
+}
+
+/// A part of a value.
+///
+/// What readers promise: no element without its parts, no score that is not a number, no name twice in a packed part. What they do not:
+/// that a name is there once among all elements of a large set, sorted set or hash (nobody keeps them), and that there is an element at all
+/// (Redis refuses to restore an empty collection, and leaves one out of a file that it loads).
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Element<'a> {
+    /// All of a string.
+    String(Entry<'a>),
+    /// The next item of a list.
+    Item(Entry<'a>),
+    /// A member of a set.
+    Member(Entry<'a>),
+    /// A member of a sorted set.
+    Scored {
+        /// The member.
+        member: Entry<'a>,
+        /// Its score, which is a number.
+        score: f64,
+    },
+    /// A field of a hash.
+    Field {
+        /// Its name.
+        name: Entry<'a>,
+        /// Its value.
+        value: Entry<'a>,
+        /// When it expires, in milliseconds since the Unix epoch.
+        deadline_ms: Option<u64>,
+    },
+    /// A part of a stream.
+    Stream(StreamPart<'a>),
+    /// All that is known of a module's value.
+    Module(ModuleName),
+}
 
 /// Whether all that values may be in this RDB version is known: Redis up to 8.8, Valkey up to 9.2.
 pub(crate) fn is_known(version: u16) -> bool {

@@ -11,7 +11,7 @@
 use std::fmt;
 use std::ops::ControlFlow;
 
-use super::stream_id::StreamId;
+use super::stream::StreamId;
 use crate::error::RdbError;
 use crate::listpack::edit::ListpackBuf;
 use crate::listpack::{Entries, Entry, Listpack, Position};

@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use super::element::{Element, Kind};
 use super::stream::StreamPart;
+use super::{Element, Kind};
 use crate::codec::{write_length, write_string};
 use crate::error::RdbError;
 use crate::intset::IntsetBuf;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::limits::LINE_BYTES_MAX;
-use super::outcome::{Decoded, ProtocolError};
+use super::{Decoded, ProtocolError};
 
 /// Decodes the command at the start of `input`, of which `scanned` bytes are known not to contain the end of the line.
 pub(super) fn decode_inline(input: &[u8], scanned: &mut usize) -> Result<Decoded<Vec<Bytes>>, ProtocolError> {

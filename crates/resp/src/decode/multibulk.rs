@@ -11,7 +11,7 @@ use super::limits::{
     ARG_OVERHEAD_BYTES, LINE_BYTES_MAX, Limits, SMALL_ARG_BYTES_MAX, UNAUTHENTICATED_ARGS_MAX,
     UNAUTHENTICATED_BULK_BYTES_MAX,
 };
-use super::outcome::{Decoded, ProtocolError};
+use super::{Decoded, ProtocolError};
 
 /// Length of the end of a line and of an argument. As in Redis, only the CR of a line is searched for, and the bytes
 /// after an argument are not checked.

@@ -8,7 +8,7 @@ use super::calls::Call;
 use super::event::{CallId, CallOptions, Event, RequestId, TraceId};
 use super::output::Gate;
 use super::requests::Answering;
-use super::state::{Connection, Phase};
+use super::{Connection, Phase};
 use crate::frame::{BODY_BYTES_MAX, Header, Kind};
 use crate::identity::Lane;
 use crate::status::{Code, Execution, Status};

@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
+use super::Connection;
 use super::event::{Event, StreamId, TraceId};
 use super::output::Gate;
-use super::state::Connection;
 use super::streams::{Heard, SendError};
 use crate::frame::{FLAG_END, Header, Kind};
 use crate::identity::Lane;

@@ -4,7 +4,6 @@
 //! name their location, since a silently ignored setting is worse than a node that does not start.
 
 mod announce;
-mod announced;
 mod cluster;
 mod level;
 mod listen;

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use serde::Deserialize;
 
-use super::announced::AnnouncedAddress;
+use super::announce::AnnouncedAddress;
 use super::level::LogLevel;
 use super::listen::ListenAddress;
 use super::password::Password;

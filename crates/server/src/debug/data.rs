@@ -11,9 +11,8 @@ use dstore_storage::snapshot::{Checksum, SpanSum, Spans};
 use dstore_storage::{Bytes, Direction, Reader};
 use dstore_storage_rocksdb::{RocksOptions, RocksView};
 
-use super::describe;
-use super::directory::Directory;
 use super::page::Page;
+use super::{Directory, describe};
 use crate::data_dir::Look;
 use crate::identity::{FORMAT, Membership, node_text};
 

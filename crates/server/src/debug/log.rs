@@ -9,9 +9,8 @@ use dstore_node::offline::Content;
 use dstore_storage::log::inspect::{EntryReport, Inspection, RangeReport, inspect};
 use dstore_storage::{LogIndex, RangeId};
 
-use super::describe;
-use super::directory::Directory;
 use super::page::Page;
+use super::{Directory, describe};
 
 /// The options of `dstore debug log`.
 #[derive(Args)]

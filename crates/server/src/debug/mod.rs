@@ -6,15 +6,32 @@
 
 mod data;
 pub mod describe;
-mod directory;
 mod living;
 mod log;
 mod page;
 pub mod recover;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+
+use crate::data_dir::{DataDir, DataDirError, Look};
+
+/// The argument of all subcommands.
+#[derive(Args)]
+pub struct Directory {
+    /// Data directory of a stopped node
+    #[arg(value_name = "DIR")]
+    dir: PathBuf,
+}
+
+impl Directory {
+    /// Locks and opens it. Nothing in it is changed.
+    fn look(&self) -> Result<Look, DataDirError> {
+        DataDir::look(&self.dir)
+    }
+}
 
 /// The subcommands.
 #[derive(Subcommand)]

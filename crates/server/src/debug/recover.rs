@@ -16,9 +16,8 @@ use dstore_storage::log::inspect::{Inspection, inspect};
 use dstore_storage::{Engine, EngineError, Log, LogOp, SegmentLog, SegmentOptions, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 
-use super::directory::Directory;
 use super::living::living;
-use super::{data, describe};
+use super::{Directory, data, describe};
 use crate::clock::random_u64;
 use crate::config::PeerAddress;
 use crate::console::say;

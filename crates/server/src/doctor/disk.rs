@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use dstore_load::Histogram;
 use indicatif::{HumanBytes, HumanCount};
 
-use super::finding::Finding;
+use super::Finding;
 use crate::config::Config;
 use crate::space;
 
@@ -215,7 +215,7 @@ fn judge_mount(mount: &Mount) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Verdict;
+    use super::super::Verdict;
     use super::*;
 
     fn syncs(ms: &[f64]) -> Finding {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use dstore_net::sys::os::OsPoller;
 use indicatif::HumanBytes;
 
-use super::finding::Finding;
+use super::Finding;
 use crate::config::Config;
 use crate::memory::{self, Available, read};
 use crate::{descriptors, realtime};
@@ -182,7 +182,7 @@ fn judge_io_uring(opened: io::Result<()>) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Verdict;
+    use super::super::Verdict;
     use super::*;
 
     #[test]

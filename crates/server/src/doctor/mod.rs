@@ -6,7 +6,6 @@
 //! Each check is a pure function from what the system says to a [`Finding`]; [`machine`], [`disk`] and [`network`] have them.
 
 mod disk;
-mod finding;
 mod machine;
 mod network;
 
@@ -15,9 +14,43 @@ use std::process::ExitCode;
 
 use clap::Args;
 
-use self::finding::{Finding, Verdict};
 use crate::config::{Config, Settings};
 use crate::console::{aligned, say};
+
+/// How bad a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Verdict {
+    Good,
+    /// The node works, but not as well as it could.
+    Fair,
+    /// The node will not start, will lose data, or will often stand still.
+    Wrong,
+}
+
+/// The result of a check.
+#[derive(Clone, Debug, PartialEq)]
+struct Finding {
+    what: &'static str,
+    verdict: Verdict,
+    /// What was found.
+    found: String,
+    /// What to change, and why; empty if nothing.
+    advice: String,
+}
+
+impl Finding {
+    fn good(what: &'static str, found: impl Into<String>) -> Finding {
+        Finding { what, verdict: Verdict::Good, found: found.into(), advice: String::new() }
+    }
+
+    fn fair(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Finding {
+        Finding { what, verdict: Verdict::Fair, found: found.into(), advice: advice.into() }
+    }
+
+    fn wrong(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Finding {
+        Finding { what, verdict: Verdict::Wrong, found: found.into(), advice: advice.into() }
+    }
+}
 
 #[derive(Args)]
 pub struct Doctor {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use dstore_resp::Reply;
 
-use super::finding::Finding;
+use super::Finding;
 use crate::cluster::access::Credentials;
 use crate::cluster::info::NodeInfo;
 use crate::config::{Config, PeerAddress};
@@ -193,7 +193,7 @@ fn judge_versions(peers: &[Peer]) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Verdict;
+    use super::super::Verdict;
     use super::*;
 
     fn peer(version: &str, apart_ms: u64) -> Peer {

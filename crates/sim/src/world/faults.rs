@@ -2,8 +2,8 @@
 
 use dstore_node::Space;
 
+use super::World;
 use super::event::{Ending, Event};
-use super::state::World;
 use crate::machine::{CrashAt, Death};
 use crate::nemesis::{Fault, Kind};
 use crate::network::{End, Machine as MachineId, Quality};

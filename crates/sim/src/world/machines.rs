@@ -4,8 +4,8 @@ use dstore_driver::Fatal;
 use dstore_node::{Applied, NodeError, Space, USER_RANGE};
 use dstore_storage::EngineError;
 
+use super::World;
 use super::event::{Ending, Event};
-use super::state::World;
 use crate::audit::audit;
 use crate::machine::{CrashAt, Death, Membership, RANGES};
 use crate::network::Machine as MachineId;

@@ -3,11 +3,12 @@
 //! The operator does one thing at a time: while a node is being removed, nothing else begins. A disk is only destroyed if
 //! the cluster can tolerate it: all members must agree on at least three voters, and none of these may be gone already.
 
+use std::collections::BTreeSet;
+
 use dstore_node::{Administer, HandOver, Remove};
 
+use super::World;
 use super::event::{Ending, Event};
-use super::operator::Errand;
-use super::state::World;
 use crate::machine::{Membership, RANGES};
 use crate::nemesis::{Fault, Kind};
 use crate::network::Machine as MachineId;
@@ -17,6 +18,26 @@ use crate::time::{Moment, seconds};
 
 /// Maximum number of members at a time.
 const MEMBERS_MAX: usize = 6;
+
+/// The state of the operator.
+#[derive(Debug, Default)]
+pub(super) struct Operator {
+    pub(super) errand: Option<Errand>,
+    /// All nodes that were ever to be removed.
+    pub(super) doomed: BTreeSet<MachineId>,
+    /// Machines with a lost disk that were replaced by another.
+    pub(super) replaced: BTreeSet<MachineId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Errand {
+    /// Remove a node; if its disk was lost, also replace it.
+    Remove(MachineId),
+    /// Transfer leadership, until this time at the latest.
+    HandOver(Moment),
+    /// A disk is damaged and its node must be replaced; nothing else begins before that.
+    Rotten(MachineId),
+}
 
 impl World {
     /// Machines that are switched on and have not left.

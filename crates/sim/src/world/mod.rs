@@ -4,37 +4,113 @@
 //! for a machine waits until its process's loop turns: some microseconds later, or when a pause ends. So a turn handles
 //! one or many events, as on a busy machine.
 
-mod connected;
 mod event;
 mod faults;
 mod machines;
 mod members;
 mod non_member;
-mod operator;
-mod state;
 
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use bytes::Bytes;
 use dstore_node::USER_RANGE;
+use dstore_storage::RangeId;
 
 use crate::audit::audit;
 use crate::machine::{ClusterSettings, Machine, Membership, RANGES, draw_clock};
 use crate::narrow::Narrow;
-use crate::nemesis::Temper;
+use crate::nemesis::{Kind, Temper};
 use crate::network::{Arrival, End, Machine as MachineId, Network, StreamId};
 use crate::process::{Input, Surroundings};
 use crate::random::Random;
 use crate::time::{MILLI, Moment};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Cache, Cacher, Client, ClientAction, Habits, Publish, Publisher, Recorder, Watch, Watcher, Work, Worker,
+    Cache, Cacher, Client, ClientAction, Habits, Publish, Publisher, Recorder, Visitor, Watch, Watcher, Work, Worker,
 };
-use connected::Connected;
 use event::{Ending, Event};
-use operator::Operator;
-use state::Samples;
-pub use state::World;
+use members::Operator;
+
+/// A client and its connection.
+struct Connected {
+    client: Box<dyn Visitor>,
+    stream: Option<StreamId>,
+    established: bool,
+    /// Data waiting to be sent.
+    pending: Vec<Bytes>,
+    /// The time of its next timer.
+    wake_at: Moment,
+}
+
+impl Connected {
+    fn new(client: impl Visitor + 'static) -> Connected {
+        let client = Box::new(client);
+        Connected { client, stream: None, established: false, pending: Vec::new(), wake_at: Moment::MAX }
+    }
+
+    fn disconnect(&mut self, now: Moment, network: &mut Network) {
+        if let Some(stream) = self.stream.take() {
+            network.close(now, stream, End::Dialer);
+        }
+        self.established = false;
+        self.pending.clear();
+    }
+}
+
+/// Samples for comparisons: the checksum of a range's data at an applied position, and the machine where it was first seen.
+type Samples = BTreeMap<(RangeId, Vec<u8>), (u32, MachineId)>;
+
+/// The whole simulation. See the [module](self).
+pub struct World {
+    /// The current time.
+    pub now: Moment,
+    /// The history so far.
+    pub recorder: Recorder,
+    /// The trace of all events.
+    pub trace: Trace,
+    /// Number of faults of each kind.
+    pub faults: BTreeMap<Kind, u64>,
+    /// Number of snapshots that replaced the data of a range.
+    pub snapshots: u64,
+    /// Number of nodes that have stopped, or refused to start, because of damage on their disk.
+    pub rot_noticed: u64,
+    /// The restrictions of the seed's faults.
+    pub narrow: Narrow,
+    /// Number of faults drawn.
+    pub struck: u64,
+    /// Errors that are not visible in the history.
+    pub failures: Vec<String>,
+    settings: ClusterSettings,
+    temper: Temper,
+    queue: BTreeMap<(Moment, u64), Event>,
+    events: u64,
+    network: Network,
+    machines: Vec<Machine>,
+    clients: Vec<Connected>,
+    nemesis: Random,
+    timing: Random,
+    samples: Samples,
+    operator: Operator,
+    databases_are_cleared: bool,
+}
+
+impl World {
+    /// Schedules an event.
+    fn push(&mut self, at: Moment, event: Event) {
+        self.events += 1;
+        self.queue.insert((at.max(self.now), self.events), event);
+    }
+
+    fn fail(&mut self, what: String) {
+        self.trace.note(self.now, format_args!("FAILURE: {what}"));
+        self.failures.push(what);
+    }
+
+    fn count(&mut self, kind: Kind) {
+        *self.faults.entry(kind).or_default() += 1;
+    }
+}
 
 /// The clients whose results are checked separately.
 fn visitors(

@@ -1,7 +1,7 @@
 //! The non-member with the cluster's secret: when it speaks, and which messages it overhears.
 
+use super::World;
 use super::event::{Ending, Event};
-use super::state::World;
 use crate::machine::Machine;
 use crate::nemesis::Kind;
 use crate::network::Machine as MachineId;

@@ -21,8 +21,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::contract::{Caching, Cursor, Direction, Engine, EngineStats, Reader, Stage};
 use super::error::EngineError;
+use super::{Caching, Cursor, Direction, Engine, EngineStats, Reader, Stage};
 use crate::batch::WriteOp;
 use crate::mix::Mix;
 use crate::spans::Spans;

@@ -38,11 +38,171 @@
 //! # Ok::<(), dstore_storage::EngineError>(())
 //! ```
 
-mod contract;
 mod error;
 pub mod memory;
 mod shared;
 
-pub use contract::{Caching, Cursor, Direction, Engine, EngineStats, Reader, Stage};
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::batch::WriteOp;
+use crate::spans::Spans;
 pub use error::EngineError;
 pub use memory::MemoryEngine;
+
+/// The direction of a scan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// Ascending, from the first key of the range.
+    Forward,
+    /// Descending, from the last key of the range.
+    Backward,
+}
+
+/// Reads of a consistent state: the engine itself (its latest state at each call) or a snapshot.
+pub trait Reader {
+    /// The value of `key`, or `None` if it does not exist.
+    ///
+    /// # Errors
+    /// [`EngineError::Io`] and [`EngineError::Corrupt`] when the disk returns an error or damaged data.
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// A cursor over the keys in `range` (start included, end not), already at the first entry in `direction`.
+    ///
+    /// The cursor sees the data as of this call, whatever is written later. It keeps memory and files in use until it
+    /// is dropped, so it should be short-lived. An empty or inverted range yields an empty cursor.
+    ///
+    /// # Errors
+    /// The errors of [`Reader::get`].
+    fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError>;
+
+    /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
+    fn preload(&self, _keys: &[&[u8]]) {}
+
+    /// Like [`Reader::get`], for callers that must not block on a disk. The default implementation does block; readers
+    /// used on a loop override it.
+    ///
+    /// # Errors
+    /// The errors of [`Reader::get`]; and [`EngineError::WouldBlock`] if the value is not in memory. After a
+    /// [`Reader::get`] of the same key on any thread, it most likely is.
+    fn try_get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.get(key)
+    }
+
+    /// Like [`Reader::scan`], for callers that must not block on a disk; see [`Reader::try_get`].
+    ///
+    /// # Errors
+    /// The errors of [`Reader::scan`]; and [`EngineError::WouldBlock`], at once or from the cursor.
+    fn try_scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Result<Box<dyn Cursor + 'a>, EngineError> {
+        self.scan(range, direction)
+    }
+}
+
+/// A position in a scan, created by [`Reader::scan`]. It exposes one entry at a time, so that a caller can merge it
+/// with an overlay without copying skipped entries.
+pub trait Cursor {
+    /// The current entry, or `None` after the last one. Free to call repeatedly.
+    fn entry(&self) -> Option<(&[u8], &[u8])>;
+
+    /// Moves to the next entry in the scan's direction. No effect after the end.
+    ///
+    /// # Errors
+    /// The errors of [`Reader::get`]. After an error the cursor is at its end.
+    fn advance(&mut self) -> Result<(), EngineError>;
+}
+
+/// How scans of a frozen view use the block cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caching {
+    /// Blocks are cached as for any other read.
+    Keep,
+    /// Blocks are not cached, and are read many at a time: for reading much data once (an export, a checksum) without
+    /// evicting other data.
+    Pass,
+}
+
+/// A node's applied data. See the [module](self) for the contract. It is `Send + Sync`, so that one thread can wait for
+/// a flush while a loop reads and writes.
+pub trait Engine: Reader + Send + Sync + 'static {
+    /// Applies `ops` in order and atomically. Visible to all later reads; durable only after a flush.
+    ///
+    /// # Errors
+    /// [`EngineError::Busy`]: nothing was written, since background work is behind; keep the batch and try again later.
+    /// Any other error is final: stop the node.
+    fn write(&self, ops: &[WriteOp]) -> Result<(), EngineError>;
+
+    /// A consistent view of the current data, unaffected by later writes. Keeps old data alive until dropped.
+    fn snapshot(&self) -> Box<dyn Reader + Send + Sync + '_>;
+
+    /// Like `snapshot`, but independent: it can move to another thread and outlive the caller. Keeps old data
+    /// alive until dropped, and keeps the engine open.
+    fn freeze(&self, caching: Caching) -> Box<dyn Reader + Send + Sync>;
+
+    /// Begins to collect records that will replace everything in `spans` in one step. Keeps the engine open until dropped.
+    ///
+    /// # Errors
+    /// [`EngineError::Full`], [`EngineError::Io`]: there is no disk space for it. [`EngineError::Failed`] as always.
+    fn stage(&self, spans: &Spans) -> Result<Box<dyn Stage>, EngineError>;
+
+    /// The value of `key` that would survive a power loss now.
+    ///
+    /// # Errors
+    /// The errors of [`Reader::get`].
+    fn get_persisted(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// Makes every batch written before this call durable. Blocks on the disk until that is done.
+    ///
+    /// # Errors
+    /// All errors are final: stop the node.
+    fn flush(&self) -> Result<(), EngineError>;
+
+    /// Figures for INFO and metrics. Cheap enough to call every second.
+    fn stats(&self) -> EngineStats;
+}
+
+/// Records that an engine stores separately from its data until they are committed. Created by [`Engine::stage`], used by [`Install`](crate::snapshot::Install).
+///
+/// Dropping it removes the records. After an error it can only be dropped.
+pub trait Stage: Send {
+    /// Adds the next record. Keys must ascend and lie within the stage's spans. Writes to the disk.
+    ///
+    /// # Errors
+    /// [`EngineError::Full`] and [`EngineError::Io`]; the existing data is unaffected and stays usable.
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError>;
+
+    /// Makes all earlier writes to the engine durable. Then, in one step, replaces everything in the spans by the
+    /// staged records, applies `ops` on top, and makes that durable. Blocks on the disk.
+    ///
+    /// Concurrent batches must not touch the spans or the keys of `ops`: their order would be undefined.
+    ///
+    /// # Errors
+    /// [`EngineError::Failed`]: the engine failed; stop the node. After a restart it has either the old or the new
+    /// state. Any other error: the last records could not be stored; the existing data is unaffected and stays usable.
+    fn commit(self: Box<Self>, ops: &[WriteOp]) -> Result<(), EngineError>;
+}
+
+/// Figures of an engine. Those that an implementation does not have are 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EngineStats {
+    /// Estimated number of keys.
+    pub keys_estimate: u64,
+    /// Bytes of live table files on disk.
+    pub disk_bytes: u64,
+    /// Bytes of written data that are not flushed yet.
+    pub unflushed_bytes: u64,
+    /// Bytes of memory for unflushed data and cached blocks together.
+    pub memory_bytes: u64,
+    /// Bytes of memory in use by the block cache.
+    pub cache_bytes: u64,
+    /// Bytes that compaction still has to process.
+    pub compaction_pending_bytes: u64,
+    /// Whether writes are slowed down or refused because background work is behind.
+    pub stalled: bool,
+    /// Writes refused with [`EngineError::Busy`] since the engine was opened.
+    pub busy_total: u64,
+    /// Background errors since the engine was opened. If above 0, the engine has failed.
+    pub background_errors: u64,
+    /// Bytes that can still be written to the filesystem; none if unknown.
+    pub free_bytes: Option<u64>,
+}

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::contract::{Caching, Cursor, Direction, Engine, EngineStats, Reader, Stage};
 use super::error::EngineError;
+use super::{Caching, Cursor, Direction, Engine, EngineStats, Reader, Stage};
 use crate::batch::WriteOp;
 use crate::spans::Spans;
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use dstore_ids::{LogIndex, RangeId, Term};
 
-use super::contract::RangeStatus;
+use super::RangeStatus;
 use super::entry::{Entry, HardState};
 use super::error::LogError;
 use super::op::LogOp;

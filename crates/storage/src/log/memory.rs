@@ -11,12 +11,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_ids::{LogIndex, RangeId, Term};
 
-use super::contract::{Completion, Log, LogStats, RangeStatus};
 use super::entry::Entry;
 use super::error::LogError;
 use super::index::{Found, RangeLogs};
 use super::op::LogOp;
-use super::torn;
+use super::{Completion, Log, LogStats, RangeStatus, torn};
 use crate::mix::Mix;
 
 /// Maximum payload, as in a segment log of usual size.

@@ -10,9 +10,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::PowerLossError;
 use super::choose::Choose;
 use super::contents::{Contents, Edit, Style};
-use super::error::PowerLossError;
 use super::journal::Event;
 
 /// A directory tree: files by their relative path, and directories.

@@ -14,7 +14,7 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::error::PowerLossError;
+use super::PowerLossError;
 
 const MAGIC: &[u8; 8] = b"DSPLOSS1";
 const HEADER_BYTES: u64 = 4096;

@@ -31,7 +31,6 @@
 mod choose;
 mod contents;
 mod disk;
-mod error;
 mod journal;
 
 use std::collections::BTreeSet;
@@ -44,8 +43,27 @@ pub use choose::{Choose, Exhaustive, Seeded};
 pub use contents::Style;
 use disk::Disk;
 pub use disk::Tree;
-pub use error::PowerLossError;
 use journal::{Journal, Word};
+
+/// Why a power cut could not be simulated.
+#[derive(Debug, thiserror::Error)]
+pub enum PowerLossError {
+    /// A file could not be read or written.
+    #[error("power loss: {0}")]
+    Io(#[from] std::io::Error),
+    /// The journal is damaged or inconsistent.
+    #[error("power loss: the journal does not make sense: {0}")]
+    Journal(String),
+    /// The process did something to the directory that the library does not support.
+    #[error("power loss: the process used {0}, which cannot be followed")]
+    Untracked(String),
+    /// Replaying the journal with everything kept does not give the files that the process left: it missed some writes.
+    #[error("power loss: the journal does not add up to the files: {}", .0.join(", "))]
+    Escaped(Vec<String>),
+    /// The watched process has not ended.
+    #[error("power loss: process {0} still runs")]
+    StillRuns(u64),
+}
 
 /// A fault. It takes effect with the next matching call, or with the start of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

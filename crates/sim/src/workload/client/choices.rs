@@ -1,6 +1,6 @@
 //! What a client asks for: it chooses operations at random, by its habits, and makes requests of them.
 
-use super::state::{Block, Client, Expected};
+use super::{Block, Client, Expected};
 use crate::checker::{COUNTERS, Key, MicroOp, REGISTERS, SETS, Token, Until, key_name};
 use crate::time::{MILLI, Moment};
 use crate::workload::answers::{Answers, Form};

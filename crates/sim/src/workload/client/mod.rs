@@ -1,10 +1,9 @@
-//! [`Client`]: a client that connects to various nodes, sends requests, handles timeouts, and records the answers. `state.rs` defines it;
+//! [`Client`]: a client that connects to various nodes, sends requests, handles timeouts, and records the answers.
 //! `choices.rs` chooses the requests.
 
 mod choices;
-mod state;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits};
@@ -14,14 +13,155 @@ use super::recorder::{Recorder, TransactionId};
 use super::request;
 use super::values::Values;
 use super::visitor::{ClientAction, Visitor};
-use crate::checker::MicroOp;
+use crate::checker::{Key, MicroOp, Token};
 use crate::network::Machine;
+use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
-pub use state::Client;
-use state::{Block, Connection, Expected, Task};
+use crate::workload::answers::Answers;
+use crate::workload::habits::Habits;
+use crate::workload::scan::Scan;
 
 /// Number of commands that must succeed after the faults.
 const RECOVERY_COMMANDS: u32 = 3;
+
+/// The request that a reply belongs to.
+#[derive(Debug)]
+enum Expected {
+    /// The OK of MULTI.
+    Ok,
+    /// The reply to HELLO: from here on RESP3 is used.
+    Hello,
+    /// The OK of WATCH, or a refusal if the range is unavailable.
+    Watch,
+    /// A cursor and keys.
+    Scan,
+    /// QUEUED.
+    Queued,
+    /// A single command, and the form of its answer.
+    Command(TransactionId, Form),
+    /// The GET after a WATCH.
+    Watched(TransactionId),
+    /// The EXEC of a block.
+    Exec(Block),
+}
+
+/// A block that was sent.
+#[derive(Debug)]
+struct Block {
+    id: TransactionId,
+    /// Whether a key may be watched, so that the block may do nothing.
+    may_abort: bool,
+    /// If it commits, it has also seen this: the content of the watched key.
+    saw: Option<MicroOp>,
+    answers: Answers,
+}
+
+/// The current connection.
+#[derive(Debug)]
+struct Connection {
+    number: u64,
+    machine: Machine,
+    decoder: ReplyDecoder,
+    input: BytesMut,
+    expected: VecDeque<Expected>,
+    /// Whether WATCH was sent since the last block.
+    under_watch: bool,
+    /// Whether the last WATCH was answered with OK.
+    watching: bool,
+    /// The read of the watched key.
+    watched: Option<MicroOp>,
+    /// Whether `-UNCERTAIN` was received: nothing may follow.
+    uncertain: bool,
+}
+
+/// The task of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Task {
+    /// Random work according to its habits.
+    Work,
+    /// The same, until this many commands sent from now on have committed.
+    Recover { left: u32 },
+    /// Read every key on one node.
+    ReadAll { machine: Machine, next: usize },
+    /// Nothing.
+    Rest,
+}
+
+/// A client of the workload.
+#[derive(Debug)]
+pub struct Client {
+    random: Random,
+    habits: Habits,
+    /// Nodes to connect to.
+    nodes: Vec<Machine>,
+    task: Task,
+    connection: Option<Connection>,
+    /// The time of the next action.
+    due: Moment,
+    /// Commands sent before this time do not count for the recovery.
+    recovering_since: Moment,
+    actions: VecDeque<ClientAction>,
+    /// The longest version read of each list, which must remain a prefix.
+    lists: BTreeMap<Key, Vec<Token>>,
+    /// Lists, sets and counters that are known to exist; they are never removed.
+    there: BTreeSet<Key>,
+    scan: Option<Scan>,
+}
+
+impl Client {
+    /// Creates a client that starts at a random time.
+    pub fn new(mut random: Random, habits: Habits, nodes: Vec<Machine>) -> Client {
+        let due = random.below(SECOND);
+        Client {
+            random,
+            habits,
+            nodes,
+            task: Task::Work,
+            connection: None,
+            due,
+            recovering_since: 0,
+            actions: VecDeque::new(),
+            lists: BTreeMap::new(),
+            there: BTreeSet::new(),
+            scan: None,
+        }
+    }
+
+    /// Creates a client that reads every key on one node, starting now.
+    pub fn reader(random: Random, habits: Habits, now: Moment, machine: Machine) -> Client {
+        let task = Task::ReadAll { machine, next: 0 };
+        Client { task, due: now, ..Client::new(random, habits, vec![machine]) }
+    }
+
+    fn send(&mut self, bytes: Vec<u8>, expected: Expected) {
+        let Some(connection) = &mut self.connection else { return };
+        connection.expected.push_back(expected);
+        match self.actions.back_mut() {
+            // Requests sent at the same time form one piece, as from a buffered client.
+            Some(ClientAction::Send(last)) => {
+                let mut joined = Vec::from(std::mem::take(last));
+                joined.extend_from_slice(&bytes);
+                *last = joined.into();
+            }
+            _ => self.actions.push_back(ClientAction::Send(bytes.into())),
+        }
+    }
+
+    /// Sends a request to a database. The connection uses the first database before and after.
+    fn send_to(&mut self, db: u8, bytes: Vec<u8>, expected: Expected) {
+        if db == 0 {
+            return self.send(bytes, expected);
+        }
+        self.send(request::select(db), Expected::Ok);
+        self.send(bytes, expected);
+        self.send(request::select(0), Expected::Ok);
+    }
+
+    fn invoke(&mut self, now: Moment, recorder: &mut Recorder, ops: Vec<MicroOp>) -> TransactionId {
+        let connection = self.connection.as_ref().expect("a command is sent over a connection");
+        recorder.invoke(now, connection.number, connection.machine as u64 + 1, ops)
+    }
+}
 
 impl Client {
     fn leave(&mut self, now: Moment) {

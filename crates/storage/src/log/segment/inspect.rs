@@ -16,12 +16,12 @@ use dstore_ids::{LogIndex, RangeId, Term};
 use super::file::{SegmentFile, segment_name, segment_number};
 use super::format::{ALIGN, FRAME_HEADER_BYTES, FrameHeader, HEADER_BYTES, Header, HeaderError, Life, Record};
 use super::{keeper, recovery};
-use crate::log::contract::{Completion, Log, LogStats, RangeStatus};
 use crate::log::disk::{Disk, DiskFile, ReadOnly};
 use crate::log::entry::{Entry, HardState};
 use crate::log::error::LogError;
 use crate::log::index::{Place, Slot};
 use crate::log::op::LogOp;
+use crate::log::{Completion, Log, LogStats, RangeStatus};
 use crate::position::Position;
 
 /// Maximum bytes read from one file: no sensible setting leads to larger segments, and a foreign file with the name of

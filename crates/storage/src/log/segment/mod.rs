@@ -39,12 +39,12 @@ use self::keeper::Keeper;
 use self::marker::Marker;
 use self::shared::{Shared, Submission};
 use self::writer::Writer;
-use super::contract::{Completion, Log, LogStats, RangeStatus};
 use super::disk::{Directory, Disk};
 use super::entry::Entry;
 use super::error::LogError;
 use super::index::{Found, Place, Slot};
 use super::op::LogOp;
+use super::{Completion, Log, LogStats, RangeStatus};
 use crate::mix::Mix;
 
 /// The settings of the log.

@@ -8,10 +8,10 @@ use dstore_ids::LogIndex;
 
 use super::file::SegmentFile;
 use super::format::Record;
-use crate::log::contract::{Completion, LogStats};
 use crate::log::error::LogError;
 use crate::log::index::RangeLogs;
 use crate::log::op::LogOp;
+use crate::log::{Completion, LogStats};
 use crate::position::Position;
 
 /// See the [module](self).

@@ -16,7 +16,7 @@ use super::keeper::Keeper;
 use super::ledger::Ledger;
 use super::marker::Marker;
 use super::shared::{Numbered, Shared, Submission};
-use crate::log::contract::Completion;
+use crate::log::Completion;
 use crate::log::disk::Disk;
 use crate::log::error::LogError;
 use crate::mix::Mix;
