@@ -1,11 +1,12 @@
 //! [`GroupCommit`]: the node's one decision of when to seal the open entries of its ranges.
 //!
-//! An entry costs a sync and two messages for each follower, however many commands it holds. And clients that were just answered mostly write
-//! again at once. So the open entries are sealed when they hold a *group*: half of the clients that recently wrote at the same time. One half is
-//! then served while the other is synced. They are also sealed when they are large, or when writers stop coming. A single writer never waits.
+//! An entry costs a sync and two messages for each follower, however many commands it holds. So open entries wait for two things: the commit of
+//! the entries before them, and then a *group*, which is about half of the clients that recently wrote at the same time. Clients that were just
+//! answered mostly write again at once, so one half is served while the other is synced. Each of the two waits ends after the maximum delay;
+//! a slow disk or network thus has several entries in flight. Large entries and a single writer never wait.
 //!
-//! The missing writers may never come, for example if one program awaits the replies on all its connections. After such waits the node backs
-//! off, so that at most 1/30 of the time is lost.
+//! The group may never come, for example if one program awaits the replies on all its connections. After such waits the node backs off, so that
+//! at most 1/30 of the time is lost.
 
 use std::time::Duration;
 
@@ -15,13 +16,13 @@ use dstore_range::Uncommitted;
 /// Larger entries gain little from more commands.
 const GROUP_BYTES_MAX: usize = 256 << 10;
 
+/// A group may lack so many writers. So few also meet by chance, and need not come again.
+const GROUP_SLACK: usize = 3;
+
 /// A turn reads no more requests, so that clients get replies early and timers stay on time.
 const TURN_REQUESTS_MAX: usize = 256;
 
-/// Writers have stopped coming if none came for this part of the maximum delay.
-const GAPS_IN_DELAY: u32 = 10;
-
-/// With each group, the number of recent writers falls by one in so many.
+/// With each seal, the number of recent writers falls by one in so many.
 const DECAY_ONE_IN: usize = 16;
 
 /// A useless wait adds so many times its length to the backoff.
@@ -36,16 +37,12 @@ pub(crate) struct GroupCommit {
     delay_max: Duration,
     /// The most writers that recently waited for a commit at the same time.
     writers: usize,
-    wait: Option<Wait>,
+    is_committing: bool,
+    /// The last seal while `is_committing`, else the last commit. The maximum delay counts from here.
+    delay_from: Time,
+    /// Since when open entries wait, if they do.
+    waits_since: Option<Time>,
     backoff_until: Time,
-}
-
-/// Open entries wait for more writers.
-#[derive(Clone, Copy, Debug)]
-struct Wait {
-    since: Time,
-    writers: usize,
-    last_joined_at: Time,
 }
 
 impl GroupCommit {
@@ -53,43 +50,35 @@ impl GroupCommit {
         GroupCommit { delay_max, ..GroupCommit::default() }
     }
 
-    /// Whether to seal the open entries now. `load` is the sum over all ranges. If not, ask again at the [deadline](Self::deadline).
+    /// Whether to seal the open entries now. `load` is the sum over all ranges. Ask in every turn, and at the [deadline](Self::deadline).
     pub(crate) fn should_seal(&mut self, now: Time, load: Uncommitted) -> bool {
         self.writers = self.writers.max(load.open_writers + load.sealed_writers);
+        if self.is_committing && load.sealed_entries == 0 {
+            (self.is_committing, self.delay_from, self.waits_since) = (false, now, None);
+        }
+        let waits_since = self.waits_since.take().unwrap_or(now);
         if load.open_entries == 0 {
-            self.wait = None;
             return false;
         }
-        let is_full = load.open_writers >= self.group() || load.open_bytes >= GROUP_BYTES_MAX;
-        if !is_full && self.keeps_waiting(now, load) {
-            return false;
+        let lacks_writers = load.open_writers < self.group() && self.backoff_until <= now + BACKOFF_MIN;
+        if (self.is_committing || lacks_writers) && load.open_bytes < GROUP_BYTES_MAX {
+            if now < self.delay_from + self.delay_max {
+                self.waits_since = Some(waits_since);
+                return false;
+            }
+            if !self.is_committing {
+                let lost = now.since(waits_since).min(self.delay_max);
+                (self.writers, self.backoff_until) = (0, self.backoff_until.max(now) + lost * BACKOFF_FACTOR);
+            }
         }
         self.writers -= self.writers.div_ceil(DECAY_ONE_IN);
-        self.wait = None;
+        (self.is_committing, self.delay_from) = (true, now);
         true
     }
 
-    fn keeps_waiting(&mut self, now: Time, load: Uncommitted) -> bool {
-        let is_idle = load.sealed_entries == 0;
-        if is_idle && self.backoff_until > now + BACKOFF_MIN {
-            return false;
-        }
-        let wait = self.wait.get_or_insert(Wait { since: now, writers: 0, last_joined_at: now });
-        if load.open_writers != wait.writers {
-            (wait.writers, wait.last_joined_at) = (load.open_writers, now);
-        }
-        let lost = now.since(wait.last_joined_at).min(self.delay_max);
-        let has_time = self.deadline().is_some_and(|deadline| now < deadline);
-        if !has_time && is_idle {
-            self.writers = load.open_writers;
-            self.backoff_until = self.backoff_until.max(now) + lost * BACKOFF_FACTOR;
-        }
-        has_time
-    }
-
-    /// When the open entries stop waiting.
+    /// When the open entries stop waiting, if they wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.wait.map(|wait| (wait.last_joined_at + self.delay_max / GAPS_IN_DELAY).min(wait.since + self.delay_max))
+        self.waits_since.map(|_| self.delay_from + self.delay_max)
     }
 
     /// Whether the loop should stop reading and end its turn. It has read `requests` of so many `clients`.
@@ -99,6 +88,66 @@ impl GroupCommit {
     }
 
     fn group(&self) -> usize {
-        self.writers / 2
+        (self.writers / 2).saturating_sub(GROUP_SLACK)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DELAY: Duration = Duration::from_millis(2);
+
+    fn load(open_writers: usize, sealed_writers: usize) -> Uncommitted {
+        let (open_entries, sealed_entries) = (open_writers.min(1), sealed_writers.min(1));
+        Uncommitted { open_entries, open_bytes: 100 * open_writers, open_writers, sealed_entries, sealed_writers }
+    }
+
+    /// An entry of so many writers is committed.
+    fn commit(policy: &mut GroupCommit, now: Time, writers: usize) {
+        assert!(!policy.should_seal(now, Uncommitted { sealed_writers: writers, ..load(0, 0) }));
+    }
+
+    #[test]
+    fn a_single_writer_never_waits() {
+        let (mut policy, now) = (GroupCommit::new(DELAY), Time::from_millis(1));
+        for _ in 0..10 {
+            assert!(policy.should_seal(now, load(1, 0)));
+            commit(&mut policy, now, 1);
+        }
+    }
+
+    #[test]
+    fn a_slow_commit_holds_the_next_entry_until_it_is_old_or_large() {
+        let (mut policy, at) = (GroupCommit::new(DELAY), Time::from_millis);
+        assert!(policy.should_seal(at(10), load(1, 0)));
+        assert!(!policy.should_seal(at(11), load(5, 1)));
+        assert_eq!(policy.deadline(), Some(at(12)));
+        assert!(policy.should_seal(at(12), load(5, 1)));
+        assert_eq!(policy.deadline(), None);
+        assert!(policy.should_seal(at(12), Uncommitted { open_bytes: GROUP_BYTES_MAX, ..load(1, 6) }));
+    }
+
+    #[test]
+    fn an_entry_waits_for_about_half_of_any_number_of_writers() {
+        for (writers, group) in [(10, 2), (50, 22), (800, 397)] {
+            let (mut policy, now) = (GroupCommit::new(DELAY), Time::from_millis(10));
+            assert!(policy.should_seal(now, load(writers, 0)));
+            commit(&mut policy, now, writers);
+            assert_eq!((1..writers).find(|open| policy.should_seal(now, load(*open, 0))), Some(group));
+        }
+    }
+
+    #[test]
+    fn writers_that_never_come_cost_a_small_share_of_the_time() {
+        let (mut policy, mut lost_ms, at) = (GroupCommit::new(DELAY), 0, Time::from_millis);
+        for ms in (0..10_000).step_by(2) {
+            commit(&mut policy, at(ms), 50);
+            if !policy.should_seal(at(ms), load(1, 0)) {
+                assert!(policy.should_seal(at(ms + 2), load(1, 0)));
+                lost_ms += 2;
+            }
+        }
+        assert!((300..350).contains(&lost_ms), "{lost_ms} ms");
     }
 }

@@ -251,7 +251,7 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
     // A third of the seeds does without these: a warm cache reads nothing from the engine, and group commit has few entries in flight.
     if seed % 3 != 1 {
         limits.warm_up_records = [3, 3, 8_192, 0][seed as usize % 4];
-        limits.group_commit_max = Duration::from_millis([0, 10, 10, 20, 100][seed as usize % 5]);
+        limits.group_commit_max = Duration::from_millis([0, 2, 2, 2, 20][seed as usize % 5]);
         // Sometimes too small for the data.
         limits.cache_bytes_max = if seed.is_multiple_of(7) { 20_000 } else { limits.cache_bytes_max };
     }

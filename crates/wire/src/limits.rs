@@ -46,7 +46,7 @@ pub struct NodeLimits {
     pub write_buffer_bytes_max: usize,
     /// The same, including records that were replaced since. The log has to keep all of them.
     pub write_buffer_written_bytes_max: usize,
-    /// The maximum delay of group commit: an entry waits no longer for more writers.
+    /// The maximum delay of group commit: an entry waits so long for the commit before it, and again for more writers.
     pub group_commit_max: Duration,
     /// Time until a client gets an error if the data does not answer.
     pub request_timeout: Duration,
@@ -88,7 +88,7 @@ impl Default for NodeLimits {
             write_buffer_records_max: 32_768,
             write_buffer_bytes_max: 2 << 20,
             write_buffer_written_bytes_max: 2 << 20,
-            group_commit_max: Duration::from_millis(10),
+            group_commit_max: Duration::from_millis(2),
             request_timeout: Duration::from_secs(5),
             election_timeout: Duration::from_millis(700),
             heartbeat_interval: Duration::from_millis(70),

@@ -232,10 +232,11 @@ fn an_entry_waits_for_half_of_many_writers_but_not_for_long() {
         let is_proposed = |driver: &Driver| driver.submitted.iter().any(|(range, _)| *range == USER_RANGE);
         write(&mut driver, &clients);
         driver.sync_all();
-        write(&mut driver, &clients[..199]);
+        write(&mut driver, &clients[..196]);
+        driver.pass(1);
         assert!(!is_proposed(&driver));
         if others_come {
-            write(&mut driver, &clients[199..200]);
+            write(&mut driver, &clients[196..197]);
         } else {
             driver.pass(1);
         }
