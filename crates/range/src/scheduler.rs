@@ -242,7 +242,6 @@ impl Scheduler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::executor::prefetch::park;
 
     fn origin(connection: u64) -> Origin {
         Origin { node: 1, incarnation: 1, connection }

@@ -39,7 +39,7 @@ fn a_read_waits_elsewhere_and_others_are_served() {
 }
 
 #[test]
-fn what_is_still_not_in_memory_after_three_rehearsals_is_waited_for() {
+fn what_is_still_not_in_memory_after_three_prefetches_is_waited_for() {
     let mut driver = cold();
     let client = driver.connect();
     driver.request(client, "GET key:1");
@@ -52,8 +52,8 @@ fn what_is_still_not_in_memory_after_three_rehearsals_is_waited_for() {
     assert!(driver.readings.is_empty());
 }
 
-/// The replies to a read after one rehearsal, and after all further ones. `write` is applied before the read arrives, and has not reached the engine.
-fn rehearsed_after(write: &str, read: &str, meanwhile: impl FnOnce(&mut Driver)) -> (String, String) {
+/// The replies to a read after one prefetch, and after all further ones. `write` is applied before the read arrives, and has not reached the engine.
+fn prefetched_after(write: &str, read: &str, meanwhile: impl FnOnce(&mut Driver)) -> (String, String) {
     let mut driver = cold().restart_with(NodeLimits { write_buffer_records_max: 100, ..limits() });
     let (reader, writer) = (driver.connect(), driver.connect());
     set_cold(&driver, false);
@@ -68,13 +68,13 @@ fn rehearsed_after(write: &str, read: &str, meanwhile: impl FnOnce(&mut Driver))
 }
 
 #[test]
-fn a_single_read_is_answered_by_its_rehearsal() {
+fn a_single_read_is_answered_by_its_prefetch() {
     for (write, read, answer) in [
         ("SET key:2 new", "GET key:1", "$1 1"),
         ("SET key:3 new", "KV.RANGE key:1 z LIMIT 2 KEYSONLY", "*2 $5 key:1 $5 key:2"),
         ("SET key:7 new", "KV.RANGE a z LIMIT 2 KEYSONLY REVERSE", "*2 $5 key:9 $5 key:8"),
     ] {
-        assert_eq!(rehearsed_after(write, read, |_| {}), (answer.to_owned(), String::new()), "{read}");
+        assert_eq!(prefetched_after(write, read, |_| {}), (answer.to_owned(), String::new()), "{read}");
     }
 }
 
@@ -92,7 +92,7 @@ fn random_keys_differ_although_they_are_not_in_memory() {
 }
 
 #[test]
-fn a_rehearsal_that_has_missed_a_write_does_not_answer() {
+fn a_prefetch_that_has_missed_a_write_does_not_answer() {
     for (write, read, answer) in [
         ("SET key:2 new", "MGET key:1 key:2", "*2 $1 1 $3 new"),
         ("SET absent new", "MGET key:1 absent", "*2 $1 1 $3 new"),
@@ -102,9 +102,9 @@ fn a_rehearsal_that_has_missed_a_write_does_not_answer() {
         ("SET last new", "KV.RANGE key:9 z KEYSONLY", "*2 $5 key:9 $4 last"),
     ] {
         let expected = (String::new(), answer.to_owned());
-        assert_eq!(rehearsed_after(write, read, |_| {}), expected, "{read}");
-        // The write reaches the engine, but not the frozen view of the rehearsal.
-        assert_eq!(rehearsed_after(write, read, |driver| driver.pass(2_000)), expected, "{read}, settled");
+        assert_eq!(prefetched_after(write, read, |_| {}), expected, "{read}");
+        // The write reaches the engine, but not the frozen view of the prefetch.
+        assert_eq!(prefetched_after(write, read, |driver| driver.pass(2_000)), expected, "{read}, settled");
     }
 }
 

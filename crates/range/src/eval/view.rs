@@ -99,7 +99,7 @@ fn unreadable(error: EngineError) -> ViewError {
 mod tests {
     use std::ops::ControlFlow;
 
-    use dstore_storage::{Engine, Engine as _, LogIndex, MemoryEngine, WriteOp};
+    use dstore_storage::{Engine as _, LogIndex, MemoryEngine, WriteOp};
 
     use super::*;
 
