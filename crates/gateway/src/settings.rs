@@ -9,6 +9,7 @@ use dstore_wire::NodeLimits;
 
 use crate::env::ServerInfo;
 use crate::output::{Outbox, Output};
+use crate::reply::either;
 
 /// Redis settings with a fixed value here, for clients that ask for them.
 const CONSTANT: &[(&str, &str)] = &[
@@ -96,38 +97,19 @@ impl Default for Config {
 impl Config {
     /// Copies the settings that affect evaluation into `limits`.
     fn apply(&self, limits: &mut Limits) {
-        let [
-            hash_entries,
-            hash_value,
-            list_size,
-            integers,
-            set_entries,
-            set_value,
-            zset_entries,
-            zset_value,
-            sketch,
-            stream_entries,
-            stream_bytes,
-        ] = self.encodings;
-        limits.list_max_listpack_size = list_size;
-        for (limit, value) in [
-            (&mut limits.hash_max_listpack_entries, hash_entries),
-            (&mut limits.set_max_intset_entries, integers),
-            (&mut limits.set_max_listpack_entries, set_entries),
-            (&mut limits.zset_max_listpack_entries, zset_entries),
-            (&mut limits.stream_node_max_entries, stream_entries),
-        ] {
-            *limit = value.unsigned_abs();
-        }
-        for (limit, value) in [
-            (&mut limits.hash_max_listpack_value, hash_value),
-            (&mut limits.set_max_listpack_value, set_value),
-            (&mut limits.zset_max_listpack_value, zset_value),
-            (&mut limits.hll_sparse_max_bytes, sketch),
-            (&mut limits.stream_node_max_bytes, stream_bytes),
-        ] {
-            *limit = value.unsigned_abs() as usize;
-        }
+        let value = |name| self.encodings[ENCODINGS.iter().position(|row| row.0 == name).expect("it is in the table")];
+        let (count, size) = (|name| value(name).unsigned_abs(), |name| value(name).unsigned_abs() as usize);
+        limits.hash_max_listpack_entries = count("hash-max-listpack-entries");
+        limits.hash_max_listpack_value = size("hash-max-listpack-value");
+        limits.list_max_listpack_size = value("list-max-listpack-size");
+        limits.set_max_intset_entries = count("set-max-intset-entries");
+        limits.set_max_listpack_entries = count("set-max-listpack-entries");
+        limits.set_max_listpack_value = size("set-max-listpack-value");
+        limits.zset_max_listpack_entries = count("zset-max-listpack-entries");
+        limits.zset_max_listpack_value = size("zset-max-listpack-value");
+        limits.hll_sparse_max_bytes = size("hll-sparse-max-bytes");
+        limits.stream_node_max_entries = count("stream-node-max-entries");
+        limits.stream_node_max_bytes = size("stream-node-max-bytes");
     }
 
     fn numbers(&mut self) -> Vec<(&'static str, &mut i64, i64, i64)> {
@@ -151,11 +133,8 @@ impl Config {
     fn list(&self) -> Vec<(&'static str, String)> {
         let mut copy = self.clone();
         let mut list: Vec<_> = copy.numbers().into_iter().map(|(name, value, ..)| (name, value.to_string())).collect();
-        let former = ENCODINGS
-            .iter()
-            .zip(&self.encodings)
-            .chain(IDLE.iter().zip(&self.idle))
-            .filter(|((_, former, _), _)| !former.is_empty());
+        let tables = ENCODINGS.iter().zip(&self.encodings).chain(IDLE.iter().zip(&self.idle));
+        let former = tables.filter(|((_, former, _), _)| !former.is_empty());
         list.extend(former.map(|((_, former, _), value)| (*former, value.to_string())));
         let percentiles: Vec<String> = self.percentiles.iter().map(f64::to_string).collect();
         list.push(("save", self.save.clone()));
@@ -167,29 +146,18 @@ impl Config {
     /// Changes a setting. `None` if there is no such setting; an error if the value is invalid.
     pub(crate) fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), String>> {
         let name = ENCODINGS.iter().chain(&IDLE).find(|(_, former, _)| *former == name).map_or(name, |(name, ..)| name);
-        for (known, place, least, most) in self.numbers() {
-            if known == name {
-                let size = || parse_bytes(value).and_then(|bytes| i64::try_from(bytes).ok());
-                return Some(match parse_i64(value).or_else(|| if SIZES.contains(&name) { size() } else { None }) {
-                    None => Err("argument couldn't be parsed into an integer".to_owned()),
-                    Some(number) if number < least || number > most => {
-                        Err(format!("argument must be between {least} and {most} inclusive"))
-                    }
-                    Some(number) => {
-                        *place = number;
-                        Ok(())
-                    }
-                });
-            }
+        if let Some((_, place, least, most)) = self.numbers().into_iter().find(|(known, ..)| *known == name) {
+            let size = || parse_bytes(value).filter(|_| SIZES.contains(&name))?.try_into().ok();
+            let number = match parse_i64(value).or_else(size) {
+                Some(number) if (least..=most).contains(&number) => Ok(number),
+                Some(_) => Err(format!("argument must be between {least} and {most} inclusive")),
+                None => Err("argument couldn't be parsed into an integer".to_owned()),
+            };
+            return Some(number.map(|number| *place = number));
         }
+        let yes_or_no = || either(value, "yes", "no").map_err(|_| "argument must be 'yes' or 'no'".to_owned());
         match name {
-            "latency-tracking" => Some(match value.to_ascii_lowercase().as_slice() {
-                word @ (b"yes" | b"no") => {
-                    self.latency_tracking = word == b"yes";
-                    Ok(())
-                }
-                _ => Err("argument must be 'yes' or 'no'".to_owned()),
-            }),
+            "latency-tracking" => Some(yes_or_no().map(|is_on| self.latency_tracking = is_on)),
             "save" => Some(save_points(value).map(|points| self.save = points)),
             "latency-tracking-info-percentiles" => Some(percentiles(value).map(|new| self.percentiles = new)),
             _ => None,

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use dstore_acl::PasswordHash;
-use dstore_resp::{CommandId, CommandSpec, Decoded, Reply, ReplyDecoder, ReplyLimits};
+use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_wire::Command;
 
-use crate::reply::WRONG_OUTCOME;
+use crate::reply::{WRONG_OUTCOME, array_of};
 
 /// The command for a request that changes users. `initial` is the password that `default` has before its first change.
 pub(crate) fn user_change(initial: Option<PasswordHash>, spec: &CommandSpec, args: &[Bytes]) -> Option<Command> {
@@ -44,20 +44,9 @@ fn kv_user(words: impl IntoIterator<Item = Bytes>) -> Command {
 
 /// The two parts of KV.USER's reply: what the client is told, and how often users were changed. An error has no second part.
 pub(crate) fn unpack_change(reply: Reply) -> (Reply, Option<u64>) {
-    let reply = match reply {
-        Reply::Encoded(bytes) if !bytes.starts_with(b"-") => {
-            match ReplyDecoder::new(ReplyLimits::default()).decode(&bytes) {
-                Ok(Decoded::Message(reply, _)) => reply,
-                _ => return (Reply::error(WRONG_OUTCOME), None),
-            }
-        }
-        reply => reply,
-    };
-    match reply {
-        Reply::Array(mut parts) => match (parts.pop(), parts.pop()) {
-            (Some(Reply::Integer(changes)), Some(reply)) => (reply, Some(changes.cast_unsigned())),
-            _ => (Reply::error(WRONG_OUTCOME), None),
-        },
-        refusal => (refusal, None),
+    match array_of(&reply).as_deref() {
+        Some([.., told, Reply::Integer(version)]) => (told.clone(), Some(version.cast_unsigned())),
+        Some(_) => (Reply::error(WRONG_OUTCOME), None),
+        None => (reply, None),
     }
 }

@@ -84,12 +84,8 @@ impl Sentinel {
             // Events about replicas are left out until a client asks: they would only disturb subscribers of all channels.
             let usual = (channel == SWITCH && !self.names.iter().any(|name| name == PRIMARY)).then_some(PRIMARY);
             for name in usual.into_iter().chain(self.names.iter().map(String::as_str)) {
-                events.push(Event {
-                    channel,
-                    name: name.to_owned(),
-                    subject: subject.clone(),
-                    primary: primary.clone(),
-                });
+                let (name, subject, primary) = (name.to_owned(), subject.clone(), primary.clone());
+                events.push(Event { channel, name, subject, primary });
             }
         };
         let stand_in = now.iter().filter(|instance| Some(instance.node) == self.stand_in);

@@ -18,20 +18,13 @@ use crate::session::Session;
 /// SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [ABORT]: stops this node as a signal does. There is no reply; the
 /// connection closes. No save is needed: every acknowledged write is on disk.
 pub(crate) fn shutdown(session: &Session, args: &[Bytes], out: &mut Outbox) -> OrError<()> {
-    let (mut save, mut nosave, mut abort, mut others) = (false, false, false, false);
-    for arg in &args[1..] {
-        match arg.to_ascii_uppercase().as_slice() {
-            b"SAVE" => save = true,
-            b"NOSAVE" => nosave = true,
-            b"ABORT" => abort = true,
-            b"NOW" | b"FORCE" => others = true,
-            _ => return fail(SYNTAX),
-        }
-    }
-    if (save && nosave) || (abort && (save || nosave || others)) {
+    let count = |word: &str| args[1..].iter().filter(|arg| arg.eq_ignore_ascii_case(word.as_bytes())).count();
+    let counts @ [save, nosave, abort, ..] = ["SAVE", "NOSAVE", "ABORT", "NOW", "FORCE"].map(count);
+    let given = args.len() - 1;
+    if counts.iter().sum::<usize>() < given || (save > 0 && nosave > 0) || (abort > 0 && abort < given) {
         return fail(SYNTAX);
     }
-    if abort {
+    if abort > 0 {
         return fail("ERR No shutdown in progress.");
     }
     audit(session, "shutdown", || text_of(args));

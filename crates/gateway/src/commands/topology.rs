@@ -32,12 +32,6 @@ struct Endpoint {
     is_me: bool,
 }
 
-impl Endpoint {
-    fn port(&self) -> Reply {
-        Reply::Integer(self.port.into())
-    }
-}
-
 fn text(text: impl Into<Bytes>) -> Reply {
     Reply::Bulk(text.into())
 }
@@ -135,20 +129,20 @@ impl<'a> Topology<'a> {
 
     /// CLUSTER
     pub(crate) fn cluster(&self, client: &Client, command: CommandId, args: &[Bytes]) -> Reply {
-        let endpoints = self.endpoints(client);
-        let shared = || shares(endpoints.len()).zip(&endpoints);
+        let nodes = self.endpoints(client);
+        let shared = || shares(nodes.len()).zip(&nodes);
         match command {
             CommandId::ClusterKeySlot => Reply::Integer(slot_of(&args[2]).into()),
             CommandId::ClusterMyId => text(format!("{:040x}", self.me)),
             CommandId::ClusterSlots => Reply::Array(shared().map(slots).collect()),
             CommandId::ClusterShards => Reply::Array(shared().map(shard).collect()),
             CommandId::ClusterNodes => {
-                Reply::Text(shared().map(|(share, endpoint)| line(share, endpoint)).collect::<String>().into())
+                Reply::Text(shared().map(|(share, node)| line(share, node)).collect::<String>().into())
             }
-            CommandId::ClusterInfo => Reply::Text(info(endpoints.len()).into()),
+            CommandId::ClusterInfo => Reply::Text(info(nodes.len()).into()),
             CommandId::ClusterReplicas | CommandId::ClusterSlaves => {
                 let wanted = one_line(&args[2]);
-                if endpoints.iter().any(|endpoint| endpoint.id == wanted) {
+                if nodes.iter().any(|node| node.id == wanted) {
                     return Reply::Array(Vec::new());
                 }
                 Reply::error(format!("ERR Unknown node {wanted}"))
@@ -165,13 +159,11 @@ impl<'a> Topology<'a> {
         command: CommandId,
         args: &[Bytes],
     ) -> Reply {
-        let endpoints = self.endpoints(client);
-        let Some(primary) =
-            endpoints.iter().find(|endpoint| endpoint.leads).or(endpoints.iter().find(|endpoint| endpoint.is_me))
-        else {
+        let nodes = self.endpoints(client);
+        let Some(primary) = nodes.iter().find(|node| node.leads).or(nodes.iter().find(|node| node.is_me)) else {
             return Reply::error("ERR this node does not know yet where clients reach it");
         };
-        let others = endpoints.len() - 1;
+        let others = nodes.len() - 1;
         let name = args.get(2).map_or(PRIMARY.into(), |name| String::from_utf8_lossy(name));
         if matches!(
             command,
@@ -180,8 +172,8 @@ impl<'a> Topology<'a> {
             sentinel.note_answer(&name, (!primary.leads).then_some(self.me));
         }
         let but = |left_out: fn(&Endpoint) -> bool| {
-            let rest = endpoints.iter().filter(move |endpoint| !left_out(endpoint));
-            Reply::Array(rest.map(|endpoint| described(&endpoint.id, "slave", endpoint, others)).collect())
+            let rest = nodes.iter().filter(move |node| !left_out(node));
+            Reply::Array(rest.map(|node| described(&node.id, "slave", node, others)).collect())
         };
         match command {
             CommandId::SentinelGetMasterAddrByName => {
@@ -189,8 +181,8 @@ impl<'a> Topology<'a> {
             }
             CommandId::SentinelMaster => described(&name, "master", primary, others),
             CommandId::SentinelMasters => Reply::Array(vec![described(&name, "master", primary, others)]),
-            CommandId::SentinelReplicas | CommandId::SentinelSlaves => but(|endpoint| endpoint.leads),
-            CommandId::SentinelSentinels => but(|endpoint| endpoint.is_me),
+            CommandId::SentinelReplicas | CommandId::SentinelSlaves => but(|node| node.leads),
+            CommandId::SentinelSentinels => but(|node| node.is_me),
             CommandId::SentinelMyId => text(format!("{:040x}", self.me)),
             _ => help(CommandId::Sentinel),
         }
@@ -199,40 +191,45 @@ impl<'a> Topology<'a> {
     /// ROLE: every node accepts writes, so each reports itself as a primary.
     pub(crate) fn role(&self, ranges: &[RangeId], client: &Client) -> Reply {
         let offset: u64 = ranges.iter().map(|&range| self.node.replication(range).last).sum();
-        let endpoints = self.endpoints(client);
-        let others = endpoints.iter().filter(|endpoint| !endpoint.is_me);
-        let others = others.map(|endpoint| {
-            Reply::Array(vec![text(endpoint.host.clone()), text(endpoint.port.to_string()), text(offset.to_string())])
+        let nodes = self.endpoints(client);
+        let others = nodes.iter().filter(|node| !node.is_me);
+        let others = others.map(|node| {
+            Reply::Array(vec![text(node.host.clone()), text(node.port.to_string()), text(offset.to_string())])
         });
         Reply::Array(vec![Reply::bulk_static("master"), Reply::Integer(offset as i64), Reply::Array(others.collect())])
     }
 }
 
 /// One entry of CLUSTER SLOTS.
-fn slots(((first, last), endpoint): ((usize, usize), &Endpoint)) -> Reply {
-    let node = vec![text(endpoint.host.clone()), endpoint.port(), text(endpoint.id.clone()), Reply::Array(Vec::new())];
-    Reply::Array(vec![Reply::Integer(first as i64), Reply::Integer(last as i64), Reply::Array(node)])
+fn slots(((first, last), node): ((usize, usize), &Endpoint)) -> Reply {
+    let fields = vec![
+        text(node.host.clone()),
+        Reply::Integer(node.port.into()),
+        text(node.id.clone()),
+        Reply::Array(Vec::new()),
+    ];
+    Reply::Array(vec![Reply::Integer(first as i64), Reply::Integer(last as i64), Reply::Array(fields)])
 }
 
 /// One entry of CLUSTER SHARDS.
-fn shard(((first, last), endpoint): ((usize, usize), &Endpoint)) -> Reply {
+fn shard(((first, last), node): ((usize, usize), &Endpoint)) -> Reply {
     let name = Reply::bulk_static;
-    let node = Reply::Map(vec![
-        (name("id"), text(endpoint.id.clone())),
-        (name("port"), endpoint.port()),
-        (name("ip"), text(endpoint.host.clone())),
-        (name("endpoint"), text(endpoint.host.clone())),
+    let fields = Reply::Map(vec![
+        (name("id"), text(node.id.clone())),
+        (name("port"), Reply::Integer(node.port.into())),
+        (name("ip"), text(node.host.clone())),
+        (name("endpoint"), text(node.host.clone())),
         (name("role"), name("master")),
         (name("replication-offset"), Reply::Integer(0)),
         (name("health"), name("online")),
     ]);
     let slots = Reply::Array(vec![Reply::Integer(first as i64), Reply::Integer(last as i64)]);
-    Reply::Map(vec![(name("slots"), slots), (name("nodes"), Reply::Array(vec![node]))])
+    Reply::Map(vec![(name("slots"), slots), (name("nodes"), Reply::Array(vec![fields]))])
 }
 
 /// One line of CLUSTER NODES.
-fn line((first, last): (usize, usize), endpoint: &Endpoint) -> String {
-    let Endpoint { id, host, port, is_me, .. } = endpoint;
+fn line((first, last): (usize, usize), node: &Endpoint) -> String {
+    let Endpoint { id, host, port, is_me, .. } = node;
     let flags = if *is_me { "myself,master" } else { "master" };
     format!("{id} {host}:{port}@0 {flags} - 0 0 1 connected {first}-{last}\n")
 }
@@ -246,13 +243,13 @@ fn info(nodes: usize) -> String {
 }
 
 /// A node in the format of Sentinel.
-fn described(name: &str, role: &str, endpoint: &Endpoint, others: usize) -> Reply {
+fn described(name: &str, role: &str, node: &Endpoint, others: usize) -> Reply {
     let others = others.to_string();
     let fields = [
         ("name", name),
-        ("ip", &endpoint.host),
-        ("port", &endpoint.port.to_string()),
-        ("runid", &endpoint.id),
+        ("ip", &node.host),
+        ("port", &node.port.to_string()),
+        ("runid", &node.id),
         ("flags", role),
         ("link-pending-commands", "0"),
         ("link-refcount", "1"),

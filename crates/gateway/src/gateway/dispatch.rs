@@ -34,11 +34,10 @@ impl Gateway {
         if !is_shown_last {
             self.show(env.now, id, command);
         }
+        // EXEC and WATCH are recorded when a range answers them.
+        let is_recorded = !matches!(spec.id, CommandId::Exec | CommandId::Watch);
         if let Some(reply) = self.run_alone(env, id, command).unwrap_or_else(Some) {
-            // EXEC and WATCH are recorded when a range answers them.
-            if let Some(session) =
-                self.sessions.get(id).filter(|_| !matches!(spec.id, CommandId::Exec | CommandId::Watch))
-            {
+            if is_recorded && let Some(session) = self.sessions.get(id) {
                 let call = Answered { spec, args, took: Duration::ZERO, failed: error_text(&reply).is_some() };
                 self.stats.record(env.now, &call, &session.client, self.settings.config());
             }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec, Decoded, ProtocolVersion, Reply, ReplyDecoder, ReplyLimits, encode};
+use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::key;
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
 use dstore_wire::{Batch, Command, Done, Item, Work};
 
 use super::fences::MessagePaths;
+use crate::reply::array_of;
 use crate::session::Transaction;
 
 /// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
@@ -266,12 +267,7 @@ fn ask_last_ids(item: &mut Item) -> Option<Box<Item>> {
 /// The ids from the range; none if it returned an error.
 fn ids_of(outcome: &Done) -> Option<Vec<Bytes>> {
     let Done::Reply(reply) = outcome else { return None };
-    // It may be encoded already, in one piece or in several.
-    let mut bytes = Vec::new();
-    encode(reply, ProtocolVersion::Resp2, &mut bytes);
-    let decoded = ReplyDecoder::new(ReplyLimits::default()).decode(&bytes);
-    let Ok(Decoded::Message(Reply::Array(ids), _)) = decoded else { return None };
-    ids.into_iter().map(|id| if let Reply::Bulk(id) = id { Some(id) } else { None }).collect()
+    array_of(reply)?.into_iter().map(|id| if let Reply::Bulk(id) = id { Some(id) } else { None }).collect()
 }
 
 #[cfg(test)]
@@ -281,7 +277,7 @@ pub(super) mod tests {
     pub(crate) fn item(line: &'static str) -> Item {
         let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
         let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None };
-        Item { work: Work::One(command), version: ProtocolVersion::Resp2, arrived: Time::default() }
+        Item { work: Work::One(command), version: Default::default(), arrived: Time::default() }
     }
 
     /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.

@@ -100,16 +100,9 @@ impl Latency {
         let shown = event.samples.iter().rev().take(80).rev();
         for row in (0..GRAPH_ROWS).rev() {
             text.push('\n');
-            for (_, took_ms) in shown.clone() {
-                let height = took_ms * GRAPH_ROWS / event.slowest_ms.max(1);
-                text.push(if height > row {
-                    '#'
-                } else if row == 0 {
-                    '_'
-                } else {
-                    ' '
-                });
-            }
+            let blank = if row == 0 { '_' } else { ' ' };
+            let heights = shown.clone().map(|(_, took_ms)| took_ms * GRAPH_ROWS / event.slowest_ms.max(1));
+            text.extend(heights.map(|height| if height > row { '#' } else { blank }));
         }
         text.push('\n');
         Reply::Text(Bytes::from(text))
