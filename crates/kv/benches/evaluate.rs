@@ -129,17 +129,8 @@ fn main() {
                 args[at] = names[n % 1024].clone();
             }
             let (cursors, meter) = (&mut cursors, &Meter::new(1 << 30));
-            let context = Context {
-                db: 0,
-                mode,
-                now_ms: 1_000,
-                limits: &limits,
-                state,
-                cursors,
-                meter,
-                user: None,
-                spare: Vec::new(),
-            };
+            let (limits, now_ms) = (&limits, 1_000);
+            let context = Context { db: 0, mode, now_ms, limits, state, cursors, meter, user: None, spare: Vec::new() };
             let outcome = evaluate(spec, &args, &data, context).expect("a map does not fail");
             settle(outcome.changes, &owner, stamp, &data, &mut effects).expect("a map does not fail");
             black_box((outcome.reply, &effects));
