@@ -3,7 +3,7 @@
 //! An entry costs a sync and two messages for each follower, however many commands it holds. So open entries wait for two things: the commit of
 //! the entries before them, and then a *group*, which is about half of the clients that recently wrote at the same time. Clients that were just
 //! answered mostly write again at once, so one half is served while the other is synced. Each of the two waits ends after the maximum delay;
-//! a slow disk or network thus has several entries in flight. Large entries and a single writer never wait.
+//! a slow disk or network thus has several entries in flight. Large entries never wait, nor does a node's only writer.
 //!
 //! The group may never come, for example if one program awaits the replies on all its connections. After such waits the node backs off, so that
 //! at most 1/30 of the time is lost.
@@ -20,7 +20,7 @@ const GROUP_BYTES_MAX: usize = 256 << 10;
 const GROUP_SLACK: usize = 3;
 
 /// A turn reads no more requests, so that clients get replies early and timers stay on time.
-const TURN_REQUESTS_MAX: usize = 256;
+pub(crate) const TURN_REQUESTS_MAX: usize = 256;
 
 /// With each seal, the number of recent writers falls by one in so many.
 const DECAY_ONE_IN: usize = 16;
@@ -79,12 +79,6 @@ impl GroupCommit {
     /// When the open entries stop waiting, if they wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.waits_since.map(|_| self.delay_from + self.delay_max)
-    }
-
-    /// Whether the loop should stop reading and end its turn. It has read `requests` of so many `clients`.
-    pub(crate) fn is_turn_full(&self, requests: usize, clients: usize) -> bool {
-        let _ = clients;
-        requests >= TURN_REQUESTS_MAX
     }
 
     fn group(&self) -> usize {

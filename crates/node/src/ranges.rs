@@ -347,11 +347,6 @@ impl<E: Engine> Ranges<E> {
         seals
     }
 
-    /// See [`GroupCommit::is_turn_full`].
-    pub(crate) fn is_turn_full(&self, requests: usize, clients: usize) -> bool {
-        self.group_commit.is_turn_full(requests, clients)
-    }
-
     /// Time until a range, the group commit or the write-back has work.
     pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
         if !self.put_off.is_empty() {

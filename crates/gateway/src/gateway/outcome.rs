@@ -88,7 +88,7 @@ impl Gateway {
         let reply = match (expects, outcome) {
             (Expects::Reply | Expects::Unblocked | Expects::Exec(_), Done::Reply(reply)) => reply,
             (Expects::Versions { transaction }, outcome) => {
-                session.transaction.end_watch(transaction, self.router.is_unsent(id, transaction), work, outcome)
+                session.transaction.end_watch(transaction, || self.router.is_unsent(id, transaction), work, outcome)
             }
             (Expects::Exec(steps), Done::Block(Some(replies))) => match self.combine(env, id, steps, replies) {
                 (reply, None) => reply,

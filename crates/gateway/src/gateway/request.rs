@@ -244,11 +244,6 @@ impl Gateway {
         ready.filter_map(|id| self.router.single_work(*id)).flat_map(Work::commands)
     }
 
-    /// The number of clients with work for a new batch.
-    pub fn ready_len(&self) -> usize {
-        self.sessions.ready().len()
-    }
-
     /// Shows a session's command to the monitors.
     #[inline]
     pub(super) fn show(&mut self, now: Now, id: SessionId, Command { spec, args, db, .. }: &Command) {

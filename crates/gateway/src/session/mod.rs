@@ -292,6 +292,9 @@ impl Session {
         if self.blocked.is_some() {
             return None;
         }
+        if self.phase == Phase::LastRequest {
+            self.drop_backlog();
+        }
         let Some(args) = self.backlog.pop_front() else { return self.protocol_error.take().map(Err) };
         self.bytes -= bytes_of(&args);
         Some(Ok(args))
@@ -425,6 +428,7 @@ impl Session {
     /// Makes the current request the last one.
     pub(crate) fn close_after_request(&mut self) {
         self.phase = self.phase.max(Phase::LastRequest);
+        self.drop_backlog();
     }
 
     /// Hangs up if the current request was the last one.

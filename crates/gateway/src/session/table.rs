@@ -251,6 +251,7 @@ impl Sessions {
 #[derive(Debug, Default)]
 pub(crate) struct PerSession<T> {
     slots: Vec<Option<(SessionId, T)>>,
+    len: usize,
 }
 
 impl<T: Default> PerSession<T> {
@@ -268,6 +269,7 @@ impl<T: Default> PerSession<T> {
         if self.slots.len() <= id.slot() {
             self.slots.resize_with(id.slot() + 1, || None);
         }
+        self.len += usize::from(self.slots[id.slot()].is_none());
         let (owner, value) = self.slots[id.slot()].get_or_insert_with(|| (id, T::default()));
         assert_eq!(owner.client(), id.client(), "the state of a closed session was left behind");
         value
@@ -275,12 +277,12 @@ impl<T: Default> PerSession<T> {
 
     pub(crate) fn remove(&mut self, id: SessionId) -> Option<T> {
         let (_, value) = self.slots.get_mut(id.slot())?.take_if(|(owner, _)| *owner == id)?;
-        while self.slots.pop_if(|last| last.is_none()).is_some() {}
+        self.len -= 1;
         Some(value)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.len == 0
     }
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = SessionId> {

@@ -143,11 +143,18 @@ impl Transaction {
     }
 
     /// Takes in the outcome of a WATCH, and returns its reply. `is_queued`: the EXEC of transaction `number` waits for it.
-    pub(crate) fn end_watch(&mut self, number: u64, is_queued: bool, work: &Work, outcome: Done) -> Reply {
+    pub(crate) fn end_watch(
+        &mut self,
+        number: u64,
+        is_queued: impl FnOnce() -> bool,
+        work: &Work,
+        outcome: Done,
+    ) -> Reply {
         self.watches_pending -= 1;
         match (work, outcome) {
             (Work::Watch { db, keys }, Done::Versions(versions)) => {
-                let keys = keys.iter().cloned().zip(versions).filter(|_| is_queued || number == self.number);
+                let is_needed = number == self.number || is_queued();
+                let keys = keys.iter().cloned().zip(versions).filter(|_| is_needed);
                 self.watched.extend(keys.map(|(key, version)| (number, Watched { db: *db, key, version })));
                 Reply::OK
             }

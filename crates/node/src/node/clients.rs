@@ -93,7 +93,7 @@ impl<E: Engine> Node<E> {
 
     /// Whether the driver, which has read so many requests in this turn, should end the turn.
     pub fn is_turn_full(&self, requests: usize) -> bool {
-        self.ranges.is_turn_full(requests, self.gateway.ready_len())
+        requests >= crate::group_commit::TURN_REQUESTS_MAX
     }
 
     /// Whether so many bytes are in flight that no further requests should be read for now.

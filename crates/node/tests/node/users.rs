@@ -129,6 +129,15 @@ fn clients_whose_user_is_gone_are_disconnected() {
 }
 
 #[test]
+fn requests_behind_the_deletion_of_their_user_do_not_run() {
+    let (mut driver, chief, ann) = with_ann("+acl +set ~k");
+    driver.request(ann, "ACL DELUSER ann");
+    assert_eq!(driver.settle(ann, "SET k late"), ":1");
+    assert_eq!(driver.closed, [ann]);
+    assert_eq!(driver.settle(chief, "GET k"), "$-1");
+}
+
+#[test]
 fn clients_that_may_no_longer_listen_are_disconnected() {
     let (mut driver, chief, ann) = with_ann("+@all &news &log:*");
     let other = logged_in(&mut driver, "ann");
