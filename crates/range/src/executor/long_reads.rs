@@ -174,18 +174,24 @@ impl LongReads {
 
     /// Ends reads whose remote gateways have fallen silent.
     pub(crate) fn cancel_overdue(&mut self, now: Time, scheduler: &mut Scheduler) {
-        let overdue = self.all().filter(|read| read.deadline.is_some_and(|deadline| deadline <= now));
-        for token in overdue.map(|read| read.token).collect::<Vec<_>>() {
-            mark!(LongReadGivenUp);
-            self.cancel(token, Refused::Busy, scheduler);
-        }
+        let mut stays = |token, deadline: Option<Time>| {
+            let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
+            if is_overdue {
+                mark!(LongReadGivenUp);
+                scheduler.cancel(Reason::LongRead, token, Refused::Busy);
+            }
+            !is_overdue
+        };
+        self.running.retain(|running| stays(running.read.token, running.read.deadline));
+        self.queued.retain(|read| stays(read.token, read.deadline));
     }
 
     /// Leadership is lost: the log may never reach the time that some reads need.
     pub(crate) fn cancel_those_needing_time(&mut self, scheduler: &mut Scheduler) {
-        while let Some(read) = self.queued.iter().find(|read| read.as_of_ms.is_some()) {
-            self.cancel(read.token, Refused::NotLeader, scheduler);
+        for read in self.queued.iter().filter(|read| read.as_of_ms.is_some()) {
+            scheduler.cancel(Reason::LongRead, read.token, Refused::NotLeader);
         }
+        self.queued.retain(|read| read.as_of_ms.is_none());
     }
 }
 

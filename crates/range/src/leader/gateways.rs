@@ -1,8 +1,7 @@
 //! [`Gateways`]: the nodes that send requests to a leader, each with its latest life; and the removal of their request records.
 //!
 //! Request records of earlier gateway starts and of removed nodes are deleted one by one, a limited number at a time. A
-//! single range delete would be simpler, but it clears the record cache, and clients would wait for the disk after
-//! every node restart.
+//! single range delete would be simpler, but the record cache would then search all its records for stale ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -377,6 +377,9 @@ impl Leader {
         let Written { outcome, staged, script_calls, stamp, cursors, .. } = written;
         let mut outcome = outcome.expect("it is validated");
         executor.cursors().join(cursors);
+        // `stamp` may be applied already. For WATCH, the changes come behind everything that is logged.
+        let next = dstore_storage::layout::Stamp::from_u64(replica.state().last_stamp().as_u64() + 1);
+        self.absent.begin(next, replica.state().applied().stamp);
         self.note_changes(&outcome.changes, stamp, replica.state().applied().stamp);
         self.proposals.set_writer(Some(task.origin()));
         let has_changed = self.proposals.append_evaluated(now, &mut outcome, stamp, replica)?;

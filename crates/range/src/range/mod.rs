@@ -129,6 +129,7 @@ impl<E: Engine> Range<E> {
             leader.proposals_mut().seal_or_keep(seals, &mut self.replica);
         }
         let mut has_more = self.pump(now)?;
+        let pumped = self.replica.raft().last();
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         executor.refresh_settings(replica)?;
         long_reads.start(now, leader.as_deref().map(Leader::absent), replica, executor, scheduler);
@@ -142,7 +143,8 @@ impl<E: Engine> Range<E> {
         self.unresolved.resolve(replica, scheduler);
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
-        Ok(has_more)
+        // A long write may have sealed an entry, which must be written and sent in this turn.
+        Ok(has_more || replica.raft().last() != pumped)
     }
 
     /// The next output to carry out.
