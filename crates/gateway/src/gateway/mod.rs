@@ -196,7 +196,7 @@ impl Gateway {
         self.router.open_fences(now, &self.pubsub, &mut self.sessions, &mut self.out);
         self.auth.confirmed().into_iter().for_each(|id| self.wake(env, id));
         self.finish_in_doubt(env);
-        self.ready_len() > 0 || self.router.has_retries()
+        !self.sessions.ready().is_empty() || self.router.has_retries()
     }
 
     /// Runs everything that is due.

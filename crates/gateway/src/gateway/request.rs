@@ -240,7 +240,7 @@ impl Gateway {
 
     /// The commands for ranges led by this node that will be alone in their batches, if there are several such batches.
     pub fn single_commands(&self) -> impl Iterator<Item = &Command> {
-        let ready = if self.ready_len() > 1 { self.sessions.ready().iter() } else { Default::default() };
+        let ready = if self.sessions.ready().len() > 1 { self.sessions.ready().iter() } else { Default::default() };
         ready.filter_map(|id| self.router.single_work(*id)).flat_map(Work::commands)
     }
 
