@@ -14,7 +14,7 @@
 //! - A failed write or sync is final: its completion and all later ones get the error, and every later `submit` is
 //!   refused with [`LogError::Failed`]. A failed sync is never retried. Stop the node.
 //!
-//! A range's log begins at a [`Position`](crate::Position), its *begin*: entries at or below that index are gone, but
+//! A range's log begins at a [`Position`], its *begin*: entries at or below that index are gone, but
 //! the term at the begin is still known for the log matching check. `begin.index < first entry`; it is `(0, 0)` for a
 //! new range.
 //!
