@@ -39,7 +39,7 @@ help:
 	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
 	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
 	@echo "make sim-planted          plants known bugs into simulated clusters, and sees each caught"
-	@echo "make model [SEARCHES=\"holds read\"]   model-check the planned protocol for transactions across ranges, with Spin"
+	@echo "make model [SEARCHES=\"holds read\"]   model-check the protocol for transactions across ranges, with Spin"
 	@echo "make chaos [MINUTES=m] [SEED=s]    five real nodes under real faults, 5 minutes by default"
 	@echo "make chaos-redis [MINUTES=m]       the same clients and judge on a Redis primary with a replica"
 	@echo "make build                build the dstore binary, optimized as a whole"

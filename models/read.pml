@@ -1,111 +1,114 @@
-/* A read of two keys in two ranges, in one round trip and without locks.
+/* A read-only transaction over two ranges with one key each: draft, history, holds and Validate.
  *
- * Each leader answers with the value and its age. The gateway accepts if both ages exceed the time since it sent the
- * request. Only durations are compared, so one clock serves all nodes; drift is not modelled. Many steps fit into one tick.
- *
- * Meanwhile the keys change: by plain writes, by expiry, and by transactions over both. A value counts its key's changes.
+ * It meets one transaction that writes both keys, and WRITES plain writes. Range 0 also meets any number of elections,
+ * trimmings of its history, and holds that end and are granted again. Its key may move away and back once.
+ * Prepare uses the same test, CURRENT. commit.pml assumes its result, `current_true`.
  */
 #include "common.pml"
 
 mtype = {
-  age_ignored, dated_by_turn_start, leader_reads_past_lock, follower_reads_past_lock, read_without_lease,
-  age_exceeds_term, age_exceeds_generation, expiry_not_dated
+  history_ignored, history_exceeds_term, history_exceeds_bound, history_exceeds_move, moved_key_accepted,
+  dated_by_prepare, stamp_repeats, validate_passes_lock, validate_without_lease, validate_during_draft,
+  ended_hold_counts, floor_ignored, floor_below_history, floor_of_first_grant, hold_passes_lock, write_passes_hold
 };
 
-#define TICKS 3
-#define CHANGES 3
+#define WRITES 2
 
-bool serializable = true, as_of_sending = true;
+bool serializable = true, current_true = true;
 
-typedef Key {
-  unsigned value : 2;
-  unsigned changed_at : 2;   /* in the leader's memory */
-  bit locked;
-  bit answered;              /* the answer on its way to the gateway */
-  unsigned answer : 2;
-  unsigned age : 2;
-  unsigned serial : 2;       /* the value in an ideal store */
-  bit has_deposed;           /* for a planted bug only: a deposed leader, and the value that it has */
-  unsigned deposed_value : 2
+typedef Range {
+  byte stamp, value;
+  byte begins, changed;   /* history: where it begins, and the key's last change in it, or 0 */
+  byte prepared_at;       /* the stamp of the writer's Prepared, or 0 */
+  byte floor;             /* the least `since` that the hold vouches for */
+  byte since, seen;       /* the coordinator's replica; fixed by the draft */
+  bit finished, held, away, drafted, yes
 };
+Range range[2];
+byte ideal[2], writes;
+bit moved, asked, deposed_says_yes;
+int moments;              /* the states of the ideal store since the request */
 
-Key key[2];
-byte clock, changes, sent_at;
-bit sent;
-bit committed;     /* a transaction is committed, and a Finish is missing */
-byte at_sending;   /* the ideal store when the read was sent */
-int moments;       /* the set of its states since then */
+#define PAIR(a, b) ((a) * (WRITES + 2) + (b))
+#define LOCKED(r) (range[r].prepared_at != 0)
+#define VOTED(r) (LOCKED(r) || range[r].finished)
+#define WRITABLE(r) (!LOCKED(r) && (!range[r].held || PLANTED(write_passes_hold)))
+#define BY_HISTORY(r) (range[r].begins <= range[r].since && (range[r].changed <= range[r].since || PLANTED(history_ignored)))
+#define BY_HOLD(r) (range[r].held && (range[r].floor <= range[r].since || PLANTED(floor_ignored)))
+#define BY_ENDED_HOLD(r) (PLANTED(ended_hold_counts) && range[r].floor != 0 && range[r].floor <= range[r].since)
+#define CURRENT(r) ((!range[r].away || PLANTED(moved_key_accepted)) && (BY_HISTORY(r) || BY_HOLD(r) || BY_ENDED_HOLD(r)))
+#define VALIDATING(r) (range[r].drafted && (range[1 - r].drafted || PLANTED(validate_during_draft)))
 
-#define K key[_pid]
-#define PAIR(field) (4 * key[0].field + key[1].field)
-#define MAY_CHANGE (changes < CHANGES && !K.locked)
-#define MAY_ANSWER (sent && !K.answered)
-#define OLD_ENOUGH(k) (key[k].answered && (key[k].age > clock - sent_at || PLANTED(age_ignored)))
-
-inline count_change() {
-  changes++;
-  TRY(sent -> moments = moments | BIT(PAIR(serial)))
+inline note_moment() {
+  TRY(asked -> moments = moments | BIT(PAIR(ideal[0], ideal[1])))
 }
 
-/* The bug: the turn of the event loop began a tick ago. */
-inline date_change() {
-  K.changed_at = (PLANTED(dated_by_turn_start) && clock > 0 -> clock - 1 : clock)
+inline write(r) {
+  writes++;
+  range[r].value++;
+  TRY(!range[r].away -> range[r].stamp = range[r].stamp + !PLANTED(stamp_repeats); range[r].changed = range[r].stamp);
+  ideal[r]++;
+  note_moment()
 }
 
-inline change(is_dated) {
-  K.value++; K.serial++;
-  count_change();
-  TRY(is_dated -> date_change())
+inline prepare(r) {
+  range[r].stamp++;
+  range[r].prepared_at = range[r].stamp;
+  TRY(VOTED(1 - r) -> ideal[0]++; ideal[1]++; note_moment())
 }
 
-/* The key's new leader has no dates, so it counts from the moment at which it began to serve the key. */
-inline hand_over(claims_too_much) {
-  K.changed_at = (claims_too_much -> 0 : clock)
+inline finish(r) {
+  range[r].stamp++;
+  range[r].value++;
+  range[r].changed = (PLANTED(dated_by_prepare) -> range[r].prepared_at : range[r].stamp);
+  range[r].prepared_at = 0;
+  range[r].finished = 1
 }
 
-inline reply(what) {
-  K.answered = true; K.answer = what; K.age = clock - K.changed_at
+/* A change that history has lost may be as late as its beginning. */
+inline grant(r) {
+  range[r].held = 1;
+  TRY(range[r].floor == 0 || !PLANTED(floor_of_first_grant) ->
+    range[r].floor = (range[r].changed != 0 || PLANTED(floor_below_history) -> range[r].changed : range[r].begins))
 }
 
-active [2] proctype range_steps() {
-end:
+inline end_hold(r) {
+  range[r].held = 0;
+  TRY(!PLANTED(ended_hold_counts) && !PLANTED(floor_of_first_grant) -> range[r].floor = 0)
+}
+
+inline clear_history(r, keeps_beginning) {
+  range[r].changed = 0;
+  TRY(!keeps_beginning -> range[r].begins = range[r].stamp)
+}
+
+inline elect(r) {
+  deposed_says_yes = PLANTED(validate_without_lease) && CURRENT(r) && !LOCKED(r);
+  end_hold(r);
+  clear_history(r, PLANTED(history_exceeds_term))
+}
+
+#define RANGE_STEPS(r) \
+  :: d_step { writes < WRITES && WRITABLE(r) -> write(r) } \
+  :: d_step { !VOTED(r) && WRITABLE(r) && !range[r].away -> prepare(r) } \
+  :: d_step { LOCKED(r) && VOTED(1 - r) -> finish(r) } \
+  :: d_step { !range[r].drafted && !range[r].away -> range[r].since = range[r].stamp; range[r].seen = range[r].value } \
+  :: d_step { asked -> range[r].drafted = 1 } \
+  :: d_step { VALIDATING(r) && CURRENT(r) && (!LOCKED(r) || PLANTED(validate_passes_lock)) -> \
+       CHECK(current_true, range[r].seen == range[r].value); range[r].yes = 1; end_hold(r) }
+
+active proctype cluster() {
   do
-  /* A plain write, and an expiry. */
-  :: d_step { MAY_CHANGE -> change(true) }
-  :: d_step { MAY_CHANGE -> change(!PLANTED(expiry_not_dated)) }
-  /* Prepare, Finish(aborted) and Finish(committed). */
-  :: d_step { MAY_CHANGE && !committed -> K.locked = true }
-  :: d_step { K.locked && !committed -> K.locked = false }
-  :: d_step { K.locked && committed -> K.locked = false; K.value++; date_change(); committed = key[1 - _pid].locked }
-  /* An election, and a merge into a range whose leader has served for long. */
-  :: d_step {
-    hand_over(PLANTED(age_exceeds_term));
-    TRY(PLANTED(read_without_lease) -> K.has_deposed = true; K.deposed_value = K.value)
-  }
-  :: d_step { hand_over(PLANTED(age_exceeds_generation)) }
-  /* The read arrives. */
-  :: d_step { MAY_ANSWER && (!K.locked || PLANTED(leader_reads_past_lock)) -> reply(K.value) }
-  :: d_step { MAY_ANSWER && K.has_deposed -> reply(K.deposed_value) }
-  /* Another client reads this key alone, at a follower that has applied all committed entries. */
-  :: d_step { !K.locked || PLANTED(follower_reads_past_lock) -> CHECK(serializable, K.value == K.serial) }
-  od
-}
-
-active proctype gateway_steps() {
-end:
-  do
-  :: d_step { clock < TICKS -> clock++ }
-  :: d_step {
-    changes < CHANGES && key[0].locked && key[1].locked && !committed ->
-    committed = true; key[0].serial++; key[1].serial++;
-    count_change()
-  }
-  :: d_step { !sent -> sent = true; sent_at = clock; at_sending = PAIR(serial); moments = BIT(at_sending) }
-  :: d_step {
-    OLD_ENOUGH(0) && OLD_ENOUGH(1) ->
-    CHECK(serializable, HAS(moments, PAIR(answer)));
-    /* This claim is stronger than what a client can observe, so it does not count for catching a bug. */
-    CHECK(as_of_sending, BUG != 0 || PAIR(answer) == at_sending)
-  }
+  :: d_step { range[0].yes && range[1].yes -> CHECK(serializable, HAS(moments, PAIR(range[0].seen, range[1].seen))) }
+  :: d_step { !asked -> asked = 1; note_moment() }
+  RANGE_STEPS(0)
+  RANGE_STEPS(1)
+  :: d_step { asked && !range[0].held && !range[0].away && (!LOCKED(0) || PLANTED(hold_passes_lock)) -> grant(0) }
+  :: d_step { end_hold(0) }
+  :: d_step { clear_history(0, PLANTED(history_exceeds_bound)) }
+  :: d_step { elect(0) }
+  :: d_step { VALIDATING(0) && deposed_says_yes -> range[0].yes = 1 }
+  :: d_step { !moved && !LOCKED(0) -> moved = 1; range[0].away = 1; end_hold(0) }
+  :: d_step { range[0].away -> range[0].away = 0; range[0].stamp++; TRY(!PLANTED(history_exceeds_move) -> clear_history(0, false)) }
   od
 }
