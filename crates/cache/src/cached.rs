@@ -35,8 +35,6 @@ struct State {
     is_writing_back: bool,
     /// A snapshot is being installed: no other write may reach the engine.
     is_installing: bool,
-    /// Records that one step of the warm-up loads; 0: no warm-up.
-    warm_up_records: usize,
     engine_writes: EngineWrites,
     #[cfg(feature = "planted")]
     planted: Option<dstore_wire::Planted>,
@@ -76,7 +74,6 @@ impl<E: Engine> Cached<E> {
             buffer: WriteBuffer::new(buffer_limits),
             is_writing_back: false,
             is_installing: false,
-            warm_up_records: 0,
             engine_writes: EngineWrites::default(),
             #[cfg(feature = "planted")]
             planted: None,
@@ -93,10 +90,8 @@ impl<E: Engine> Cached<E> {
     pub fn keep_warm(&self, records_at_once: usize) {
         let mut state = self.state();
         assert!(state.buffer.is_empty(), "the warm-up would miss the buffered records");
-        if records_at_once > 0 {
-            state.warm_up_records = records_at_once;
-            state.records.begin_loading();
-        }
+        state.records.warm_up_records = records_at_once;
+        state.records.begin_loading();
     }
 
     /// Plants a bug for the simulator to find.
@@ -180,7 +175,7 @@ impl<E: Engine> Cached<E> {
 
     /// Called once a second. Starts a write-back, unless the buffered operations are being replaced all the time: the engine would then
     /// get the same keys again and again.
-    pub fn keep_house(&self) {
+    pub fn tick(&self) {
         self.state().buffer.tick();
     }
 
@@ -320,7 +315,7 @@ impl<E: Engine> Engine for Cached<E> {
                 state.records.apply(op);
             }
         }
-        if state.warm_up_records > 0 && ops.iter().any(deletes_range) {
+        if ops.iter().any(deletes_range) {
             // The data that is left may fit now.
             state.records.begin_loading();
         }

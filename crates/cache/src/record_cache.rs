@@ -54,8 +54,8 @@ pub(crate) struct RecordCache {
     /// Their number is a power of two.
     tables: Vec<Table>,
     coverage: Coverage,
-    /// Without this, no span is ever covered: the cache only gets what is read.
-    keeps_warm: bool,
+    /// Records that one step of the warm-up loads. If 0, no span is ever covered: the cache only gets what is read.
+    pub(crate) warm_up_records: usize,
     invalidations: Invalidations,
     /// The table that the purge has reached; `None` if all records are of the current epoch.
     purging: Option<usize>,
@@ -71,7 +71,7 @@ impl RecordCache {
             seeds: (seed, SharedSeed::from_u64(seed)),
             tables,
             coverage: Coverage::new(),
-            keeps_warm: false,
+            warm_up_records: 0,
             invalidations: Invalidations::new(),
             purging: None,
         }
@@ -174,7 +174,7 @@ impl RecordCache {
         if !self.invalidations.add(span.clone()) {
             self.coverage = Coverage::new();
         }
-        if self.keeps_warm {
+        if self.warm_up_records > 0 {
             self.coverage.set(span, state);
         }
         self.tables.iter_mut().for_each(Table::begin_epoch);
@@ -206,8 +206,9 @@ impl RecordCache {
 
     /// Begins to load all user data that is not covered. The write buffer must be empty: the warm-up only finds what the engine has.
     pub(crate) fn begin_loading(&mut self) {
-        self.keeps_warm = true;
-        self.coverage.begin_loading();
+        if self.warm_up_records > 0 {
+            self.coverage.begin_loading();
+        }
     }
 
     /// The span that the warm-up reads next. It waits for the purge, which makes room for it.
@@ -291,6 +292,7 @@ mod tests {
         ];
         for lose in losses {
             let mut records = RecordCache::new(8 << 10, 1);
+            records.warm_up_records = 1;
             records.begin_loading();
             records.update(Record::new(b"\x03key", Some(b"1")));
             records.update(Record::new(b"\x03long", Some(&[7; VALUE_BYTES_MAX + 1])));
@@ -325,6 +327,7 @@ mod tests {
     /// A cache that has all of databases 0 and 1.
     fn covered(bytes_max: usize) -> RecordCache {
         let mut records = RecordCache::new(bytes_max, 1);
+        records.warm_up_records = 1;
         records.begin_loading();
         records.handle_loaded(b"\x03"..b"\x04");
         (0..2).for_each(|db| fill(&mut records, db));
@@ -362,6 +365,7 @@ mod tests {
         // Without the purge the invalidations fill up, with it the coverage.
         for (state, purges) in [(DataInCache::All, false), (DataInCache::Loading, true)] {
             let mut records = RecordCache::new(1 << 20, 1);
+            records.warm_up_records = 1;
             records.begin_loading();
             records.handle_loaded(b"\x03"..b"\x04");
             (0..2).for_each(|db| records.update(Record::new(&key(db, 0), Some(b"1"))));

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dstore_node::{Applied, NodeError, ranges_in};
+use dstore_node::{Applied, NodeError, all_ranges, applied, ranges_in};
 use dstore_storage::{Engine, Log, LogError, LogIndex, LogOp, RangeId, Reader, SegmentLog};
 
 /// Interval between checks of the progress.
@@ -122,11 +122,9 @@ impl Replay {
     ///
     /// The data cannot be read.
     pub fn find(data: &dyn Reader, log: &SegmentLog, now: Instant) -> Result<Replay, NodeError> {
-        let mut found = ranges_in(data)?;
-        found.extend(log.ranges());
         let mut ranges = Vec::new();
-        for range in found {
-            let applied = Applied::decode(data.get(&Applied::key(range))?.as_deref())?.position.index;
+        for range in all_ranges(data, log)? {
+            let applied = applied(data, range)?.position.index;
             let last = log.status(range).map_or(applied, |status| status.last.index);
             let bytes = log.payload_bytes_behind(range, applied);
             ranges.push(Behind { range, applied, last, bytes });

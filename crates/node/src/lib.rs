@@ -66,7 +66,7 @@ pub use dstore_wire::overview::{
 };
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
-pub use metadata::{USER_RANGE, ranges_in};
+pub use metadata::{USER_RANGE, all_ranges, applied, ranges_in};
 pub use node::{Node, NodeParts};
 pub use output::Output;
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};

@@ -38,6 +38,15 @@ pub fn ranges_in(data: &dyn Reader) -> Result<BTreeSet<RangeId>, EngineError> {
     }
 }
 
+/// The ranges of [`ranges_in`], and those that only the log has yet.
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn all_ranges(data: &dyn Reader, log: &dyn Log) -> Result<BTreeSet<RangeId>, EngineError> {
+    Ok(ranges_in(data)?.into_iter().chain(log.ranges()).collect())
+}
+
 /// Decodes up to `records_max` records of a span. Skips those that `decode` does not know, such as a newer version's.
 pub(crate) fn scan<T>(
     data: &dyn Reader,
@@ -66,7 +75,11 @@ pub(crate) fn put(key: Bytes, record: &impl Message) -> WriteOp {
 }
 
 /// How far a range is applied.
-pub(crate) fn applied(data: &dyn Reader, range: RangeId) -> Result<Applied, NodeError> {
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn applied(data: &dyn Reader, range: RangeId) -> Result<Applied, NodeError> {
     Applied::decode(data.get(&Applied::key(range))?.as_deref())
 }
 

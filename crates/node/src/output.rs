@@ -9,7 +9,7 @@ use dstore_range::Reading;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::{NodeId, PublicKey, RequestId, Secret, Status};
 use dstore_storage::snapshot::{Checksum, Export, Install};
-use dstore_storage::{LogOp, RangeId, WriteOp};
+use dstore_storage::{LogOp, RangeId};
 use dstore_wire::SessionId;
 
 use crate::backups::BackupRead;
@@ -97,15 +97,13 @@ pub enum Output {
     /// Read a piece of a client's backup, off the loop: `read.run()`. Then call
     /// [`Node::handle_backed_up`](crate::Node::handle_backed_up) with the result.
     BackUp(BackupRead),
-    /// Replace the data of a range with a received snapshot, off the loop: `install.finish(&ops)`. Then call
+    /// Replace the data of a range with a received snapshot, off the loop: `install.finish(&[])`. Then call
     /// [`Node::handle_installed`](crate::Node::handle_installed).
     Install {
         /// The range to replace.
         range: RangeId,
         /// The received data.
         install: Box<Install>,
-        /// Writes that belong to the same atomic step.
-        ops: Vec<WriteOp>,
     },
     /// Compute the checksum of a range's data, off the loop: [`Checksum::step`] until it returns the sum. Then call
     /// [`Node::handle_checksum`](crate::Node::handle_checksum). One at a time per range.

@@ -12,7 +12,7 @@ use dstore_storage::{Engine, EngineError, Log, RangeId};
 use dstore_wire::{NodeLimits, Now};
 
 use crate::group_commit::GroupCommit;
-use crate::metadata::{BOOTSTRAP_RANGES, ranges_in};
+use crate::metadata::{BOOTSTRAP_RANGES, all_ranges};
 
 /// Delay before a write that a busy engine refused is retried.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
@@ -119,8 +119,7 @@ impl Load {
 impl<E: Engine> Ranges<E> {
     /// Opens the ranges that engine or log have. `founders` are the first voters of a new cluster.
     pub(crate) fn open(now: Now, resources: Resources<E>, founders: &[NodeId]) -> Result<Ranges<E>, NodeError> {
-        let mut ids = ranges_in(&resources.engine)?;
-        ids.extend(resources.log.ranges());
+        let ids = all_ranges(&resources.engine, &*resources.log)?;
         let limits = &resources.limits;
         let mut ranges = Ranges {
             all: BTreeMap::new(),

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
+use dstore_storage::LogOp;
 use dstore_storage::snapshot::{Checksum, Install};
-use dstore_storage::{LogOp, WriteOp};
 use dstore_wire::{Outcome, Told};
 
 use crate::job::Reading;
@@ -30,12 +30,7 @@ pub enum Output {
         body: Bytes,
     },
     /// Replace the data with a received snapshot, off the loop; then call [`Range::handle_installed`](crate::Range::handle_installed).
-    Install {
-        /// The received data.
-        install: Box<Install>,
-        /// Writes that belong to the same atomic step.
-        ops: Vec<WriteOp>,
-    },
+    Install(Box<Install>),
     /// Compute the checksum of the data, off the loop; then call [`Range::handle_checksum`](crate::Range::handle_checksum).
     Checksum(Checksum),
     /// Read, or evaluate a long command, on a thread that may block on the disk; then call

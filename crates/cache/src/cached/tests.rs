@@ -49,7 +49,7 @@ fn records_are_written_back_within_a_second_unless_they_are_replaced_all_the_tim
                 let key = Bytes::from(format!("k{:04}", (second * 100 + write) % keys));
                 apply(&cached, WriteOp::Put { key, value: Bytes::from("value") }).unwrap();
             }
-            cached.keep_house();
+            cached.tick();
             run_write_back(&cached).is_some()
         })
     };

@@ -69,7 +69,7 @@ impl<E: Engine> Shared<E> {
     pub(super) fn read_step(&self) -> Option<(Step, EngineWrites)> {
         let (step, records_max, read_at) = {
             let state = lock(&self.state);
-            (Step::next(&state.records)?, state.warm_up_records, state.engine_writes)
+            (Step::next(&state.records)?, state.records.warm_up_records, state.engine_writes)
         };
         match step.read(&self.engine, records_max) {
             Ok(step) => Some((step, read_at)),

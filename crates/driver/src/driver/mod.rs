@@ -226,8 +226,8 @@ impl<P: Platform> Driver<P> {
                     let action = self.snapshots.send(self.peers.rpc(), net.now(), to, transfer, body, export);
                     self.carry_out_snapshot(net, action);
                 }
-                Output::Install { range, install, ops } => {
-                    let action = self.snapshots.install(net.now(), range, *install, ops);
+                Output::Install { range, install } => {
+                    let action = self.snapshots.install(net.now(), range, *install);
                     self.carry_out_snapshot(net, Some(action));
                 }
                 Output::BackUp(read) => self.start(net, Job::BackUp(read)),
@@ -266,7 +266,7 @@ impl<P: Platform> Driver<P> {
             Action::Received(offer, install) => {
                 self.drive(net, |node| node.handle_snapshot(now, offer.from, &offer.body, install));
             }
-            Action::Installed(range, result) => self.try_drive(net, |node| node.handle_installed(now, range, result)),
+            Action::Installed(range, result) => self.try_drive(net, |node| node.handle_installed(range, result)),
         }
         self.wake(net);
     }
@@ -382,7 +382,7 @@ impl<P: Platform> Application for Driver<P> {
             Mail::LogIn(attempt, done) => done(self.node.log_in(now, &attempt)),
             Mail::Read(done) => self.try_drive(net, |node| node.handle_read(now, done)),
             Mail::WrittenBack(result) => self.try_drive(net, |node| node.handle_written_back(now, result)),
-            Mail::Checksum(range, result) => self.try_drive(net, |node| node.handle_checksum(now, range, result)),
+            Mail::Checksum(range, result) => self.try_drive(net, |node| node.handle_checksum(range, result)),
             Mail::SpaceHeld => tracing::warn!("the space of removed data is held by {}", self.node.frozen_for()),
             Mail::Space(level, free_bytes) => self.drive(net, |node| node.set_space(now, level, free_bytes)),
         }

@@ -29,7 +29,7 @@ use dstore_node::SNAPSHOT;
 use dstore_rpc::driver::{Host, Rpc, StreamEvent};
 use dstore_rpc::{Code, Execution, NodeId, Status, StreamId, TraceId};
 use dstore_storage::snapshot::{Export, Install, InstallError};
-use dstore_storage::{EngineError, RangeId, WriteOp};
+use dstore_storage::{EngineError, RangeId};
 
 pub use self::receiving::Staging;
 use self::receiving::{Incoming, ReceiveError};
@@ -55,7 +55,7 @@ pub enum SnapshotJob {
     /// Store pieces that have arrived on a stream.
     Stage(StreamId, Staging, Vec<Bytes>),
     /// Replace the data of a range with a staged snapshot. The writes belong to the same atomic step.
-    Install(RangeId, Install, Vec<WriteOp>),
+    Install(RangeId, Install),
 }
 
 /// The result of a [`SnapshotJob`].
@@ -79,8 +79,8 @@ impl SnapshotJob {
                 let result = staging.store(&pieces);
                 SnapshotDone::Staged(stream, staging, result)
             }
-            SnapshotJob::Install(range, install, ops) => {
-                let result = match install.finish(&ops) {
+            SnapshotJob::Install(range, install) => {
+                let result = match install.finish(&[]) {
                     Ok(sum) => Ok(sum.records),
                     Err(InstallError::Engine(error)) => Err(error),
                     Err(InstallError::Chunk(error)) => Err(EngineError::Failed(error.to_string())),
@@ -157,9 +157,9 @@ impl Snapshots {
     }
 
     /// Begins to replace the data of a range with a snapshot.
-    pub(crate) fn install(&mut self, now: Instant, range: RangeId, install: Install, ops: Vec<WriteOp>) -> Action {
+    pub(crate) fn install(&mut self, now: Instant, range: RangeId, install: Install) -> Action {
         self.installing.insert(range, now);
-        Action::Start(SnapshotJob::Install(range, install, ops))
+        Action::Start(SnapshotJob::Install(range, install))
     }
 
     /// The node is stopping: ends all transfers. A snapshot that has arrived completely may still be installed.

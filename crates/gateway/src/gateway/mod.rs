@@ -119,6 +119,9 @@ impl Gateway {
             self.router.cancel(id, &mut self.out);
             self.monitors.set(id, false, &mut self.settings, &mut self.out);
             session.abort(&mut self.out);
+            self.sessions.unblock(id);
+            self.auth.remove(id);
+            self.queries.finish(id);
         }
     }
 
@@ -216,10 +219,10 @@ impl Gateway {
     }
 
     /// Housekeeping, once per second.
-    pub fn keep_house(&mut self, now: Now) {
+    pub fn tick(&mut self, now: Now) {
         self.stats.sample(now);
         self.abort(self.client_view().idle(now, self.settings.config()));
-        self.pubsub.keep_house(now.mono, &mut self.out);
+        self.pubsub.tick(now.mono, &mut self.out);
         self.router.send_forgets(&mut self.out);
     }
 

@@ -273,7 +273,7 @@ impl PubSub {
     }
 
     /// Resends subscriptions to nodes that have not acknowledged them, and stops waiting for messages that were lost.
-    pub(crate) fn keep_house(&mut self, now: Time, out: &mut Outbox) {
+    pub(crate) fn tick(&mut self, now: Time, out: &mut Outbox) {
         let late = self.peers.iter_mut().filter_map(|(node, peer)| peer.check(now, self.version).then_some(*node));
         late.collect::<Vec<_>>().into_iter().for_each(|node| self.send_all_topics(now, node, out));
     }

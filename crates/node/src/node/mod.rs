@@ -219,7 +219,7 @@ impl<E: Engine> Node<E> {
                 }
                 FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
                 FromRange::Send { to, method, body } => Output::Send { to, method, body },
-                FromRange::Install { install, ops } => Output::Install { range, install, ops },
+                FromRange::Install(install) => Output::Install { range, install },
                 FromRange::Checksum(checksum) => Output::Checksum { range, checksum },
                 FromRange::Read(reading) => Output::Read(reading),
             };
@@ -321,8 +321,8 @@ impl<E: Engine> Node<E> {
             self.next_tick = now.mono + TICK_INTERVAL;
             self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
             self.backups.end_silent(now.mono);
-            self.ranges.engine().keep_house();
-            self.gateway.keep_house(now);
+            self.ranges.engine().tick();
+            self.gateway.tick(now);
             self.answers.expire(now.mono);
         }
         self.drain_gateway(now);

@@ -40,22 +40,12 @@ impl<E: Engine> Node<E> {
     }
 
     /// The checksum that [`Output::Checksum`] asked for has finished.
-    pub fn handle_checksum(
-        &mut self,
-        _now: Now,
-        range: RangeId,
-        result: Result<SpanSum, EngineError>,
-    ) -> Result<(), NodeError> {
+    pub fn handle_checksum(&mut self, range: RangeId, result: Result<SpanSum, EngineError>) -> Result<(), NodeError> {
         self.ranges.get_mut(range).map_or(Ok(()), |replica| replica.handle_checksum(result))
     }
 
     /// A staged snapshot has replaced the data of a range.
-    pub fn handle_installed(
-        &mut self,
-        _now: Now,
-        range: RangeId,
-        result: Result<(), EngineError>,
-    ) -> Result<(), NodeError> {
+    pub fn handle_installed(&mut self, range: RangeId, result: Result<(), EngineError>) -> Result<(), NodeError> {
         self.ranges.get_mut(range).map_or(Ok(()), |replica| replica.handle_installed(result))
     }
 

@@ -29,7 +29,7 @@ use dstore_wire::messages::{Descriptor, NodeRecord};
 use prost::Message as _;
 
 use super::state::{Content, NodeInfo, RangeState};
-use crate::metadata::{self, node_written_by, ranges_in};
+use crate::metadata::{self, all_ranges, node_written_by};
 use crate::{Applied, NodeError};
 
 /// Bytes of entries per read from the log.
@@ -108,8 +108,7 @@ impl Recovery {
     /// This node has no data to continue with, or it cannot be read.
     pub fn plan(reader: &dyn Reader, log: &dyn Log, me: u64, founders: &[u64]) -> Result<Recovery, RecoveryError> {
         let mut records = metadata::nodes(reader)?.into_iter().map(|record| (record.node, record)).collect();
-        let mut ranges = ranges_in(reader)?;
-        ranges.extend(log.ranges());
+        let ranges = all_ranges(reader, log)?;
         let found = ranges.into_iter().map(|range| RangeRecovery::find(reader, log, range, founders, &mut records));
         let ranges = found.collect::<Result<Vec<RangeRecovery>, _>>()?;
         if records.get(&me).is_some_and(NodeRecord::is_removed) {

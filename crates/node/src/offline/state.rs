@@ -9,7 +9,7 @@ use dstore_wire::kind_of;
 use dstore_wire::messages::NodeRecord;
 use prost::Message as _;
 
-use crate::{Applied, Entry, NodeError, SYSTEM_RANGE, metadata, ranges_in};
+use crate::{Applied, Entry, NodeError, SYSTEM_RANGE, all_ranges, metadata};
 
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl RangeState {
 /// Entries are missing, or the data cannot be read.
 pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
     let founded = position(Restored::bootstrap(Configuration::default()).applied);
-    for range in ranges_in(data)?.into_iter().chain(log.ranges()) {
+    for range in all_ranges(data, log)? {
         let applied = RangeState::read(data, range)?.applied.position;
         // A founder writes its first state again if that was never flushed.
         check_log_continues(log, range, if applied == Position::default() { founded } else { applied })?;

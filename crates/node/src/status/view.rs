@@ -15,6 +15,7 @@ use dstore_wire::{DATABASES, Now};
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, info};
 use crate::NodeError;
 use crate::cluster::Controller;
+use crate::cluster::membership::reachable;
 use crate::host::Process;
 use crate::ranges::Ranges;
 
@@ -90,15 +91,6 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
 /// Whether the host of an address is a name that other machines may know.
 fn has_public_name(address: &str) -> bool {
     address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:")
-}
-
-/// The address to reach a node at. A node that listens on all addresses is reached at the host of its peer address.
-fn reachable(client_address: &str, peer_address: &str) -> String {
-    let everywhere = client_address.parse::<SocketAddr>().ok().filter(|address| address.ip().is_unspecified());
-    match (everywhere, peer_address.rsplit_once(':')) {
-        (Some(address), Some((host, _))) => format!("{host}:{}", address.port()),
-        _ => client_address.to_owned(),
-    }
 }
 
 impl<E: Engine> NodeView<'_, E> {

@@ -278,10 +278,7 @@ fn a_block_that_grows_beyond_an_entry_is_undone_whole() {
     }
     driver.replies(client);
     driver.request(other, "SET same-turn 1");
-    driver.request(client, "EXEC");
-    driver.end_turn();
-    driver.sync_all();
-    assert_eq!(driver.replies(client), "-ERR the changes are too large for one log entry; nothing was done");
+    assert_eq!(driver.settle(client, "EXEC"), "-ERR the changes are too large for one log entry; nothing was done");
     assert_eq!(driver.replies(other), "+OK | +OK");
     assert_eq!(driver.call(client, "MGET before a b c pending same-turn"), "*6 $1 1 $-1 $-1 $-1 $1 1 $1 1");
     assert_eq!(driver.call(client, "DBSIZE"), ":3");
@@ -498,9 +495,7 @@ fn an_error_waits_for_the_replies_before_it() {
     let client = driver.connect();
     driver.request(client, "SET k v");
     driver.request(client, "GET");
-    driver.request(client, "MULTI");
-    driver.end_turn();
-    assert_eq!(driver.replies(client), "", "neither needs the disk, both are behind what does");
+    assert_eq!(driver.call(client, "MULTI"), "", "neither needs the disk, both are behind what does");
     driver.sync_one();
     assert_eq!(driver.replies(client), "+OK | -ERR wrong number of arguments for 'get' command | +OK");
 }

@@ -12,9 +12,8 @@ fn cold() -> Driver {
     for n in 0..10 {
         assert_eq!(driver.settle(client, &format!("SET key:{n} {n}")), "+OK");
     }
-    let driver = driver.lose_power(1);
-    driver.engine.set_cold(1, 0, false);
-    let mut driver = Driver { ..driver };
+    let mut driver = driver.lose_power(1);
+    set_cold(&driver, true);
     driver.end_turn();
     driver.sync_all();
     driver
@@ -212,10 +211,7 @@ fn a_scan_goes_on_where_it_was() {
     let mut seen = Vec::new();
     let mut cursor = "0".to_owned();
     loop {
-        driver.request(client, &format!("SCAN {cursor} COUNT 3"));
-        driver.end_turn();
-        driver.read_all();
-        let reply = driver.replies(client);
+        let reply = driver.run(client, &format!("SCAN {cursor} COUNT 3"));
         let words: Vec<&str> = reply.split(' ').collect();
         seen.extend(words.iter().filter(|word| word.starts_with("key:")).map(|word| (*word).to_owned()));
         cursor = words[2].to_owned();

@@ -1,350 +1,207 @@
 //! What a cluster makes of disks that are full or stand still: three cores, driven by hand over a network without loss.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::driver::{Driver, Nowhere, limits};
-use bytes::Bytes;
-use dstore_node::{
-    ClientAddress, DiskStatus, Member, Node, NodeParts, Now, Output, SYSTEM_RANGE, ServerInfo, SessionId, Space,
-    USER_RANGE,
-};
-use dstore_raft::Time;
-use dstore_resp::encode;
-use dstore_rpc::{ClusterId, Code, Execution, Identity, Incarnation, NodeId, PublicKey, Status};
-use dstore_storage::{Log, MemoryEngine, MemoryLog, RangeId};
+use dstore_node::{DiskStatus, Now, Output, RangeStatus, SYSTEM_RANGE, Space, USER_RANGE};
 
-struct Machine {
-    node: Node<Arc<MemoryEngine>>,
-    log: Arc<MemoryLog>,
-    client: SessionId,
-    /// Submitted and not durable.
-    submitted: VecDeque<(RangeId, u64)>,
-    /// Nothing becomes durable.
-    stands_still: bool,
-    replies: Vec<String>,
+use crate::driver::Driver;
+use crate::driver::cluster::Cluster;
+
+/// Three founders, and the leader of the user range.
+fn start() -> (Cluster, u64) {
+    let mut cluster = Cluster::founded_by(&[(1, "one:1"), (2, "two:1"), (3, "three:1")]);
+    cluster.pass(300);
+    assert!(cluster.leader(SYSTEM_RANGE).is_some());
+    let leader = cluster.user_leader();
+    (cluster, leader)
 }
 
-/// Nodes 1 to 3, by place from 0. Calls between them fail, so each client has to ask the node that leads.
-struct Trio {
-    machines: Vec<Machine>,
-    now: Now,
-    /// Messages on their way.
-    network: VecDeque<(usize, usize, u32, Bytes)>,
-    down: Vec<usize>,
+fn others(id: u64) -> [u64; 2] {
+    [id % 3 + 1, (id + 1) % 3 + 1]
 }
 
-fn identity(place: u64) -> Identity {
-    Identity { cluster: ClusterId(1), node: NodeId(place + 1), incarnation: Incarnation(1) }
-}
-
-fn machine(place: u64, now: Now) -> Machine {
-    let member = |node: u64| Member { node: NodeId(node), peer_address: format!("10.0.0.{node}:7379"), moved: false };
-    let log = Arc::new(MemoryLog::new());
-    let parts = NodeParts {
-        engine: Arc::new(MemoryEngine::new()),
-        log: log.clone() as Arc<dyn Log>,
-        identity: identity(place),
-        key: PublicKey([place as u8; 32]),
-        founders: (1..=3).map(member).collect(),
-        contacts: Vec::new(),
-        peer_address: format!("10.0.0.{}:7379", place + 1),
-        pass: Bytes::from_static(b"sixteen or more random bytes"),
-        limits: limits(),
-        facts: ServerInfo { client_address: format!("10.0.0.{}:6379", place + 1), ..ServerInfo::default() },
-        host: Box::new(Nowhere),
-        seed: place + 1,
-        cache_seed: 1,
-    };
-    let mut node = Node::new(parts, now).unwrap();
-    log.sync();
-    let client = node.connect(now, ClientAddress::default());
-    Machine { node, log, client, submitted: VecDeque::new(), stands_still: false, replies: Vec::new() }
-}
-
-impl Trio {
-    fn new() -> Trio {
-        let now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1000) };
-        let machines = (0..3).map(|place| machine(place, now)).collect();
-        let mut trio = Trio { machines, now, network: VecDeque::new(), down: Vec::new() };
-        trio.pass(3000);
-        for range in [SYSTEM_RANGE, USER_RANGE] {
-            // Together, so that what is tested does not depend on who won which.
-            trio.machines.iter().find(|machine| leads(machine, range)).expect("somebody leads");
-        }
-        trio
+impl Cluster {
+    /// A request of a new client, and what it is answered without time passing.
+    fn ask(&mut self, id: u64, line: &str) -> String {
+        let client = self.connect(id);
+        self.send(id, client, line);
+        self.settle();
+        self.take_replies(id).join(" | ")
     }
 
-    fn leader(&self) -> usize {
-        let leads = |place: &usize| !self.down.contains(place) && leads(&self.machines[*place], USER_RANGE);
-        (0..3).find(leads).expect("somebody leads")
+    fn set_space(&mut self, id: u64, space: Space) {
+        let (now, bytes) = (self.now, [1 << 30, 100 << 20, 10 << 20][space as usize]);
+        self.machine(id).node.set_space(now, space, bytes);
+        self.settle();
     }
 
-    fn others(&self, place: usize) -> [usize; 2] {
-        [(place + 1) % 3, (place + 2) % 3]
+    fn disk(&self, id: u64) -> DiskStatus {
+        self.machines[&id].node.status().unwrap().disk
     }
 
-    /// Time passes, in steps small enough for everything that is timed.
-    fn pass(&mut self, ms: u64) {
-        for _ in 0..ms.div_ceil(10) {
-            self.now.wall_us += 10_000;
-            self.now.mono = self.now.mono + Duration::from_millis(10);
-            for place in (0..3).filter(|place| !self.down.contains(place)).collect::<Vec<_>>() {
-                self.machines[place].node.handle_timeout(self.now).unwrap();
-                self.turn(place);
-            }
-            self.deliver();
-        }
+    fn range(&self, id: u64) -> RangeStatus {
+        self.machines[&id].node.status().unwrap().user_range().unwrap().clone()
     }
 
-    fn deliver(&mut self) {
-        loop {
-            for place in 0..3 {
-                self.sync(place);
-            }
-            let Some((from, to, method, body)) = self.network.pop_front() else { return };
-            if self.down.contains(&from) || self.down.contains(&to) {
-                continue;
-            }
-            let from = identity(from as u64);
-            self.machines[to].node.handle_message(self.now, from, method, body).unwrap();
-            self.turn(to);
-        }
+    fn user_leader(&self) -> u64 {
+        self.leader(USER_RANGE).unwrap()
     }
-
-    fn sync(&mut self, place: usize) {
-        while !self.machines[place].stands_still && !self.down.contains(&place) {
-            let Some((range, ticket)) = self.machines[place].submitted.pop_front() else { return };
-            assert!(self.machines[place].log.sync_one());
-            self.machines[place].node.handle_durable(self.now, range, ticket);
-            self.turn(place);
-        }
-    }
-
-    fn turn(&mut self, place: usize) {
-        loop {
-            self.machines[place].node.end_turn(self.now).unwrap();
-            let mut quiet = true;
-            while let Some(output) = self.machines[place].node.poll_output() {
-                quiet = false;
-                self.carry_out(place, output);
-            }
-            if quiet {
-                return;
-            }
-        }
-    }
-
-    fn carry_out(&mut self, place: usize, output: Output) {
-        let machine = &mut self.machines[place];
-        match output {
-            Output::Reply { reply, version, .. } => {
-                let mut text = Vec::new();
-                encode(&reply, version, &mut text);
-                machine.replies.push(String::from_utf8(text).unwrap().replace("\r\n", " ").trim_end().to_owned());
-            }
-            Output::Write { range, ticket, ops } => {
-                machine.log.submit(ops, Box::new(|_| {})).unwrap();
-                machine.submitted.push_back((range, ticket));
-            }
-            Output::Send { to, method, body } => {
-                self.network.push_back((place, usize::try_from(to.0).unwrap() - 1, method, body));
-            }
-            Output::Call { token, .. } => {
-                let status = Status::new(Code::Unavailable, Execution::NotExecuted, "nobody calls here");
-                machine.node.handle_reply(self.now, token, Err(status)).unwrap();
-            }
-            Output::WriteBack(write_back) => machine.node.handle_written_back(self.now, write_back.run()).unwrap(),
-            Output::Read(reading) => machine.node.handle_read(self.now, reading.run()).unwrap(),
-            Output::Peer { .. } | Output::Key { .. } | Output::Invitations(_) => {}
-            other => panic!("node {place} wants {other:?}"),
-        }
-    }
-
-    /// One request of the client of a node, and what it has heard when the cluster has done all it can at once.
-    fn call(&mut self, place: usize, line: &str) -> String {
-        let args = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        let Machine { node, client, .. } = &mut self.machines[place];
-        node.handle_request(self.now, *client, args).unwrap();
-        self.turn(place);
-        self.deliver();
-        std::mem::take(&mut self.machines[place].replies).join(" | ")
-    }
-
-    fn set_space(&mut self, place: usize, space: Space) {
-        let bytes = [1 << 30, 100 << 20, 10 << 20][space as usize];
-        self.machines[place].node.set_space(self.now, space, bytes);
-        self.turn(place);
-        self.deliver();
-    }
-
-    fn disk(&self, place: usize) -> DiskStatus {
-        self.machines[place].node.status().unwrap().disk
-    }
-
-    fn term(&self, place: usize) -> u64 {
-        self.machines[place].node.status().unwrap().user_range().unwrap().term
-    }
-
-    fn applied(&self, place: usize) -> u64 {
-        self.machines[place].node.status().unwrap().user_range().unwrap().applied
-    }
-}
-
-fn leads(machine: &Machine, range: RangeId) -> bool {
-    machine.node.status().unwrap().ranges.iter().any(|status| status.range == range && status.is_serving)
 }
 
 #[test]
 fn a_leader_whose_disk_stands_still_goes_on_and_hands_over_once() {
-    let mut trio = Trio::new();
-    let (first, term) = (trio.leader(), trio.term(0));
-    trio.machines[first].stands_still = true;
-    assert_eq!(trio.call(first, "SET k 1"), "+OK", "the disks of the followers are a majority");
-    trio.pass(600);
-    let second = trio.leader();
+    let (mut cluster, first) = start();
+    let term = cluster.range(first).term;
+    cluster.machine(first).disk_stands_still = true;
+    assert_eq!(cluster.ask(first, "SET k 1"), "+OK", "the disks of the followers are a majority");
+    cluster.pass(60);
+    let second = cluster.user_leader();
     assert_ne!(second, first);
-    assert!(trio.disk(first).stalled && !trio.disk(second).stalled);
-    assert_eq!(trio.call(second, "GET k"), "$1 1");
-    assert_eq!(trio.call(second, "SET k 2"), "+OK");
-    trio.pass(5000);
-    assert_eq!((trio.leader(), trio.term(second)), (second, term + 1), "leadership moves once, and nobody else stands");
+    assert!(cluster.disk(first).stalled && !cluster.disk(second).stalled);
+    assert_eq!(cluster.ask(second, "GET k"), "$1 1");
+    assert_eq!(cluster.ask(second, "SET k 2"), "+OK");
+    cluster.pass(500);
+    assert_eq!(
+        (cluster.user_leader(), cluster.range(second).term),
+        (second, term + 1),
+        "leadership moves once, and nobody else stands"
+    );
 
-    trio.machines[first].stands_still = false;
-    trio.pass(2000);
-    assert!(!trio.disk(first).stalled);
-    assert_eq!((trio.leader(), trio.term(first), trio.applied(first)), (second, term + 1, trio.applied(second)));
+    cluster.machine(first).disk_stands_still = false;
+    cluster.pass(200);
+    assert!(!cluster.disk(first).stalled);
+    assert_eq!(
+        (cluster.user_leader(), cluster.range(first).term, cluster.range(first).applied),
+        (second, term + 1, cluster.range(second).applied)
+    );
 }
 
 #[test]
 fn a_follower_whose_disk_stands_still_changes_nothing_and_is_not_chosen() {
-    let mut trio = Trio::new();
-    let first = trio.leader();
-    let [slow, well] = trio.others(first);
-    let term = trio.term(first);
-    trio.machines[slow].stands_still = true;
+    let (mut cluster, first) = start();
+    let [slow, well] = others(first);
+    let term = cluster.range(first).term;
+    cluster.machine(slow).disk_stands_still = true;
     for _ in 0..10 {
-        assert_eq!(trio.call(first, "INCR n")[..1], *":");
-        trio.pass(100);
+        assert_eq!(cluster.ask(first, "INCR n")[..1], *":");
+        cluster.pass(10);
     }
-    assert_eq!((trio.leader(), trio.term(first)), (first, term));
+    assert_eq!((cluster.user_leader(), cluster.range(first).term), (first, term));
     // Nor does it stand when it hears of no leader, which by itself would be its right.
-    trio.set_space(first, Space::Low);
-    trio.pass(500);
-    assert_eq!(trio.leader(), well, "the one whose disk moves");
-    trio.down = vec![first, well];
-    trio.pass(5000);
-    assert_eq!(trio.machines[slow].node.status().unwrap().user_range().unwrap().role, "follower");
+    cluster.set_space(first, Space::Low);
+    cluster.pass(50);
+    assert_eq!(cluster.user_leader(), well, "the one whose disk moves");
+    [first, well].into_iter().for_each(|id| cluster.machine(id).away = true);
+    cluster.pass(500);
+    assert_eq!(cluster.range(slow).role, "follower");
 }
 
 #[test]
 fn disks_that_all_stand_still_move_no_leadership() {
-    let mut trio = Trio::new();
-    let (first, term) = (trio.leader(), trio.term(0));
-    trio.machines.iter_mut().for_each(|machine| machine.stands_still = true);
-    assert_eq!(trio.call(first, "SET k 1"), "");
-    trio.pass(2000);
-    trio.machines.iter_mut().for_each(|machine| machine.stands_still = false);
-    trio.pass(100);
-    assert_eq!(std::mem::take(&mut trio.machines[first].replies), ["+OK"]);
-    assert_eq!((trio.leader(), trio.term(first)), (first, term));
+    let (mut cluster, first) = start();
+    let term = cluster.range(first).term;
+    cluster.machines.values_mut().for_each(|machine| machine.disk_stands_still = true);
+    assert_eq!(cluster.ask(first, "SET k 1"), "");
+    cluster.pass(200);
+    cluster.machines.values_mut().for_each(|machine| machine.disk_stands_still = false);
+    cluster.pass(10);
+    assert_eq!(cluster.take_replies(first), ["+OK"]);
+    assert_eq!((cluster.user_leader(), cluster.range(first).term), (first, term));
 }
 
 #[test]
 fn a_leader_with_little_room_hands_over_and_growth_goes_on() {
-    let mut trio = Trio::new();
-    let first = trio.leader();
-    trio.set_space(first, Space::Low);
-    assert_eq!(trio.call(first, "SET k 1"), "+OK", "nobody is refused while a successor is looked for");
-    trio.pass(500);
-    let second = trio.leader();
+    let (mut cluster, first) = start();
+    cluster.set_space(first, Space::Low);
+    assert_eq!(cluster.ask(first, "SET k 1"), "+OK", "nobody is refused while a successor is looked for");
+    cluster.pass(50);
+    let second = cluster.user_leader();
     assert_ne!(second, first);
-    assert_eq!(trio.call(second, "SET k 2"), "+OK");
-    assert_eq!(trio.disk(second).refuses, None);
-    trio.pass(20_000);
-    assert_eq!(trio.leader(), second);
-    assert_eq!(trio.applied(first), trio.applied(second), "a follower takes entries as long as it has some room");
+    assert_eq!(cluster.ask(second, "SET k 2"), "+OK");
+    assert_eq!(cluster.disk(second).refuses, None);
+    cluster.pass(2000);
+    assert_eq!(cluster.user_leader(), second);
+    assert_eq!(
+        cluster.range(first).applied,
+        cluster.range(second).applied,
+        "a follower takes entries as long as it has some room"
+    );
 }
 
 #[test]
 fn a_majority_with_little_room_refuses_growth_by_name_until_one_has_room_again() {
-    let mut trio = Trio::new();
-    let first = trio.leader();
-    let others = trio.others(first);
-    trio.call(first, "SET k 1");
-    others.iter().for_each(|place| trio.set_space(*place, Space::Low));
-    trio.pass(100);
-    assert_eq!(trio.leader(), first, "its own disk is well");
-    let refused = trio.call(first, "SET k 2");
+    let (mut cluster, first) = start();
+    let others = others(first);
+    cluster.ask(first, "SET k 1");
+    others.iter().for_each(|id| cluster.set_space(*id, Space::Low));
+    cluster.pass(10);
+    assert_eq!(cluster.user_leader(), first, "its own disk is well");
+    let refused = cluster.ask(first, "SET k 2");
     assert!(refused.starts_with("-OOM command not allowed when the disks of nodes 000000000000000"), "{refused}");
-    for place in others {
-        assert!(refused.contains(&format!("{:016x}", place + 1)), "{refused}");
+    for id in others {
+        assert!(refused.contains(&format!("{id:016x}")), "{refused}");
     }
-    assert!(!refused.contains(&format!("{:016x}", first + 1)), "{refused}");
-    assert_eq!(trio.call(first, "GET k"), "$1 1");
-    assert_eq!(trio.call(first, "DEL k"), ":1");
-    trio.set_space(others[0], Space::Ample);
-    trio.pass(100);
-    assert_eq!(trio.call(first, "SET k 3"), "+OK");
+    assert!(!refused.contains(&format!("{first:016x}")), "{refused}");
+    assert_eq!(cluster.ask(first, "GET k"), "$1 1");
+    assert_eq!(cluster.ask(first, "DEL k"), ":1");
+    cluster.set_space(others[0], Space::Ample);
+    cluster.pass(10);
+    assert_eq!(cluster.ask(first, "SET k 3"), "+OK");
 }
 
 #[test]
 fn with_all_disks_full_there_is_still_a_way_to_empty_them() {
-    let mut trio = Trio::new();
-    let first = trio.leader();
+    let (mut cluster, first) = start();
     for n in 0..5 {
-        trio.call(first, &format!("SET k{n} v"));
+        cluster.ask(first, &format!("SET k{n} v"));
     }
-    (0..3).for_each(|place| trio.set_space(place, Space::Critical));
-    trio.pass(3000);
-    let leader = trio.leader();
+    (1..=3).for_each(|id| cluster.set_space(id, Space::Critical));
+    cluster.pass(300);
+    let leader = cluster.user_leader();
     assert_eq!(leader, first, "nobody is better");
-    assert!(trio.call(first, "SET k0 w").starts_with("-OOM "));
-    assert!(trio.call(first, "EXPIRE k0 100").starts_with("-OOM "), "it would write the record anew");
-    assert_eq!(trio.call(first, "DEL k0"), ":1");
-    assert_eq!(trio.call(first, "GETDEL k1"), "$1 v");
-    assert_eq!(trio.call(first, "FLUSHALL"), "+OK");
-    (0..3).for_each(|place| trio.set_space(place, Space::Ample));
-    trio.pass(500);
-    assert_eq!(trio.call(first, "SET k0 w"), "+OK");
+    assert!(cluster.ask(first, "SET k0 w").starts_with("-OOM "));
+    assert!(cluster.ask(first, "EXPIRE k0 100").starts_with("-OOM "), "it would write the record anew");
+    assert_eq!(cluster.ask(first, "DEL k0"), ":1");
+    assert_eq!(cluster.ask(first, "GETDEL k1"), "$1 v");
+    assert_eq!(cluster.ask(first, "FLUSHALL"), "+OK");
+    (1..=3).for_each(|id| cluster.set_space(id, Space::Ample));
+    cluster.pass(50);
+    assert_eq!(cluster.ask(first, "SET k0 w"), "+OK");
 }
 
 #[test]
 fn a_follower_without_room_takes_nothing_that_grows_and_catches_up_when_it_has_room() {
-    let mut trio = Trio::new();
-    let first = trio.leader();
-    let [full, well] = trio.others(first);
-    trio.set_space(full, Space::Critical);
-    trio.pass(100);
-    let before = trio.applied(full);
+    let (mut cluster, first) = start();
+    let [full, well] = others(first);
+    cluster.set_space(full, Space::Critical);
+    cluster.pass(10);
+    let before = cluster.range(full).applied;
     for n in 0..20 {
-        assert_eq!(trio.call(first, &format!("SET k{n} v")), "+OK", "two disks are a majority");
-        trio.pass(50);
+        assert_eq!(cluster.ask(first, &format!("SET k{n} v")), "+OK", "two disks are a majority");
+        cluster.pass(5);
     }
-    assert_eq!((trio.leader(), trio.applied(well)), (first, trio.applied(first)));
-    assert_eq!(trio.applied(full), before);
-    trio.set_space(full, Space::Ample);
-    trio.pass(1000);
-    assert_eq!(trio.applied(full), trio.applied(first));
+    assert_eq!((cluster.user_leader(), cluster.range(well).applied), (first, cluster.range(first).applied));
+    assert_eq!(cluster.range(full).applied, before);
+    cluster.set_space(full, Space::Ample);
+    cluster.pass(100);
+    assert_eq!(cluster.range(full).applied, cluster.range(first).applied);
 }
 
 #[test]
 fn one_node_without_room_and_one_away_refuse_growth_before_the_last_disk_is_full() {
-    let mut trio = Trio::new();
-    let first = trio.leader();
-    let [short, away] = trio.others(first);
-    trio.down = vec![away];
-    trio.pass(1000);
-    trio.set_space(short, Space::Low);
-    trio.pass(5000);
-    assert_eq!(trio.call(first, "SET k v"), "+OK", "one that restarts is no reason");
-    trio.pass(10_000);
-    assert!(trio.call(first, "SET k v").starts_with("-OOM "));
-    trio.down.clear();
-    trio.pass(3000);
-    let leader = trio.leader();
-    assert_eq!(trio.call(leader, "SET k v"), "+OK");
+    let (mut cluster, first) = start();
+    let [short, away] = others(first);
+    cluster.machine(away).away = true;
+    cluster.pass(100);
+    cluster.set_space(short, Space::Low);
+    cluster.pass(500);
+    assert_eq!(cluster.ask(first, "SET k v"), "+OK", "one that restarts is no reason");
+    cluster.pass(1000);
+    assert!(cluster.ask(first, "SET k v").starts_with("-OOM "));
+    cluster.back(away);
+    cluster.pass(300);
+    let leader = cluster.user_leader();
+    assert_eq!(cluster.ask(leader, "SET k v"), "+OK");
 }
 
 #[test]
@@ -419,26 +276,28 @@ fn writes_may_take_longer_while_a_large_one_is_among_them() {
 }
 
 /// Cuts the leader off, lets `sign` happen while its monotonic clock stands still, and returns its answer to a read.
-fn read_after(sign: impl FnOnce(&mut Trio, usize)) -> String {
-    let mut trio = Trio::new();
-    let leader = trio.leader();
-    assert_eq!(trio.call(leader, "SET k v"), "+OK");
-    trio.down = trio.others(leader).to_vec();
-    sign(&mut trio, leader);
-    trio.call(leader, "GET k")
+fn read_after(sign: impl FnOnce(&mut Cluster, u64)) -> String {
+    let (mut cluster, leader) = start();
+    assert_eq!(cluster.ask(leader, "SET k v"), "+OK");
+    others(leader).into_iter().for_each(|id| cluster.machine(id).away = true);
+    sign(&mut cluster, leader);
+    cluster.ask(leader, "GET k")
 }
 
 #[test]
 fn a_leader_drops_its_lease_when_its_date_or_a_peer_shows_a_pause() {
     assert_eq!(read_after(|_, _| {}), "$1 v");
-    assert_eq!(read_after(|trio, _| trio.now.wall_us += 1_000_000), "");
-    let report_from_later = |trio: &mut Trio, leader| {
-        let (paused_at, peer) = (trio.now, trio.others(leader)[0]);
+    assert_eq!(read_after(|cluster, _| cluster.now.wall_us += 1_000_000), "");
+    let report_from_later = |cluster: &mut Cluster, leader| {
+        let (paused_at, peer) = (cluster.now, others(leader)[0]);
         let later = Now { wall_us: paused_at.wall_us + 500_000, mono: paused_at.mono + Duration::from_millis(500) };
-        trio.machines[peer].node.set_space(later, Space::Low, 100 << 20);
-        trio.turn(peer);
-        let (.., method, body) = trio.network.drain(..).find(|(_, to, ..)| *to == leader).unwrap();
-        trio.machines[leader].node.handle_message(paused_at, identity(peer as u64), method, body).unwrap();
+        let mut node = cluster.machines.remove(&peer).unwrap().node;
+        node.set_space(later, Space::Low, 100 << 20);
+        let report = std::iter::from_fn(|| node.poll_output()).find_map(|output| match output {
+            Output::Send { to, method, body } if to.0 == leader => Some((method, body)),
+            _ => None,
+        });
+        cluster.say(peer, leader, report.unwrap());
     };
     assert_eq!(read_after(report_from_later), "");
 }

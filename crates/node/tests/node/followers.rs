@@ -26,7 +26,7 @@ fn reply_bytes(cluster: &Cluster) -> usize {
 fn a_slow_command_is_answered_however_long_the_leader_works_on_it() {
     let (mut cluster, [leader, follower, _], client) = start();
     for (request, reply) in [("GET long", "$3000000 "), ("BITOP OR all long long long long", ":3000000")] {
-        cluster.machines.get_mut(&leader).unwrap().reads_stand_still = true;
+        cluster.machine(leader).reads_stand_still = true;
         cluster.send(follower, client, request);
         cluster.pass(LONG);
         assert_eq!(cluster.take_replies(follower), [""; 0], "{request}");
@@ -40,10 +40,10 @@ fn a_slow_command_is_answered_however_long_the_leader_works_on_it() {
 #[test]
 fn a_slow_command_fails_when_the_leader_falls_silent() {
     let (mut cluster, [leader, follower, _], client) = start();
-    cluster.machines.get_mut(&leader).unwrap().reads_stand_still = true;
+    cluster.machine(leader).reads_stand_still = true;
     cluster.send(follower, client, "GET long");
     cluster.pass(100);
-    cluster.machines.get_mut(&follower).unwrap().away = true;
+    cluster.machine(follower).away = true;
     cluster.pass(520);
     assert!(cluster.take_replies(follower)[0].starts_with("-NOQUORUM"));
 }
@@ -73,7 +73,7 @@ fn a_leader_drops_a_large_answer_whose_client_or_gateway_is_gone() {
         cluster.send(follower, client, "GET long");
         cluster.pass(10);
         assert!(cluster.machines[&leader].node.replies().used_bytes() > 3_000_000);
-        let machine = cluster.machines.get_mut(&follower).unwrap();
+        let machine = cluster.machine(follower);
         machine.away = is_gateway_gone;
         machine.node.disconnect(client);
         cluster.pass(if is_gateway_gone { 700 } else { 1 });

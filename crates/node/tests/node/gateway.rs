@@ -97,10 +97,7 @@ fn replies_are_left_out_as_asked_also_those_that_come_later() {
         driver.request(client, line);
     }
     driver.request(client, "CLIENT REPLY ON");
-    driver.request(client, "GET a");
-    driver.end_turn();
-    driver.sync_all();
-    assert_eq!(driver.replies(client), "+OK | $1 2 | +OK | $1 3");
+    assert_eq!(driver.settle(client, "GET a"), "+OK | $1 2 | +OK | $1 3");
     assert_eq!(driver.settle(client, "CLIENT REPLY SKIP"), "");
     assert_eq!(driver.settle(client, "PING"), "");
     assert_eq!(driver.settle(client, "PING"), "+PONG");
@@ -149,9 +146,7 @@ fn a_sleep_is_the_sleepers_alone() {
     let (sleeper, other) = (driver.connect(), driver.connect());
     driver.request(sleeper, "PING");
     driver.request(sleeper, "DEBUG SLEEP 0.5");
-    driver.request(sleeper, "SET k v");
-    driver.end_turn();
-    assert_eq!(driver.replies(sleeper), "+PONG");
+    assert_eq!(driver.call(sleeper, "SET k v"), "+PONG");
     assert_eq!(driver.settle(other, "SET j v"), "+OK");
     assert!(driver.node.poll_timeout(driver.now).as_millis() <= 500);
     driver.pass(499);
@@ -181,9 +176,7 @@ fn wait_answers_in_its_turn_and_ends_by_time_or_by_another() {
     let mut driver = Driver::new();
     let (client, other) = (driver.connect(), driver.connect());
     driver.request(client, "SET k v");
-    driver.request(client, "WAIT 0 0");
-    driver.end_turn();
-    assert_eq!(driver.replies(client), "", "its write is not answered");
+    assert_eq!(driver.call(client, "WAIT 0 0"), "", "its write is not answered");
     driver.sync_all();
     driver.pass(5);
     assert_eq!(driver.replies(client), "+OK | :0");

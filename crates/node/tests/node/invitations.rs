@@ -61,7 +61,7 @@ fn a_token_expires_or_is_withdrawn() {
 fn an_invitation_outlives_the_leader_that_wrote_it_down() {
     let mut cluster = with_invitation(HOUR_MS);
     let leader = cluster.leader(SYSTEM_RANGE).unwrap();
-    cluster.machines.get_mut(&leader).unwrap().away = true;
+    cluster.machine(leader).away = true;
     cluster.until("another leads", |cluster| cluster.leader(SYSTEM_RANGE).is_some_and(|now| now != leader));
     assert_eq!(cluster.ask_to_join_with(4, "four:1", &TOKEN).error, "");
 }

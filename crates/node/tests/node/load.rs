@@ -207,7 +207,7 @@ fn what_one_leader_fell_silent_over_does_not_silence_the_next() {
     cluster.send(gateway, client, "EXEC");
     cluster.settle();
     assert_eq!(cluster.machines[&first].readings.len(), 1, "the first leader has begun");
-    cluster.machines.get_mut(&first).unwrap().away = true;
+    cluster.machine(first).away = true;
     cluster.until("another leads", |cluster| cluster.leader(USER_RANGE).is_some());
     let second = cluster.leader(USER_RANGE).unwrap();
     cluster.until("it has the batch", |cluster| cluster.machines[&second].readings.len() == 1);

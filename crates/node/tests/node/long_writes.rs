@@ -163,10 +163,7 @@ fn with_a_large_set() -> (Driver, SessionId) {
     let mut driver = Driver::with_limits(limits);
     let client = driver.connect();
     let members: Vec<String> = (0..300).map(|number| format!("m{number}")).collect();
-    driver.request(client, &format!("SADD s {}", members.join(" ")));
-    driver.end_turn();
-    driver.read_all();
-    assert_eq!(driver.replies(client), ":300");
+    assert_eq!(driver.run(client, &format!("SADD s {}", members.join(" "))), ":300");
     (driver, client)
 }
 

@@ -72,7 +72,7 @@ fn a_nodes_key_is_written_down_once_and_known_to_all_from_then_on() {
     cluster.pass(100);
     assert!(know_all(&cluster));
     // A node knows them at its next start, before it has heard from anybody.
-    cluster.machines.get_mut(&1).unwrap().away = true;
+    cluster.machine(1).away = true;
     cluster.restart(1, "one:1", true);
     assert!(know_all(&cluster));
 }
@@ -140,7 +140,7 @@ fn a_cluster_of_one_moves_to_another_node() {
 #[test]
 fn a_node_that_was_away_while_all_whom_it_knows_were_replaced_finds_the_others() {
     let mut cluster = of_three();
-    cluster.machines.get_mut(&3).unwrap().away = true;
+    cluster.machine(3).away = true;
     for (new, address, old) in [(4, "four:1", 1), (5, "five:1", 2)] {
         cluster.join(new, address);
         cluster.until("it has caught up", |cluster| cluster.parts().get(&new) == Some(&Part::Learner));
@@ -163,13 +163,13 @@ fn what_would_take_the_quorum_away_is_refused_unless_it_is_forced() {
     let leader = cluster.leader(SYSTEM_RANGE).unwrap();
     let mut others = [1, 2, 3].into_iter().filter(|id| *id != leader);
     let (away, asked) = (others.next().unwrap(), others.next().unwrap());
-    cluster.machines.get_mut(&away).unwrap().away = true;
+    cluster.machine(away).away = true;
     cluster.pass(300);
     let refused = cluster.remove(asked, false).error;
     assert!(refused.contains("only 1 of 2 voters answer"), "{refused}");
     assert_eq!(cluster.remove(away, false).error, "", "the one that is away can go");
     cluster.pass(500);
-    cluster.machines.get_mut(&away).unwrap().away = false;
+    cluster.machine(away).away = false;
     cluster.until("it is told when it comes back", |cluster| cluster.machines[&away].removed);
 }
 
@@ -180,7 +180,7 @@ fn a_forced_removal_waits_until_the_others_can_go_on_without_the_node() {
     cluster.until("one leads both ranges", |cluster| cluster.leader(USER_RANGE) == Some(leader));
     let mut others = [1, 2, 3].into_iter().filter(|id| *id != leader);
     let (away, leaving) = (others.next().unwrap(), others.next().unwrap());
-    cluster.machines.get_mut(&away).unwrap().away = true;
+    cluster.machine(away).away = true;
     cluster.pass(300);
     let remove = Remove { node: leaving, force: true, ..Remove::default() };
     let answer = cluster.administer(leader, &Administer { remove: Some(remove), ..Administer::default() });
@@ -250,7 +250,7 @@ fn a_follower_that_was_away_while_the_log_was_cut_gets_the_data() {
     let mut cluster = of_three();
     let leader = cluster.leader(USER_RANGE).unwrap();
     let away = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
-    cluster.machines.get_mut(&away).unwrap().away = true;
+    cluster.machine(away).away = true;
     let client = cluster.connect(leader);
     let begin = cluster.log_begin(leader, USER_RANGE);
     for round in 0..4 {
@@ -265,7 +265,7 @@ fn a_follower_that_was_away_while_the_log_was_cut_gets_the_data() {
     let cut = cluster.log_begin(leader, USER_RANGE);
     assert!(cut >= begin + 100, "the log begins at {cut}, and began at {begin}");
     let before = cluster.machines[&away].snapshots_received;
-    cluster.machines.get_mut(&away).unwrap().away = false;
+    cluster.machine(away).away = false;
     cluster.until("it got a snapshot", |cluster| cluster.machines[&away].snapshots_received > before);
     cluster.flush();
     assert_eq!(cluster.differing(USER_RANGE), [].into());
@@ -282,7 +282,7 @@ fn the_log_is_kept_for_one_that_is_away_for_a_moment() {
     let leader = cluster.leader(USER_RANGE).unwrap();
     let away = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
     let begin = cluster.log_begin(leader, USER_RANGE);
-    cluster.machines.get_mut(&away).unwrap().away = true;
+    cluster.machine(away).away = true;
     let client = cluster.connect(leader);
     for round in 0..5 {
         assert_eq!(cluster.request(leader, client, &format!("SET key round{round}")), "+OK");
@@ -290,7 +290,7 @@ fn the_log_is_kept_for_one_that_is_away_for_a_moment() {
     }
     assert_eq!(cluster.log_begin(leader, USER_RANGE), begin, "five flushes, eight seconds");
     let before = cluster.machines[&away].snapshots_received;
-    cluster.machines.get_mut(&away).unwrap().away = false;
+    cluster.machine(away).away = false;
     cluster.pass(200);
     cluster.flush();
     assert_eq!(cluster.machines[&away].snapshots_received, before);
@@ -303,7 +303,7 @@ fn a_range_that_hardly_writes_does_not_keep_the_log_for_one_that_is_away() {
     cluster.flush();
     // The leader dies, so each range has an entry that it lacks: the one that opens the next term.
     let away = cluster.leader(SYSTEM_RANGE).unwrap();
-    cluster.machines.get_mut(&away).unwrap().away = true;
+    cluster.machine(away).away = true;
     cluster.until("another leads", |cluster| cluster.leader(SYSTEM_RANGE).is_some_and(|now| now != away));
     cluster.pass(1100);
     (0..4).for_each(|_| cluster.flush());
@@ -354,7 +354,7 @@ fn a_leader_whose_clock_jumps_ahead_hands_over_and_nothing_expires_early() {
     let client = cluster.connect(odd);
     assert_eq!(cluster.request(odd, client, "SET lock mine PX 60000"), "+OK");
     cluster.pass(10);
-    cluster.machines.get_mut(&odd).unwrap().ahead = Duration::from_secs(3600);
+    cluster.machine(odd).ahead = Duration::from_secs(3600);
     assert_eq!(cluster.request(odd, client, "SET other lock PX 60000"), "+OK");
     assert_eq!(cluster.request(odd, client, "GET lock"), "$4 mine");
     let another_leads = |cluster: &Cluster| {
@@ -376,15 +376,15 @@ fn a_leader_whose_clock_jumps_ahead_hands_over_and_nothing_expires_early() {
 fn a_node_whose_clock_strays_leads_where_nobody_else_can() {
     let mut cluster = of_three();
     let odd = [1, 2, 3].into_iter().find(|id| Some(*id) != cluster.leader(USER_RANGE)).unwrap();
-    cluster.machines.get_mut(&odd).unwrap().ahead = Duration::from_secs(3600);
+    cluster.machine(odd).ahead = Duration::from_secs(3600);
     cluster.pass(300);
     // One dies, and what was written then the other does not get: the odd one alone has all of it.
     let leader = cluster.leader(USER_RANGE).unwrap();
     let behind = [1, 2, 3].into_iter().find(|id| ![leader, odd].contains(id)).unwrap();
-    cluster.machines.get_mut(&behind).unwrap().away = true;
+    cluster.machine(behind).away = true;
     let client = cluster.connect(leader);
     assert_eq!(cluster.request(leader, client, "SET lock mine PX 60000"), "+OK");
-    cluster.machines.get_mut(&leader).unwrap().away = true;
+    cluster.machine(leader).away = true;
     cluster.back(behind);
     cluster.until("it leads", |cluster| cluster.leader(USER_RANGE) == Some(odd));
     let client = cluster.connect(odd);
@@ -464,7 +464,7 @@ fn a_check_does_not_wait_for_one_that_is_away() {
     let mut cluster = of_three();
     let leader = cluster.leader(USER_RANGE).unwrap();
     let away = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
-    cluster.machines.get_mut(&away).unwrap().away = true;
+    cluster.machine(away).away = true;
     let answer = cluster.check(USER_RANGE);
     assert_eq!(answer.error, "");
     assert!(answer.done.contains(&format!("node {away:016x} did not answer")), "{}", answer.done);
@@ -479,7 +479,7 @@ fn a_new_leaders_check_ends_although_a_replica_still_sums_for_the_old_one() {
     let old = cluster.leader(USER_RANGE).unwrap();
     assert!(cluster.administer(old, &check(0)).pending);
     cluster.pass(50);
-    cluster.machines.get_mut(&old).unwrap().away = true;
+    cluster.machine(old).away = true;
     cluster.until("another leader", |cluster| cluster.leader(USER_RANGE).is_some_and(|leader| leader != old));
     cluster.back(old);
     cluster.pass(100);

@@ -1,17 +1,8 @@
 //! Sweeps of long members: they are removed, and no entry exceeds its limit.
 
-use dstore_node::{NodeLimits, SessionId};
+use dstore_node::NodeLimits;
 
 use crate::driver::{Driver, limits};
-
-/// Runs a command, on another thread if it is long.
-fn run(driver: &mut Driver, client: SessionId, line: &str) -> String {
-    driver.request(client, line);
-    driver.end_turn();
-    driver.read_all();
-    driver.sync_all();
-    driver.replies(client)
-}
 
 /// Members of this length that differ only at their ends, 12 MB together.
 fn members(bytes: usize) -> impl Iterator<Item = String> {
@@ -22,7 +13,6 @@ fn sweep_for_a_while(driver: &mut Driver) {
     for _ in 0..100 {
         driver.pass(100);
         driver.read_all();
-        driver.sync_all();
     }
 }
 
@@ -31,8 +21,8 @@ fn a_deleted_set_of_long_members_is_swept() {
     for bytes in [100_000, 3_000_000] {
         let mut driver = Driver::new();
         let client = driver.connect();
-        members(bytes).for_each(|member| assert_eq!(run(&mut driver, client, &format!("SADD s {member}")), ":1"));
-        assert_eq!(run(&mut driver, client, "DEL s"), ":1");
+        members(bytes).for_each(|member| assert_eq!(driver.run(client, &format!("SADD s {member}")), ":1"));
+        assert_eq!(driver.run(client, "DEL s"), ":1");
         driver.longest_payload = 0;
         sweep_for_a_while(&mut driver);
         assert_eq!(driver.records(), 0);
@@ -46,8 +36,8 @@ fn expired_fields_with_long_names_are_swept() {
         let mut driver = Driver::new();
         let client = driver.connect();
         for name in members(bytes) {
-            assert_eq!(run(&mut driver, client, &format!("HSET h {name} 1")), ":1");
-            assert!(run(&mut driver, client, &format!("HPEXPIRE h 500 FIELDS 1 {name}")).contains(":1"));
+            assert_eq!(driver.run(client, &format!("HSET h {name} 1")), ":1");
+            assert!(driver.run(client, &format!("HPEXPIRE h 500 FIELDS 1 {name}")).contains(":1"));
         }
         driver.longest_payload = 0;
         sweep_for_a_while(&mut driver);
@@ -60,13 +50,13 @@ fn expired_fields_with_long_names_are_swept() {
 fn a_member_that_no_entry_can_remove_any_more_does_not_hold_up_the_sweep() {
     let mut driver = Driver::new();
     let client = driver.connect();
-    assert_eq!(run(&mut driver, client, &format!("SADD s {}", "x".repeat(3_000_000))), ":1");
+    assert_eq!(driver.run(client, &format!("SADD s {}", "x".repeat(3_000_000))), ":1");
     let mut driver = driver.restart_with(NodeLimits { entry_bytes_max: 2 << 20, ..limits() });
     let client = driver.connect();
-    assert_eq!(run(&mut driver, client, "DEL s"), ":1");
-    assert_eq!(run(&mut driver, client, "SET later v PX 1000"), "+OK");
+    assert_eq!(driver.run(client, "DEL s"), ":1");
+    assert_eq!(driver.run(client, "SET later v PX 1000"), "+OK");
     sweep_for_a_while(&mut driver);
-    assert_eq!((run(&mut driver, client, "DBSIZE").as_str(), driver.records()), (":0", 1));
+    assert_eq!((driver.run(client, "DBSIZE").as_str(), driver.records()), (":0", 1));
     assert!(driver.longest_payload < 2 << 20);
 
     let mut driver = driver.restart_with(limits());

@@ -6,10 +6,7 @@ use dstore_node::{NodeLimits, SessionId, USER_RANGE};
 
 fn waiting(driver: &mut Driver, line: &str) -> SessionId {
     let client = driver.connect();
-    driver.request(client, line);
-    driver.end_turn();
-    driver.sync_all();
-    assert_eq!(driver.replies(client), "", "{line}");
+    assert_eq!(driver.settle(client, line), "", "{line}");
     client
 }
 
@@ -181,7 +178,7 @@ fn whoever_waits_keeps_his_place_when_another_node_leads() {
         cluster.send(node, client, "BLPOP q 0");
         cluster.pass(20);
     }
-    cluster.machines.get_mut(&leader).unwrap().away = true;
+    cluster.machine(leader).away = true;
     cluster.until("another leads", |cluster| cluster.leader(USER_RANGE).is_some_and(|now| now != leader));
     cluster.pass(100);
     let mut found = Vec::new();

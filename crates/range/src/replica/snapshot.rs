@@ -74,7 +74,7 @@ impl<E: Engine> Replica<E> {
         if !planted!(self, LogBeforeData) {
             self.writes.hold();
         }
-        self.outputs.push_back(Output::Install { install: Box::new(install), ops: Vec::new() });
+        self.outputs.push_back(Output::Install(Box::new(install)));
         self.writes.submit(now, waiting, ops, &mut self.outputs);
     }
 

@@ -176,7 +176,7 @@ impl Model {
                 self.note(op);
                 return Some(span);
             }
-            1 => self.cached.keep_house(),
+            1 => self.cached.tick(),
             2..4 => _ = run_write_back(&self.cached).transpose().unwrap(),
             4..6 => self.cached.shared.write_outgoing().unwrap(),
             6..12 => drop(self.cached.state().records.purge(number)),

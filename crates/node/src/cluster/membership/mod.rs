@@ -20,7 +20,7 @@ use prost::Message as _;
 
 use self::admission::Pass;
 pub(crate) use self::admission::admits;
-pub(crate) use self::registry::Registry;
+pub(crate) use self::registry::{Registry, reachable};
 pub use self::registry::{Announced, Member};
 use super::SILENT_AFTER;
 use crate::output::{Caller, Outbox, Output};

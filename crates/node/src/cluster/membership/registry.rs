@@ -185,11 +185,17 @@ fn is_named(record: &NodeRecord, name: &str) -> bool {
     if !name.contains(':') {
         return !name.is_empty() && format!("{node:016x}").starts_with(name);
     }
-    // A node that listens on all addresses is known to clients by the host of its peer address.
-    let everywhere = client_address.strip_prefix("0.0.0.0:").or(client_address.strip_prefix("[::]:"));
-    let reached = everywhere.and_then(|port| Some(format!("{}:{port}", peer_address.rsplit_once(':')?.0)));
     [peer_address, client_address, announced, announced_tls].into_iter().any(|address| name == address)
-        || reached.is_some_and(|reached| name == reached)
+        || name == reachable(client_address, peer_address)
+}
+
+/// The address to reach a node at. A node that listens on all addresses is reached at the host of its peer address.
+pub(crate) fn reachable(client_address: &str, peer_address: &str) -> String {
+    let everywhere = client_address.parse::<SocketAddr>().ok().filter(|address| address.ip().is_unspecified());
+    match (everywhere, peer_address.rsplit_once(':')) {
+        (Some(address), Some((host, _))) => format!("{host}:{}", address.port()),
+        _ => client_address.to_owned(),
+    }
 }
 
 fn with_address(node: u64, address: &str) -> String {

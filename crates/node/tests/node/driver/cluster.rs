@@ -10,7 +10,6 @@ use dstore_node::{
     Now, Output, Part, Reading, Remove, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
 };
 use dstore_raft::Time;
-use dstore_resp::encode;
 use dstore_rpc::{
     ClusterId, Code, Execution, Identity, Incarnation, LinkId, NodeId, PublicKey, RequestId, Secret, Status,
 };
@@ -19,7 +18,7 @@ use dstore_storage::{Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, 
 
 use dstore_testkit::babble::{Babble, Way};
 
-use super::{Nowhere, limits};
+use super::{Nowhere, limits, text_of};
 
 /// How far the clocks move between two looks at them.
 const STEP: Duration = Duration::from_millis(10);
@@ -44,6 +43,9 @@ pub(crate) struct Machine {
     pub(crate) removed: bool,
     /// Nothing gets to it, and nothing from it to others.
     pub(crate) away: bool,
+    /// Nothing becomes durable: its writes stay in `submitted`.
+    pub(crate) disk_stands_still: bool,
+    submitted: Vec<(RangeId, u64)>,
     /// Its threads that read get to nothing: what they are asked for stays in `readings`.
     pub(crate) reads_stand_still: bool,
     pub(crate) readings: Vec<Reading>,
@@ -57,7 +59,7 @@ pub(crate) struct Machine {
 /// Nodes that talk to each other.
 pub(crate) struct Cluster {
     pub(crate) machines: BTreeMap<u64, Machine>,
-    now: Now,
+    pub(crate) now: Now,
     /// Calls that are not answered: who called, and its token.
     calls: BTreeMap<u64, (u64, u64)>,
     last_call: u64,
@@ -75,6 +77,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// A node that bootstrapped a cluster by itself, and that others can join.
     pub(crate) fn of_one() -> Cluster {
+        Cluster::founded_by(&[(1, "one:1")])
+    }
+
+    /// Nodes that bootstrap a cluster together, each with its id and address.
+    pub(crate) fn founded_by(founders: &[(u64, &str)]) -> Cluster {
         let now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
         let mut cluster = Cluster {
             machines: BTreeMap::new(),
@@ -87,7 +94,7 @@ impl Cluster {
             delayed: Vec::new(),
             babble: Babble::new(1),
         };
-        cluster.start(1, "one:1", true, (MemoryEngine::new(), MemoryLog::new()));
+        founders.iter().for_each(|(id, address)| cluster.start(*id, address, founders));
         cluster
     }
 
@@ -101,15 +108,19 @@ impl Cluster {
         cluster
     }
 
-    fn start(&mut self, id: u64, address: &str, founds: bool, disk: (MemoryEngine, MemoryLog)) {
-        self.boot(id, address, founds, (Arc::new(disk.0), Arc::new(disk.1)), 1);
+    pub(crate) fn machine(&mut self, id: u64) -> &mut Machine {
+        self.machines.get_mut(&id).unwrap()
+    }
+
+    fn start(&mut self, id: u64, address: &str, founders: &[(u64, &str)]) {
+        self.boot(id, address, founders, (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new())), 1);
     }
 
     fn boot(
         &mut self,
         id: u64,
         address: &str,
-        founds: bool,
+        founders: &[(u64, &str)],
         (engine, log): (Arc<MemoryEngine>, Arc<MemoryLog>),
         incarnation: u64,
     ) {
@@ -121,8 +132,8 @@ impl Cluster {
             log: log.clone() as Arc<dyn Log>,
             identity: Identity { cluster: ClusterId(1), node: NodeId(id), incarnation: Incarnation(incarnation) },
             key: PublicKey([id as u8; 32]),
-            founders: if founds { vec![member(id, address)] } else { Vec::new() },
-            contacts: if founds { Vec::new() } else { contacts.collect() },
+            founders: founders.iter().map(|(id, address)| member(*id, address)).collect(),
+            contacts: if founders.is_empty() { contacts.collect() } else { Vec::new() },
             peer_address: address.to_owned(),
             pass: self.pass.clone(),
             limits: NodeLimits { write_buffer_records_max: 5, ..limits() },
@@ -146,6 +157,8 @@ impl Cluster {
             closed: Vec::new(),
             removed: false,
             away: false,
+            disk_stands_still: false,
+            submitted: Vec::new(),
             reads_stand_still: false,
             readings: Vec::new(),
             checksums: Vec::new(),
@@ -166,7 +179,7 @@ impl Cluster {
         let Machine { engine, log, incarnation, .. } = self.machines.remove(&id).unwrap();
         engine.lose_power(seed);
         log.lose_power(seed);
-        self.boot(id, address, is_founder, (engine, log), incarnation + 1);
+        self.boot(id, address, is_founder.then_some((id, address)).as_slice(), (engine, log), incarnation + 1);
     }
 
     /// Who leads a range and takes commands.
@@ -215,7 +228,7 @@ impl Cluster {
             self.now.mono = self.now.mono + STEP;
             for id in self.machines.keys().copied().collect::<Vec<_>>() {
                 let now = self.now_at(id);
-                self.machines.get_mut(&id).unwrap().node.handle_timeout(now).unwrap();
+                self.machine(id).node.handle_timeout(now).unwrap();
             }
             self.settle();
         }
@@ -227,8 +240,9 @@ impl Cluster {
             let mut quiet = true;
             let ids: Vec<u64> = self.machines.keys().copied().collect();
             for id in ids {
+                self.sync(id);
                 let now = self.now_at(id);
-                self.machines.get_mut(&id).unwrap().node.end_turn(now).unwrap();
+                self.machine(id).node.end_turn(now).unwrap();
                 while let Some(output) = self.machines.get_mut(&id).and_then(|machine| machine.node.poll_output()) {
                     quiet = false;
                     self.carry_out(id, output);
@@ -256,15 +270,24 @@ impl Cluster {
 
     /// A node can be reached again, and everybody who knows where it is does so.
     pub(crate) fn back(&mut self, id: u64) {
-        self.machines.get_mut(&id).unwrap().away = false;
+        self.machine(id).away = false;
         let others: Vec<u64> = self.machines.keys().copied().filter(|other| *other != id).collect();
         for other in others {
             for (from, to) in [(id, other), (other, id)] {
                 if self.reach(from, to).is_some() {
                     let now = self.now_at(from);
-                    self.machines.get_mut(&from).unwrap().node.handle_link(now, NodeId(to), true);
+                    self.machine(from).node.handle_link(now, NodeId(to), true);
                 }
             }
+        }
+    }
+
+    /// Makes the writes of a node durable, unless its disk stands still.
+    fn sync(&mut self, id: u64) {
+        let (now, machine) = (self.now_at(id), self.machine(id));
+        if !machine.disk_stands_still && !machine.submitted.is_empty() {
+            machine.log.sync();
+            machine.submitted.drain(..).for_each(|(range, ticket)| machine.node.handle_durable(now, range, ticket));
         }
     }
 
@@ -282,17 +305,12 @@ impl Cluster {
     fn carry_out(&mut self, id: u64, output: Output) {
         let now = self.now_at(id);
         match output {
-            Output::Reply { reply, version, .. } => {
-                let mut text = Vec::new();
-                encode(&reply, version, &mut text);
-                let text = String::from_utf8(text).unwrap().replace("\r\n", " ").trim_end().to_owned();
-                self.machines.get_mut(&id).unwrap().replies.push(text);
-            }
+            Output::Reply { reply, version, .. } => self.machine(id).replies.push(text_of(&reply, version)),
             Output::Write { range, ticket, ops } => {
-                let machine = self.machines.get_mut(&id).unwrap();
+                let machine = self.machine(id);
                 machine.log.submit(ops, Box::new(|_| {})).unwrap();
-                machine.log.sync();
-                machine.node.handle_durable(now, range, ticket);
+                machine.submitted.push((range, ticket));
+                self.sync(id);
             }
             Output::Send { to, .. } if self.delayed_link == Some((id, to.0)) => self.delayed.push(output),
             Output::Send { to, method, body } => {
@@ -318,28 +336,28 @@ impl Cluster {
                     }
                     None => Err("out of reach".to_owned()),
                 };
-                let machine = self.machines.get_mut(&id).unwrap();
+                let machine = self.machine(id);
                 machine.node.handle_snapshot_sent(now, transfer, result).unwrap();
             }
-            Output::Invitations(secrets) => self.machines.get_mut(&id).unwrap().invitations = secrets,
-            Output::Key { node, key } => drop(self.machines.get_mut(&id).unwrap().keys.insert(node.0, key)),
+            Output::Invitations(secrets) => self.machine(id).invitations = secrets,
+            Output::Key { node, key } => drop(self.machine(id).keys.insert(node.0, key)),
             Output::Peer { node, address: None } => {
-                self.machines.get_mut(&id).unwrap().peers.remove(&node.0);
+                self.machine(id).peers.remove(&node.0);
             }
             Output::Peer { node, address: Some(address) } => {
-                self.machines.get_mut(&id).unwrap().peers.insert(node.0, address);
+                self.machine(id).peers.insert(node.0, address);
                 if self.reach(id, node.0).is_some() {
-                    self.machines.get_mut(&id).unwrap().node.handle_link(now, node, true);
+                    self.machine(id).node.handle_link(now, node, true);
                 }
             }
             Output::Close { session } => {
-                let machine = self.machines.get_mut(&id).unwrap();
+                let machine = self.machine(id);
                 machine.node.disconnect(session);
                 machine.closed.push(session);
             }
             Output::Removed => {
                 // Its process ends.
-                let machine = self.machines.get_mut(&id).unwrap();
+                let machine = self.machine(id);
                 (machine.removed, machine.away) = (true, true);
             }
             Output::Pause { .. } | Output::Resume { .. } => {}
@@ -351,23 +369,23 @@ impl Cluster {
     fn work(&mut self, id: u64, output: Output) {
         let now = self.now_at(id);
         match output {
-            Output::Install { range, install, ops } => {
-                let result = install.finish(&ops).map(|_| ()).map_err(|error| panic!("{error}"));
-                self.machines.get_mut(&id).unwrap().node.handle_installed(now, range, result).unwrap();
+            Output::Install { range, install } => {
+                let result = install.finish(&[]).map(|_| ()).map_err(|error| panic!("{error}"));
+                self.machine(id).node.handle_installed(range, result).unwrap();
             }
             Output::WriteBack(write_back) => {
                 let result = write_back.run();
-                self.machines.get_mut(&id).unwrap().node.handle_written_back(now, result).unwrap();
+                self.machine(id).node.handle_written_back(now, result).unwrap();
             }
             Output::Read(reading) if self.machines[&id].reads_stand_still => {
-                self.machines.get_mut(&id).unwrap().readings.push(reading);
+                self.machine(id).readings.push(reading);
             }
             Output::Read(reading) => {
                 let done = reading.run();
-                self.machines.get_mut(&id).unwrap().node.handle_read(now, done).unwrap();
+                self.machine(id).node.handle_read(now, done).unwrap();
             }
             Output::Checksum { .. } if self.machines[&id].reads_stand_still => {
-                self.machines.get_mut(&id).unwrap().checksums.push(output);
+                self.machine(id).checksums.push(output);
             }
             Output::Checksum { range, mut checksum } => {
                 let sum = loop {
@@ -375,7 +393,7 @@ impl Cluster {
                         break sum;
                     }
                 };
-                self.machines.get_mut(&id).unwrap().node.handle_checksum(now, range, Ok(sum)).unwrap();
+                self.machine(id).node.handle_checksum(range, Ok(sum)).unwrap();
             }
             other => panic!("node {id} wants {other:?}"),
         }
@@ -442,7 +460,7 @@ impl Cluster {
         let now = self.now_at(at);
         // A node that joins asks for itself.
         let from = self.identity(administer.join.as_ref().map_or(0xffff, |join| join.node));
-        let machine = self.machines.get_mut(&at).unwrap();
+        let machine = self.machine(at);
         machine.node.handle_call(now, from, request, ADMINISTER.number, body).unwrap();
         self.settle();
         self.administered.remove(&call).unwrap()
@@ -485,7 +503,7 @@ impl Cluster {
         let answer = self.ask_to_join(id, address);
         assert_eq!(answer.error, "");
         self.pass = answer.pass;
-        self.start(id, address, false, (MemoryEngine::new(), MemoryLog::new()));
+        self.start(id, address, &[]);
     }
 
     pub(crate) fn remove(&mut self, node: u64, force: bool) -> Administered {
@@ -522,23 +540,23 @@ impl Cluster {
     }
 
     pub(crate) fn connect(&mut self, id: u64) -> SessionId {
-        let address = ClientAddress::default();
-        self.machines.get_mut(&id).unwrap().node.connect(self.now, address)
+        let now = self.now;
+        self.machine(id).node.connect(now, ClientAddress::default())
     }
 
     /// A request of a client that is on its way.
     pub(crate) fn send(&mut self, id: u64, session: SessionId, line: &str) {
         let args = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let now = self.now_at(id);
-        self.machines.get_mut(&id).unwrap().node.handle_request(now, session, args).unwrap();
+        self.machine(id).node.handle_request(now, session, args).unwrap();
     }
 
     /// The threads of a node that read go on, and its clients are answered.
     pub(crate) fn read(&mut self, id: u64) {
-        let machine = self.machines.get_mut(&id).unwrap();
+        let (now, machine) = (self.now, self.machine(id));
         machine.reads_stand_still = false;
         for reading in std::mem::take(&mut machine.readings) {
-            machine.node.handle_read(self.now, reading.run()).unwrap();
+            machine.node.handle_read(now, reading.run()).unwrap();
         }
         for checksum in std::mem::take(&mut machine.checksums) {
             self.carry_out(id, checksum);
@@ -548,7 +566,7 @@ impl Cluster {
 
     /// What a node has answered to its clients that nobody has looked at.
     pub(crate) fn take_replies(&mut self, id: u64) -> Vec<String> {
-        std::mem::take(&mut self.machines.get_mut(&id).unwrap().replies)
+        std::mem::take(&mut self.machine(id).replies)
     }
 
     /// A request of a client, and what it is answered.

@@ -1,5 +1,4 @@
 //! A node driven by hand: what the tests of the core share.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used)] // each test uses a part of it, and fails by panicking
 
 pub(crate) mod cluster;
 
@@ -13,7 +12,7 @@ use dstore_node::{
     Usage,
 };
 use dstore_raft::Time;
-use dstore_resp::encode;
+use dstore_resp::{ProtocolVersion, Reply, encode};
 use dstore_rpc::{ClusterId, Identity, Incarnation, NodeId, PublicKey};
 use dstore_storage::{Log, LogOp, MemoryEngine, MemoryLog, RangeId};
 
@@ -47,6 +46,13 @@ pub(crate) fn limits() -> NodeLimits {
     }
 }
 
+/// A reply as it is sent, on one line.
+fn text_of(reply: &Reply, version: ProtocolVersion) -> String {
+    let mut text = Vec::new();
+    encode(reply, version, &mut text);
+    String::from_utf8(text).unwrap().replace("\r\n", " ").trim_end().to_owned()
+}
+
 /// A node that is a cluster by itself, with an engine and a log in memory. Writes are durable when the test says so.
 pub(crate) struct Driver {
     pub(crate) engine: Arc<MemoryEngine>,
@@ -67,27 +73,15 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new() -> Driver {
-        let now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
-        Driver::over(Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()), now, 1)
+        Driver::with_limits(limits())
     }
 
-    /// A node that leads itself.
-    pub(crate) fn over(engine: Arc<MemoryEngine>, log: Arc<MemoryLog>, now: Now, starts: u64) -> Driver {
-        Driver::bounded(engine, log, now, (starts, limits()))
-    }
-
-    /// The same with other bounds.
     pub(crate) fn with_limits(limits: NodeLimits) -> Driver {
         let now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
-        Driver::bounded(Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()), now, (1, limits))
+        Driver::boot(Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()), now, 1, limits)
     }
 
-    fn bounded(
-        engine: Arc<MemoryEngine>,
-        log: Arc<MemoryLog>,
-        now: Now,
-        (starts, limits): (u64, NodeLimits),
-    ) -> Driver {
+    fn boot(engine: Arc<MemoryEngine>, log: Arc<MemoryLog>, now: Now, starts: u64, limits: NodeLimits) -> Driver {
         let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(starts) };
         let parts = NodeParts {
             engine: engine.clone(),
@@ -153,6 +147,14 @@ impl Driver {
         self.replies(session)
     }
 
+    /// The same, and other threads keep up too.
+    pub(crate) fn run(&mut self, session: SessionId, line: &str) -> String {
+        self.request(session, line);
+        self.end_turn();
+        self.read_all();
+        self.replies(session)
+    }
+
     pub(crate) fn end_turn(&mut self) {
         self.node.end_turn(self.now).unwrap();
         self.collect();
@@ -201,10 +203,7 @@ impl Driver {
         while let Some(output) = self.node.poll_output() {
             match output {
                 Output::Reply { session, reply, version } => {
-                    let mut text = Vec::new();
-                    encode(&reply, version, &mut text);
-                    let text = String::from_utf8(text).unwrap().replace("\r\n", " ");
-                    self.replies.entry(session).or_default().push(text.trim_end().to_owned());
+                    self.replies.entry(session).or_default().push(text_of(&reply, version));
                 }
                 Output::Write { range, ticket, ops } => {
                     for op in &ops {
@@ -244,7 +243,7 @@ impl Driver {
 
     /// The node starts again with other limits.
     pub(crate) fn restart_with(self, limits: NodeLimits) -> Driver {
-        Driver::bounded(self.engine, self.log, self.now, (self.starts + 1, limits))
+        Driver::boot(self.engine, self.log, self.now, self.starts + 1, limits)
     }
 
     /// The machine loses power and starts again: the engine forgets what it had not flushed, the log what it had not
@@ -252,6 +251,6 @@ impl Driver {
     pub(crate) fn lose_power(self, seed: u64) -> Driver {
         self.engine.lose_power(seed);
         self.log.lose_power(seed);
-        Driver::over(self.engine, self.log, self.now, self.starts + 1)
+        self.restart_with(limits())
     }
 }
