@@ -19,6 +19,9 @@ const GROUP_BYTES_MAX: usize = 256 << 10;
 /// A group may lack so many writers. So few also meet by chance, and need not come again.
 const GROUP_SLACK: usize = 3;
 
+/// A node serves about so many writers within the maximum delay. More take longer to come back, so the delay grows in proportion.
+const WRITERS_PER_DELAY: usize = 128;
+
 /// A turn reads no more requests, so that clients get replies early and timers stay on time.
 pub(crate) const TURN_REQUESTS_MAX: usize = 256;
 
@@ -62,12 +65,12 @@ impl GroupCommit {
         }
         let lacks_writers = load.open_writers < self.group() && self.backoff_until <= now + BACKOFF_MIN;
         if (self.is_committing || lacks_writers) && load.open_bytes < GROUP_BYTES_MAX {
-            if now < self.delay_from + self.delay_max {
+            if now < self.delay_from + self.delay() {
                 self.waits_since = Some(waits_since);
                 return false;
             }
             if !self.is_committing {
-                let lost = now.since(waits_since).min(self.delay_max);
+                let lost = now.since(waits_since).min(self.delay());
                 (self.writers, self.backoff_until) = (0, self.backoff_until.max(now) + lost * BACKOFF_FACTOR);
             }
         }
@@ -78,7 +81,11 @@ impl GroupCommit {
 
     /// When the open entries stop waiting, if they wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.waits_since.map(|_| self.delay_from + self.delay_max)
+        self.waits_since.map(|_| self.delay_from + self.delay())
+    }
+
+    fn delay(&self) -> Duration {
+        self.delay_max * self.writers.max(WRITERS_PER_DELAY) as u32 / WRITERS_PER_DELAY as u32
     }
 
     fn group(&self) -> usize {

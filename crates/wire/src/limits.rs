@@ -47,6 +47,7 @@ pub struct NodeLimits {
     /// The same, including records that were replaced since. The log has to keep all of them.
     pub write_buffer_written_bytes_max: usize,
     /// The maximum delay of group commit: an entry waits so long for the commit before it, and again for more writers.
+    /// It grows with hundreds of writers.
     pub group_commit_max: Duration,
     /// Time until a client gets an error if the data does not answer.
     pub request_timeout: Duration,

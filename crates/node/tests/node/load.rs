@@ -233,7 +233,7 @@ fn an_entry_waits_for_half_of_many_writers_but_not_for_long() {
         write(&mut driver, &clients);
         driver.sync_all();
         write(&mut driver, &clients[..196]);
-        driver.pass(1);
+        driver.pass(6);
         assert!(!is_proposed(&driver));
         if others_come {
             write(&mut driver, &clients[196..197]);

@@ -20,8 +20,8 @@ use prost::Message as _;
 
 use self::admission::Pass;
 pub(crate) use self::admission::admits;
-pub(crate) use self::registry::{Registry, reachable};
 pub use self::registry::{Announced, Member};
+pub(crate) use self::registry::{Registry, reachable};
 use super::SILENT_AFTER;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::Ranges;
