@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use dstore_storage::layout::{HeadError, KeyError};
 
-/// Why the data could not be read. No reply may be based on it. Except for [`ViewError::NotInMemory`] and
-/// [`ViewError::TooMuch`], the node must stop.
+/// Why the data could not be read. No reply may be based on it. After [`ViewError::Unreadable`] and
+/// [`ViewError::Corrupt`], the node must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ViewError {
     /// The data is not in memory, and the view does not wait for a disk. Nothing was evaluated. After another thread
@@ -14,6 +14,12 @@ pub enum ViewError {
     /// The [`Meter`](crate::Meter) has run out. Nothing was changed.
     #[error("more data must be read than the limit allows")]
     TooMuch,
+    /// Another range owns the data.
+    #[error("the key belongs to another range")]
+    NotHere,
+    /// A prepared transaction may change the data.
+    #[error("the key is locked")]
+    Locked,
     /// The engine below the view failed.
     #[error("the data cannot be read: {0}")]
     Unreadable(#[source] Box<dyn std::error::Error + Send + Sync>),

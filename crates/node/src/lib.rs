@@ -45,6 +45,7 @@ pub mod offline;
 mod output;
 mod ranges;
 mod status;
+mod transactions;
 
 pub use backups::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};
@@ -52,8 +53,8 @@ pub use cluster::membership::{Announced, Member};
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, ServerInfo, Viewer};
 pub use dstore_range::{
-    Applied, CheckStatus, Entry, EntryError, FLUSHES_MAX, LEVEL, NodeError, ReadDone, Reading, SYSTEM_RANGE,
-    decode_level, spans_of,
+    Applied, CheckStatus, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, NodeError, ReadDone, Reading,
+    SYSTEM_RANGE, decode_level, is_prepared, spans_of, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
@@ -66,7 +67,7 @@ pub use dstore_wire::overview::{
 };
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
-pub use metadata::{USER_RANGE, all_ranges, applied, ranges_in};
+pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::{Node, NodeParts};
 pub use output::Output;
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};

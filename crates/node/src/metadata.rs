@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind};
-use dstore_range::{Applied, Entry, NodeError, SYSTEM_RANGE};
+use dstore_range::{Applied, Entry, LIBRARY_RANGE, NodeError, SYSTEM_RANGE, library_span};
 use dstore_storage::layout::{local, system, tag};
 use dstore_storage::{Direction, EngineError, Log, LogIndex, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
@@ -18,8 +18,20 @@ const READ_BYTES: usize = 1 << 20;
 /// The range that holds all user keys in a new cluster.
 pub const USER_RANGE: RangeId = RangeId(1);
 
-/// The ranges that every founder starts with.
+/// The ranges that every cluster has.
 pub(crate) const BOOTSTRAP_RANGES: [RangeId; 2] = [SYSTEM_RANGE, USER_RANGE];
+
+/// The ranges of a cluster that is founded with these [cuts](crate::NodeParts::cuts), by id, each with its stored span.
+pub fn first_ranges(cuts: &[Bytes]) -> Vec<(RangeId, Option<Range<Bytes>>)> {
+    if cuts.is_empty() {
+        return BOOTSTRAP_RANGES.map(|range| (range, None)).into();
+    }
+    let bounds = [&[Bytes::from_static(&[tag::USER])], cuts, &[Bytes::from_static(&[tag::USER + 1])]].concat();
+    let mut spans: Vec<_> = bounds.windows(2).map(|pair| Some(pair[0].clone()..pair[1].clone())).collect();
+    spans.insert(SYSTEM_RANGE.0 as usize, None);
+    spans.insert(LIBRARY_RANGE.0 as usize, Some(library_span()));
+    (0..).map(RangeId).zip(spans).collect()
+}
 
 /// The ranges of a node: those with data in its engine, and those that every cluster starts with.
 ///

@@ -4,15 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_cache::{Cached, WriteBack};
 use dstore_raft::{NodeId, Time};
-use dstore_range::{HandOverError, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted};
+use dstore_range::{
+    HandOverError, LIBRARY_RANGE, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted,
+};
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
 use dstore_wire::{NodeLimits, Now};
 
 use crate::group_commit::GroupCommit;
-use crate::metadata::{BOOTSTRAP_RANGES, all_ranges};
+use crate::metadata::{USER_RANGE, all_ranges, first_ranges};
 
 /// Delay before a write that a busy engine refused is retried.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
@@ -118,8 +121,13 @@ impl Load {
 
 impl<E: Engine> Ranges<E> {
     /// Opens the ranges that engine or log have. `founders` are the first voters of a new cluster.
-    pub(crate) fn open(now: Now, resources: Resources<E>, founders: &[NodeId]) -> Result<Ranges<E>, NodeError> {
-        let ids = all_ranges(&resources.engine, &*resources.log)?;
+    pub(crate) fn open(
+        now: Now,
+        resources: Resources<E>,
+        founders: &[NodeId],
+        cuts: &[Bytes],
+    ) -> Result<Ranges<E>, NodeError> {
+        let mut ids = all_ranges(&resources.engine, &*resources.log)?;
         let limits = &resources.limits;
         let mut ranges = Ranges {
             all: BTreeMap::new(),
@@ -135,18 +143,29 @@ impl<E: Engine> Ranges<E> {
             #[cfg(feature = "planted")]
             planted: None,
         };
-        for id in ids {
-            ranges.add(now, id, if BOOTSTRAP_RANGES.contains(&id) { founders } else { &[] })?;
+        for (id, span) in first_ranges(if founders.is_empty() { &[] } else { cuts }) {
+            // A cluster that was founded without cuts keeps its one range.
+            if ranges.get(USER_RANGE).is_none_or(|first| first.span().is_some()) {
+                ids.remove(&id);
+                ranges.add(now, id, founders, span)?;
+            }
         }
+        ids.into_iter().try_for_each(|id| ranges.add(now, id, &[], None))?;
         Ok(ranges)
     }
 
-    fn add(&mut self, now: Now, id: RangeId, founders: &[NodeId]) -> Result<(), NodeError> {
+    fn add(
+        &mut self,
+        now: Now,
+        id: RangeId,
+        founders: &[NodeId],
+        span: Option<std::ops::Range<Bytes>>,
+    ) -> Result<(), NodeError> {
         let Resources { identity, engine, log, limits, pool, seed } = &self.resources;
         let (engine, log, limits, pool) = (engine.clone(), log.clone(), limits.clone(), pool.clone());
         // Ranges of one node need different random numbers.
         let seed = seed.wrapping_add(id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let parts = RangeParts { range: id, me: identity.node, founders, engine, log, limits, pool, seed };
+        let parts = RangeParts { range: id, me: identity.node, founders, span, engine, log, limits, pool, seed };
         let mut range = Range::open(parts, now)?;
         range.tell_changes(self.reports_changes);
         #[cfg(feature = "planted")]
@@ -161,7 +180,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn get_or_create(&mut self, now: Now, id: RangeId) -> Result<Option<&mut Range<E>>, NodeError> {
         if !self.all.contains_key(&id) && self.described.contains(&id) && self.all.len() < RANGES_MAX {
             tracing::info!("range {id}: this node now holds a replica");
-            self.add(now, id, &[])?;
+            self.add(now, id, &[], None)?;
         }
         Ok(self.get_mut(id))
     }
@@ -217,7 +236,7 @@ impl<E: Engine> Ranges<E> {
         self.all.keys().copied().collect()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Range<E>> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Range<E>> + Clone {
         self.all.values().map(|place| &place.range)
     }
 
@@ -226,8 +245,13 @@ impl<E: Engine> Ranges<E> {
         self.all.values_mut().map(|place| &mut place.range)
     }
 
-    /// The ranges with user keys.
-    pub(crate) fn user_ranges(&self) -> impl Iterator<Item = &Range<E>> {
+    /// The range with scripts, functions, users and settings.
+    pub(crate) fn library(&self) -> Option<&Range<E>> {
+        self.get(USER_RANGE).filter(|first| first.span().is_none()).or_else(|| self.get(LIBRARY_RANGE))
+    }
+
+    /// The ranges with the data of clients, the library included.
+    pub(crate) fn user_ranges(&self) -> impl Iterator<Item = &Range<E>> + Clone {
         self.iter().filter(|range| range.id() != SYSTEM_RANGE)
     }
 

@@ -31,6 +31,12 @@ pub enum NodeError {
         /// Which range.
         range: RangeId,
     },
+    /// The span of a range, or its part of a transaction, cannot be decoded.
+    #[error("the span or a transaction record of range {range} is damaged, or of a version this binary does not know")]
+    Ownership {
+        /// Which range.
+        range: RangeId,
+    },
     /// An entry of the log cannot be decoded.
     #[error("entry {position} of the log: {error}")]
     Entry {

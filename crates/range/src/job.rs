@@ -4,6 +4,7 @@ use dstore_cache::EngineWrites;
 use dstore_kv::{Cursors, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
+use dstore_transaction::Drafted;
 use dstore_wire::Done;
 
 use crate::error::NodeError;
@@ -30,6 +31,10 @@ pub(crate) enum Read {
     Answer(Answer),
     /// A long read has not finished: it exceeds its limit, waits for memory, or is no longer needed.
     Stopped,
+    /// Long work needs keys of another range, or locked ones: it must run as a transaction.
+    Elsewhere,
+    /// The draft of a transaction, and the cursors that it created; none if it was stopped.
+    Draft(Option<Box<(Drafted, Cursors)>>),
     /// The answer of a prefetch.
     Prefetched(Box<Prefetched>),
     /// The result of a long write.

@@ -12,6 +12,7 @@
 //!
 //! | module | holds |
 //! |---|---|
+//! | `drafts` | [`Drafts`]: evaluates the work of transactions over all ranges of the node |
 //! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
 //! | `leader` | the state of one term: open entry, overlay, locks, blocked clients, long writes, sweeps, eviction |
 //! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
@@ -30,6 +31,7 @@ macro_rules! mark {
     };
 }
 
+mod drafts;
 mod error;
 mod eval;
 mod executor;
@@ -44,11 +46,15 @@ mod range;
 mod replica;
 mod scheduler;
 
+pub use drafts::Drafts;
 pub use error::{HandOverError, NodeError};
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
-pub use format::spans::{SYSTEM_RANGE, backup_spans_of, spans_of};
+pub use format::spans::{
+    LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, decode_span, encode_span, library_span, spans_of, stored_span,
+};
+pub use format::transaction_record::is_prepared;
 pub use job::{ReadDone, Reading};
 pub use leader::check::CheckStatus;
 pub use output::{Event, Output};

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_storage::LogOp;
 use dstore_storage::snapshot::{Checksum, Install};
+use dstore_transaction::messages::{Answer, Id, Party};
 use dstore_wire::{Outcome, Told};
 
 use crate::job::Reading;
@@ -36,6 +37,17 @@ pub enum Output {
     /// Read, or evaluate a long command, on a thread that may block on the disk; then call
     /// [`Range::handle_read`](crate::Range::handle_read). Long writes come back the same way.
     Read(Reading),
+    /// Pass the answer to a step of a transaction to this node's or another's coordinator.
+    Answer(u64, Box<Answer>),
+    /// The coordinator of a transaction has not ended it in time.
+    Overdue {
+        /// The transaction.
+        id: Id,
+        /// Its parts.
+        parties: Vec<Party>,
+        /// Whether only its record is left here.
+        is_committed: bool,
+    },
     /// Tell the gateway.
     Tell(Told),
     /// An event for the node.

@@ -25,6 +25,8 @@ pub(crate) struct Task {
     pub(crate) request: Request,
     /// How many times its data was missing and was then read into memory.
     pub(crate) prefetches: u8,
+    /// When it first had to wait for a lock; zero if it has not.
+    pub(crate) locked_at: Time,
     /// What its scripts have called, when they have ended.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
     /// Counts its results while they wait for their entry.
@@ -33,7 +35,7 @@ pub(crate) struct Task {
 
 impl Task {
     pub(crate) fn new(request: Request) -> Task {
-        Task { request, prefetches: 0, script_calls: None, charge: None }
+        Task { request, prefetches: 0, locked_at: Time::default(), script_calls: None, charge: None }
     }
 
     pub(crate) fn batch(&self) -> &Batch {
@@ -70,7 +72,7 @@ pub(crate) enum Reason {
     Disk,
     /// The budget of this turn is spent.
     NextTurn,
-    /// It changes locked keys.
+    /// It changes locked keys, or reads keys that a prepared transaction changes.
     Lock,
     /// It may grow the data, and eviction does not keep up.
     Eviction,
@@ -122,7 +124,10 @@ impl Scheduler {
     }
 
     /// Adds a batch to the table.
-    pub(crate) fn park(&mut self, now: Time, task: Task, reason: Reason, resume: Resume) -> Token {
+    pub(crate) fn park(&mut self, now: Time, mut task: Task, reason: Reason, resume: Resume) -> Token {
+        if reason == Reason::Lock && task.locked_at == Time::default() {
+            task.locked_at = now;
+        }
         let token = self.next_token();
         if reason == Reason::LongRead || matches!(resume, Resume::Write(_)) {
             self.cancellable.insert((task.origin(), token), reason);
@@ -221,6 +226,11 @@ impl Scheduler {
     /// Sends the gateway something besides a result.
     pub(crate) fn tell(&mut self, told: Told) {
         self.outputs.push_back(Output::Tell(told));
+    }
+
+    /// Sends the node anything else.
+    pub(crate) fn push(&mut self, output: Output) {
+        self.outputs.push_back(output);
     }
 
     /// Runs a job on another thread.

@@ -282,6 +282,7 @@ fn open_node(
         identity: founded.identity,
         key: founded.key.public(),
         founders: founded.founders.clone(),
+        cuts: crate::cuts::from_environment()?,
         contacts: founded.contacts.clone(),
         peer_address: founded.peer_address.clone(),
         pass: founded.pass.clone(),

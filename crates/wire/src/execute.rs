@@ -73,6 +73,8 @@ pub enum Refused {
     Lost = 4,
     /// The work was done, but its reply is no longer known.
     Forgotten = 5,
+    /// Nothing was done, and its first piece must go another way: from a range to the coordinator of transactions, or from there to its range.
+    Elsewhere = 6,
 }
 
 const ONE: u32 = 1;

@@ -23,6 +23,7 @@
 //! | 19 | call | [`CLIENTS`](crate::channels::CLIENTS): a gateway asks for the clients of another, closes or wakes them |
 //! | 20 | call | [`OVERVIEW`](crate::overview::OVERVIEW): the web console of a node asks how another is |
 //! | 21 | call | [`FETCH`](crate::large_answer::FETCH): a gateway takes the next part of a large answer |
+//! | 22 | message | [`TRANSACT`]: steps of transactions across ranges, and their answers |
 //! | 32 | stream | [`SNAPSHOT`]: the data of a range; the opening says of which, the chunks are `dstore-storage`'s |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
@@ -66,6 +67,9 @@ pub const ADMINISTER: CallMethod<Administer, Administered> = CallMethod::new(17,
 
 /// Exchanges node records when a node connects.
 pub const GREET: CallMethod<NodeRecord, Greeted> = CallMethod::new(18, "greet");
+
+/// The number of the message with steps of transactions. `dstore-transaction` defines its body.
+pub const TRANSACT: u32 = 22;
 
 /// Transfers a snapshot.
 pub const SNAPSHOT: MessageMethod<SnapshotOpening> = MessageMethod::new(32, "snapshot");
@@ -236,6 +240,9 @@ pub struct SnapshotOpening {
     /// Identifies the snapshot; its chunks have the same id.
     #[prost(uint64, tag = "2")]
     pub id: u64,
+    /// The record of the range's span, if it has one.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub span: Option<bytes::Bytes>,
 }
 
 /// The answer to a greeting.

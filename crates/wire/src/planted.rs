@@ -145,4 +145,30 @@ planted_bugs! {
     LeaseWithStoppedClocks,
     /// A span counts as completely cached although a snapshot has brought new records into it.
     KeepCoverage,
+    /// A transaction counts as committed when one part is prepared.
+    CommitAtFirstYes,
+    /// The answer of a node that does not lead counts as a No.
+    NotLeaderCountsAsNo,
+    /// Recovery aborts a transaction without asking its other parts.
+    RecoveryAborts,
+    /// Recovery deletes committed records although their coordinator may still ask for them.
+    ForgetBeforeCoordinator,
+    /// A range keeps no record of a committed part.
+    ForgetAtFinish,
+    /// A part is prepared after a Probe has said No.
+    PrepareBehindFence,
+    /// A range says Yes before its part is committed.
+    VoteBeforeCommit,
+    /// A prepared part does not lock the keys that it has only read.
+    SkipReadLocks,
+    /// A new leader does not rebuild the locks of prepared parts.
+    ForgetPrepared,
+    /// Reads of the applied state pass the locks of prepared parts.
+    ReadPastPrepared,
+    /// Validation does not look at prepared parts.
+    ValidatePastPrepared,
+    /// A draft counts as current although its hold has ended.
+    TrustEndedHold,
+    /// A new leader takes its empty history for a complete one.
+    HistoryFromZero,
 }

@@ -5,10 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::{Message, ScriptCalls};
 use dstore_rpc::RequestId;
+use dstore_storage::RangeId;
 
 use crate::batch::{Batch, Done};
 use crate::execute::Refused;
 use crate::reply_budget::Charge;
+
+/// To a gateway, its node's coordinator of transactions is one more range, with this id. It takes the work that no single range can do.
+pub const COORDINATOR: RangeId = RangeId(u64::MAX);
 
 /// Identifies a session of a gateway. It stays safe to use after the session is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

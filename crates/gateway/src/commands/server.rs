@@ -66,6 +66,9 @@ pub(crate) fn back_up(
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
     }
+    if map.ranges().len() > 1 {
+        return fail("ERR a backup needs a cluster with one range");
+    }
     let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
     let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
         (b"RANGES", []) => {

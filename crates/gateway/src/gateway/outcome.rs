@@ -22,7 +22,7 @@ impl Gateway {
                 let finished = self.router.complete(env.now.mono, id, first, outcomes);
                 self.finish(env, finished);
             }
-            Err(why) => self.router.take_back(id, first, why),
+            Err(why) => self.router.take_back(env.now.mono, id, first, why),
         }
     }
 

@@ -100,7 +100,7 @@ impl Router {
         if planted!(self, CallUnfetchedNotExecuted) {
             return self.give_up(fetching.session, "NOQUORUM not executed", false, out);
         }
-        self.take_back(fetching.session, first, Refused::Lost);
+        self.take_back(now, fetching.session, first, Refused::Lost);
         None
     }
 

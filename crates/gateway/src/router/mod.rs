@@ -25,12 +25,12 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_resp::Reply;
 use dstore_rpc::{Code, Execution, Identity, Status};
-use dstore_storage::RangeId;
+use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unblock};
 use dstore_wire::{
-    Batch, CLAIM_INTERVAL, Command, Done, Execute, Executed, Item, NodeLimits, Origin, Refused, ReplyTo, Request,
-    SessionId, Work, planted,
+    Batch, CLAIM_INTERVAL, COORDINATOR, Command, Done, Execute, Executed, Item, NodeLimits, Origin, Refused, ReplyTo,
+    Request, SessionId, Work, planted,
 };
 use prost::Message as _;
 
@@ -111,6 +111,7 @@ impl Router {
         let mut router =
             Router { node, incarnation, timeout, follower_reads: limits.follower_reads, ..Router::default() };
         router.set_spans(spans);
+        router.map.set_route(COORDINATOR, Route { leader: Some((node, Term(0))), is_served_here: true });
         router
     }
 
@@ -132,7 +133,7 @@ impl Router {
     pub(crate) fn route(&mut self, now: Time, id: SessionId, out: &mut Outbox) -> Option<(RangeId, Request)> {
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
-        let part = queue.part_mut()?;
+        let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
         let Route { leader, is_served_here } = self.map.route(part.range);
         let may_follow = self.follower_reads && !part.needs_leader && leader.is_some();
         if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
@@ -176,11 +177,15 @@ impl Router {
     }
 
     /// A part was refused or its outcome is unknown: retries it if that is safe.
-    pub(crate) fn take_back(&mut self, id: SessionId, first: u64, why: Refused) {
+    pub(crate) fn take_back(&mut self, now: Time, id: SessionId, first: u64, why: Refused) {
         let part = self.queues.get_mut(id).and_then(Queue::part_mut);
         let Some(part) = part.filter(|part| part.batch.first == first) else { return };
         part.needs_leader |= part.place == Place::Here;
         match why {
+            Refused::Elsewhere => {
+                self.queues.get_or_default(id).redirect(now, &self.map, self.timeout);
+                return self.retries.due.push_back(id);
+            }
             Refused::Lost if part.is_recorded => part.maybe_executed |= part.batch.writes(),
             // Either it ran here and the part of the log that could tell is gone, or it ran elsewhere and its reply is lost.
             Refused::Lost | Refused::Forgotten if part.batch.writes() => return self.retries.in_doubt.push_back(id),
@@ -219,7 +224,7 @@ impl Router {
             Ok(Ok(executed)) if executed.refused() == Refused::No => {
                 return self.take_answer(now, id, executed.done(), out);
             }
-            Ok(Ok(executed)) => self.take_back(id, first, executed.refused()),
+            Ok(Ok(executed)) => self.take_back(now, id, first, executed.refused()),
             Ok(Err(error)) => return self.give_up_unreadable(id, &error.to_string(), out),
             // Resending it would not help.
             Err(Status { code: Code::InvalidRequest | Code::InvalidReply, execution, message, .. }) => {
@@ -325,7 +330,10 @@ impl Router {
         for ((leader, range), mut connections) in slow {
             connections.sort_unstable();
             let awaited = Awaited { range: range.0, incarnation: self.incarnation, connections };
-            if leader == self.node {
+            if range == COORDINATOR {
+                // It has its own deadlines, and knows which range is silent.
+                self.prolong(now, &awaited);
+            } else if leader == self.node {
                 self.prolong(now, &env.node.working_on(env.now, &awaited));
             } else {
                 out.send(leader, AWAITED.number, &awaited);
@@ -356,7 +364,8 @@ impl Router {
             self.give_up(id, &text, true, out)
         } else {
             mark!(BatchToldNotExecuted);
-            let text = format!("NOQUORUM not executed: no quorum of nodes answered within {timeout_ms} ms");
+            let nodes = if self.map.ranges().len() > 1 { format!("range {}", part.range) } else { "nodes".to_owned() };
+            let text = format!("NOQUORUM not executed: no quorum of {nodes} answered within {timeout_ms} ms");
             self.give_up(id, &text, false, out)
         }
     }

@@ -10,7 +10,7 @@ use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::key;
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
-use dstore_wire::{Batch, Command, Done, Item, Work};
+use dstore_wire::{Batch, COORDINATOR, Command, Done, Item, Work, publishes};
 
 use super::fences::MessagePaths;
 use crate::reply::array_of;
@@ -19,6 +19,12 @@ use crate::session::Transaction;
 /// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ITEMS_MAX: usize = 1024;
+
+/// A pipeline that changes its range so often goes as one transaction. That takes two commits instead of one for each run.
+const TRANSACTION_RUNS_MIN: usize = 3;
+
+/// Such a transaction has at most so many commands, since one conflict refuses them all.
+const TRANSACTION_ITEMS_MAX: usize = 128;
 
 /// The route to a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,19 +75,29 @@ impl RangeMap {
         self.ranges.iter().filter_map(|range| Some((*range, self.route(*range).leader?)))
     }
 
-    /// The range for a piece of work: the one with its first key. Work without keys goes to the first range.
+    /// The range that has all keys that a piece of work names; else the coordinator. A command without keys may concern any range.
+    #[inline]
     pub(super) fn range_of(&self, work: &Work) -> RangeId {
-        if let [only] = self.ranges[..] {
-            return only;
-        }
-        let first = match work {
-            Work::Watch { db, keys } => keys.first().map(|name| (*db, name)),
+        if let [only] = self.ranges[..] { only } else { self.owner_of(work).unwrap_or(COORDINATOR) }
+    }
+
+    fn owner_of(&self, work: &Work) -> Option<RangeId> {
+        let mut owner = None;
+        let mut is_with_others = |db: u8, name: &Bytes| {
+            let data_key = key::encode_buf(db, name);
+            let range = self.ranges[self.starts.partition_point(|start| start[..] <= data_key[..]) - 1];
+            *owner.get_or_insert(range) == range
+        };
+        let are_together = match work {
+            Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(*db, name)),
             Work::One(_) | Work::Block { .. } => {
-                work.commands().iter().find_map(|command| Some((command.db, command.spec.keys(&command.args).next()?)))
+                work.commands().iter().filter(|command| !publishes(command.spec)).all(|command| {
+                    let mut names = command.spec.keys(&command.args).peekable();
+                    names.peek().is_some() && names.all(|name| is_with_others(command.db, name))
+                })
             }
         };
-        let Some(first) = first.map(|(db, name)| key::encode_buf(db, name)) else { return self.ranges[0] };
-        self.ranges[self.starts.partition_point(|start| start[..] <= first[..]) - 1]
+        owner.filter(|_| are_together)
     }
 }
 
@@ -130,6 +146,8 @@ pub(super) struct Queue {
     bytes: usize,
     /// The number of the last item that was finished or given up.
     last_number: u64,
+    /// The items up to this number go to their own ranges: one may have a record of them, or they were refused as a transaction.
+    by_runs_until: u64,
     /// When the last part finished: the timeout of the items behind it starts then.
     answered: Time,
     /// Whether a leader on another node may have a request record or a blocked command of this session.
@@ -168,7 +186,8 @@ impl Queue {
     /// a part in flight.
     pub(super) fn cut(&mut self, map: &RangeMap, timeout: Duration, watches: &mut Transaction) -> bool {
         let (None, Some((first, _))) = (&self.part, self.unsent.front()) else { return false };
-        let (range, start) = (map.range_of(&first.work), first.arrived.max(self.answered));
+        let (start, joined) = (first.arrived.max(self.answered), self.joined_items(map));
+        let range = if joined > 0 { COORDINATOR } else { map.range_of(&first.work) };
         let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
         let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
         while let Some((Item { work, .. }, transaction)) = self.unsent.front() {
@@ -177,7 +196,8 @@ impl Queue {
             let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
             // The versions for a transaction must be known before it is sent.
             let needs_versions = has_watch && transaction.is_some();
-            if !items.is_empty() && (is_full || needs_versions || wait.is_some() || map.range_of(work) != range) {
+            let is_apart = || if range == COORDINATOR { items.len() >= joined } else { map.range_of(work) != range };
+            if !items.is_empty() && (is_full || needs_versions || wait.is_some() || is_apart()) {
                 break;
             }
             let Some((mut item, transaction)) = self.unsent.pop_front() else { break };
@@ -194,6 +214,7 @@ impl Queue {
                 break;
             }
         }
+        self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
         self.part = Some(Part {
             range,
             batch: Arc::new(Batch { first: self.last_number + 1, items }),
@@ -207,6 +228,36 @@ impl Queue {
             xread,
         });
         true
+    }
+
+    /// How many of the next items go as one transaction, only to keep their order; 0 if they go run by run.
+    #[inline]
+    fn joined_items(&self, map: &RangeMap) -> usize {
+        if map.ranges.len() == 1 || self.unsent.len() < TRANSACTION_RUNS_MIN || self.last_number < self.by_runs_until {
+            return 0;
+        }
+        let is_plain =
+            |work: &&Work| matches!(work, Work::One(command) if command.waits().is_none() && !work.runs_script());
+        let plain = self.unsent.iter().take(TRANSACTION_ITEMS_MAX).map(|(item, _)| &item.work).take_while(is_plain);
+        let ranges: Vec<RangeId> = plain.map_while(|work| map.owner_of(work)).collect();
+        if ranges.chunk_by(|a, b| a == b).count() >= TRANSACTION_RUNS_MIN { ranges.len() } else { 0 }
+    }
+
+    /// The part in flight was [not for its receiver](dstore_wire::Refused::Elsewhere). Its first item goes the other way, and the rest is queued again.
+    pub(super) fn redirect(&mut self, now: Time, map: &RangeMap, timeout: Duration) {
+        let Some(part) = self.part.take() else { return };
+        let (item, rest) = part.batch.items.split_first().expect("a batch has an item");
+        rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
+        self.part = Some(Part {
+            range: if part.range == COORDINATOR { map.range_of(&item.work) } else { COORDINATOR },
+            batch: Arc::new(Batch { first: part.batch.first, items: vec![item.clone()] }),
+            place: Place::Held,
+            deadline: part.deadline.max(now + timeout),
+            maybe_executed: false,
+            is_recorded: false,
+            bytes: part.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
+            ..part
+        });
     }
 
     /// The part that begins with number `first` has outcomes for its first items; the others are queued again. Returns
@@ -299,8 +350,18 @@ pub(super) mod tests {
 
     #[test]
     fn a_pipeline_is_cut_where_its_range_changes() {
-        let lines = ["SET a 1", "GET g", "GET h", "SET z 1", "GET p", "DBSIZE", "GET b"];
-        assert_eq!(parts(&lines, 9), [(1, 1, 2), (2, 3, 1), (3, 4, 2), (1, 6, 2)]);
+        let lines = ["SET a 1", "GET g", "GET h", "MGET a z", "DBSIZE", "SET z 1", "MGET p q", "GET b"];
+        assert_eq!(
+            parts(&lines, 9),
+            [(1, 1, 2), (2, 3, 1), (COORDINATOR.0, 4, 1), (COORDINATOR.0, 5, 1), (3, 6, 2), (1, 8, 1)]
+        );
+    }
+
+    #[test]
+    fn a_pipeline_of_many_runs_is_one_transaction_but_only_once() {
+        let lines = ["SET a 1", "GET h", "SET z 1", "GET b"];
+        assert_eq!(parts(&lines, 9), [(COORDINATOR.0, 1, 4)]);
+        assert_eq!(parts(&lines, 1), [(COORDINATOR.0, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{Event, LEVEL, SYSTEM_RANGE, encode_level};
+use dstore_range::{Event, LEVEL, LIBRARY_RANGE, SYSTEM_RANGE, encode_level};
 use dstore_storage::layout::system;
 use dstore_storage::{Engine, LogIndex, RangeId, WriteOp};
 use dstore_wire::Now;
@@ -30,7 +30,7 @@ use self::membership::{Membership, Registry};
 use self::placement::Placement;
 use self::snapshots::SnapshotQueue;
 use crate::NodeError;
-use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE};
+use crate::metadata::{self, USER_RANGE};
 use crate::output::{Outbox, Output};
 use crate::ranges::Ranges;
 
@@ -50,8 +50,8 @@ pub(crate) struct Controller {
     level: u32,
     /// The peers that this node has a connection to.
     connected: BTreeSet<u64>,
-    /// The node that starts a new cluster's first election; none if this node joined later.
-    first_founder: Option<NodeId>,
+    /// The nodes that start a new cluster's first elections; empty if this node joined later.
+    founders: Vec<NodeId>,
     /// The last entry of the system range that the parts have read.
     refreshed_at: Option<LogIndex>,
 }
@@ -59,12 +59,12 @@ pub(crate) struct Controller {
 impl Controller {
     pub(crate) fn open(
         membership: Membership,
-        first_founder: Option<NodeId>,
+        founders: Vec<NodeId>,
         ranges: &Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<Controller, NodeError> {
-        let level = level::read(ranges.engine(), first_founder.is_some())?;
-        let mut controller = Controller { membership, first_founder, level, ..Controller::default() };
+        let level = level::read(ranges.engine(), !founders.is_empty())?;
+        let mut controller = Controller { membership, founders, level, ..Controller::default() };
         out.extend(controller.invitations.refresh(ranges.engine())?);
         Ok(controller)
     }
@@ -75,6 +75,13 @@ impl Controller {
 
     pub(crate) fn level(&self) -> u32 {
         self.level
+    }
+
+    /// Whether this start of a node has ended for good, and its clients wait for nothing any more.
+    pub(crate) fn has_ended(&self, now: Now, node: u64, incarnation: u64) -> bool {
+        self.registry()
+            .get(node)
+            .is_some_and(|record| record.incarnation > incarnation || placement::is_long_gone(now, record))
     }
 
     pub(crate) fn is_connected(&self, node: u64) -> bool {
@@ -92,10 +99,15 @@ impl Controller {
         self.connected.insert(peer.0);
         // Report first, so that the peer has it before any election message.
         out.extend([self.health.report_to(now, peer), self.membership.greet(peer, ranges)]);
-        // In a new cluster the first founder starts the election at once instead of waiting for a timeout.
-        if self.first_founder == Some(ranges.me()) {
-            let first = ranges.touch_all().filter(|replica| BOOTSTRAP_RANGES.contains(&replica.id()));
-            first.for_each(|replica| replica.stand_first(now.mono));
+        // In a new cluster a founder starts the election at once instead of waiting for a timeout: the first for the first user
+        // range, the library and the system range, the next for the next range, and so on.
+        for range in ranges.ids() {
+            let turn = range.0.saturating_sub(LIBRARY_RANGE.0) as usize;
+            if self.founders.get(turn % self.founders.len().max(1)) == Some(&ranges.me())
+                && let Some(replica) = ranges.get_mut(range)
+            {
+                replica.stand_first(now.mono);
+            }
         }
     }
 
@@ -208,7 +220,7 @@ impl Controller {
         }
         self.refreshed_at = applied;
         self.membership.refresh(ranges, out)?;
-        self.level = level::read(ranges.engine(), self.first_founder.is_some())?;
+        self.level = level::read(ranges.engine(), !self.founders.is_empty())?;
         out.extend(self.invitations.refresh(ranges.engine())?);
         let starts = metadata::range_starts(ranges.engine())?;
         ranges.set_described(starts.values().copied().collect());
@@ -218,14 +230,26 @@ impl Controller {
     }
 }
 
-/// Writes the first records of a cluster, if the system range lacks them: the user range's descriptor, the level and the pass.
+/// Writes the first records of a cluster, if the system range lacks them: the descriptors, the level and the pass.
 fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+    let mut descriptors = Vec::new();
+    for replica in ranges.user_ranges() {
+        let span = replica.span().cloned().unwrap_or_default();
+        let start = if replica.id() == USER_RANGE { Bytes::new() } else { span.start };
+        descriptors.push(Descriptor {
+            range: replica.id().0,
+            start,
+            end: span.end,
+            generation: 1,
+            ..Descriptor::default()
+        });
+    }
     let Some(leader) = ranges.served_mut(SYSTEM_RANGE) else { return Ok(()) };
-    let key = system::descriptor_key(USER_RANGE);
-    if leader.get(&key)?.is_none() {
-        let replicas = leader.members().members().into_iter().map(|node| node.0).collect();
-        let descriptor = Descriptor { range: USER_RANGE.0, replicas, generation: 1, ..Descriptor::default() };
-        leader.put(now, metadata::put(key, &descriptor));
+    if leader.get(&system::descriptor_key(USER_RANGE))?.is_none() {
+        for mut descriptor in descriptors {
+            descriptor.replicas = leader.members().members().into_iter().map(|node| node.0).collect();
+            leader.put(now, metadata::put(system::descriptor_key(RangeId(descriptor.range)), &descriptor));
+        }
         leader.put(now, encode_level(system::level_key(), LEVEL));
     }
     if leader.get(&system::pass_key())?.is_none() {

@@ -114,12 +114,17 @@ impl Placement {
                 Err(refused) => tracing::debug!("range {range}: members do not change yet: {refused}"),
             },
         }
-        // The requests of these nodes have timed out everywhere.
-        for record in removed.filter(|record| now.wall_ms() > record.removed_at_ms.saturating_add(REMEMBERED_MS)) {
+
+        for record in removed.filter(|record| is_long_gone(now, record)) {
             ranges.get_mut(range).map_or(Ok(()), |replica| replica.forget_node(now, record.node))?;
         }
         Ok(())
     }
+}
+
+/// Whether a node was removed so long ago that its requests have timed out everywhere.
+pub(super) fn is_long_gone(now: Now, record: &NodeRecord) -> bool {
+    record.is_removed() && now.wall_ms() > record.removed_at_ms.saturating_add(REMEMBERED_MS)
 }
 
 /// All removed nodes, by the node records or by the range's own records. Those that the range lacks are recorded now.

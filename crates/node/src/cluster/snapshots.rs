@@ -17,11 +17,12 @@
 //! 3. A node sends one snapshot at a time, and a range receives one at a time.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
-use dstore_range::{Applied, entry_id, spans_of};
+use dstore_range::{Applied, decode_span, encode_span, entry_id, spans_of};
 use dstore_rpc::{Code, Execution, Status};
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::{Export, Install, Spans};
@@ -47,8 +48,8 @@ pub(crate) struct SnapshotQueue {
     waiting: VecDeque<(RangeId, NodeId)>,
     /// The range and the receiver of the snapshot that is being sent. Its id is `last_id`.
     sending: Option<(RangeId, NodeId)>,
-    /// Its data, until the driver takes it.
-    export: Option<Export>,
+    /// Its data and the range's span, until the driver takes them.
+    export: Option<(Export, Option<Bytes>)>,
     last_id: u64,
     /// Earliest time of the next attempt.
     not_before: Time,
@@ -107,7 +108,12 @@ impl SnapshotQueue {
             return Ok(());
         }
         self.last_id += 1;
-        let export = Export::begin(ranges.engine(), self.last_id, spans(range, planted!(ranges, RequestsStayBehind)));
+        let span = ranges.get(range).and_then(|replica| replica.span().cloned());
+        let export = Export::begin(
+            ranges.engine(),
+            self.last_id,
+            spans(range, span.as_ref(), planted!(ranges, RequestsStayBehind)),
+        );
         let mut applied = metadata::applied(export.reader(), range)?;
         if planted!(ranges, SnapshotAtFlushed) {
             applied = Applied::decode(ranges.engine().get_persisted(&Applied::key(range))?.as_deref())?;
@@ -116,15 +122,15 @@ impl SnapshotQueue {
         let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
         if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
             tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
-            (self.sending, self.export) = (Some((range, to)), Some(export));
+            (self.sending, self.export) = (Some((range, to)), Some((export, span.as_ref().map(encode_span))));
         }
         Ok(())
     }
 
     /// Consensus has produced the message that opens the snapshot's stream.
     pub(super) fn handle_ready(&mut self, range: RangeId, to: NodeId, raft: Bytes) -> Option<Output> {
-        let export = self.export.take_if(|_| self.sending == Some((range, to)))?;
-        let body = SnapshotOpening { raft, id: self.last_id }.encode_to_vec().into();
+        let (export, span) = self.export.take_if(|_| self.sending == Some((range, to)))?;
+        let body = SnapshotOpening { raft, id: self.last_id, span }.encode_to_vec().into();
         Some(Output::SendSnapshot { to, transfer: self.last_id, body, export })
     }
 
@@ -152,26 +158,34 @@ impl SnapshotQueue {
 pub(crate) struct IncomingSnapshot {
     id: u64,
     range: RangeId,
+    span: Option<Range<Bytes>>,
     meta: SnapshotMeta,
     message: Message,
 }
 
 impl IncomingSnapshot {
     pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
-        let SnapshotOpening { raft, id } = SnapshotOpening::decode(body.clone()).ok()?;
+        let SnapshotOpening { raft, id, span } = SnapshotOpening::decode(body.clone()).ok()?;
+        let span = match span {
+            Some(stored) => Some(decode_span(&stored)?),
+            None => None,
+        };
         let raft = RaftBody::decode(raft).ok()?;
         let (range, message) = (RangeId(raft.range), raft.message(from, to)?);
         let Body::Snapshot(meta) = &message.body else { return None };
-        Some(IncomingSnapshot { id, range, meta: SnapshotMeta::clone(meta), message })
+        Some(IncomingSnapshot { id, range, span, meta: SnapshotMeta::clone(meta), message })
     }
 
     /// Prepares to store the chunks, or refuses them.
     pub(crate) fn accept(self, space: Space, ranges: &mut Ranges<impl Engine>) -> Result<(RangeId, Install), Status> {
         let refuse = |code, message: String| Status::new(code, Execution::NotExecuted, message);
-        let (range, spans) = (self.range, spans(self.range, planted!(ranges, RequestsStayBehind)));
+        let (range, spans) = (self.range, spans(self.range, self.span.as_ref(), planted!(ranges, RequestsStayBehind)));
         let Some(replica) = ranges.get_mut(range) else {
             return Err(refuse(Code::InvalidRequest, format!("there is no range {range} here")));
         };
+        if replica.applied().position.index.0 > 0 && replica.span() != self.span.as_ref() {
+            return Err(refuse(Code::InvalidRequest, format!("range {range} has other keys here")));
+        }
         if replica.is_being_replaced() {
             mark!(SnapshotRefusedBusy);
             return Err(refuse(Code::Overloaded, format!("range {range} is being replaced by a snapshot already")));
@@ -194,10 +208,10 @@ impl IncomingSnapshot {
 }
 
 /// The spans in a range's snapshot. Only a planted bug omits the request records.
-fn spans(range: RangeId, omits_requests: bool) -> Spans {
+fn spans(range: RangeId, span: Option<&Range<Bytes>>, omits_requests: bool) -> Spans {
     if omits_requests {
         let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));
-        let spans = spans_of(range);
+        let spans = spans_of(range, span);
         let [before, behind] = requests;
         let around = spans.iter().flat_map(|span| {
             let halves = [span.start.clone()..before.clone(), behind.clone()..span.end.clone()];
@@ -205,7 +219,7 @@ fn spans(range: RangeId, omits_requests: bool) -> Spans {
         });
         return Spans::new(around.collect()).expect("they ascend");
     }
-    spans_of(range)
+    spans_of(range, span)
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_wire::messages::NodeRecord;
-use dstore_wire::{Done, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
+use dstore_wire::{COORDINATOR, Done, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
 
 use crate::NodeError;
 use crate::answers::Answers;
@@ -38,6 +38,7 @@ use crate::metadata::USER_RANGE;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources};
 use crate::status::view::NodeView;
+use crate::transactions::{ForGateway, Transactions};
 
 /// Interval of the parts' periodic work.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,6 +55,9 @@ pub struct NodeParts<E> {
     pub key: PublicKey,
     /// The founding members of the cluster, including this node; empty for a node that joined later.
     pub founders: Vec<Member>,
+    /// For tests: the data keys at which a new cluster's key space is cut into ranges, ascending. Each is a
+    /// [prefix](dstore_storage::layout::key::encode_prefix). All founders need the same ones at every start.
+    pub cuts: Vec<Bytes>,
     /// For a node that joined: the members at that time. Later members come from the cluster's own records.
     pub contacts: Vec<Member>,
     /// The address that peers reach this node at; empty for a single-node cluster that no node can join.
@@ -82,6 +86,7 @@ pub struct NodeParts<E> {
 pub struct Node<E> {
     gateway: Gateway,
     ranges: Ranges<E>,
+    transactions: Transactions,
     cluster: Controller,
     backups: Backups,
     answers: Answers,
@@ -113,7 +118,7 @@ impl<E: Engine> Node<E> {
         let pool = NodePool::new(&limits, replies.clone());
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
-        let ranges = Ranges::open(now, resources, &voters)?;
+        let ranges = Ranges::open(now, resources, &voters, &parts.cuts)?;
         let own = NodeRecord {
             node: identity.node.0,
             incarnation: identity.incarnation.0,
@@ -128,7 +133,8 @@ impl<E: Engine> Node<E> {
         let membership = Membership::open(own, &founders, &contacts, parts.pass, &ranges, &mut outputs)?;
         let spans = [(Bytes::new(), USER_RANGE)].into();
         Ok(Node {
-            cluster: Controller::open(membership, voters.first().copied(), &ranges, &mut outputs)?,
+            cluster: Controller::open(membership, voters, &ranges, &mut outputs)?,
+            transactions: Transactions::new(ranges.resources()),
             answers: Answers::new(identity, &limits, replies.clone()),
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,
@@ -146,7 +152,9 @@ impl<E: Engine> Node<E> {
         self.now = now;
         self.gateway.begin_turn(at!(self, now));
         self.drain_gateway(now);
-        for range in self.ranges.begin_turn() {
+        let begun = self.ranges.begin_turn();
+        self.drain_transactions(now)?;
+        for range in begun {
             if let Some(replica) = self.ranges.get_mut(range) {
                 replica.begin_turn(now)?;
             }
@@ -161,6 +169,8 @@ impl<E: Engine> Node<E> {
                 self.drain_range(now, range);
                 self.update_route(now, range);
             }
+            self.transactions.take_answers(now.mono);
+            self.drain_transactions(now)?;
             let has_more = self.gateway.end_turn(at!(self, now));
             self.drain_gateway(now);
             for (range, event) in std::mem::take(&mut self.events) {
@@ -170,6 +180,7 @@ impl<E: Engine> Node<E> {
                 break;
             }
         }
+        self.transactions.send(&mut self.outputs);
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));
         }
@@ -187,10 +198,14 @@ impl<E: Engine> Node<E> {
         self.process.take_failure()
     }
 
-    /// Passes a request to a range of this node.
+    /// Passes a request to a range of this node, or to its coordinator.
     fn submit(&mut self, now: Now, range: RangeId, request: Request) -> Result<(), NodeError> {
         match self.ranges.get_mut(range) {
             Some(replica) => replica.handle_request(now, request)?,
+            None if range == COORDINATOR => {
+                self.transactions.coordinator.handle_request(now.mono, request);
+                return self.drain_transactions(now);
+            }
             None => self.deliver_outcome(now, request.reply_to, request.batch.first, Err(Refused::NotLeader)),
         }
         self.drain_range(now, range);
@@ -217,6 +232,15 @@ impl<E: Engine> Node<E> {
                     self.gateway.hear_range(at!(self, now), told);
                     continue;
                 }
+                FromRange::Answer(to, answer) => {
+                    self.transactions.answer(to, *answer, &mut self.outputs);
+                    continue;
+                }
+                FromRange::Overdue { id, parties, is_committed } => {
+                    let is_orphan = self.cluster.has_ended(now, id.node, id.incarnation);
+                    self.transactions.coordinator.recover(now.mono, id, parties, is_committed, is_orphan);
+                    continue;
+                }
                 FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
                 FromRange::Send { to, method, body } => Output::Send { to, method, body },
                 FromRange::Install(install) => Output::Install { range, install },
@@ -227,18 +251,32 @@ impl<E: Engine> Node<E> {
         }
     }
 
+    /// Carries out the work of this node's transactions, and passes their outcomes to the gateway.
+    fn drain_transactions(&mut self, now: Now) -> Result<(), NodeError> {
+        while let Some(news) = self.transactions.poll(now, &mut self.ranges, &mut self.outputs)? {
+            match news {
+                ForGateway::Outcome(Outcome { reply_to, batch, result, .. }) => {
+                    self.deliver_outcome(now, reply_to, batch.first, result)
+                }
+                ForGateway::Told(told) => self.gateway.hear_range(at!(self, now), told),
+            }
+        }
+        Ok(())
+    }
+
     fn deliver_outcome(&mut self, now: Now, reply_to: ReplyTo, first: u64, result: Result<Vec<Done>, Refused>) {
         if let ReplyTo::Session(session) = reply_to {
             self.gateway.handle_outcome(at!(self, now), session, first, result);
         }
     }
 
-    /// Tells the gateway which node leads a range.
+    /// Tells gateway and coordinator which node leads a range.
     fn update_route(&mut self, now: Now, range: RangeId) {
         if let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
             let leader = replica.leader().map(|(leader, term)| (leader.0, term));
             let is_served_here = replica.serving().is_some();
             self.gateway.set_route(now, range, Route { leader, is_served_here });
+            self.transactions.note_replica(now.mono, replica);
         }
     }
 
@@ -285,11 +323,17 @@ impl<E: Engine> Node<E> {
 
     /// Passes a gateway's notice about its clients to a range.
     fn notify_range(&mut self, now: Now, node: u64, range: RangeId, notice: Notice) -> Result<(), NodeError> {
+        let me = self.ranges.me().0;
         let replica = self.ranges.get_mut(range).filter(|_| range != SYSTEM_RANGE);
+        let (coordinator, is_own) = (&mut self.transactions.coordinator, range == COORDINATOR && node == me);
         match (replica, notice) {
             (Some(replica), Notice::Leave(origin)) => replica.leave(origin),
             (Some(replica), Notice::Unblock(unblock)) => replica.unblock(now, node, &unblock),
             (Some(replica), Notice::Forget(forget)) => return replica.forget(now, node, &forget),
+            (None, Notice::Leave(origin)) if is_own => coordinator.leave(now.mono, origin.connection),
+            (None, Notice::Unblock(unblock)) if is_own => {
+                coordinator.unblock(now.mono, unblock.connection, unblock.with_error)
+            }
             (None, _) => {}
         }
         Ok(())
@@ -315,6 +359,7 @@ impl<E: Engine> Node<E> {
             }
             self.drain_range(now, range);
         }
+        self.transactions.coordinator.handle_timeout(now.mono);
         self.gateway.handle_timeout(at!(self, now));
         self.cluster.handle_timeout(now, &mut self.ranges, &mut self.outputs)?;
         if now.mono >= self.next_tick {
@@ -331,7 +376,11 @@ impl<E: Engine> Node<E> {
 
     /// Time until [`Node::handle_timeout`] has work.
     pub fn poll_timeout(&self, now: Now) -> Duration {
-        self.gateway.poll_timeout(now).min(self.ranges.poll_timeout(now.mono)).min(TICK_INTERVAL)
+        self.gateway
+            .poll_timeout(now)
+            .min(self.ranges.poll_timeout(now.mono))
+            .min(self.transactions.poll_timeout(now.mono))
+            .min(TICK_INTERVAL)
     }
 
     /// The next output for the driver to carry out.
@@ -344,5 +393,6 @@ impl<E: Engine> Node<E> {
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.ranges.plant(bug);
         self.gateway.plant(bug);
+        self.transactions.coordinator.plant(bug);
     }
 }

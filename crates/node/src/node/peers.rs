@@ -81,6 +81,7 @@ impl<E: Engine> Node<E> {
                     self.notify_range(now, from.0, RangeId(forget.range), Notice::Forget(forget))?;
                 }
             }
+            messages::TRANSACT => self.transactions.handle_envelope(now, from.0, decode(body), &mut self.ranges)?,
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
             number if number == WORKING.number => self.gateway.handle_working(now, &decode(body)),
             number if number == DISCARD.number => self.answers.discard(from.0, decode(body)),
@@ -268,7 +269,7 @@ impl<E: Engine> Node<E> {
     }
 }
 
-/// Decodes a message about batches. An invalid one names no batch.
+/// Decodes a message about batches or transactions. An invalid one names none.
 fn decode<M: prost::Message + Default>(body: Bytes) -> M {
     M::decode(body).unwrap_or_default()
 }

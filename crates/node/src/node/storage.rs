@@ -3,7 +3,7 @@
 use dstore_range::ReadDone;
 use dstore_storage::snapshot::SpanSum;
 use dstore_storage::{Engine, EngineError, LogIndex, RangeId};
-use dstore_wire::Now;
+use dstore_wire::{COORDINATOR, Now};
 
 use super::Node;
 use crate::NodeError;
@@ -34,6 +34,10 @@ impl<E: Engine> Node<E> {
         let range = done.range();
         if let Some(replica) = self.ranges.get_mut(range) {
             replica.handle_read(now, done)?;
+        } else if range == COORDINATOR {
+            // The coordinator may have cancelled it.
+            self.drain_transactions(now)?;
+            self.transactions.handle_read(now.mono, done)?;
         }
         self.drain_range(now, range);
         self.process.take_failure()

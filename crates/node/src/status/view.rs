@@ -59,11 +59,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn shared(&self) -> Shared {
-        self.ranges.user_ranges().next().map_or_else(Shared::default, |replica| replica.shared().clone())
+        self.ranges.library().map_or_else(Shared::default, |replica| replica.shared().clone())
     }
 
     fn user_changes(&self) -> Option<u64> {
-        let replica = self.ranges.user_ranges().next()?;
+        let replica = self.ranges.library()?;
         (replica.applied().position.index > LogIndex(0)).then(|| replica.shared().user_changes)
     }
 

@@ -1,6 +1,7 @@
 //! [`Evaluator`]: evaluates a command or a block over a view of the data, on any thread. It changes nothing.
 
 pub(crate) mod overlay;
+pub(crate) mod ownership;
 pub(crate) mod read_set;
 pub(crate) mod refusals;
 pub(crate) mod staged;
@@ -29,6 +30,23 @@ pub(crate) struct Settings {
     pub(crate) state: RangeState,
 }
 
+impl Settings {
+    /// The error reply for work that may grow the data while the disks are full.
+    #[inline]
+    pub(crate) fn has_no_room(&self, work: &Work) -> Option<Done> {
+        let state = &self.state;
+        if state.growth.is_none() && !state.is_full {
+            return None;
+        }
+        let oom = work.commands().iter().find_map(|command| state.refusal(command.spec))?;
+        let text = match work {
+            Work::Block { .. } => format!("EXECABORT Transaction discarded because of: {oom}"),
+            _ => oom,
+        };
+        Some(Done::Reply(Reply::error(text)))
+    }
+}
+
 /// The result of a piece of work, or the reason why nothing of it was done.
 pub(crate) enum Tried {
     /// Its result, and whether it changed anything.
@@ -43,6 +61,8 @@ pub(crate) enum Tried {
     EntryFull,
     /// Retry when its keys are unlocked.
     Locked,
+    /// It needs data of another range: retry as a transaction.
+    NotHere,
 }
 
 /// What an evaluation needs besides the data.

@@ -17,9 +17,15 @@ pub(crate) const LOADS_TOO_LONG: &str = "FUNCTION LOAD timeout: the library runs
 /// For work whose keys expired during every attempt.
 pub(crate) const EXPIRES_TOO_FAST: &str = "keys that it reads expire faster than it can be done";
 
-/// The reply to work whose effects exceed the size of a log entry.
+/// For work whose effects in one range exceed the size of a log entry.
+pub(crate) const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";
+
+/// For KV.WATCH, whose records belong to no range if the key space is cut.
+pub(crate) const NEEDS_ONE_RANGE: &str = "KV.WATCH needs a cluster with one range";
+
+/// The reply for [`CHANGES_TOO_LARGE`].
 pub(crate) fn changes_too_large() -> Reply {
-    nothing_done("the changes are too large for one log entry")
+    nothing_done(CHANGES_TOO_LARGE)
 }
 
 /// The error reply for work that was not done.

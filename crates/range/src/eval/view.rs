@@ -4,9 +4,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{View, ViewError, Visitor, scan_through};
+use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, RangeId, Reader};
 
 use super::overlay::{Covered, Overlay};
+use super::ownership::Ownership;
 
 /// The engine with an optional overlay on top.
 pub(crate) struct OverlayView<'a, E: ?Sized> {
@@ -15,6 +17,8 @@ pub(crate) struct OverlayView<'a, E: ?Sized> {
     pub(crate) engine: &'a E,
     pub(crate) overlay: Option<&'a Overlay>,
     pub(crate) io: IoMode,
+    /// What commands may read. Without it, all data of the node is visible.
+    pub(crate) ownership: Option<&'a Ownership>,
 }
 
 /// What to do when a record is not in memory.
@@ -37,6 +41,9 @@ impl IoMode {
 
 impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if let Some(ownership) = self.ownership {
+            return ownership.get(&self.within(None), key);
+        }
         match self.overlay.map_or(Covered::Open, |overlay| overlay.get(key)) {
             Covered::Value(value) => Ok(Some(value.clone())),
             Covered::Deleted => Ok(None),
@@ -53,10 +60,17 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        if let Some(ownership) = self.ownership {
+            let span = key::db_span(db);
+            ownership.check_span(&span.start, &span.end)?;
+        }
         dstore_kv::key_count(self, self.range, db)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        if let Some(ownership) = self.ownership {
+            return ownership.scan(&self.within(None), span, direction, visit);
+        }
         match self.overlay {
             None => self.scan_engine(span, direction, visit),
             Some(overlay) => {
@@ -69,7 +83,13 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
 impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
     /// A view of frozen data, for a thread that may block.
     pub(crate) fn frozen(range: RangeId, engine: &'a E) -> Self {
-        OverlayView { range, engine, overlay: None, io: IoMode::Blocking }
+        OverlayView { range, engine, overlay: None, io: IoMode::Blocking, ownership: None }
+    }
+
+    /// The same data, as far as commands of the range may read it.
+    #[inline]
+    pub(crate) fn within(&self, ownership: Option<&'a Ownership>) -> Self {
+        OverlayView { ownership, ..*self }
     }
 
     fn scan_engine(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

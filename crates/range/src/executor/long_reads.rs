@@ -41,7 +41,7 @@ const RUNNING_MAX: usize = 2;
 const FIRST_TRY_PORTIONS: u64 = 128;
 
 /// The limit for a read-only script: about ten seconds.
-const SCRIPT_BYTES_MAX: u64 = 10 << 30;
+pub(crate) const SCRIPT_BYTES_MAX: u64 = 10 << 30;
 
 /// The progress of the batches that wait with [`Reason::LongRead`]. See the [module](self).
 #[derive(Default)]
@@ -211,6 +211,7 @@ impl Running {
         // The many keys of a scan are not worth caching.
         let walks = work.commands().iter().any(|command| command.spec.walks());
         let data = replica.state().engine().freeze(if walks { Caching::Pass } else { Caching::Keep });
+        let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors.branch(&work.cursors());
         scheduler.spawn(range, self.read.token, move || {
             let most = match (is_endless, runs_script) {
@@ -221,7 +222,7 @@ impl Running {
             let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
             let may_hold = |bytes| claim.hold(bytes);
             let meter = Meter::in_portions(portion_bytes, &goes_on).with_memory(&may_hold);
-            let view = OverlayView::frozen(range, &*data);
+            let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
             let answer = Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(
                 &batch.items[0],
                 &view,
@@ -238,6 +239,7 @@ impl Running {
                     Ok(Read::Answer(Answer { done, script_calls: None, cursors }))
                 }
                 Err(ViewError::TooMuch) => Ok(Read::Stopped),
+                Err(ViewError::NotHere | ViewError::Locked) => Ok(Read::Elsewhere),
                 Err(error) => Err(error.into()),
             }
         });

@@ -17,17 +17,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::{Changes, Cursors, Meter, Mode, RangeState, ScriptCalls, Shared, ViewError};
 use dstore_resp::{CommandId, CommandSpec, Reply};
-use dstore_storage::Engine;
-use dstore_storage::layout::{Stamp, key};
+use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::{Engine, Reader};
 use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Work, planted};
 
 use self::hot_keys::{Estimate, HotKeySampler};
 use self::preload::preload_for;
 use crate::error::NodeError;
+use crate::eval::ownership::library_version;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{Evaluator, Settings, Tried, Versions, done_of, unmetered, without_returned};
 use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
+use crate::format::spans::LIBRARY_RANGE;
 use crate::pool::NodePool;
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
@@ -43,6 +45,8 @@ const REPLIES_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Executor {
     /// Jobs on other threads keep the settings that they began with.
     settings: Arc<Settings>,
+    /// The version of the library that they were read from, if the key space is cut.
+    library_version: u64,
     pool: NodePool,
     cursors: Cursors,
     hot_keys: HotKeySampler,
@@ -62,6 +66,7 @@ impl Executor {
         state.features.has_short_cursors = false;
         Executor {
             settings: Arc::new(Settings { limits, state }),
+            library_version: 0,
             pool,
             cursors: Cursors::new(seed),
             hot_keys: HotKeySampler::default(),
@@ -112,7 +117,26 @@ impl Executor {
             let applied = level::applied(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |= level::features(applied).has_short_cursors;
         }
-        Ok(())
+        replica
+            .state()
+            .ownership()
+            .map_or(Ok(true), |ownership| self.load_library(ownership.library_version(), replica))
+            .map(drop)
+    }
+
+    /// Reads users and settings from the node's replica of the library, if those in use are older than `version`. False if that is too.
+    pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
+        if self.library_version < version {
+            let stored = replica.state().engine().get(&local::library_version_key(LIBRARY_RANGE))?;
+            self.library_version = library_version(stored.as_deref());
+            let state = &mut self.settings_mut().state;
+            state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
+        }
+        Ok(self.library_version >= version)
+    }
+
+    pub(crate) fn library_version(&self) -> u64 {
+        self.library_version
     }
 
     /// Prepares the lookups of a batch with several commands. For a single one the node has done it.
@@ -134,21 +158,6 @@ impl Executor {
         self.script_calls.take()
     }
 
-    /// The error reply for work that may grow the data while the disks are full.
-    #[inline]
-    pub(crate) fn has_no_room(&self, work: &Work) -> Option<Done> {
-        let state = &self.settings.state;
-        if state.growth.is_none() && !state.is_full {
-            return None;
-        }
-        let oom = work.commands().iter().find_map(|command| state.refusal(command.spec))?;
-        let text = match work {
-            Work::Block { .. } => format!("EXECABORT Transaction discarded because of: {oom}"),
-            _ => oom,
-        };
-        Some(Done::Reply(Reply::error(text)))
-    }
-
     /// Calls `run` for a piece of work with its meter, unless there is no room for it; and counts what it has used.
     #[inline]
     pub(crate) fn metered<E: Engine>(
@@ -158,7 +167,7 @@ impl Executor {
         replica: &mut Replica<E>,
         run: impl FnOnce(&mut Executor, &mut Replica<E>, &Meter<'_>) -> Result<Tried, ViewError>,
     ) -> Result<Tried, ViewError> {
-        if let Some(refusal) = self.has_no_room(work) {
+        if let Some(refusal) = self.settings.has_no_room(work) {
             return Ok(Tried::Done(refusal, false));
         }
         if let Work::One(command) = work {
@@ -175,6 +184,8 @@ impl Executor {
         let tried = match run(self, replica, &meter) {
             Err(ViewError::NotInMemory) => Ok(Tried::NotInMemory),
             Err(ViewError::TooMuch) => Ok(Tried::TooMuch),
+            Err(ViewError::NotHere) => Ok(Tried::NotHere),
+            Err(ViewError::Locked) => Ok(Tried::Locked),
             tried => tried,
         };
         self.pool.turn.spend(meter.spent());
@@ -214,8 +225,10 @@ impl Executor {
         replica: &mut Replica<impl Engine>,
     ) -> Result<Tried, ViewError> {
         self.metered(now, work, replica, |executor, replica, meter| {
+            let ownership =
+                replica.state().ownership().map(Arc::as_ref).filter(|_| !planted!(replica, ReadPastPrepared));
             let (view, applied, now_ms) =
-                (&replica.state().view(io), replica.state().applied().stamp, replica.date_ms(now));
+                (&replica.state().view(io).within(ownership), replica.state().applied().stamp, replica.date_ms(now));
             let by_clock = || applied.max(Stamp::from_ms(now.wall_ms()));
             let mode =
                 Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
@@ -255,7 +268,7 @@ impl Executor {
         let args = vec![Bytes::from_static(b"MEMORY"), Bytes::from_static(b"USAGE"), name.clone()];
         let usage = Command { spec: CommandSpec::of(CommandId::MemoryUsage), args, db, user: None };
         let (state, io) = (replica.state(), IoMode::NonBlocking);
-        let engine = &OverlayView { range: replica.id(), engine: state.engine().inner(), overlay: None, io };
+        let engine = &OverlayView { io, ..OverlayView::frozen(replica.id(), state.engine().inner()) };
         let (view, mode) = (Estimate { view: &state.view(io), engine }, Mode::Read { applied: state.applied().stamp });
         let outcome = self.evaluator(replica.date_ms(now), &unmetered()).one(&usage, &view, mode);
         match outcome.ok().filter(|outcome| !outcome.needs_time).map(|outcome| outcome.reply) {
@@ -267,7 +280,7 @@ impl Executor {
 }
 
 /// The meter for a piece of work on the loop.
-fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
+pub(crate) fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
     Meter::new(match work.writes() {
         // The runtime of a script is unknown: a long one should move to another thread soon.
         true if work.runs_script() => SCRIPT_PORTIONS * limits.portion_bytes_max,

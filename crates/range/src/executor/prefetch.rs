@@ -155,8 +155,11 @@ fn spawn(
     replica.counts_mut().prefetches += 1;
     // A frozen state, so that the reads are consistent with each other.
     let (range, (data, frozen_at)) = (replica.id(), replica.state().engine().freeze_inner());
-    scheduler.spawn(range, token, move || match read(&OverlayView::frozen(range, &*data), frozen_at) {
-        Err(ViewError::TooMuch) => Ok(Read::Nothing),
-        read => Ok(read?),
+    let ownership = replica.state().ownership().cloned();
+    scheduler.spawn(range, token, move || {
+        match read(&OverlayView::frozen(range, &*data).within(ownership.as_deref()), frozen_at) {
+            Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(Read::Nothing),
+            read => Ok(read?),
+        }
     });
 }

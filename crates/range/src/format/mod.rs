@@ -4,3 +4,4 @@ pub(crate) mod entry;
 pub(crate) mod level;
 pub(crate) mod request_record;
 pub(crate) mod spans;
+pub(crate) mod transaction_record;

@@ -25,6 +25,7 @@ use dstore_kv::Change;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::layout::key;
+use dstore_transaction::messages::Subject;
 use dstore_wire::{Command, Done, Item, Work};
 
 use crate::executor::prefetch::Prefetches;
@@ -63,6 +64,8 @@ struct Client {
     nothing: Reply,
     /// What it found at its last evaluation, and the number of changes until then.
     found: Option<(u64, Found)>,
+    /// If it waits at a coordinator instead of here: its wait, and the kind of key that it needs.
+    remote: Option<(Subject, u32)>,
 }
 
 /// Why a client keeps waiting after an evaluation.
@@ -141,18 +144,45 @@ impl BlockedClients {
         // It replaces an earlier copy.
         scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
         let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
-        for key in &keys {
-            self.keys.entry(key.clone()).or_default().insert((arrived, token));
-        }
-        if deadline < Time::FAR_FUTURE {
-            self.deadlines.insert((deadline, (arrived, token)));
-        }
-        self.clients.insert(token, Client { arrived, deadline, keys, is_of_group, nothing, found: None });
+        self.insert(token, Client { arrived, deadline, keys, is_of_group, nothing, found: None, remote: None });
         None
+    }
+
+    /// Gives a client that waits at a coordinator its place. It has no batch here, and has just found nothing.
+    pub(super) fn block_remote(&mut self, (arrived, token): Place, keys: Vec<Bytes>, subject: Subject, kind: u32) {
+        let (found, remote) = (Some((self.changes, Found::NothingForItself)), Some((subject, kind)));
+        let (deadline, is_of_group, nothing) = (Time::FAR_FUTURE, kind == 0, Reply::Null);
+        self.insert(token, Client { arrived, deadline, keys, is_of_group, nothing, found, remote });
+    }
+
+    /// The wait of such a client, the kind of key that it needs, and its keys.
+    pub(super) fn remote(&self, token: Token) -> Option<(Subject, u32, &[Bytes])> {
+        let client = self.clients.get(&token)?;
+        client.remote.map(|(subject, kind)| (subject, kind, &client.keys[..]))
+    }
+
+    /// Ends the wait of such a client.
+    pub(super) fn remove_remote(&mut self, token: Token) {
+        self.remove(token);
+    }
+
+    fn insert(&mut self, token: Token, client: Client) {
+        for key in &client.keys {
+            self.keys.entry(key.clone()).or_default().insert((client.arrived, token));
+        }
+        if client.deadline < Time::FAR_FUTURE {
+            self.deadlines.insert((client.deadline, (client.arrived, token)));
+        }
+        self.clients.insert(token, client);
     }
 
     /// Ends a client's wait. Returns its batch, and its reply after a timeout.
     pub(super) fn take(&mut self, token: Token, scheduler: &mut Scheduler) -> Option<(Task, Reply)> {
+        let client = self.remove(token)?;
+        Some((scheduler.take(Reason::Key, token).expect("a blocked client is in the table").task, client.nothing))
+    }
+
+    fn remove(&mut self, token: Token) -> Option<Client> {
         let client = self.clients.remove(&token)?;
         let place = (client.arrived, token);
         for key in &client.keys {
@@ -164,7 +194,7 @@ impl BlockedClients {
             }
         }
         self.deadlines.remove(&(client.deadline, place));
-        Some((scheduler.take(Reason::Key, token).expect("a blocked client is in the table").task, client.nothing))
+        Some(client)
     }
 
     /// The next client whose deadline has passed.

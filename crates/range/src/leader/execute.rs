@@ -33,7 +33,7 @@ use crate::scheduler::{Reason, Scheduler, Task};
 
 /// An entry is sealed early once it holds this many bytes of effects, and work with larger arguments gets a new entry.
 /// So a flood of writes does not become one huge write to disk.
-const SHARED_BYTES_MAX: usize = 1 << 20;
+pub(super) const SHARED_BYTES_MAX: usize = 1 << 20;
 
 /// The result of running a batch in log order.
 enum Ran {
@@ -48,7 +48,7 @@ enum Ran {
 }
 
 /// What became of a blocked client whose key was written.
-enum Served {
+pub(super) enum Served {
     /// It no longer waits.
     Done,
     /// It keeps waiting.
@@ -165,6 +165,10 @@ impl Leader {
                             self.wake_blocked(now, replica, executor, scheduler)?;
                         }
                     }
+                    Tried::NotHere if at == 0 => {
+                        mark!(BatchNotHere);
+                        return Ok(Ran::Refused(Refused::Elsewhere));
+                    }
                     tried if at == 0 => return Ok(Ran::Waits(reason_to_wait(&tried, &item.work))),
                     _ => break,
                 },
@@ -254,7 +258,7 @@ impl Leader {
     ) -> Result<Tried, ViewError> {
         let mode = self.proposals.mode(now, replica);
         let mut outcome = {
-            let view = self.proposals.view(io, replica);
+            let view = self.proposals.view(io, replica).within(self.proposals.ownership());
             #[cfg(feature = "planted")]
             let applied = replica.state().view(io);
             let mut evaluator = executor.evaluator(replica.date_ms(now), meter);
@@ -269,6 +273,9 @@ impl Leader {
             }?
         };
         executor.admit(&outcome.reply)?;
+        if let Some(ownership) = self.proposals.ownership() {
+            ownership.check_changes(&outcome.changes)?;
+        }
         if self.locks.forbids(None, &outcome.changes) && !planted!(replica, IgnoreLocks) {
             return Ok(Tried::Locked);
         }
@@ -316,7 +323,7 @@ impl Leader {
     }
 
     /// Calls `read` with the versions of keys in log order.
-    fn with_versions<T>(
+    pub(super) fn with_versions<T>(
         &mut self,
         now: Now,
         (io, meter): (IoMode, &Meter<'_>),
@@ -325,7 +332,7 @@ impl Leader {
     ) -> T {
         let stamp = self.proposals.stamp(now, replica);
         let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { stamp };
-        let view = &self.proposals.view(io, replica);
+        let view = &self.proposals.view(io, replica).within(self.proposals.ownership());
         read(Versions { view, absent: Some(&self.absent), at, seen: Stamp::from_u64(u64::MAX), meter })
     }
 
@@ -404,6 +411,7 @@ impl Leader {
                 let served = match self.blocked.found(token) {
                     Some(found) => Served::Found(found),
                     None if executor.pool().turn.is_spent_on_waking() => Served::NotYet,
+                    None if self.blocked.remote(token).is_some() => self.offer(now, token, replica, scheduler)?,
                     None => self.wake(now, token, replica, executor, scheduler)?,
                 };
                 match served {
@@ -477,6 +485,11 @@ impl Leader {
                 self.blocked.prefetches().start(replica, scheduler, read);
                 Served::NotYet
             }
+            Tried::NotHere => {
+                self.blocked.take(token, scheduler);
+                scheduler.refuse(task, Refused::Elsewhere);
+                Served::Done
+            }
             Tried::Locked => Served::Locked,
             Tried::EntryFull | Tried::NeedsTime => Served::NotYet,
         })
@@ -528,7 +541,9 @@ fn reason_to_wait(tried: &Tried, work: &Work) -> Reason {
             mark!(BatchWaitsForLock);
             Reason::Lock
         }
-        Tried::Done(..) | Tried::NeedsTime | Tried::EntryFull => unreachable!("a new entry has room, and the time"),
+        Tried::Done(..) | Tried::NotHere | Tried::NeedsTime | Tried::EntryFull => {
+            unreachable!("no wait helps with these")
+        }
     }
 }
 

@@ -31,11 +31,11 @@ use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Caching, Engine, LogIndex};
+use dstore_transaction::{KeySet, LockOwner, LockTable, Locks};
 use dstore_wire::{Batch, Claim, Done, Item, NodeLimits, Now, Work, planted};
 
-use super::locks::LockTable;
 use super::proposals::Proposals;
-use crate::eval::read_set::{Granularity, KeySet, ReadSet, Recorder};
+use crate::eval::read_set::{Granularity, ReadSet, Recorder};
 use crate::eval::refusals::{EXPIRES_TOO_FAST, LOADS_TOO_LONG, READS_TOO_MUCH, RUNS_TOO_LONG, nothing_done};
 use crate::eval::staged::Staged;
 use crate::eval::view::OverlayView;
@@ -61,7 +61,7 @@ const READ_BYTES_MAX: u64 = 2 << 30;
 const SCRIPT_WORK_MAX: u64 = 8 << 30;
 
 /// The limit of the meter.
-fn work_max(work: &Work) -> u64 {
+pub(crate) fn work_max(work: &Work) -> u64 {
     let loads = |id| matches!(id, CommandId::FunctionLoad | CommandId::FunctionRestore);
     let only_loads = work.commands().iter().all(|command| loads(command.spec.id));
     if work.runs_script() && !only_loads { SCRIPT_WORK_MAX } else { READ_BYTES_MAX }
@@ -109,6 +109,8 @@ pub(super) enum Step {
     Commit(Box<Written>),
     /// Answer it. It has changed nothing.
     Refuse(Done),
+    /// Return it, to run as a transaction.
+    Elsewhere,
 }
 
 impl LongWrites {
@@ -147,7 +149,7 @@ impl LongWrites {
             proposals.take_changes();
         }
         self.queue.retain(|write| write.token != token);
-        locks.release(token);
+        locks.release(LockOwner::LongWrite(token));
         scheduler.take(Reason::LongWrite, token).expect("a long write is in the table").task
     }
 
@@ -187,6 +189,7 @@ impl LongWrites {
         let (range, settings, now_ms) = (replica.id(), executor.settings().clone(), replica.date_ms(now));
         let stamp = Stamp::next(replica.state().applied().stamp.as_u64(), now_ms);
         let data = replica.state().engine().freeze(Caching::Keep);
+        let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors().branch(&batch.items[0].work.cursors());
         self.phase = Phase::Running { _wanted: running };
         scheduler.spawn(range, write.token, move || {
@@ -195,11 +198,14 @@ impl LongWrites {
             let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
             let may_hold = |bytes| claim.hold(bytes);
             let meter = Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&may_hold);
-            let view = OverlayView::frozen(range, &*data);
+            let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
             let (recorder, mode) = (Recorder::new(&view, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
             let outcome = Evaluator::new(now_ms, &settings, &mut cursors, &meter).unchecked(work, &recorder, mode);
+            let check = |outcome: Outcome| {
+                ownership.iter().try_for_each(|own| own.check_changes(&outcome.changes)).map(|()| outcome)
+            };
             let mut staged = None;
-            let outcome = match outcome {
+            let outcome = match outcome.and_then(check) {
                 Ok(outcome) if !claim.hold(outcome.reply.bytes_len()) => None,
                 Ok(mut outcome) => {
                     outcome.reply = encoded_for(&batch.items[0], outcome.reply);
@@ -207,6 +213,7 @@ impl LongWrites {
                     Some(outcome)
                 }
                 Err(ViewError::TooMuch) => None,
+                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Read::Elsewhere),
                 Err(error) => return Err(error.into()),
             };
             let (script_calls, read) = (meter.take_script_calls(), recorder.finish());
@@ -228,16 +235,18 @@ impl LongWrites {
         let (write, mut changed) = (&mut self.queue[0], proposals.take_changes());
         if write.claim.waits() {
             mark!(ReplyWaitsForMemory);
-            locks.release(write.token);
+            locks.release(write.owner());
             return Ok(Step::Wait);
         }
         let Some(outcome) = &written.outcome else {
-            return Ok(refusal(match &write.batch.items[0].work {
-                Work::One(command) if command.spec.id == CommandId::FunctionLoad => LOADS_TOO_LONG,
-                work if work.runs_script() => RUNS_TOO_LONG,
-                _ => READS_TOO_MUCH,
-            }));
+            return Ok(refusal(why_too_long(&write.batch.items[0].work)));
         };
+        // Only holds can win against transactions.
+        if locks.forbids(Some(write.owner()), &outcome.changes)
+            || proposals.ownership().is_some_and(|own| own.locked().meets(written.read.keys()))
+        {
+            return Ok(Step::Elsewhere);
+        }
         // It gets an entry of its own, which has the full size available, and comes after the time of the open one.
         proposals.seal(replica);
         let next_ms = replica.next_stamp(now).ms();
@@ -246,7 +255,6 @@ impl LongWrites {
             changed = KeySet::default();
         }
         if !written.read.is_valid(&changed, next_ms)
-            || locks.forbids(Some(write.token), &outcome.changes)
             || written.staged.as_ref().is_some_and(|staged| staged.is_overdue(next_ms))
         {
             return Ok(write.retry(&written.read, locks));
@@ -263,7 +271,7 @@ impl LongWrites {
             return Ok(Step::Refuse(Done::Reply(portion.reply)));
         }
         if !staged.has_begun() {
-            locks.lock(write.token, written.read.keys());
+            locks.lock(write.owner(), Locks::shared(written.read.keys().clone()));
         }
         for op in staged.keep(replica.id(), next_ms, STAGED_FOR * limits.request_timeout) {
             proposals.put(now, op, replica);
@@ -275,6 +283,10 @@ impl LongWrites {
 }
 
 impl LongWrite {
+    fn owner(&self) -> LockOwner {
+        LockOwner::LongWrite(self.token)
+    }
+
     /// Its input has changed: it runs again, with its keys locked.
     fn retry(&mut self, read: &ReadSet, locks: &mut LockTable) -> Step {
         mark!(LongWriteAgain);
@@ -282,10 +294,19 @@ impl LongWrite {
         self.tries += 1;
         match self.tries {
             TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
-            LOCKS_ALL_FROM.. => locks.lock(self.token, &KeySet::everything()),
-            _ => locks.lock(self.token, read.keys()),
+            LOCKS_ALL_FROM.. => locks.lock(self.owner(), Locks::shared(KeySet::everything())),
+            _ => locks.lock(self.owner(), Locks::shared(read.keys().clone())),
         }
         Step::Wait
+    }
+}
+
+/// The error for work that exceeds [`work_max`].
+pub(crate) fn why_too_long(work: &Work) -> &'static str {
+    match work {
+        Work::One(command) if command.spec.id == CommandId::FunctionLoad => LOADS_TOO_LONG,
+        work if work.runs_script() => RUNS_TOO_LONG,
+        _ => READS_TOO_MUCH,
     }
 }
 
@@ -294,7 +315,7 @@ fn refusal(why: &str) -> Step {
 }
 
 /// Encodes the large replies of a piece of work.
-fn encoded_for(item: &Item, reply: Reply) -> Reply {
+pub(crate) fn encoded_for(item: &Item, reply: Reply) -> Reply {
     match (&item.work, reply) {
         (Work::Block { .. }, Reply::Array(replies)) => {
             Reply::Array(replies.into_iter().map(|reply| encoded(reply, item.version)).collect())

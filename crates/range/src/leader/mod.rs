@@ -1,34 +1,38 @@
 //! [`Leader`]: the state that only the leader of a range has, for one term.
 //!
 //! It is created once this node leads and has applied the first entry of its term. [`Leader::step_down`] consumes it, so nothing of
-//! one term reaches the next. This file passes timeouts and finished jobs between the parts; `execute.rs` runs batches.
+//! one term reaches the next. This file passes timeouts and finished jobs between the parts; `execute.rs` runs batches,
+//! and `steps.rs` the steps of transactions.
 
 mod blocked;
 pub(crate) mod check;
 pub(crate) mod eviction;
 mod execute;
 pub(crate) mod gateways;
-mod locks;
-mod long_writes;
+pub(crate) mod long_writes;
+mod participant;
 #[cfg(feature = "planted")]
 mod planted;
 pub(crate) mod proposals;
 pub(crate) mod results;
+pub(crate) mod steps;
 mod sweep;
 
 use std::sync::Arc;
 
 use dstore_kv::ViewError;
 use dstore_raft::Time;
+use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Term};
+use dstore_transaction::{History, Holds, LockTable};
 use dstore_wire::{Done, Now, Refused, Work, planted};
 
 use self::blocked::{BlockedClients, has_nothing};
 use self::check::CheckStatus;
 use self::eviction::Eviction;
 use self::gateways::Gateways;
-use self::locks::LockTable;
 use self::long_writes::{LongWrites, Step};
+use self::participant::Participant;
 use self::proposals::Proposals;
 use self::results::Unresolved;
 use self::sweep::Sweeper;
@@ -45,6 +49,8 @@ use crate::scheduler::{Life, Reason, Scheduler, Task, Waiter};
 pub(crate) struct Leader {
     proposals: Proposals,
     locks: LockTable,
+    holds: Holds,
+    participant: Participant,
     absent: AbsentKeys,
     blocked: BlockedClients,
     long_writes: LongWrites,
@@ -69,9 +75,17 @@ impl Leader {
         if !planted!(replica, ForgetFeeds) {
             proposals.read_feeds(replica)?;
         }
+        let (mut locks, mut participant) = (LockTable::default(), Participant::default());
+        if let Some(ownership) = replica.state().ownership() {
+            let begins = if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { replica.state().last_stamp() };
+            proposals.follow(Arc::unwrap_or_clone(ownership.clone()), History::new(begins));
+            participant.inherit(now, &mut locks, replica)?;
+        }
         Ok(Leader {
             proposals,
-            locks: LockTable::default(),
+            locks,
+            holds: Holds::default(),
+            participant,
             absent: AbsentKeys::new(pool.key_turnover.clone(), term),
             blocked: BlockedClients::default(),
             long_writes: LongWrites::default(),
@@ -200,6 +214,7 @@ impl Leader {
         let is_full = self.eviction.watch_size(&executor.settings().state.shared, replica, scheduler);
         executor.set_full(is_full);
         self.proposals.release(replica, scheduler);
+        self.participant.release(replica.state().applied().stamp, scheduler);
         if self.long_writes.first().is_some() && self.serves(replica) {
             let step = self.long_writes.poll(&mut self.proposals, replica);
             self.step_long_write(now, step, replica, executor, scheduler)?;
@@ -224,7 +239,7 @@ impl Leader {
         self.blocked.deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Sweeps and evicts, unless the node is overloaded or keys are locked; and answers blocked clients whose timeout has ended.
+    /// Sweeps and evicts, unless the node is overloaded or a long write has locks; and answers blocked clients whose timeout has ended.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Now,
@@ -234,12 +249,19 @@ impl Leader {
         scheduler: &mut Scheduler,
     ) -> Result<(), NodeError> {
         replica.raft_mut().set_log_cache_bytes_max(executor.pool().log_cache.share_bytes());
-        let is_held_up = is_congested || replica.state().is_behind() || !self.locks.is_empty();
+        self.end_overdue(now.mono, executor.settings().limits.election_timeout, scheduler);
+        let is_held_up = is_congested || replica.state().is_behind() || self.locks.has_long_write();
         if !replica.is_system()
             && self.sweeper.is_due(now.mono)
             && !is_held_up
-            && let Some(is_sweeping) =
-                self.sweeper.sweep_keys(now, executor.settings(), &mut self.proposals, replica, scheduler)?
+            && let Some(is_sweeping) = self.sweeper.sweep_keys(
+                now,
+                executor.settings(),
+                &self.locks,
+                &mut self.proposals,
+                replica,
+                scheduler,
+            )?
         {
             self.proposals.signal_feeds(&mut self.blocked);
             self.proposals.make_room_for_cleanup(replica);
@@ -267,7 +289,7 @@ impl Leader {
         let shared = &executor.settings().state.shared;
         let bytes = self.eviction.bytes_wanted(now.mono, is_sweeping, shared, &self.proposals, replica)?;
         executor.note_key_use(shared.policy.looks_at_use());
-        if bytes == 0 {
+        if bytes == 0 || self.proposals.ownership().is_some() {
             return Ok(false);
         }
         let io = self.eviction.prefetches().io();
@@ -303,6 +325,8 @@ impl Leader {
             && let Some(size) = self.eviction.size()
         {
             size.measured(token, bytes);
+        } else if matches!(read, Read::Elsewhere) && self.long_writes.first() == Some(token) {
+            self.step_long_write(now, Step::Elsewhere, replica, executor, scheduler)?;
         } else if let Read::Written(written) = read
             && self.long_writes.first() == Some(token)
         {
@@ -326,18 +350,12 @@ impl Leader {
         };
         let next = match step {
             Step::Wait => return Ok(()),
-            Step::Start(batch) => match (executor.has_no_room(&batch.items[0].work), &batch.items[0].work) {
-                (Some(refusal), _) => Step::Refuse(refusal),
-                (_, Work::Block { watched, .. })
-                    if !self.are_unchanged(now, watched, (IoMode::Blocking, &unmetered()), replica)? =>
-                {
-                    Step::Refuse(Done::Block(None))
-                }
-                _ => {
-                    self.long_writes.spawn(now, replica, executor, scheduler);
-                    Step::Wait
-                }
-            },
+            Step::Start(batch) => self.start_long_write(now, &batch.items[0].work, replica, executor, scheduler)?,
+            Step::Elsewhere => {
+                let task = take(self, scheduler);
+                scheduler.refuse(task, Refused::Elsewhere);
+                Step::Wait
+            }
             Step::Validate(_) if self.readmit(&scheduler.waiting(Reason::LongWrite)[&token], replica).is_err() => {
                 let task = take(self, scheduler);
                 scheduler.refuse(task, Refused::NotLeader);
@@ -364,6 +382,30 @@ impl Leader {
         self.step_long_write(now, next, replica, executor, scheduler)
     }
 
+    /// Hands the first long write to its thread, unless it needs no evaluation.
+    fn start_long_write(
+        &mut self,
+        now: Now,
+        work: &Work,
+        replica: &Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<Step, ViewError> {
+        if let Some(refusal) = executor.settings().has_no_room(work) {
+            return Ok(Step::Refuse(refusal));
+        }
+        if let Work::Block { watched, .. } = work {
+            match self.are_unchanged(now, watched, (IoMode::Blocking, &unmetered()), replica) {
+                Ok(true) => {}
+                Ok(false) => return Ok(Step::Refuse(Done::Block(None))),
+                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Step::Elsewhere),
+                Err(error) => return Err(error),
+            }
+        }
+        self.long_writes.spawn(now, replica, executor, scheduler);
+        Ok(Step::Wait)
+    }
+
     /// Logs the changes of a validated long write.
     fn commit_long_write(
         &mut self,
@@ -378,7 +420,7 @@ impl Leader {
         let mut outcome = outcome.expect("it is validated");
         executor.cursors().join(cursors);
         // `stamp` may be applied already. For WATCH, the changes come behind everything that is logged.
-        let next = dstore_storage::layout::Stamp::from_u64(replica.state().last_stamp().as_u64() + 1);
+        let next = Stamp::from_u64(replica.state().last_stamp().as_u64() + 1);
         self.absent.begin(next, replica.state().applied().stamp);
         self.note_changes(&outcome.changes, stamp, replica.state().applied().stamp);
         self.proposals.set_writer(Some(task.origin()));

@@ -20,13 +20,14 @@ use dstore_cache::Cached;
 use dstore_kv::{Feeds, Message, Mode, Outcome, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
+use dstore_transaction::{History, KeySet};
 use dstore_wire::{Done, Now, Origin, ReplyBudget, planted};
 
 use super::blocked::BlockedClients;
 use super::results::{Pending, PendingResults};
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
-use crate::eval::read_set::KeySet;
+use crate::eval::ownership::Ownership;
 use crate::eval::refusals::changes_too_large;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
@@ -54,6 +55,8 @@ pub(crate) struct Proposals {
     fed_prefixes: Vec<Bytes>,
     /// Keys changed since [`Proposals::track_changes`].
     changed: Option<KeySet>,
+    /// If the key space is cut: what the range owns in log order, and what it has changed lately.
+    shard: Option<Box<(Ownership, History)>>,
 }
 
 #[derive(Debug, Default)]
@@ -110,11 +113,27 @@ impl Proposals {
             feeds: Feeds::default(),
             fed_prefixes: Vec::new(),
             changed: None,
+            shard: None,
         }
     }
 
     pub(crate) fn term(&self) -> Term {
         self.term
+    }
+
+    /// Begins to follow the ownership and the changes, from the applied state on.
+    pub(super) fn follow(&mut self, ownership: Ownership, history: History) {
+        self.shard = Some(Box::new((ownership, history)));
+    }
+
+    #[inline]
+    pub(crate) fn ownership(&self) -> Option<&Ownership> {
+        self.shard.as_deref().map(|(ownership, _)| ownership)
+    }
+
+    /// Both, for the steps of transactions.
+    pub(super) fn shard(&self) -> &(Ownership, History) {
+        self.shard.as_ref().expect("only a range with a span takes steps")
     }
 
     /// Whether the open entry must be logged.
@@ -172,6 +191,16 @@ impl Proposals {
     /// Logs the open entry's time even without effects: after a client has seen a key as expired, it must never reappear.
     pub(crate) fn keep_time(&mut self, now: Now, replica: &Replica<impl Engine>) {
         self.open(now, replica).carries_time = true;
+    }
+
+    /// Makes the time and the versions of all later commands greater than `stamp`, and logs that.
+    pub(super) fn pass(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
+        let open = self.open(now, replica);
+        open.carries_time = true;
+        if open.stamp <= stamp {
+            open.next_version = open.next_version.max(stamp.as_u64() + 1);
+            open.resume(replica.date_ms(now));
+        }
     }
 
     /// Names the connection that the next effects come from.
@@ -285,6 +314,9 @@ impl Proposals {
         for op in effects {
             if let Some(changed) = &mut self.changed {
                 changed.add_op(&op);
+            }
+            if let Some((ownership, history)) = self.shard.as_deref_mut() {
+                if Ownership::follows(&op) { ownership.note(&op) } else { history.note(open.stamp, &op) }
             }
             replica.state_mut().tracking().note(&op, index, &self.writer);
             open.bytes += entry::encoded_len(&op);
@@ -481,7 +513,17 @@ mod tests {
             Cached::new(MemoryEngine::new(), 1 << 20, WriteBufferLimits { records: 0, bytes: 0, written_bytes: 0 }, 0);
         let (pool, log) = (NodePool::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
         let mut proposals = Proposals::new(Term(1), 1 << 20, pool.replies.clone());
-        let parts = RangeParts { range: RangeId(1), me: NodeId(1), founders: &[], engine, log, limits, pool, seed: 0 };
+        let parts = RangeParts {
+            range: RangeId(1),
+            me: NodeId(1),
+            founders: &[],
+            span: None,
+            engine,
+            log,
+            limits,
+            pool,
+            seed: 0,
+        };
         let (mut replica, mut outcome) = (Replica::open(&parts, now).unwrap(), Outcome::unchanged(Reply::OK));
         let has_changed = proposals.append_evaluated(now, &mut outcome, Stamp::from_ms(5000), &mut replica).unwrap();
         assert_eq!((outcome.reply, has_changed), (Reply::OK, false));

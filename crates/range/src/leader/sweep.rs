@@ -1,11 +1,15 @@
 //! [`Sweeper`]: removes expired keys, and outdated changes of watched keys, through the log.
 
+use std::cell::Cell;
+use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
-use dstore_kv::{View, ViewError};
+use bytes::Bytes;
+use dstore_kv::{Direction, View, ViewError, Visitor};
 use dstore_raft::Time;
 use dstore_storage::Engine;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, local};
+use dstore_transaction::LockTable;
 use dstore_wire::{NodeLimits, Now, planted};
 
 use super::proposals::Proposals;
@@ -82,6 +86,7 @@ impl Sweeper {
         &mut self,
         now: Now,
         settings: &Settings,
+        locks: &LockTable,
         proposals: &mut Proposals,
         replica: &mut Replica<impl Engine>,
         scheduler: &mut Scheduler,
@@ -92,13 +97,8 @@ impl Sweeper {
         let (from_ms, io, records_max) = (self.from_ms, self.prefetches.io(), records_max(&settings.limits));
         let mut resume_ms = from_ms;
         for records in [records_max, 1] {
-            let sweep = match dstore_kv::sweep(
-                &proposals.view(io, replica),
-                replica.state().owner(),
-                stamp,
-                from_ms,
-                records,
-            ) {
+            let view = Unlocked { view: &proposals.view(io, replica), locks, skipped_ms: Cell::new(u64::MAX) };
+            let sweep = match dstore_kv::sweep(&view, replica.state().owner(), stamp, from_ms, records) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
                     let (owner, stamp) = (replica.state().owner().clone(), Stamp::from_ms(now.wall_ms()));
@@ -113,7 +113,7 @@ impl Sweeper {
             if sweep.keys_removed > 0 {
                 mark!(SweepRemoves);
             }
-            resume_ms = sweep.resume_ms;
+            resume_ms = sweep.resume_ms.min(view.skipped_ms.get());
             if proposals.append_swept(sweep.effects, settings.state.shared.events.messages(&sweep.happened), replica) {
                 self.prefetches.succeeded();
                 self.from_ms = resume_ms;
@@ -163,6 +163,37 @@ impl Sweeper {
             self.feeds_deadline = now.mono + FEED_SWEEP_INTERVAL;
         }
         Ok(has_more)
+    }
+}
+
+/// A view whose expiry index lacks the locked keys, so that a sweep passes them by.
+struct Unlocked<'a> {
+    view: &'a dyn View,
+    locks: &'a LockTable,
+    /// The first deadline that was left out.
+    skipped_ms: Cell<u64>,
+}
+
+impl View for Unlocked<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        self.view.get(key)
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let mut skipped = 0;
+        self.view.scan(span, direction, &mut |key, value| match local::decode_expiry(key) {
+            Some((deadline_ms, data_key)) if self.locks.has(data_key) => {
+                mark!(SweepPassesLock);
+                self.skipped_ms.update(|ms| ms.min(deadline_ms));
+                skipped += 1;
+                if skipped < SWEEP_RECORDS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            }
+            _ => visit(key, value),
+        })
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.view.key_count(db)
     }
 }
 

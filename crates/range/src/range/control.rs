@@ -33,6 +33,11 @@ impl<E: Engine> Range<E> {
         self.replica.id()
     }
 
+    /// The data keys that it owns; none if the key space is not cut.
+    pub fn span(&self) -> Option<&std::ops::Range<Bytes>> {
+        self.replica.state().span()
+    }
+
     /// The leader and its term, if known.
     pub fn leader(&self) -> Option<(NodeId, Term)> {
         self.replica.raft().leader().map(|leader| (leader, self.replica.raft().term()))

@@ -73,6 +73,11 @@ impl<E: Engine> Range<E> {
         self.serving_leader().map(|leader| leader.proposals().term())
     }
 
+    /// What a draft of a transaction reads from.
+    pub(crate) fn for_drafts(&self) -> (&Replica<E>, &Executor) {
+        (&self.replica, &self.executor)
+    }
+
     fn serving_leader(&self) -> Option<&Leader> {
         self.leader.as_deref().filter(|leader| leader.serves(&self.replica))
     }
@@ -97,7 +102,12 @@ impl<E: Engine> Range<E> {
     pub fn deadline(&self) -> Time {
         let leader = self.serving_leader().map_or(Time::FAR_FUTURE, |leader| leader.deadline(&self.replica));
         let deadline = self.replica.raft().deadline().min(leader);
-        self.long_reads.deadline().into_iter().chain(self.claims_at).fold(deadline, Time::min)
+        self.long_reads
+            .deadline()
+            .into_iter()
+            .chain(self.claims_at)
+            .chain(self.lock_deadline())
+            .fold(deadline, Time::min)
     }
 
     /// Begins the end of a turn of the loop with the work that the last turn left.
@@ -143,6 +153,7 @@ impl<E: Engine> Range<E> {
         self.unresolved.resolve(replica, scheduler);
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
+        has_more |= replica.state().has_unlocked() && !scheduler.waiting(Reason::Lock).is_empty();
         // A long write may have sealed an entry, which must be written and sent in this turn.
         Ok(has_more || replica.raft().last() != pumped)
     }

@@ -6,9 +6,12 @@
 //!  either cannot run now ──> Scheduler::park ... resume
 //! ```
 
+use std::time::Duration;
+
 use dstore_raft::{NodeId, ReadId, Time};
 use dstore_resp::Reply;
 use dstore_storage::{Engine, Term};
+use dstore_transaction::messages::Step;
 use dstore_wire::messages::{Awaited, Forget, UNBLOCKED, Unblock};
 use dstore_wire::{Done, Item, Now, Origin, Refused, Request, Work, planted};
 
@@ -19,7 +22,11 @@ use crate::executor::prefetch;
 use crate::job::{Prefetched, Read, ReadDone, Token};
 use crate::leader::Leader;
 use crate::leader::gateways::forget_connections;
+use crate::leader::steps::not_leader;
 use crate::scheduler::{Life, Reason, Resume, Task, Waiter};
+
+/// If the key space is cut, a batch waits so long for locks. Then it runs as a transaction, whose holds are granted in order.
+const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Range<E> {
     /// Executes a batch from a local gateway. The result follows as [`Output::Outcome`](crate::Output::Outcome), now or later.
@@ -64,6 +71,28 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
+    /// Carries out a step of a transaction. Its answer follows as [`Output::Answer`](crate::Output::Answer), now or later.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn handle_step(&mut self, now: Now, from: u64, step: Step) -> Result<(), NodeError> {
+        let Range { replica, leader, executor, scheduler, .. } = self;
+        match serving(leader, replica).filter(|leader| leader.proposals().ownership().is_some()) {
+            Some(leader) => leader.handle_step(now, (from, step), replica, executor, scheduler)?,
+            None => scheduler.push(not_leader(from, step.subject)),
+        }
+        Ok(())
+    }
+
+    /// Whether this node has the users and settings that the range's commands need.
+    #[inline]
+    fn has_library(&mut self) -> Result<bool, NodeError> {
+        let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
+        let latest = self.leader.as_ref().and_then(|leader| leader.proposals().ownership()).unwrap_or(applied);
+        self.executor.load_library(latest.library_version(), &self.replica)
+    }
+
     fn admit(&mut self, term: u64, node: u64, life: Life) -> Result<(), Refused> {
         self.leader.as_mut().ok_or(Refused::NotLeader)?.admit(Term(term), node, life, &self.replica)
     }
@@ -91,6 +120,10 @@ impl<E: Engine> Range<E> {
 
     /// Answers a batch from the applied state, which was the latest after the batch arrived.
     fn read(&mut self, now: Now, mut task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
+        if !self.has_library()? {
+            self.scheduler.refuse(task, Refused::Busy);
+            return Ok(());
+        }
         if self.is_busy(waited) {
             mark!(BatchPutOff);
             self.scheduler.park(now.mono, task, Reason::NextTurn, Resume::Read);
@@ -118,9 +151,18 @@ impl<E: Engine> Range<E> {
                     self.long_reads.push(now.mono, task, executor, scheduler);
                     return Ok(());
                 }
-                Tried::TooMuch => break,
+                Tried::NotHere if done.is_empty() => {
+                    scheduler.refuse(task, Refused::Elsewhere);
+                    return Ok(());
+                }
+                Tried::Locked if done.is_empty() => {
+                    mark!(ReadWaitsForLock);
+                    scheduler.park(now.mono, task, Reason::Lock, Resume::Read);
+                    return Ok(());
+                }
+                Tried::TooMuch | Tried::NotHere | Tried::Locked => break,
                 // By the clock a key has expired, but the log has not reached that time. Log the time and run everything in log order.
-                Tried::NeedsTime | Tried::EntryFull | Tried::Locked => {
+                Tried::NeedsTime | Tried::EntryFull => {
                     mark!(ReadNeedsTime);
                     return self.write(now, task, waited);
                 }
@@ -137,6 +179,10 @@ impl<E: Engine> Range<E> {
 
     /// Executes a batch in log order. The result is sent when its entry is applied.
     fn write(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
+        if !self.has_library()? {
+            self.scheduler.refuse(task, Refused::Busy);
+            return Ok(());
+        }
         let is_busy = self.is_busy(waited);
         let Range { replica, leader, executor, scheduler, .. } = self;
         let Some(leader) = serving(leader, replica) else {
@@ -179,12 +225,26 @@ impl<E: Engine> Range<E> {
 
     /// Resumes the batches that need no longer wait for locks or for eviction, in order.
     pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
-        if self.leader.as_deref_mut().is_some_and(Leader::take_released_locks) {
+        let has_released = self.leader.as_deref_mut().is_some_and(Leader::take_released_locks);
+        if self.replica.state_mut().take_unlocked() || has_released {
             // Each once: it may meet the locks of another owner.
             for _ in 0..self.scheduler.waiting(Reason::Lock).len() {
                 let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true) else { break };
                 self.resume(now, waiter, Reason::Lock)?;
             }
+        }
+        if has_released
+            && self.span().is_some()
+            && let Some(leader) = &mut self.leader
+        {
+            leader.wake_blocked(now, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
+            leader.grant_holds(now, &self.replica, &mut self.scheduler);
+        }
+        while self.lock_deadline().is_some_and(|at| at <= now.mono)
+            && let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true)
+        {
+            mark!(BatchLeavesLock);
+            self.scheduler.refuse(waiter.task, Refused::Elsewhere);
         }
         while let Some(eviction) = self.leader.as_deref().map(Leader::eviction)
             && let Some(waiter) =
@@ -193,6 +253,13 @@ impl<E: Engine> Range<E> {
             self.resume(now, waiter, Reason::Eviction)?;
         }
         Ok(())
+    }
+
+    /// When the first batch that waits for a lock has waited for [`LOCK_WAIT_MAX`].
+    #[inline]
+    pub(super) fn lock_deadline(&self) -> Option<Time> {
+        self.span()?;
+        Some(self.scheduler.waiting(Reason::Lock).first_key_value()?.1.task.locked_at + LOCK_WAIT_MAX)
     }
 
     /// The read that [`Output::Read`](crate::Output::Read) asked for has finished or failed.
@@ -221,7 +288,11 @@ impl<E: Engine> Range<E> {
                     None => long_reads.cancel(token, Refused::NotLeader, scheduler),
                 }
             }
-            Read::Nothing | Read::Prefetched(_) | Read::Written(_) | Read::Size(_) => {
+            Read::Elsewhere if scheduler.waiting(Reason::LongRead).contains_key(&token) => {
+                long_reads.cancel(token, Refused::Elsewhere, scheduler)
+            }
+            Read::Draft(_) => unreachable!("drafts belong to no range"),
+            Read::Elsewhere | Read::Nothing | Read::Prefetched(_) | Read::Written(_) | Read::Size(_) => {
                 if let Some(leader) = leader {
                     leader.handle_read(now, token, read, replica, executor, scheduler)?;
                 }

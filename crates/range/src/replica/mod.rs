@@ -101,7 +101,7 @@ impl<E: Engine> Replica<E> {
     /// See [`Range::open`](crate::Range::open).
     pub(crate) fn open(parts: &RangeParts<'_, E>, now: Now) -> Result<Replica<E>, NodeError> {
         let RangeParts { range, me, founders, ref engine, ref log, ref limits, seed, .. } = *parts;
-        let (applied, configuration) = start::restore(engine, range, founders)?;
+        let (applied, configuration) = start::restore(engine, range, founders, parts.span.as_ref())?;
         start::join_log_to_data(&**log, range, applied.position)?;
         let (storage, members) = (RangeLog::new(log.clone(), range), MemberChanges::new(configuration.clone()));
         let restored =
@@ -112,10 +112,11 @@ impl<E: Engine> Replica<E> {
         if raft.configuration().voters() == [me] {
             raft.campaign(now.mono);
         }
+        let state = StateMachine::new(range, engine.clone(), applied, raft.last().index)?;
         Ok(Replica {
-            state: StateMachine::new(range, engine.clone(), applied, raft.last().index),
+            validator: Validator::new(range, state.span()),
+            state,
             raft,
-            validator: Validator::new(range),
             writes: LogWrites::default(),
             retention: Retention::default(),
             installation: Installation::None,

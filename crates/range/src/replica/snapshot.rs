@@ -94,8 +94,9 @@ impl<E: Engine> Replica<E> {
         let range = self.id();
         let applied = Applied::decode(self.state.engine().get(&Applied::key(range))?.as_deref())?;
         if !planted!(self, KeepReplica) {
-            self.state.restart(applied);
+            self.state.restart(applied)?;
         }
+        self.validator.set_span(self.state.span());
         mark!(SnapshotInstalled);
         self.members.note(self.raft.configuration().clone(), true);
         self.installation = Installation::None;

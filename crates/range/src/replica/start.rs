@@ -1,7 +1,9 @@
 //! What a replica reads and repairs when it is opened.
 
+use std::ops::Range;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_raft::{Config, Configuration, NodeId, Restored};
 use dstore_storage::layout::local;
@@ -11,6 +13,7 @@ use dstore_wire::NodeLimits;
 use super::applied::Applied;
 use super::log::{check_log_continues, position};
 use crate::error::NodeError;
+use crate::format::spans::encode_span;
 use crate::pool::NodePool;
 
 /// The parts that a range is opened with.
@@ -21,6 +24,8 @@ pub struct RangeParts<'a, E> {
     pub me: NodeId,
     /// The first members; empty if the range gets its state from its leader.
     pub founders: &'a [NodeId],
+    /// The data keys that it begins with, if it has founders and the key space is cut.
+    pub span: Option<Range<Bytes>>,
     /// The storage engine.
     pub engine: Cached<E>,
     /// The log of all ranges, for reading.
@@ -38,6 +43,7 @@ pub(super) fn restore<E: Engine>(
     engine: &E,
     range: RangeId,
     founders: &[NodeId],
+    span: Option<&Range<Bytes>>,
 ) -> Result<(Applied, Configuration), NodeError> {
     let mut applied = Applied::decode(engine.get(&Applied::key(range))?.as_deref())?;
     let mut members = engine.get(&local::members_key(range))?;
@@ -45,10 +51,12 @@ pub(super) fn restore<E: Engine>(
         let first = Restored::bootstrap(Configuration::new(founders.iter().copied(), []));
         applied.position = position(first.applied);
         let encoded = first.configuration.encode();
-        engine.write(&[
+        let mut records = vec![
             WriteOp::Put { key: local::members_key(range), value: encoded.clone() },
             WriteOp::Put { key: Applied::key(range), value: applied.encode() },
-        ])?;
+        ];
+        records.extend(span.map(|span| WriteOp::Put { key: local::span_key(range), value: encode_span(span) }));
+        engine.write(&records)?;
         members = Some(encoded);
     }
     let configuration = match members {

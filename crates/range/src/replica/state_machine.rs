@@ -7,6 +7,8 @@
 //! Stamps increase along the log.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
@@ -20,6 +22,7 @@ use super::size::{Size, growth};
 use super::tracking::Tracking;
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
+use crate::eval::ownership::Ownership;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
 use crate::format::spans::spans_of;
@@ -33,6 +36,10 @@ pub(crate) type Frozen = (u64, Position, Checksum);
 /// See the [module](self).
 pub(crate) struct StateMachine<E> {
     owner: Owner,
+    /// None if the key space is not cut. Jobs share it with the data that they have frozen.
+    ownership: Option<Arc<Ownership>>,
+    /// Whether it has changed since the reads that wait for locks were last tried.
+    has_new_ownership: bool,
     engine: Cached<E>,
     logged: VecDeque<Logged>,
     /// Bytes of operations in `logged`.
@@ -75,9 +82,18 @@ struct Run {
 
 impl<E: Engine> StateMachine<E> {
     /// `engine` is at `applied`.
-    pub(super) fn new(range: RangeId, engine: Cached<E>, applied: Applied, replays_until: LogIndex) -> Self {
-        StateMachine {
-            owner: Owner::of_everything(range),
+    pub(super) fn new(
+        range: RangeId,
+        engine: Cached<E>,
+        applied: Applied,
+        replays_until: LogIndex,
+    ) -> Result<Self, NodeError> {
+        let ownership = Ownership::read(range, &engine)?.map(Arc::new);
+        let owner = ownership.as_ref().map(|ownership| Owner { range, span: ownership.span().clone() });
+        Ok(StateMachine {
+            owner: owner.unwrap_or_else(|| Owner::of_everything(range)),
+            has_new_ownership: ownership.is_some(),
+            ownership,
             engine,
             logged: VecDeque::new(),
             logged_bytes: 0,
@@ -88,14 +104,15 @@ impl<E: Engine> StateMachine<E> {
             frozen: None,
             tracking: Tracking::default(),
             has_new_settings: true,
-        }
+        })
     }
 
     /// A snapshot has replaced the data, which is now at `applied`.
-    pub(super) fn restart(&mut self, applied: Applied) {
+    pub(super) fn restart(&mut self, applied: Applied) -> Result<(), NodeError> {
         let tracking = std::mem::take(&mut self.tracking);
-        *self = StateMachine { tracking, ..Self::new(self.range(), self.engine.clone(), applied, LogIndex::ZERO) };
+        *self = StateMachine { tracking, ..Self::new(self.range(), self.engine.clone(), applied, LogIndex::ZERO)? };
         self.tracking.add_all();
+        Ok(())
     }
 
     pub(crate) fn range(&self) -> RangeId {
@@ -105,6 +122,25 @@ impl<E: Engine> StateMachine<E> {
     /// The range and its key spans.
     pub(crate) fn owner(&self) -> &Owner {
         &self.owner
+    }
+
+    pub(crate) fn ownership(&self) -> Option<&Arc<Ownership>> {
+        self.ownership.as_ref()
+    }
+
+    /// The data keys that the range owns; none if the key space is not cut.
+    pub(crate) fn span(&self) -> Option<&Range<Bytes>> {
+        self.ownership.as_deref().map(Ownership::span)
+    }
+
+    /// Whether applied entries may have unlocked keys.
+    pub(crate) fn has_unlocked(&self) -> bool {
+        self.has_new_ownership
+    }
+
+    /// The same, for the caller that resumes the waiting reads.
+    pub(crate) fn take_unlocked(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_ownership)
     }
 
     pub(crate) fn applied(&self) -> Applied {
@@ -122,7 +158,7 @@ impl<E: Engine> StateMachine<E> {
 
     /// The applied data.
     pub(crate) fn view(&self, io: IoMode) -> OverlayView<'_, Cached<E>> {
-        OverlayView { range: self.range(), engine: &self.engine, overlay: None, io }
+        OverlayView { range: self.range(), engine: &self.engine, overlay: None, io, ownership: None }
     }
 
     pub(crate) fn last(&self) -> LogIndex {
@@ -232,7 +268,7 @@ impl<E: Engine> StateMachine<E> {
             self.tracking.applied(run.applied.position.index);
             if let Some(check) = run.check {
                 mark!(CheckOfReplicas);
-                let checksum = Checksum::begin(&self.engine, spans_of(self.range()));
+                let checksum = Checksum::begin(&self.engine, spans_of(self.range(), self.span()));
                 self.frozen = Some((check, run.applied.position, checksum));
             }
         }
@@ -275,9 +311,15 @@ impl<E: Engine> StateMachine<E> {
             if let Some(overlay) = &mut overlay {
                 overlay.applied(logged.position.index, &logged.ops);
             }
+            if let Some(ownership) = &mut self.ownership {
+                for op in logged.ops.iter().filter(|op| Ownership::follows(op)) {
+                    Arc::make_mut(ownership).note(op);
+                    self.has_new_ownership = true;
+                }
+            }
             logged.ops
         };
-        let applied = WriteOp::Put { key: Applied::key(self.range()), value: run.applied.encode() };
+        let applied = WriteOp::Put { key: Applied::key(self.owner.range), value: run.applied.encode() };
         if !run.removes_ranges && engine.make_room(run.ops + 1, run.bytes)? {
             if run.ops > 1 {
                 let ops = self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);

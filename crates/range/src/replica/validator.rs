@@ -1,6 +1,8 @@
 //! [`Validator`]: validates entries from a leader, and the data of a snapshot, before consensus accepts them. So the code
 //! that applies them may assert that they are valid.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use dstore_raft::{Body, Configuration, EntryId, EntryKind, Message, SnapshotMeta};
 use dstore_storage::RangeId;
@@ -9,20 +11,20 @@ use dstore_storage::snapshot::{Install, Spans};
 
 use super::applied::Applied;
 use super::log::position;
-use crate::format::entry;
 use crate::format::entry::{EntryError, Look};
 use crate::format::spans::spans_of;
+use crate::format::{entry, transaction_record};
 
 /// No clock shows the year 2248. A later stamp would leave no room for further stamps.
-const STAMP_MAX: u64 = u64::MAX / 2;
+pub(crate) const STAMP_MAX: u64 = u64::MAX / 2;
 
 /// Validates the entries for one range.
 #[derive(Debug)]
 pub(crate) struct Validator {
     range: RangeId,
     spans: Spans,
-    /// Records that only consensus writes: the applied state and the members.
-    reserved: [Bytes; 2],
+    /// Records that no entry writes: the applied state, the members and the span.
+    reserved: [Bytes; 3],
     /// The last accepted entry, and the highest stamp up to it.
     known: Option<(EntryId, Stamp)>,
     /// The last rejected entry.
@@ -50,9 +52,14 @@ pub(crate) enum Refusal {
 }
 
 impl Validator {
-    pub(crate) fn new(range: RangeId) -> Validator {
-        let reserved = [local::applied_key(range), local::members_key(range)];
-        Validator { range, spans: spans_of(range), reserved, known: None, refused: None }
+    pub(crate) fn new(range: RangeId, span: Option<&Range<Bytes>>) -> Validator {
+        let reserved = [local::applied_key(range), local::members_key(range), local::span_key(range)];
+        Validator { range, spans: spans_of(range, span), reserved, known: None, refused: None }
+    }
+
+    /// A snapshot has brought this span.
+    pub(crate) fn set_span(&mut self, span: Option<&Range<Bytes>>) {
+        self.spans = spans_of(self.range, span);
     }
 
     /// Whether the entries of a message can be applied once they are committed, when the state is now at `applied`. To
@@ -115,6 +122,9 @@ impl Validator {
         let readable = match look {
             Look::Put { key, value } if key::is_users(key) => {
                 key::is_head(key).is_ok_and(|is_head| !is_head || Head::decode(value).is_ok())
+            }
+            Look::Put { key, value } if transaction_record::id_of(key).is_some() => {
+                transaction_record::decode(Bytes::copy_from_slice(value)).is_some()
             }
             _ => true,
         };
@@ -183,7 +193,7 @@ mod tests {
             delete(&db.start, &db.end),
         ];
         let accepts = |op: &WriteOp| {
-            Validator::new(range).accepts(Applied::default(), &append(5, &[(std::slice::from_ref(op), 9)]))
+            Validator::new(range, None).accepts(Applied::default(), &append(5, &[(std::slice::from_ref(op), 9)]))
         };
         good.iter().for_each(|op| assert!(accepts(op), "{op:?}"));
         let bad = [

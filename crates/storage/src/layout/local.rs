@@ -12,6 +12,9 @@
 //!                                                   empty
 //! field 0x08                                        which forms of records the range may hold (the node's format)
 //! field 0x09                                        the nodes whose replicas were found to differ (u64 each)
+//! field 0x0a                                        the data keys that the range owns (the node's format); absent is all
+//! field 0x0b                                        the version of scripts, functions, users and settings (u64); absent is 0
+//! field 0x0c | node | incarnation | number          the range's part of a transaction (the node's format); all three u64
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -36,6 +39,9 @@ const FIELD_CHECK: u8 = 0x06;
 const FIELD_REMOVED: u8 = 0x07;
 const FIELD_LEVEL: u8 = 0x08;
 const FIELD_SUSPECTS: u8 = 0x09;
+const FIELD_SPAN: u8 = 0x0a;
+const FIELD_LIBRARY_VERSION: u8 = 0x0b;
+const FIELD_TRANSACTION: u8 = 0x0c;
 
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
@@ -77,6 +83,40 @@ pub fn is_level(key: &[u8]) -> bool {
 /// The key of the nodes whose replicas were found to differ.
 pub fn suspects_key(range: RangeId) -> Bytes {
     Bytes::from(prefix(range, FIELD_SUSPECTS))
+}
+
+/// The key of the span of data keys that the range owns.
+pub fn span_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_SPAN))
+}
+
+/// The key of the version of scripts, functions, users and settings that the range's commands need.
+pub fn library_version_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_LIBRARY_VERSION))
+}
+
+/// Whether this is a [`library_version_key`].
+#[inline]
+pub fn is_library_version(key: &[u8]) -> bool {
+    key.len() == PREFIX_BYTES && key[0] == tag::RANGE_LOCAL && key[PREFIX_BYTES - 1] == FIELD_LIBRARY_VERSION
+}
+
+/// The key of the range's part of the transaction with this node, incarnation and number.
+pub fn transaction_key(range: RangeId, id: [u64; 3]) -> Bytes {
+    join(&[&prefix(range, FIELD_TRANSACTION), id.map(u64::to_be_bytes).as_flattened()])
+}
+
+/// The key span of a range's parts of transactions.
+pub fn transaction_span(range: RangeId) -> Range<Vec<u8>> {
+    prefix(range, FIELD_TRANSACTION)..prefix(range, FIELD_TRANSACTION + 1)
+}
+
+/// The id in a [`transaction_key`]; none for other keys.
+#[inline]
+pub fn decode_transaction(key: &[u8]) -> Option<[u64; 3]> {
+    let ([tag::RANGE_LOCAL, .., FIELD_TRANSACTION], id) = key.split_at_checked(PREFIX_BYTES)? else { return None };
+    let (&[node, incarnation, number], []) = id.as_chunks() else { return None };
+    Some([node, incarnation, number].map(u64::from_be_bytes))
 }
 
 /// The key that records the removal of a node.

@@ -72,6 +72,7 @@ pub(crate) struct Cluster {
     delayed: Vec<Output>,
     /// Hears what nodes say to each other.
     pub(crate) babble: Babble,
+    cuts: Vec<Bytes>,
 }
 
 impl Cluster {
@@ -82,6 +83,11 @@ impl Cluster {
 
     /// Nodes that bootstrap a cluster together, each with its id and address.
     pub(crate) fn founded_by(founders: &[(u64, &str)]) -> Cluster {
+        Cluster::cut_at(&[], founders)
+    }
+
+    /// The same, with ranges that begin at these keys.
+    pub(crate) fn cut_at(cuts: &[&str], founders: &[(u64, &str)]) -> Cluster {
         let now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
         let mut cluster = Cluster {
             machines: BTreeMap::new(),
@@ -93,6 +99,10 @@ impl Cluster {
             delayed_link: None,
             delayed: Vec::new(),
             babble: Babble::new(1),
+            cuts: cuts
+                .iter()
+                .map(|name| dstore_storage::layout::key::encode_prefix(0, name.as_bytes()).into())
+                .collect(),
         };
         founders.iter().for_each(|(id, address)| cluster.start(*id, address, founders));
         cluster
@@ -136,6 +146,7 @@ impl Cluster {
             contacts: if founders.is_empty() { contacts.collect() } else { Vec::new() },
             peer_address: address.to_owned(),
             pass: self.pass.clone(),
+            cuts: self.cuts.clone(),
             limits: NodeLimits { write_buffer_records_max: 5, ..limits() },
             facts: ServerInfo { client_address: format!("client{id}:1"), ..ServerInfo::default() },
             host: Box::new(Nowhere),
@@ -607,7 +618,8 @@ impl Cluster {
     /// The members whose data of a range is not that of the others.
     pub(crate) fn differing(&self, range: RangeId) -> BTreeSet<u64> {
         let sum = |machine: &Machine| {
-            let spans = dstore_node::spans_of(range);
+            let spans =
+                dstore_node::spans_of(range, dstore_node::stored_span(&*machine.engine, range).unwrap().as_ref());
             machine.node.write_back_all().unwrap();
             dstore_storage::snapshot::checksum(&*machine.engine, &spans).unwrap()
         };

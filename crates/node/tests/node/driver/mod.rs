@@ -84,6 +84,7 @@ impl Driver {
     fn boot(engine: Arc<MemoryEngine>, log: Arc<MemoryLog>, now: Now, starts: u64, limits: NodeLimits) -> Driver {
         let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(starts) };
         let parts = NodeParts {
+            cuts: Vec::new(),
             engine: engine.clone(),
             log: log.clone() as Arc<dyn Log>,
             identity,

@@ -1,0 +1,223 @@
+//! [`Sources`]: the applied states of all ranges of a node at one moment. A batch is evaluated over them, and cut into a part for each range.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_cache::Cached;
+use dstore_kv::{Change, Cursors, Meter, Mode, Outcome, View, ViewError, Visitor};
+use dstore_resp::Reply;
+use dstore_storage::layout::library::{self, Table};
+use dstore_storage::layout::{Stamp, key, tag};
+use dstore_storage::{Direction, Engine, RangeId};
+use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
+use dstore_transaction::{Draft, DraftRequest, Drafted, KeySet, Locks};
+use dstore_wire::{Batch, Done, NodeLimits, Now, Work};
+use prost::Message as _;
+
+use crate::eval::ownership::{Ownership, is_of_script};
+use crate::eval::read_set::{Granularity, Recorder};
+use crate::eval::refusals::{CHANGES_TOO_LARGE, NEEDS_ONE_RANGE, nothing_done};
+use crate::eval::{Evaluator, Settings, done_of, without_returned};
+use crate::format::spans::{LIBRARY_RANGE, library_span};
+use crate::leader::long_writes::encoded_for;
+
+struct Source {
+    range: RangeId,
+    ownership: Arc<Ownership>,
+    applied: Stamp,
+}
+
+/// See the [module](self).
+pub(super) struct Sources {
+    /// In the order of their keys, without a gap. The library is the last.
+    all: Vec<Source>,
+    settings: Arc<Settings>,
+    basis: Basis,
+}
+
+impl Sources {
+    /// The sources as they are now, and their engine. None while the node lacks a range, or a snapshot replaces one.
+    pub(super) fn of<'a, E: Engine + 'a>(
+        now: Now,
+        ranges: impl Iterator<Item = &'a crate::range::Range<E>>,
+        request: &DraftRequest,
+    ) -> Option<(Sources, &'a Cached<E>)> {
+        let (mut all, mut library) = (Vec::new(), None);
+        for (replica, executor) in ranges.map(|range| range.for_drafts()) {
+            let ownership = replica.state().ownership().filter(|_| !replica.is_being_replaced())?.clone();
+            all.push(Source { range: replica.id(), ownership, applied: replica.state().applied().stamp });
+            library = library.or((replica.id() == LIBRARY_RANGE).then_some((replica, executor)));
+        }
+        let (replica, executor) = library?;
+        all.sort_unstable_by(|a, b| a.ownership.span().start.cmp(&b.ownership.span().start));
+        let mut spans = all[..all.len() - 1].iter().map(|source| source.ownership.span());
+        spans
+            .try_fold(&[tag::USER][..], |end, span| (span.start == end).then_some(&span.end[..]))
+            .filter(|end| *end == [tag::USER + 1])?;
+
+        let date_ms = request.date_ms.unwrap_or_else(|| replica.date_ms(now)).min(Stamp::MS_MAX);
+        let stamp = Stamp::next(all.iter().map(|source| source.applied).max()?.as_u64(), date_ms).as_u64();
+        let mut settings = executor.settings().clone();
+        let known = Room::of(&settings.state);
+        let room = known.join(&request.room);
+        if room != known {
+            room.apply_to(&mut Arc::make_mut(&mut settings).state);
+        }
+        let basis = Basis { stamp, date_ms, library_version: executor.library_version(), room, ..Basis::default() };
+        Some((Sources { all, settings, basis }, replica.state().engine()))
+    }
+
+    pub(super) fn basis(&self) -> &Basis {
+        &self.basis
+    }
+
+    pub(super) fn limits(&self) -> &NodeLimits {
+        &self.settings.limits
+    }
+
+    /// Evaluates a batch over `data`, the node's engine at the moment of these sources.
+    pub(super) fn evaluate(
+        &self,
+        batch: &Batch,
+        data: &dyn View,
+        cursors: &mut Cursors,
+        meter: &Meter<'_>,
+    ) -> Result<Drafted, ViewError> {
+        let (first, is_single) = (&batch.items[0], batch.items.len() == 1);
+        if let Some(refusal) = batch.items.iter().find_map(|item| self.settings.has_no_room(&item.work)) {
+            return Ok(if is_single { Drafted::Refused(refusal) } else { Drafted::TooMany });
+        }
+        let (all, stamp) = (
+            AllRanges { data, sources: &self.all, needs_library: Cell::new(false) },
+            Stamp::from_u64(self.basis.stamp),
+        );
+        let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
+        let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
+        let Outcome { reply, changes, versions_used, needs_time, messages } = match is_single {
+            true => evaluator.unchecked(&first.work, &view, mode)?,
+            false => evaluator.block(
+                &Vec::from_iter(batch.items.iter().flat_map(|item| item.work.commands()).cloned()),
+                &view,
+                mode,
+            )?,
+        };
+        let done = match reply {
+            reply if is_single => vec![done_of(&first.work, encoded_for(first, reply))],
+            Reply::Array(replies) => replies.into_iter().map(Done::Reply).collect(),
+            _ => return Ok(Drafted::TooMany),
+        };
+        let (read, changes_library) = (view.finish(), changes.iter().any(needs_library_version));
+        let basis = Basis {
+            versions: versions_used,
+            expires_at_ms: read.first_deadline_ms(),
+            needs_time,
+            changes_library,
+            ..self.basis.clone()
+        };
+        let script_calls = meter.take_script_calls().map(|calls| done.iter().fold(calls, without_returned));
+        let mut draft = Box::new(Draft { done, messages, script_calls, ..Draft::default() });
+        let Some(shares) = self.share(read.keys(), changes, &first.work) else { return Ok(refusal(NEEDS_ONE_RANGE)) };
+        for (source, (mut locks, part)) in self.all.iter().zip(shares) {
+            if source.range == LIBRARY_RANGE {
+                // It is locked as a whole. Mostly the other parts can confirm its version instead.
+                let whole = |is_needed: bool| if is_needed { library_span().into() } else { KeySet::default() };
+                let writes = !part.changes.is_empty();
+                locks = Locks {
+                    reads: whole(writes || all.needs_library.get() || draft.parts.is_empty()),
+                    writes: whole(writes),
+                };
+            }
+            if changes_library {
+                locks.writes = KeySet::everything();
+            }
+            if locks != Locks::default() {
+                draft.has_met_locks |= source.ownership.locked().meets(&locks.reads);
+                let part =
+                    Part { basis: basis.clone(), since: source.applied.as_u64(), locks: (&locks).into(), ..part };
+                if part.encoded_len() > self.limits().entry_bytes_max {
+                    return Ok(if is_single { refusal(CHANGES_TOO_LARGE) } else { Drafted::TooMany });
+                }
+                draft.parts.insert(source.range, (locks, part));
+            }
+        }
+        Ok(Drafted::Done(draft))
+    }
+
+    /// The keys, changes and watched keys of each source. None if no range owns a change.
+    fn share(&self, reads: &KeySet, changes: Vec<Change>, work: &Work) -> Option<Vec<(Locks, Part)>> {
+        let spans = || self.all.iter().map(|source| source.ownership.span());
+        let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
+        let owner = |data_key: &[u8]| {
+            let at = self.all.partition_point(|source| source.ownership.span().end[..] <= *data_key);
+            self.all.get(at)?.ownership.has(data_key).then_some(at)
+        };
+        for change in changes {
+            if let Change::Key { key, .. } | Change::Sub { key, .. } = &change {
+                let (locks, part) = &mut shares[owner(key)?];
+                locks.writes.add(key);
+                part.changes.push(change.into());
+                continue;
+            }
+            let mut emptied = KeySet::default();
+            emptied.add_change(&change);
+            for (keys, (locks, part)) in
+                spans().map(|span| emptied.within(span)).zip(&mut shares).filter(|(keys, _)| !keys.is_empty())
+            {
+                locks.writes.join(&keys);
+                part.changes.push(change.clone().into());
+            }
+        }
+        let watched: Vec<_> = match work {
+            Work::One(_) => Vec::new(),
+            Work::Watch { db, keys } => keys.iter().map(|name| (*db, name, None)).collect(),
+            Work::Block { watched, .. } => watched.iter().map(|key| (key.db, &key.key, Some(key.version))).collect(),
+        };
+        for (db, name, version) in watched {
+            shares[owner(&key::encode_buf(db, name))?].1.watched.push(WatchedKey {
+                db: db.into(),
+                name: name.clone(),
+                version,
+            });
+        }
+        Some(shares)
+    }
+}
+
+/// The result of work that exceeds a limit.
+pub(super) fn refusal(why: &str) -> Drafted {
+    Drafted::Refused(Done::Reply(nothing_done(why)))
+}
+
+/// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.
+fn needs_library_version(change: &Change) -> bool {
+    let Change::Sub { key, record } = change else { return false };
+    let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
+    key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
+}
+
+/// The data of all sources as one view.
+struct AllRanges<'a> {
+    data: &'a dyn View,
+    sources: &'a [Source],
+    /// Whether something was read that the version of the library does not cover.
+    needs_library: Cell<bool>,
+}
+
+impl View for AllRanges<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.data.get(key)?;
+        self.needs_library.update(|needs| needs || (found.is_none() && is_of_script(key)));
+        Ok(found)
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.needs_library.update(|needs| needs || is_of_script(span.start));
+        self.data.scan(span, direction, visit)
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.sources.iter().map(|source| dstore_kv::key_count(self.data, source.range, db)).sum()
+    }
+}

@@ -1,0 +1,203 @@
+//! [`Drafts`]: evaluates the work of this node's transactions over its replicas of all ranges, on the loop or on another thread.
+//!
+//! ```text
+//!  on the loop ── not in memory ──> cold: another thread, with the loop's limit
+//!       └──────── too much ───────> long: another thread, a few at a time <──┘
+//! ```
+
+mod evaluate;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dstore_kv::{Cursors, Meter, ViewError};
+use dstore_storage::{Caching, Engine};
+use dstore_transaction::{DraftRequest, Drafted};
+use dstore_wire::{CLAIM_INTERVAL, COORDINATOR, Claim, Now};
+
+use self::evaluate::{Sources, refusal};
+use crate::error::NodeError;
+use crate::eval::view::{IoMode, OverlayView};
+use crate::executor::long_reads::SCRIPT_BYTES_MAX;
+use crate::executor::loop_meter;
+use crate::job::{Read, ReadDone, Reading, Token};
+use crate::leader::long_writes::{why_too_long, work_max};
+use crate::pool::NodePool;
+use crate::range::Range;
+
+/// Long drafts at a time. Fewer than there are reader threads, so that other reads still get through.
+const LONG_MAX: usize = 3;
+
+/// A draft on another thread.
+struct Job {
+    request: DraftRequest,
+    /// The memory for the reply of a long draft.
+    claim: Option<Claim>,
+    /// The thread stops when this is dropped.
+    _wanted: Arc<()>,
+}
+
+/// Evaluates the work of this node's transactions.
+pub struct Drafts {
+    pool: NodePool,
+    cursors: Cursors,
+    /// They wait for the budget of a turn.
+    new: VecDeque<DraftRequest>,
+    /// They wait for a thread, or for memory.
+    long: VecDeque<(DraftRequest, Claim)>,
+    jobs: BTreeMap<Token, Job>,
+    last_token: Token,
+}
+
+impl Drafts {
+    /// Creates the one of a node. The seed must differ at every start.
+    pub fn new(pool: NodePool, seed: u64) -> Drafts {
+        let (new, long, jobs) = Default::default();
+        Drafts { pool, cursors: Cursors::new(seed), new, long, jobs, last_token: 0 }
+    }
+
+    /// Queues a request.
+    pub fn push(&mut self, request: DraftRequest) {
+        self.new.push_back(request);
+    }
+
+    /// Drops the request of a connection. Its thread stops.
+    pub fn cancel(&mut self, connection: u64) {
+        self.new.retain(|request| request.connection != connection);
+        self.long.retain(|(request, _)| request.connection != connection);
+        self.jobs.retain(|_, job| job.request.connection != connection);
+    }
+
+    /// Time until [`Drafts::poll`] may have work.
+    #[inline]
+    pub fn poll_timeout(&self) -> Duration {
+        match (self.new.is_empty(), self.long.is_empty()) {
+            (false, _) => Duration::ZERO,
+            (true, false) => CLAIM_INTERVAL,
+            (true, true) => Duration::MAX,
+        }
+    }
+
+    /// Works on the requests until one has news, and returns that with its connection. `spawn` takes the jobs for other threads.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn poll<'a, E: Engine + 'a>(
+        &mut self,
+        now: Now,
+        ranges: impl Iterator<Item = &'a Range<E>> + Clone,
+        mut spawn: impl FnMut(Reading),
+    ) -> Result<Option<(u64, Drafted)>, NodeError> {
+        while let Some((request, claim)) = self.next() {
+            let connection = request.connection;
+            let Some((sources, engine)) = Sources::of(now, ranges.clone(), &request) else {
+                return Ok(Some((connection, Drafted::Unavailable)));
+            };
+            if claim.is_some() {
+                let basis = sources.basis().clone();
+                spawn(self.job(request, claim, sources, engine));
+                return Ok(Some((connection, Drafted::Frozen(basis))));
+            }
+            let meter = loop_meter(sources.limits(), &request.batch.items[0].work);
+            let data = OverlayView { io: IoMode::NonBlocking, ..OverlayView::frozen(COORDINATOR, engine) };
+            let drafted = sources.evaluate(&request.batch, &data, &mut self.cursors, &meter);
+            self.pool.turn.spend(meter.spent());
+            let drafted = match drafted {
+                Err(ViewError::NotInMemory) => {
+                    spawn(self.job(request, None, sources, engine));
+                    continue;
+                }
+                Err(ViewError::TooMuch) => None,
+                drafted => Some(drafted?),
+            };
+            if let news @ Some(_) = self.admit(request, None, drafted) {
+                return Ok(news);
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next request that may begin; with its claim if it is long.
+    #[inline]
+    fn next(&mut self) -> Option<(DraftRequest, Option<Claim>)> {
+        if let Some(request) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
+            return Some((request, None));
+        }
+        if self.long.is_empty() || self.jobs.values().filter(|job| job.claim.is_some()).count() >= LONG_MAX {
+            return None;
+        }
+        let at = self.long.iter().position(|(_, claim)| claim.try_grant())?;
+        self.long.remove(at).map(|(request, claim)| (request, Some(claim)))
+    }
+
+    /// Returns a result if there is one, and memory for it. Otherwise the request is long.
+    fn admit(
+        &mut self,
+        request: DraftRequest,
+        claim: Option<Claim>,
+        drafted: Option<Drafted>,
+    ) -> Option<(u64, Drafted)> {
+        let fits = |drafted: &Drafted| claim.is_some() || self.pool.replies.admits(|| reply_bytes(drafted));
+        match drafted.filter(fits) {
+            Some(Drafted::Done(mut draft)) => {
+                draft.claim = claim;
+                Some((request.connection, Drafted::Done(draft)))
+            }
+            None if request.batch.items.len() == 1 => {
+                self.long.push_back((request, claim.unwrap_or_else(|| self.pool.replies.claim())));
+                None
+            }
+            drafted => Some((request.connection, drafted.unwrap_or(Drafted::TooMany))),
+        }
+    }
+
+    /// Evaluates a request on another thread, over the data as it is now.
+    fn job(&mut self, request: DraftRequest, claim: Option<Claim>, sources: Sources, engine: &impl Engine) -> Reading {
+        mark!(DraftElsewhere);
+        let (batch, running) = (request.batch.clone(), Arc::new(()));
+        let (work, wanted) = (&batch.items[0].work, Arc::downgrade(&running));
+        let walks = work.commands().iter().any(|command| command.spec.walks());
+        let data = engine.freeze(if walks { Caching::Pass } else { Caching::Keep });
+        let mut cursors = self.cursors.branch(&work.cursors());
+        self.last_token += 1;
+        self.jobs.insert(self.last_token, Job { request, claim: claim.clone(), _wanted: running });
+        Reading::new(COORDINATOR, self.last_token, move || {
+            let (work, data) = (&batch.items[0].work, OverlayView::frozen(COORDINATOR, &*data));
+            let most = match work.writes() {
+                true => work_max(work),
+                false if work.runs_script() => SCRIPT_BYTES_MAX,
+                false => u64::MAX,
+            };
+            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
+            let may_hold = |bytes| claim.as_ref().is_none_or(|claim| claim.hold(bytes));
+            let meter = match claim {
+                Some(_) => Meter::in_portions(sources.limits().portion_bytes_max, &goes_on).with_memory(&may_hold),
+                None => loop_meter(sources.limits(), work),
+            };
+            let drafted = match sources.evaluate(&batch, &data, &mut cursors, &meter) {
+                Err(ViewError::TooMuch) if claim.as_ref().is_none_or(Claim::waits) => None,
+                Err(ViewError::TooMuch) => Some(refusal(why_too_long(work))),
+                drafted => Some(drafted?).filter(|drafted| may_hold(reply_bytes(drafted))),
+            };
+            Ok(Read::Draft(drafted.map(|drafted| Box::new((drafted, cursors)))))
+        })
+    }
+
+    /// A job has ended. Returns its result with its connection, unless it must run again or was cancelled.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn handle_read(&mut self, done: ReadDone) -> Result<Option<(u64, Drafted)>, NodeError> {
+        let (Read::Draft(result), Some(job)) = (done.result?, self.jobs.remove(&done.token)) else { return Ok(None) };
+        let (drafted, cursors) = result.map(|result| *result).unzip();
+        cursors.into_iter().for_each(|cursors| self.cursors.join(cursors));
+        Ok(self.admit(job.request, job.claim, drafted))
+    }
+}
+
+fn reply_bytes(drafted: &Drafted) -> usize {
+    if let Drafted::Done(draft) = drafted { draft.done.iter().map(dstore_wire::Done::bytes).sum() } else { 0 }
+}

@@ -1,0 +1,175 @@
+//! [`Ownership`]: which data a range may read by itself, when the key space is cut. The node's engine also has that of other ranges.
+//!
+//! Every range reads scripts, functions and users from the node's replica of the *library*. That is safe because a change of the library is a
+//! transaction over all ranges, which stores its new version in each. Only new scripts come without one: a missing script proves nothing.
+
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_kv::{Change, View, ViewError, Visitor};
+use dstore_storage::layout::library::Table;
+use dstore_storage::layout::{key, local, tag};
+use dstore_storage::{Direction, RangeId, Reader, WriteOp};
+use dstore_transaction::messages::{Id, Record};
+use dstore_transaction::{KeyBag, KeySet};
+use prost::Message as _;
+
+use crate::error::NodeError;
+use crate::format::spans::{LIBRARY_RANGE, stored_span};
+use crate::format::transaction_record;
+
+/// The span of a range, and the keys in it that prepared transactions write. The state machine has one as of the applied
+/// state, the leader another in log order.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Ownership {
+    span: Range<Bytes>,
+    library_version: u64,
+    prepared: BTreeMap<Id, KeySet>,
+    locked: KeyBag,
+}
+
+/// Decodes a version of the library.
+pub(crate) fn library_version(stored: Option<&[u8]>) -> u64 {
+    stored.and_then(local::decode_count).unwrap_or(0)
+}
+
+/// Whether a record of the library may appear without a new version.
+pub(crate) fn is_of_script(key: &[u8]) -> bool {
+    matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
+}
+
+impl Ownership {
+    /// That of the applied state; none if the key space is not cut.
+    pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
+        let Some(span) = stored_span(data, range)? else { return Ok(None) };
+        let library_version = library_version(data.get(&local::library_version_key(range))?.as_deref());
+        let mut ownership = Ownership { span, library_version, ..Ownership::default() };
+        transaction_record::read_all(range, data)?.into_iter().for_each(|(id, record)| ownership.set(id, Some(record)));
+        Ok(Some(ownership))
+    }
+
+    pub(crate) fn span(&self) -> &Range<Bytes> {
+        &self.span
+    }
+
+    pub(crate) fn library_version(&self) -> u64 {
+        self.library_version
+    }
+
+    /// The keys that nobody may read.
+    pub(crate) fn locked(&self) -> &KeyBag {
+        &self.locked
+    }
+
+    /// Whether [`Ownership::note`] needs an operation.
+    #[inline]
+    pub(crate) fn follows(op: &WriteOp) -> bool {
+        op.key().is_some_and(|key| local::is_library_version(key) || transaction_record::id_of(key).is_some())
+    }
+
+    /// Takes in the next such operation of the log.
+    pub(crate) fn note(&mut self, op: &WriteOp) {
+        let stored = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
+        match op.key().and_then(|key| transaction_record::id_of(key)) {
+            Some(id) => self.set(id, stored.and_then(|stored| Record::decode(stored).ok())),
+            None => self.library_version = library_version(stored.as_deref()),
+        }
+    }
+
+    fn set(&mut self, id: Id, record: Option<Record>) {
+        self.prepared.remove(&id).iter().for_each(|keys| self.locked.remove(keys));
+        if let Some(record) = record.filter(|record| !record.is_committed) {
+            self.locked.add(self.prepared.entry(id).or_insert((&record.part.locks.writes).into()));
+        }
+    }
+
+    pub(crate) fn has(&self, data_key: &[u8]) -> bool {
+        self.span.start[..] <= *data_key && *data_key < self.span.end[..]
+    }
+
+    fn has_span(&self, start: &[u8], end: &[u8]) -> bool {
+        self.span.start[..] <= *start && *end <= self.span.end[..]
+    }
+
+    /// Fails unless the range may make these changes without a transaction.
+    pub(crate) fn check_changes(&self, changes: &[Change]) -> Result<(), ViewError> {
+        let is_own = |change: &Change| match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key) && self.has(key),
+            Change::Emptied { .. } => false,
+        };
+        changes.iter().all(is_own).then_some(()).ok_or(ViewError::NotHere)
+    }
+
+    /// Reads a record from `all`, the data of the whole node, if the range may.
+    #[inline(never)]
+    pub(super) fn get(&self, all: &dyn View, data_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        match data_key {
+            [tag::RANGE_LOCAL, ..] => all.get(data_key),
+            _ if self.locked.has(data_key) => Err(ViewError::Locked),
+            [tag::USER, ..] if self.has(data_key) => all.get(data_key),
+            [tag::LIBRARY, ..] => {
+                let found = all.get(data_key)?;
+                let version = library_version(all.get(&local::library_version_key(LIBRARY_RANGE))?.as_deref());
+                let is_certain = version == self.library_version && (found.is_some() || !is_of_script(data_key));
+                is_certain.then_some(found).ok_or(ViewError::NotHere)
+            }
+            _ => Err(ViewError::NotHere),
+        }
+    }
+
+    /// The same for a scan. It may name a span beyond the range, if it stops before the end of the range.
+    #[inline(never)]
+    pub(super) fn scan(
+        &self,
+        all: &dyn View,
+        span: Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        if span.is_empty() || span.start.first() == Some(&tag::RANGE_LOCAL) {
+            return all.scan(span, direction, visit);
+        }
+        let own = span.start.max(&self.span.start[..])..span.end.min(&self.span.end[..]);
+        let begins_here = if direction == Direction::Forward { own.start == span.start } else { own.end == span.end };
+        if own.is_empty() || !begins_here {
+            return Err(ViewError::NotHere);
+        }
+        let stopped_at = scan_until_break(all, own, direction, visit)?;
+        let read = scanned(span, direction, stopped_at);
+        self.check_span(&read.start, &read.end)
+    }
+
+    /// Fails unless the range may read all of a span.
+    pub(super) fn check_span(&self, start: &[u8], end: &[u8]) -> Result<(), ViewError> {
+        if !self.has_span(start, end) {
+            return Err(ViewError::NotHere);
+        }
+        if self.locked.meets_span(start, end) { Err(ViewError::Locked) } else { Ok(()) }
+    }
+}
+
+/// Scans a view. Returns the record at which the visitor has stopped, if it has.
+pub(super) fn scan_until_break(
+    view: &dyn View,
+    span: Range<&[u8]>,
+    direction: Direction,
+    visit: &mut Visitor<'_>,
+) -> Result<Option<Vec<u8>>, ViewError> {
+    let mut stopped_at = None;
+    view.scan(span, direction, &mut |key, value| {
+        let flow = visit(key, value);
+        stopped_at = (flow == ControlFlow::Break(())).then(|| key.to_vec());
+        flow
+    })?;
+    Ok(stopped_at)
+}
+
+/// The part of its span that such a scan has read.
+pub(super) fn scanned(span: Range<&[u8]>, direction: Direction, stopped_at: Option<Vec<u8>>) -> Range<Vec<u8>> {
+    match (stopped_at, direction) {
+        (None, _) => span.start.to_vec()..span.end.to_vec(),
+        (Some(last), Direction::Forward) => span.start.to_vec()..[&last[..], &[0]].concat(),
+        (Some(last), Direction::Backward) => last..span.end.to_vec(),
+    }
+}

@@ -1,0 +1,107 @@
+//! [`Participant`]: the parts of transactions that a leader has logged, those that it will never log, and the answers that wait for a commit.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_storage::Engine;
+use dstore_storage::layout::Stamp;
+use dstore_transaction::messages::{Answer, Id, InDoubt, Record};
+use dstore_transaction::{LockOwner, LockTable, Locks};
+use dstore_wire::planted;
+
+use crate::error::NodeError;
+use crate::format::transaction_record;
+use crate::output::Output;
+use crate::replica::Replica;
+use crate::scheduler::Scheduler;
+
+/// More coordinators than a term sees: a peer that names more is faulty.
+const FENCES_MAX: usize = 100_000;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Participant {
+    /// The range's records in log order, each with the time at which it is overdue.
+    records: BTreeMap<Id, (Record, Time)>,
+    /// The prepared ones that were overdue when it last looked.
+    in_doubt: Vec<Id>,
+    /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
+    /// only, so a No is final without being logged.
+    fences: BTreeMap<u64, Id>,
+    /// Each is sent when the entry with its stamp is applied.
+    answers: VecDeque<(Stamp, u64, Box<Answer>)>,
+}
+
+impl Participant {
+    /// Takes over the records of earlier terms, and rebuilds their locks.
+    pub(super) fn inherit(
+        &mut self,
+        now: Time,
+        locks: &mut LockTable,
+        replica: &Replica<impl Engine>,
+    ) -> Result<(), NodeError> {
+        for (id, record) in transaction_record::read_all(replica.id(), replica.state().engine())? {
+            if !record.is_committed && !planted!(replica, ForgetPrepared) {
+                mark!(PreparedInherited);
+                locks.lock(LockOwner::Prepared(id), Locks::of(&record.part));
+            }
+            self.insert(now, id, record);
+        }
+        Ok(())
+    }
+
+    pub(super) fn has(&self, id: Id) -> bool {
+        self.records.contains_key(&id)
+    }
+
+    pub(super) fn insert(&mut self, now: Time, id: Id, record: Record) {
+        let overdue_at = now + Duration::from_millis(record.part.timeout_ms);
+        self.records.insert(id, (record, overdue_at));
+    }
+
+    /// Removes a record if it is in this state.
+    pub(super) fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
+        self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;
+        self.records.remove(&id).map(|(record, _)| record)
+    }
+
+    /// Records a vote. True if it is the first on this id or a later one.
+    pub(super) fn raise_fence(&mut self, id: Id) -> bool {
+        let is_first = self.fences.get(&id.node).map_or(self.fences.len() < FENCES_MAX, |fence| *fence < id);
+        if is_first {
+            self.fences.insert(id.node, id);
+        }
+        is_first
+    }
+
+    /// Asks the node to recover the transactions that are overdue.
+    pub(super) fn report_overdue(&mut self, now: Time, scheduler: &mut Scheduler) {
+        self.in_doubt.clear();
+        for (&id, (Record { part, is_committed }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {
+            self.in_doubt.extend((!is_committed).then_some(id));
+            scheduler.push(Output::Overdue { id, parties: part.parties.clone(), is_committed: *is_committed });
+        }
+    }
+
+    /// An overdue transaction that these locks would wait for.
+    pub(super) fn in_doubt(&self, wanted: &Locks, locks: &LockTable) -> Option<InDoubt> {
+        let is_in_the_way =
+            |id: &&Id| locks.of(LockOwner::Prepared(**id)).is_some_and(|held| held.conflict_with(wanted));
+        let id = *self.in_doubt.iter().find(is_in_the_way)?;
+        Some(InDoubt { id, parties: self.records.get(&id)?.0.part.parties.clone() })
+    }
+
+    /// Holds an answer back until the entry with this stamp is applied.
+    pub(super) fn answer_at(&mut self, stamp: Stamp, to: u64, answer: Box<Answer>) {
+        self.answers.push_back((stamp, to, answer));
+    }
+
+    /// Sends the answers whose entries are applied.
+    #[inline]
+    pub(super) fn release(&mut self, applied: Stamp, scheduler: &mut Scheduler) {
+        while let Some((_, to, answer)) = self.answers.pop_front_if(|(stamp, ..)| *stamp <= applied) {
+            scheduler.push(Output::Answer(to, answer));
+        }
+    }
+}

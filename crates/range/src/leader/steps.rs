@@ -1,0 +1,411 @@
+//! Answers the steps of transactions across ranges: see [`Action`], and `docs/internals/transactions.md`.
+//!
+//! Invariants:
+//!
+//! 1. A Yes, and an answer to Probe, Finish or Forget, is sent only after an entry that was proposed later is committed. For a Validate,
+//!    the lease will do.
+//! 2. Prepare never waits, and Finish is never refused.
+//! 3. Nothing changes a key that a hold or a prepared part has locked, except that part's Finish.
+
+use std::time::Duration;
+
+use dstore_kv::{Change, Outcome, View, ViewError};
+use dstore_raft::Time;
+use dstore_resp::Reply;
+use dstore_storage::layout::{Head, Stamp, key, local};
+use dstore_storage::{Engine, WriteOp};
+use dstore_transaction::messages::{
+    Action, Answer, Basis, Grant, Id, Part, Record, Room, Step, Subject, Verdict, Versions, Wait, WatchedKey, Why,
+    WireChange,
+};
+use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
+use dstore_wire::{Now, planted};
+use prost::Message as _;
+
+use super::Leader;
+use super::blocked::Found;
+use super::execute::{SHARED_BYTES_MAX, Served};
+use crate::eval::unmetered;
+use crate::eval::view::IoMode;
+use crate::executor::Executor;
+use crate::format::spans::LIBRARY_RANGE;
+use crate::format::{entry, transaction_record};
+use crate::job::Token;
+use crate::output::Output;
+use crate::replica::Replica;
+use crate::replica::date::BOUND_MS;
+use crate::replica::validator::STAMP_MAX;
+use crate::scheduler::Scheduler;
+
+/// An answer, and when it may be sent.
+enum Send {
+    Nothing,
+    Now(Verdict),
+    AfterCommit(Verdict),
+}
+
+const CONFLICT: Send = Send::Now(Verdict::CONFLICT);
+
+/// The answer to a step for which this node is not the leader.
+pub(crate) fn not_leader(to: u64, subject: Subject) -> Output {
+    answer(to, subject, Verdict::NotLeader(()))
+}
+
+fn answer(to: u64, subject: Subject, verdict: Verdict) -> Output {
+    Output::Answer(to, Box::new(Answer { subject, verdict: Some(verdict) }))
+}
+
+impl Leader {
+    /// Carries out a step from a node. This leader serves, and its range has a span.
+    pub(crate) fn handle_step(
+        &mut self,
+        now: Now,
+        (from, step): (u64, Step),
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+        scheduler: &mut Scheduler,
+    ) -> Result<(), ViewError> {
+        let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
+        let send = match action {
+            _ if term > self.proposals.term().0 => Send::Now(Verdict::NotLeader(())),
+            Action::Probe(()) => {
+                if !planted!(replica, PrepareBehindFence) {
+                    self.participant.raise_fence(id);
+                }
+                Send::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
+            }
+            Action::Finish(commits) => {
+                self.finish(now, id, commits, replica)?;
+                self.wake_blocked(now, replica, executor, scheduler)?;
+                Send::AfterCommit(Verdict::Finished(()))
+            }
+            Action::Forget(()) => {
+                if self.participant.take(id, true).is_some() {
+                    self.proposals.make_room_for_cleanup(replica);
+                    self.store(now, id, None, replica);
+                }
+                Send::AfterCommit(Verdict::Forgotten(()))
+            }
+            _ if term < self.proposals.term().0 || from != id.node => Send::Now(Verdict::NotLeader(())),
+            Action::Validate(part) => self.validate(now, id, &part, replica)?,
+            Action::Prepare(part) => self.prepare(now, id, *part, replica, executor)?,
+            Action::Hold(locks) if self.holds.accepts(id) => self.hold(now, subject, Locks::from(&*locks), replica),
+            Action::Wait(wait) if self.holds.accepts(id) => self.wait(now, subject, *wait, replica, scheduler),
+            Action::Hold(_) | Action::Wait(_) | Action::Renew(()) => Send::Now(self.renew(now, id, replica)),
+            Action::Release(()) => {
+                self.end_hold(id);
+                Send::Nothing
+            }
+        };
+        match send {
+            Send::Nothing => {}
+            Send::Now(verdict) => scheduler.push(answer(from, subject, verdict)),
+            Send::AfterCommit(verdict) => {
+                self.proposals.keep_time(now, replica);
+                let answer = Box::new(Answer { subject, verdict: Some(verdict) });
+                self.participant.answer_at(self.proposals.stamp(now, replica), from, answer);
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the hold of a part. None unless its draft would read the same now; else whether it had the hold.
+    fn check_reads(
+        &mut self,
+        now: Now,
+        id: Id,
+        part: &Part,
+        reads: &KeySet,
+        replica: &Replica<impl Engine>,
+    ) -> Option<bool> {
+        let (hold, since, basis) = (Id { number: part.hold, ..id }, Stamp::from_u64(part.since), &part.basis);
+        let is_covered = self.locks.of(LockOwner::Hold(hold)).is_some_and(|held| held.reads.covers(reads));
+        let held_at =
+            if let Some(HoldState::Granted(changed_at)) = self.end_hold(hold) { Some(changed_at) } else { None };
+        let (ownership, history) = self.proposals.shard();
+        let is_unchanged = (is_covered && held_at.is_some_and(|at| at <= since))
+            || history.is_unchanged(reads, since)
+            || (planted!(replica, TrustEndedHold) && part.hold != 0);
+        // A draft under holds has its date from the leaders.
+        let is_on_time = part.hold != 0 || basis.date_ms.abs_diff(replica.date_ms(now)) <= BOUND_MS.unsigned_abs();
+        let is_current = is_unchanged
+            && is_on_time
+            && basis.stamp.saturating_add(basis.versions) < STAMP_MAX
+            && basis.library_version == ownership.library_version()
+            && KeySet::from(ownership.span().clone()).covers(reads)
+            && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
+        is_current.then_some(held_at.is_some())
+    }
+
+    /// Whether this range may have shown a key as expired that a draft has read as present.
+    fn has_expired(&mut self, now: Now, basis: &Basis, replica: &Replica<impl Engine>) -> bool {
+        basis.expires_at_ms.is_some_and(|at_ms| at_ms <= self.proposals.stamp(now, replica).ms())
+    }
+
+    /// Looks up the watched keys of a part. Returns the versions that it asks for, or the refusal.
+    fn check_watched(
+        &mut self,
+        now: Now,
+        part: &Part,
+        replica: &Replica<impl Engine>,
+    ) -> Result<Result<Versions, Send>, ViewError> {
+        let mut keys = Vec::new();
+        for watched @ WatchedKey { db, name, version } in &part.watched {
+            let current = match self
+                .with_versions(now, (IoMode::Blocking, &unmetered()), replica, |all| all.of(*db as u8, name))
+            {
+                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT)),
+                current => Some(current?),
+            };
+            if version.is_none() {
+                keys.push(WatchedKey { version: current, ..watched.clone() });
+            } else if *version != current {
+                return Ok(Err(Send::AfterCommit(Why::WatchedKeyChanged(()).into())));
+            }
+        }
+        Ok(Ok(Versions { keys }))
+    }
+
+    fn validate(
+        &mut self,
+        now: Now,
+        id: Id,
+        part: &Part,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<Send, ViewError> {
+        let checked = self.check_reads(now, id, part, &(&part.locks.reads).into(), replica);
+        let versions = match self.check_watched(now, part, replica)? {
+            Ok(versions) => versions,
+            Err(refusal) => return Ok(refusal),
+        };
+        // Under a hold, the read takes effect at the time of its draft.
+        if checked.is_none_or(|was_held| !was_held && self.has_expired(now, &part.basis, replica)) {
+            return Ok(CONFLICT);
+        }
+        if part.basis.needs_time {
+            self.proposals.pass(now, Stamp::from_u64(part.basis.stamp), replica);
+        } else if replica.is_latest(now, self.proposals.term()) {
+            return Ok(Send::Now(Verdict::Yes(versions)));
+        }
+        Ok(Send::AfterCommit(Verdict::Yes(versions)))
+    }
+
+    fn prepare(
+        &mut self,
+        now: Now,
+        id: Id,
+        part: Part,
+        replica: &mut Replica<impl Engine>,
+        executor: &Executor,
+    ) -> Result<Send, ViewError> {
+        if self.participant.has(id) {
+            return Ok(Send::AfterCommit(Verdict::YES));
+        }
+        let (is_first, mut locks) = (self.participant.raise_fence(id), Locks::of(&part));
+        let checked = self.check_reads(now, id, &part, &locks.reads, replica);
+        if let Err(refusal) = self.check_watched(now, &part, replica)? {
+            return Ok(refusal);
+        }
+        let is_its_turn = checked.is_some_and(|was_held| was_held || !self.holds.are_awaited(&locks));
+        if !is_first || !is_its_turn || self.locks.conflicts_with(&locks) || self.has_expired(now, &part.basis, replica)
+        {
+            return Ok(CONFLICT);
+        }
+        let room = part.basis.room.join(&Room::of(&executor.settings().state));
+        if room != part.basis.room && !part.changes.is_empty() {
+            return Ok(Send::Now(Why::NoRoom(room).into()));
+        }
+        let Some(effect_bytes) = self.effect_bytes(&part, &locks.writes, replica)? else { return Ok(CONFLICT) };
+        let record = Record { part: Part { watched: Vec::new(), ..part }, is_committed: false };
+        let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
+        if bytes.max(effect_bytes) > bytes_max {
+            return Ok(Send::Now(Why::TooLarge(()).into()));
+        }
+        if self.proposals.open_bytes() + bytes > SHARED_BYTES_MAX.min(bytes_max) {
+            self.proposals.seal(replica);
+        }
+        if planted!(replica, SkipReadLocks) {
+            locks.reads = KeySet::default();
+        }
+        self.locks.lock(LockOwner::Prepared(id), locks);
+        self.proposals.pass(now, Stamp::from_u64(record.part.basis.stamp + record.part.basis.versions), replica);
+        self.store(now, id, Some(record), replica);
+        Ok(if planted!(replica, VoteBeforeCommit) { Send::Now(Verdict::YES) } else { Send::AfterCommit(Verdict::YES) })
+    }
+
+    /// An upper bound for the bytes that Finish will log for the changes of a part. None if no correct coordinator sends such changes.
+    fn effect_bytes(
+        &self,
+        part: &Part,
+        locked: &KeySet,
+        replica: &Replica<impl Engine>,
+    ) -> Result<Option<usize>, ViewError> {
+        let (ownership, _) = self.proposals.shard();
+        let is_own = |change: &Change| match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } => {
+                ownership.has(key) && (locked.has(key) || !key::is_users(key))
+            }
+            Change::Emptied { .. } => replica.id() != LIBRARY_RANGE,
+        };
+        let Some(changes) = part.changes.iter().map(|wire| wire.to_change().filter(is_own)).collect::<Option<Vec<_>>>()
+        else {
+            return Ok(None);
+        };
+        let (view, mut effects) = (self.proposals.view(IoMode::Blocking, replica), Vec::new());
+        // Until then only the range's key counts can change: a deletion of one may become a write.
+        let spare = 256 * size_of::<u64>();
+        match dstore_kv::settle(changes, replica.state().owner(), Stamp::ZERO, &view, &mut effects) {
+            Err(ViewError::Corrupt { .. }) => Ok(None),
+            settled => settled.map(|()| Some(spare + effects.iter().map(entry::encoded_len).sum::<usize>())),
+        }
+    }
+
+    /// Writes or drops the changes of a prepared part, and releases its locks.
+    fn finish(&mut self, now: Now, id: Id, commits: bool, replica: &mut Replica<impl Engine>) -> Result<(), ViewError> {
+        self.participant.raise_fence(id);
+        let Some(Record { part, .. }) = self.participant.take(id, false) else { return Ok(()) };
+        self.locks.release(LockOwner::Prepared(id));
+        self.proposals.make_room_for_cleanup(replica);
+        if commits {
+            self.write_changes(now, &part, replica)?;
+        }
+        let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
+        let keeps_record = commits && !planted!(replica, ForgetAtFinish);
+        self.store(now, id, keeps_record.then_some(Record { part: left, is_committed: true }), replica);
+        Ok(())
+    }
+
+    fn write_changes(&mut self, now: Now, part: &Part, replica: &mut Replica<impl Engine>) -> Result<(), ViewError> {
+        while !part.changes.is_empty() {
+            let changes = part.changes.iter().filter_map(WireChange::to_change).collect();
+            let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
+            let appended = self.append(now, &mut outcome, IoMode::Blocking, replica)?;
+            assert_eq!(outcome.reply, Reply::OK, "the changes of a prepared part fit into an entry");
+            if appended.is_some() {
+                break;
+            }
+            self.proposals.seal(replica);
+        }
+        // Its deadlines may have passed since.
+        self.sweeper.rewind(Stamp::from_u64(part.basis.stamp).ms());
+        if part.basis.changes_library {
+            let (key, value) = (local::library_version_key(replica.id()), local::encode_count(part.basis.stamp));
+            self.proposals.put(now, WriteOp::Put { key, value }, replica);
+        }
+        Ok(())
+    }
+
+    /// Logs the record of a part, or its deletion.
+    fn store(&mut self, now: Now, id: Id, record: Option<Record>, replica: &mut Replica<impl Engine>) {
+        let key = transaction_record::key(replica.id(), id);
+        let Some(record) = record else { return self.proposals.put(now, WriteOp::Delete { key }, replica) };
+        self.proposals.put(now, WriteOp::Put { key, value: record.encode_to_vec().into() }, replica);
+        self.participant.insert(now.mono, id, record);
+    }
+
+    fn hold(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Send {
+        if let Some(in_doubt) = self.participant.in_doubt(&locks, &self.locks) {
+            Send::Now(Why::InDoubt(in_doubt).into())
+        } else if self.locks.conflicts_with(&locks) || self.holds.are_awaited(&locks) {
+            self.holds.set(now.mono, subject, HoldState::Queued(locks));
+            Send::Nothing
+        } else {
+            Send::Now(self.grant(now, subject, locks, replica))
+        }
+    }
+
+    fn grant(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Verdict {
+        let changed_at = self.proposals.shard().1.changed_at(&locks.reads, replica.state().applied().stamp);
+        self.locks.lock(LockOwner::Hold(subject.id), locks);
+        self.holds.set(now.mono, subject, HoldState::Granted(changed_at));
+        Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: replica.next_stamp(now).ms() })
+    }
+
+    /// Grants the holds whose turn it is, after locks were released.
+    pub(crate) fn grant_holds(&mut self, now: Now, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+        for (subject, locks) in self.holds.dequeue(&self.locks) {
+            scheduler.push(answer(subject.id.node, subject, self.grant(now, subject, locks, replica)));
+        }
+    }
+
+    /// Keeps a hold alive, and tells its state.
+    fn renew(&mut self, now: Now, id: Id, replica: &Replica<impl Engine>) -> Verdict {
+        self.holds.renew(now.mono, id);
+        match self.holds.get(id) {
+            None => Verdict::CONFLICT,
+            Some(HoldState::Granted(at)) => {
+                Verdict::Granted(Grant { changed_at: at.as_u64(), date_ms: replica.next_stamp(now).ms() })
+            }
+            Some(HoldState::Blocked(_)) => Verdict::Waiting(()),
+            Some(HoldState::Queued(locks)) => self
+                .participant
+                .in_doubt(locks, &self.locks)
+                .map_or(Verdict::Waiting(()), |known| Why::InDoubt(known).into()),
+        }
+    }
+
+    fn end_hold(&mut self, id: Id) -> Option<HoldState> {
+        let state = self.holds.end(id, &mut self.locks);
+        if let Some(HoldState::Blocked(token)) = state {
+            self.blocked.remove_remote(token);
+        }
+        state
+    }
+
+    /// Ends the holds of silent coordinators, and has their transactions recovered.
+    pub(super) fn end_overdue(&mut self, now: Time, timeout: Duration, scheduler: &mut Scheduler) {
+        self.holds.expired(now, timeout).into_iter().for_each(|id| drop(self.end_hold(id)));
+        self.participant.report_overdue(now, scheduler);
+    }
+
+    /// Puts a client that is blocked at a coordinator in line, if its draft is current.
+    fn wait(
+        &mut self,
+        now: Now,
+        subject: Subject,
+        wait: Wait,
+        replica: &Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) -> Send {
+        let reads = KeySet::from(&wait.part.locks.reads);
+        if self.check_reads(now, subject.id, &wait.part, &reads, replica).is_none()
+            || !wait.keys.iter().all(|key| reads.has(key))
+        {
+            return CONFLICT;
+        }
+        let arrived = Time::from_nanos(now.mono.as_nanos().saturating_sub(wait.waited_us.saturating_mul(1000)));
+        let token = scheduler.next_token();
+        self.blocked.block_remote((arrived, token), wait.keys, subject, wait.kind);
+        self.holds.set(now.mono, subject, HoldState::Blocked(token));
+        Send::Nothing
+    }
+
+    /// It is such a client's turn: holds its keys that have data, so that the clients behind it wait.
+    pub(super) fn offer(
+        &mut self,
+        now: Now,
+        token: Token,
+        replica: &Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) -> Result<Served, ViewError> {
+        let (subject, kind, keys) = self.blocked.remote(token).expect("it waits at a coordinator");
+        let mut offered = KeySet::default();
+        for key in keys {
+            let stored = self.proposals.view(IoMode::Blocking, replica).get(key)?;
+            if kind == 0
+                || stored.and_then(|stored| Head::decode(&stored).ok()).is_some_and(|head| head.kind as u32 == kind)
+            {
+                offered.add(key);
+            }
+        }
+        let locks = Locks { reads: offered.clone(), writes: offered };
+        if locks.reads.is_empty() {
+            return Ok(Served::Found(Found::NothingForItself));
+        } else if self.locks.conflicts_with(&locks) {
+            return Ok(Served::Locked);
+        }
+        self.blocked.remove_remote(token);
+        scheduler.push(answer(subject.id.node, subject, self.grant(now, subject, locks, replica)));
+        Ok(Served::Done)
+    }
+}

@@ -1,0 +1,206 @@
+//! [`Commits`]: atomic commit, from Prepare to Forget. It goes on when the client has its answer, or is gone.
+//!
+//! ```text
+//!  Voting ── all say Yes ──> Finishing(commit) ──> Forgetting
+//!        └── one says No ──> Finishing(abort)
+//! ```
+//!
+//! Nobody decides: a transaction is committed exactly if all its parts are prepared. So any number of nodes may run this at once.
+//! A leader that recovers a transaction begins with Probes instead of Prepares.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_kv::Message;
+use dstore_raft::Time;
+use dstore_wire::{Told, planted};
+use prost::Message as _;
+
+use super::post::{Output, Post};
+use crate::draft::Draft;
+use crate::locks::{LockBag, Locks};
+use crate::messages::{Action, Id, Party, Refusal, Subject, Verdict};
+
+/// Recovery gives a large transaction time to reach its ranges at this rate.
+const BYTES_PER_MS: u64 = 5_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Voting,
+    Finishing { commits: bool },
+    Forgetting,
+}
+
+#[derive(Debug)]
+struct Commit {
+    connection: u64,
+    phase: Phase,
+    parties: Vec<Party>,
+    /// Those that have not answered in this phase.
+    pending: Vec<Party>,
+    sent_at: Time,
+    /// Whether the coordinator can no longer take a forgotten part for a refused one.
+    may_forget: bool,
+    /// Nodes read users and settings without looking at locks, so the client waits until these are written.
+    changes_library: bool,
+    locks: Vec<Locks>,
+    messages: Vec<Message>,
+}
+
+impl Commit {
+    fn new(now: Time, parties: Vec<Party>, may_forget: bool) -> Commit {
+        let (pending, locks, messages) = (parties.clone(), Vec::new(), Vec::new());
+        Commit {
+            connection: 0,
+            phase: Phase::Voting,
+            parties,
+            pending,
+            sent_at: now,
+            may_forget,
+            changes_library: false,
+            locks,
+            messages,
+        }
+    }
+
+    fn enter(&mut self, now: Time, id: Id, phase: Phase, post: &mut Post) {
+        (self.phase, self.pending) = (phase, self.parties.clone());
+        self.send(now, id, post);
+    }
+
+    fn send(&mut self, now: Time, id: Id, post: &mut Post) {
+        self.sent_at = now;
+        let action = match self.phase {
+            Phase::Voting => {
+                mark!(TransactionProbed);
+                Action::Probe(())
+            }
+            Phase::Finishing { commits } => Action::Finish(commits),
+            Phase::Forgetting => Action::Forget(()),
+        };
+        self.pending.iter().for_each(|party| post.send(*party, (id, self.connection), action.clone()));
+    }
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Commits {
+    all: BTreeMap<Id, Commit>,
+    /// The locks of those that are not finished.
+    locked: LockBag,
+    #[cfg(feature = "planted")]
+    pub(super) planted: Option<dstore_wire::Planted>,
+}
+
+impl Commits {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn has(&self, id: Id) -> bool {
+        self.all.contains_key(&id)
+    }
+
+    /// Whether a draft conflicts with an earlier transaction of this node.
+    pub(super) fn conflict_with(&self, draft: &Draft) -> bool {
+        draft.parts.values().any(|(locks, _)| self.locked.conflicts_with(locks))
+    }
+
+    /// Sends the parts of a draft, which has one for each party. Takes its changes and messages.
+    pub(super) fn prepare(
+        &mut self,
+        now: Time,
+        (connection, timeout): (u64, Duration),
+        parties: Vec<Party>,
+        draft: &mut Draft,
+        post: &mut Post,
+    ) -> Id {
+        let (id, messages) = (post.next_id(), std::mem::take(&mut draft.messages));
+        let mut commit = Commit { connection, messages, ..Commit::new(now, parties, true) };
+        let bytes: u64 = draft.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
+        for (party, (locks, part)) in commit.parties.iter().zip(draft.parts.values_mut()) {
+            (part.parties, part.timeout_ms) =
+                (commit.parties.clone(), timeout.as_millis() as u64 + bytes / BYTES_PER_MS);
+            commit.changes_library |= part.basis.changes_library;
+            post.send(*party, (id, connection), Action::Prepare(std::mem::take(part).into()));
+            self.locked.add(locks);
+            commit.locks.push(locks.clone());
+        }
+        self.all.insert(id, commit);
+        id
+    }
+
+    /// Takes over a transaction of which a range has a record.
+    pub(super) fn recover(
+        &mut self,
+        now: Time,
+        id: Id,
+        parties: Vec<Party>,
+        is_committed: bool,
+        may_forget: bool,
+        post: &mut Post,
+    ) {
+        mark!(TransactionRecovered);
+        let phase = match is_committed {
+            true => Phase::Finishing { commits: true },
+            false if planted!(self, RecoveryAborts) => Phase::Finishing { commits: false },
+            false => Phase::Voting,
+        };
+        let commit = Commit::new(now, parties, may_forget || planted!(self, ForgetBeforeCoordinator));
+        self.all.entry(id).or_insert(commit).enter(now, id, phase, post);
+    }
+
+    /// Takes an answer. If it completes the vote, returns the client's connection and the outcome.
+    pub(super) fn handle_answer(
+        &mut self,
+        now: Time,
+        Subject { range, id, .. }: Subject,
+        verdict: Verdict,
+        post: &mut Post,
+    ) -> Option<(u64, Result<(), Refusal>)> {
+        let commit = self.all.get_mut(&id)?;
+        let at = commit.pending.iter().position(|party| party.range == range)?;
+        let is_no = planted!(self, NotLeaderCountsAsNo) && verdict == Verdict::NotLeader(());
+        match (commit.phase, if is_no { Verdict::CONFLICT } else { verdict }) {
+            (Phase::Voting, Verdict::No(refusal)) => {
+                mark!(TransactionAborted);
+                if commit.parties.len() > 1 {
+                    commit.parties.retain(|party| party.range != range);
+                }
+                commit.enter(now, id, Phase::Finishing { commits: false }, post);
+                commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
+                return Some((commit.connection, Err(refusal)));
+            }
+            (Phase::Voting, Verdict::Yes(_))
+            | (Phase::Finishing { .. }, Verdict::Finished(()))
+            | (Phase::Forgetting, Verdict::Forgotten(())) => {
+                commit.pending.swap_remove(at);
+            }
+            _ => return None,
+        }
+        if !commit.pending.is_empty() && !(planted!(self, CommitAtFirstYes) && commit.phase == Phase::Voting) {
+            return None;
+        }
+        if commit.phase == Phase::Voting {
+            mark!(TransactionCommitted);
+            commit.enter(now, id, Phase::Finishing { commits: true }, post);
+            post.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message))));
+            return (!commit.changes_library).then_some((commit.connection, Ok(())));
+        }
+        commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
+        if commit.phase == (Phase::Finishing { commits: true }) && commit.may_forget {
+            // `repeat` sends it, so that many transactions share an entry.
+            (commit.phase, commit.pending) = (Phase::Forgetting, commit.parties.clone());
+            return commit.changes_library.then_some((commit.connection, Ok(())));
+        }
+        self.all.remove(&id);
+        None
+    }
+
+    /// Repeats the steps that have had no answer for `interval`.
+    pub(super) fn repeat(&mut self, now: Time, interval: Duration, post: &mut Post) {
+        for (id, commit) in self.all.iter_mut().filter(|(_, commit)| now.since(commit.sent_at) >= interval) {
+            commit.send(now, *id, post);
+        }
+    }
+}

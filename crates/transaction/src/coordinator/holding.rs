@@ -1,0 +1,147 @@
+//! [`Holding`]: the holds and waits that one transaction has at leaders, and those that its next attempt needs.
+
+use std::collections::BTreeMap;
+
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+
+use super::post::Post;
+use crate::draft::Draft;
+use crate::key_set::KeySet;
+use crate::locks::Locks;
+use crate::messages::{Action, Grant, Id, Party, Subject};
+
+/// A transaction that has failed on new keys so many times holds all keys.
+const GROWTHS_MAX: u32 = 4;
+
+/// What a transaction that takes holds waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Awaits {
+    /// This range has none.
+    Leader(RangeId),
+    /// This range has been asked.
+    Grant(RangeId),
+    /// This node's replica lacks changes of held keys.
+    Replica(RangeId),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Holding {
+    connection: u64,
+    /// The keys of all drafts that have failed.
+    wanted: BTreeMap<RangeId, Locks>,
+    growths: u32,
+    /// Names the holds in `asked`.
+    id: Id,
+    asked: BTreeMap<RangeId, (Party, Option<(Grant, Time)>)>,
+}
+
+impl Holding {
+    pub(super) fn new(connection: u64) -> Holding {
+        Holding { connection, ..Holding::default() }
+    }
+
+    /// The number of the holds; 0 if there are none.
+    pub(super) fn number(&self) -> u64 {
+        if self.asked.is_empty() { 0 } else { self.id.number }
+    }
+
+    pub(super) fn wanted(&self) -> &BTreeMap<RangeId, Locks> {
+        &self.wanted
+    }
+
+    pub(super) fn is_about(&self, subject: Subject) -> bool {
+        subject.id == self.id && self.asked.contains_key(&RangeId(subject.range))
+    }
+
+    /// Whether the wanted holds include all keys of a draft.
+    pub(super) fn covers(&self, draft: &Draft) -> bool {
+        draft.parts.iter().all(|(range, (locks, _))| {
+            self.wanted
+                .get(range)
+                .is_some_and(|wanted| wanted.reads.covers(&locks.reads) && wanted.writes.covers(&locks.writes))
+        })
+    }
+
+    /// The next attempt also holds the keys of this draft.
+    pub(super) fn want(&mut self, draft: &Draft, post: &Post) {
+        if self.covers(draft) {
+            return;
+        }
+        self.growths += 1;
+        if self.growths < GROWTHS_MAX {
+            return draft
+                .parts
+                .iter()
+                .for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
+        }
+        for (range, replica) in &post.replicas {
+            let reads = KeySet::from(replica.span.clone());
+            let writes = if draft.writes() { reads.clone() } else { KeySet::default() };
+            self.wanted.entry(*range).or_default().join(&Locks { reads, writes });
+        }
+    }
+
+    /// Asks for the next hold once the one before it is granted. None if a draft may begin.
+    pub(super) fn advance(&mut self, post: &mut Post) -> Option<Awaits> {
+        let is_granted = |range: &RangeId| matches!(self.asked.get(range), Some((_, Some(_))));
+        let Some((&range, locks)) = self.wanted.iter().find(|(range, _)| !is_granted(range)) else {
+            let mut lagging =
+                self.grants().filter(|(range, grant, _)| post.applied(*range).as_u64() < grant.changed_at);
+            return lagging.next().map(|(range, ..)| Awaits::Replica(range));
+        };
+        // Keys of healthy ranges are not held for a transaction that cannot succeed.
+        if let Some(range) = self.wanted.keys().find(|range| post.party(**range).is_none()) {
+            return Some(Awaits::Leader(*range));
+        }
+        if !self.asked.contains_key(&range)
+            && let Some(party) = post.party(range)
+        {
+            self.ask(party, Action::Hold(Box::new(locks.into())), post);
+        }
+        Some(Awaits::Grant(range))
+    }
+
+    /// Sends a Hold or a Wait.
+    pub(super) fn ask(&mut self, party: Party, action: Action, post: &mut Post) {
+        if self.asked.is_empty() {
+            self.id = post.next_id();
+        }
+        self.asked.insert(RangeId(party.range), (party, None));
+        post.send(party, (self.id, self.connection), action);
+    }
+
+    pub(super) fn note_grant(&mut self, now: Time, range: RangeId, grant: Grant) {
+        self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
+    }
+
+    fn grants(&self) -> impl Iterator<Item = (RangeId, Grant, Time)> {
+        self.asked.iter().filter_map(|(range, (_, granted))| granted.map(|(grant, at)| (*range, grant, at)))
+    }
+
+    /// The latest date of the leaders that have granted holds.
+    pub(super) fn date_ms(&self, now: Time) -> Option<u64> {
+        self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
+    }
+
+    /// Keeps the holds alive. False if one has ended with its term.
+    pub(super) fn renew(&self, post: &mut Post) -> bool {
+        self.asked.values().for_each(|(party, _)| post.send(*party, (self.id, self.connection), Action::Renew(())));
+        self.asked.values().all(|(party, _)| post.is_current(*party))
+    }
+
+    /// A range has offered a key to a blocked client: this is its only hold now.
+    pub(super) fn keep_only(&mut self, range: RangeId, post: &mut Post) {
+        let kept = self.asked.remove_entry(&range);
+        self.release(&[], post);
+        self.asked.extend(kept);
+        (self.wanted, self.growths) = Default::default();
+    }
+
+    /// Releases all holds, except in the ranges that get a step which ends theirs.
+    pub(super) fn release(&mut self, except: &[Party], post: &mut Post) {
+        for (party, _) in std::mem::take(&mut self.asked).into_values().filter(|(party, _)| !except.contains(party)) {
+            post.send(party, (self.id, self.connection), Action::Release(()));
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
+
+mod commits;
+mod holding;
+mod post;
+mod transaction;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::layout::Stamp;
+use dstore_storage::{RangeId, Term};
+use dstore_wire::{NodeLimits, Request};
+
+use self::commits::Commits;
+pub use self::post::Output;
+use self::post::Post;
+use self::transaction::Transaction;
+use crate::draft::Drafted;
+use crate::messages::{Answer, Id, Party};
+
+/// Counters since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransactionCounts {
+    /// Transactions that have changed something.
+    pub commits: u64,
+    /// Transactions that have only read.
+    pub reads: u64,
+    /// Attempts that met a conflict.
+    pub conflicts: u64,
+    /// Transactions that this node has taken over, as the leader of one of their parts.
+    pub recoveries: u64,
+}
+
+/// What all transactions of a node use.
+#[derive(Debug, Default)]
+struct Context {
+    now: Time,
+    request_timeout: Duration,
+    /// After this time without news, leaders end holds and begin recovery.
+    election_timeout: Duration,
+    post: Post,
+    commits: Commits,
+    counts: TransactionCounts,
+}
+
+impl Context {
+    /// Steps are repeated, and holds renewed, at this interval.
+    fn interval(&self) -> Duration {
+        self.election_timeout / 4
+    }
+}
+
+/// Runs the requests of this node's clients that need several ranges. It keeps nothing on disk.
+#[derive(Debug, Default)]
+pub struct Coordinator {
+    context: Context,
+    /// By connection.
+    transactions: BTreeMap<u64, Transaction>,
+    timers: BTreeSet<(Time, u64)>,
+    /// Those that have their holds, and wait for this node's replicas.
+    catching_up: BTreeSet<u64>,
+    repeats_at: Time,
+}
+
+impl Coordinator {
+    /// Creates the coordinator for one start of a node.
+    pub fn new(node: u64, incarnation: u64, limits: &NodeLimits) -> Coordinator {
+        let post = Post { last_id: Id { node, incarnation, number: 0 }, ..Post::default() };
+        let NodeLimits { request_timeout, election_timeout, .. } = *limits;
+        Coordinator {
+            context: Context { request_timeout, election_timeout, post, ..Context::default() },
+            ..Coordinator::default()
+        }
+    }
+
+    /// Takes in the state of this node's replica of a range.
+    pub fn set_replica(
+        &mut self,
+        now: Time,
+        range: RangeId,
+        span: &Range<Bytes>,
+        leader: Option<(u64, Term)>,
+        applied: Stamp,
+    ) {
+        let replica = self.context.post.replicas.entry(range).or_default();
+        if replica.span != *span {
+            replica.span = span.clone();
+        }
+        replica.leader = leader;
+        if std::mem::replace(&mut replica.applied, applied) != applied {
+            for connection in self.catching_up.clone() {
+                self.with(now, connection, Transaction::advance_holds);
+            }
+        }
+    }
+
+    /// Begins a request of a local client. Its result follows as [`Output::Outcome`].
+    pub fn handle_request(&mut self, now: Time, request: Request) {
+        let connection = request.origin.connection;
+        self.leave(now, connection);
+        self.transactions.insert(connection, Transaction::new(now + self.context.request_timeout, request));
+        self.with(now, connection, Transaction::begin_attempt);
+    }
+
+    /// Takes the result of [`Output::Draft`].
+    pub fn handle_drafted(&mut self, now: Time, connection: u64, drafted: Drafted) {
+        self.with(now, connection, |transaction, context| transaction.handle_drafted(drafted, context));
+    }
+
+    /// Takes a leader's answer.
+    pub fn handle_answer(&mut self, now: Time, Answer { subject, verdict }: Answer) {
+        let (Some(verdict), Context { commits, post, .. }) = (verdict, &mut self.context) else { return };
+        if !commits.has(subject.id) {
+            self.with(now, subject.connection, |transaction, context| {
+                transaction.handle_answer(subject, verdict, context)
+            });
+        } else if let Some((connection, vote)) = commits.handle_answer(now, subject, verdict, post) {
+            self.with(now, connection, |transaction, context| transaction.handle_vote(subject.id, vote, context));
+        }
+    }
+
+    /// A client no longer waits. Its transaction may still commit if it has sent its parts.
+    pub fn leave(&mut self, now: Time, connection: u64) {
+        self.with(now, connection, Transaction::end);
+    }
+
+    /// Ends a client's wait early: CLIENT UNBLOCK.
+    pub fn unblock(&mut self, now: Time, connection: u64, with_error: bool) {
+        self.with(now, connection, |transaction, context| transaction.unblock(with_error, context));
+    }
+
+    /// A range that is led here has an overdue record. `is_orphan` if the process that began the transaction is gone for good.
+    pub fn recover(&mut self, now: Time, id: Id, parties: Vec<Party>, is_committed: bool, is_orphan: bool) {
+        let Context { commits, post, counts, .. } = &mut self.context;
+        if !commits.has(id) && (is_orphan || !is_committed) {
+            counts.recoveries += 1;
+            commits.recover(now, id, parties, is_committed, is_orphan, post);
+        }
+    }
+
+    /// Runs everything that is due.
+    pub fn handle_timeout(&mut self, now: Time) {
+        if now >= self.repeats_at {
+            let interval = self.context.interval() / 2;
+            self.repeats_at = now + interval;
+            self.context.commits.repeat(now, interval, &mut self.context.post);
+        }
+        let due: Vec<u64> = self.timers.range(..=(now, u64::MAX)).map(|(_, connection)| *connection).collect();
+        due.into_iter().for_each(|connection| self.with(now, connection, Transaction::handle_timeout));
+    }
+
+    /// The next time at which [`Coordinator::handle_timeout`] has work.
+    pub fn deadline(&self) -> Time {
+        if !self.context.post.outputs.is_empty() {
+            return Time::default();
+        }
+        let repeat = if self.context.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
+        self.timers.first().map_or(repeat, |(at, _)| repeat.min(*at))
+    }
+
+    /// The next output to carry out.
+    #[inline]
+    pub fn poll_output(&mut self) -> Option<Output> {
+        self.context.post.outputs.pop_front()
+    }
+
+    /// The counters.
+    pub fn counts(&self) -> TransactionCounts {
+        self.context.counts
+    }
+
+    /// Passes an event to a transaction, and keeps its timer in step.
+    fn with(&mut self, now: Time, connection: u64, event: impl FnOnce(&mut Transaction, &mut Context)) {
+        let Some(transaction) = self.transactions.get_mut(&connection) else { return };
+        self.context.now = now;
+        self.timers.remove(&(transaction.timer(), connection));
+        self.catching_up.remove(&connection);
+        event(transaction, &mut self.context);
+        if transaction.has_ended() {
+            self.transactions.remove(&connection);
+            return;
+        }
+        self.timers.insert((transaction.timer(), connection));
+        if transaction.is_catching_up() {
+            self.catching_up.insert(connection);
+        }
+    }
+
+    /// Plants a bug for the simulator to find.
+    #[cfg(feature = "planted")]
+    pub fn plant(&mut self, bug: dstore_wire::Planted) {
+        self.context.commits.planted = Some(bug);
+    }
+}

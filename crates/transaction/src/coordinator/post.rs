@@ -1,0 +1,70 @@
+//! [`Post`]: where the leaders are, and everything that leaves the coordinator.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_storage::layout::Stamp;
+use dstore_storage::{RangeId, Term};
+use dstore_wire::{Outcome, Told};
+
+use crate::draft::DraftRequest;
+use crate::messages::{Action, Id, Party, Step, Subject};
+
+/// An action for the node. Outputs are carried out in order.
+#[derive(Debug)]
+pub enum Output {
+    /// Pass a step to a node, which may be this one. It may be lost.
+    Step(u64, Step),
+    /// Evaluate a batch; then call [`Coordinator::handle_drafted`](crate::Coordinator::handle_drafted).
+    Draft(DraftRequest),
+    /// The draft for this connection is no longer needed. Its result must not be passed in.
+    CancelDraft(u64),
+    /// Pass the result of a request to the gateway.
+    Outcome(Outcome),
+    /// Tell the gateway.
+    Tell(Told),
+}
+
+/// What this node's replica of a range shows.
+#[derive(Debug, Default)]
+pub(super) struct Replica {
+    pub(super) span: Range<Bytes>,
+    pub(super) leader: Option<(u64, Term)>,
+    pub(super) applied: Stamp,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Post {
+    pub(super) last_id: Id,
+    pub(super) replicas: BTreeMap<RangeId, Replica>,
+    pub(super) outputs: VecDeque<Output>,
+}
+
+impl Post {
+    pub(super) fn next_id(&mut self) -> Id {
+        self.last_id.number += 1;
+        self.last_id
+    }
+
+    /// A range with its current term, if it has a leader.
+    pub(super) fn party(&self, range: RangeId) -> Option<Party> {
+        Some(Party { range: range.0, term: self.replicas.get(&range)?.leader?.1.0 })
+    }
+
+    pub(super) fn is_current(&self, party: Party) -> bool {
+        self.party(RangeId(party.range)) == Some(party)
+    }
+
+    pub(super) fn applied(&self, range: RangeId) -> Stamp {
+        self.replicas.get(&range).map_or(Stamp::ZERO, |replica| replica.applied)
+    }
+
+    /// Sends a step to the current leader, if there is one.
+    pub(super) fn send(&mut self, Party { range, term }: Party, (id, connection): (Id, u64), action: Action) {
+        if let Some((leader, _)) = self.replicas.get(&RangeId(range)).and_then(|replica| replica.leader) {
+            let step = Step { subject: Subject { range, id, connection }, term, action: Some(action) };
+            self.outputs.push_back(Output::Step(leader, step));
+        }
+    }
+}

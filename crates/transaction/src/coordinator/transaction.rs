@@ -1,0 +1,455 @@
+//! [`Transaction`]: one request of a client, through all its attempts.
+//!
+//! ```text
+//!  Holding ──> Drafting ──> Validating, Voting ──> answered
+//!   ^  ^          └───────> Blocked ── a key is offered ─┐
+//!   │  └─────────────────────────────────────────────────┘
+//!   └── Backoff <── a conflict, or a leader is gone
+//! ```
+//!
+//! The first attempt wants no holds, so it passes `Holding` at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::{CommandId, Group, Reply};
+use dstore_storage::RangeId;
+use dstore_storage::layout::{Kind, key};
+use dstore_wire::messages::UNBLOCKED;
+use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Work};
+
+use super::Context;
+use super::holding::{Awaits, Holding};
+use super::post::Output;
+use crate::draft::{Draft, DraftRequest, Drafted};
+use crate::messages::{Action, Basis, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Wait, Why};
+
+/// The delay of the next attempt while a range or a key is unavailable.
+const BACKOFF: Duration = Duration::from_millis(20);
+
+/// After so many conflicts, the next attempts are delayed too, and their work no longer extends the timeout.
+const QUICK_CONFLICTS: u32 = 8;
+
+#[derive(Debug)]
+enum Phase {
+    Backoff,
+    Holding(Awaits),
+    Drafting,
+    /// Until all parties have said Yes. A long read under holds is validated before its draft is there.
+    Validating {
+        id: Id,
+        pending: Vec<Party>,
+    },
+    Voting(Id),
+    Blocked,
+    Ended,
+}
+
+/// Why a transaction has not got on lately.
+#[derive(Debug)]
+enum Obstacle {
+    Range(u64),
+    InDoubt(InDoubt),
+    Replicas,
+    Conflicts,
+}
+
+/// The state of a blocking command.
+#[derive(Debug, Default)]
+struct Blocking {
+    /// It is answered without data from this time on.
+    until: Time,
+    /// Instead with an error: CLIENT UNBLOCK.
+    fails: bool,
+    /// It has found nothing before. What that has changed, such as a new consumer, is committed.
+    has_found_nothing: bool,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Transaction {
+    request: Request,
+    phase: Phase,
+    holding: Holding,
+    /// The draft of this attempt, once it is there.
+    draft: Option<Box<Draft>>,
+    /// The versions that leaders have told a WATCH.
+    versions: BTreeMap<Bytes, u64>,
+    blocking: Blocking,
+    room: Room,
+    conflicts: u32,
+    obstacle: Obstacle,
+    /// The client gets an error at this time. Signs of progress move it.
+    deadline: Time,
+    timer: Time,
+}
+
+impl Transaction {
+    pub(super) fn new(deadline: Time, request: Request) -> Transaction {
+        let timeout = request.batch.waiting_command().and_then(Command::waits).map(|wait| wait.timeout);
+        let until = timeout.map_or(Time::default(), |timeout| request.batch.items[0].arrived + timeout);
+        Transaction {
+            holding: Holding::new(request.origin.connection),
+            request,
+            phase: Phase::Backoff,
+            draft: None,
+            versions: BTreeMap::new(),
+            blocking: Blocking { until, ..Blocking::default() },
+            room: Room::default(),
+            conflicts: 0,
+            obstacle: Obstacle::Conflicts,
+            deadline: deadline + timeout.unwrap_or_default(),
+            timer: Time::default(),
+        }
+    }
+
+    /// When [`Transaction::handle_timeout`] is due.
+    pub(super) fn timer(&self) -> Time {
+        if matches!(self.phase, Phase::Blocked) { self.timer.min(self.blocking.until) } else { self.timer }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.phase, Phase::Ended)
+    }
+
+    pub(super) fn is_catching_up(&self) -> bool {
+        matches!(self.phase, Phase::Holding(Awaits::Replica(_)))
+    }
+
+    fn connection(&self) -> u64 {
+        self.request.origin.connection
+    }
+
+    fn item(&self) -> &Item {
+        &self.request.batch.items[0]
+    }
+
+    fn awaits_draft(&self) -> bool {
+        matches!(self.phase, Phase::Drafting | Phase::Validating { .. }) && self.draft.is_none()
+    }
+
+    pub(super) fn begin_attempt(&mut self, context: &mut Context) {
+        self.end(context);
+        self.timer = context.now + context.interval();
+        self.advance_holds(context);
+    }
+
+    /// Takes the next hold, or begins the draft.
+    pub(super) fn advance_holds(&mut self, context: &mut Context) {
+        match self.holding.advance(&mut context.post) {
+            Some(Awaits::Leader(range)) => self.back_off(Obstacle::Range(range.0), context),
+            Some(awaits @ Awaits::Grant(range)) => {
+                (self.phase, self.obstacle) = (Phase::Holding(awaits), Obstacle::Range(range.0))
+            }
+            Some(awaits @ Awaits::Replica(_)) => {
+                (self.phase, self.obstacle) = (Phase::Holding(awaits), Obstacle::Replicas)
+            }
+            None => {
+                (self.phase, self.draft) = (Phase::Drafting, None);
+                let (batch, date_ms) = (self.request.batch.clone(), self.holding.date_ms(context.now));
+                let request = DraftRequest { connection: self.connection(), batch, date_ms, room: self.room.clone() };
+                context.post.outputs.push_back(Output::Draft(request));
+            }
+        }
+    }
+
+    pub(super) fn handle_drafted(&mut self, drafted: Drafted, context: &mut Context) {
+        let is_validated = matches!(self.phase, Phase::Validating { .. });
+        match drafted {
+            _ if !self.awaits_draft() => {}
+            Drafted::Refused(error) => self.answer(Ok(vec![error]), context),
+            Drafted::TooMany => self.answer(Err(Refused::Elsewhere), context),
+            Drafted::Unavailable => self.back_off(Obstacle::Replicas, context),
+            // It begins again, on other data than what was validated.
+            Drafted::Frozen(_) if is_validated => self.phase = Phase::Drafting,
+            Drafted::Frozen(basis) => self.validate_holds(&basis, context),
+            Drafted::Done(draft) if is_validated && !draft.writes() && self.holding.covers(&draft) => {
+                self.draft = Some(draft);
+                self.maybe_validated(context);
+            }
+            Drafted::Done(draft) => self.submit(draft, context),
+        }
+    }
+
+    /// A long read has frozen its data under holds. They end now, so that writers do not wait for the evaluation.
+    fn validate_holds(&mut self, basis: &Basis, context: &mut Context) {
+        let (hold, batch) = (self.holding.number(), &self.request.batch);
+        if hold == 0
+            || !batch.only_reads()
+            || batch.watches()
+            || self.holding.wanted().values().any(|locks| !locks.writes.is_empty())
+        {
+            return;
+        }
+        mark!(TransactionFrozen);
+        let parts = self.holding.wanted().iter().map(|(range, locks)| {
+            let (basis, since) = (Basis { needs_time: true, ..basis.clone() }, context.post.applied(*range).as_u64());
+            Some((context.post.party(*range)?, Part { basis, since, locks: locks.into(), hold, ..Part::default() }))
+        });
+        if let Some((parties, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
+            self.holding.release(&parties, &mut context.post);
+            self.validate(parties, parts, context);
+        }
+    }
+
+    /// Sends a draft to the leaders of its parts.
+    fn submit(&mut self, mut draft: Box<Draft>, context: &mut Context) {
+        let parties = draft.parts.keys().map(|range| context.post.party(*range).ok_or(range.0));
+        let parties: Vec<Party> = match parties.collect() {
+            Ok(parties) => parties,
+            Err(range) => return self.back_off(Obstacle::Range(range), context),
+        };
+        let hold = self.holding.number();
+        if hold == 0 && (draft.has_met_locks || context.commits.conflict_with(&draft)) {
+            self.draft = Some(draft);
+            return self.handle_refusal(Refusal::default(), context);
+        }
+        self.holding.release(&parties, &mut context.post);
+        draft.parts.values_mut().for_each(|(_, part)| part.hold = hold);
+        let waits = self.goes_on_waiting(&draft, context);
+        if draft.writes() && !(waits && self.blocking.has_found_nothing) {
+            let client = (self.connection(), context.election_timeout);
+            self.phase =
+                Phase::Voting(context.commits.prepare(context.now, client, parties, &mut draft, &mut context.post));
+        } else if waits {
+            self.block(&parties, &mut draft, context);
+        } else {
+            self.validate(parties, draft.parts.values_mut().map(|(_, part)| std::mem::take(part)), context);
+        }
+        self.draft = Some(draft);
+    }
+
+    fn validate(&mut self, parties: Vec<Party>, parts: impl IntoIterator<Item = Part>, context: &mut Context) {
+        let id = context.post.next_id();
+        for (party, part) in parties.iter().zip(parts) {
+            context.post.send(*party, (id, self.connection()), Action::Validate(part.into()));
+        }
+        // If a message is lost, the attempt is repeated then.
+        (self.phase, self.timer) = (Phase::Validating { id, pending: parties }, context.now + context.election_timeout);
+    }
+
+    /// Whether a blocking command has found no data.
+    fn has_nothing(&self, draft: &Draft) -> bool {
+        let Some(command) = self.request.batch.waiting_command() else { return false };
+        let stays_on_wrong_type =
+            !matches!(command.spec.id, CommandId::XReadGroup | CommandId::BLMove | CommandId::BRPopLPush);
+        match &draft.done[0] {
+            Done::Reply(Reply::Error(text)) => {
+                self.blocking.has_found_nothing && stays_on_wrong_type && text.starts_with(b"WRONGTYPE")
+            }
+            done => matches!(done, Done::Reply(Reply::Null | Reply::NullArray)),
+        }
+    }
+
+    fn goes_on_waiting(&self, draft: &Draft, context: &Context) -> bool {
+        context.now < self.blocking.until && self.has_nothing(draft)
+    }
+
+    /// Puts the client in line for its keys.
+    fn block(&mut self, parties: &[Party], draft: &mut Draft, context: &mut Context) {
+        let command = self.request.batch.waiting_command().expect("it has found nothing");
+        let names = command.waits().map_or(&[][..], |wait| wait.keys);
+        let kind = match command.spec.group {
+            Group::List => Kind::List as u32,
+            Group::SortedSet => Kind::SortedSet as u32,
+            _ => 0,
+        };
+        let waited_us = context.now.since(self.item().arrived).as_micros() as u64;
+        for (party, (locks, part)) in parties.iter().zip(draft.parts.values_mut()) {
+            let keys =
+                names.iter().map(|name| key::encode(command.db, name)).filter(|key| locks.reads.has(key)).collect();
+            let wait = Wait { part: Part { changes: Vec::new(), ..std::mem::take(part) }, keys, kind, waited_us };
+            self.holding.ask(*party, Action::Wait(wait.into()), &mut context.post);
+        }
+        (self.phase, self.blocking.has_found_nothing) = (Phase::Blocked, true);
+    }
+
+    pub(super) fn unblock(&mut self, with_error: bool, context: &Context) {
+        (self.blocking.until, self.blocking.fails) = (context.now, with_error);
+        self.deadline = self.deadline.min(context.now + context.request_timeout);
+    }
+
+    /// Takes the answer to a Validate, a Hold, a Wait or a Renew.
+    pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context) {
+        let is_expected = match &self.phase {
+            Phase::Validating { id, pending } => {
+                *id == subject.id && pending.iter().any(|party| party.range == subject.range)
+            }
+            Phase::Holding(_) | Phase::Blocked => self.holding.is_about(subject),
+            Phase::Backoff | Phase::Drafting | Phase::Voting(_) | Phase::Ended => false,
+        };
+        match (verdict, &mut self.phase) {
+            _ if !is_expected => {}
+            (Verdict::Yes(versions), Phase::Validating { pending, .. }) => {
+                pending.retain(|party| party.range != subject.range);
+                self.versions.extend(versions.keys.into_iter().filter_map(|key| Some((key.name, key.version?))));
+                self.maybe_validated(context);
+            }
+            (Verdict::Granted(grant), phase @ (Phase::Holding(_) | Phase::Blocked)) => {
+                if matches!(phase, Phase::Blocked) {
+                    mark!(TransactionWoken);
+                    self.holding.keep_only(RangeId(subject.range), &mut context.post);
+                    self.conflicts = 0;
+                }
+                self.holding.note_grant(context.now, RangeId(subject.range), grant);
+                self.advance_holds(context);
+            }
+            (Verdict::Waiting(()), _) => self.prolong(context),
+            (Verdict::No(refusal), _) => self.handle_refusal(refusal, context),
+            (Verdict::NotLeader(()), _) => self.back_off(Obstacle::Range(subject.range), context),
+            (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
+        }
+    }
+
+    fn maybe_validated(&mut self, context: &mut Context) {
+        if matches!(&self.phase, Phase::Validating { pending, .. } if pending.is_empty()) && self.draft.is_some() {
+            context.counts.reads += 1;
+            self.succeed(context);
+        }
+    }
+
+    /// Takes the outcome of a Prepare.
+    pub(super) fn handle_vote(&mut self, id: Id, vote: Result<(), Refusal>, context: &mut Context) {
+        match vote {
+            _ if !matches!(self.phase, Phase::Voting(own) if own == id) => {}
+            Err(refusal) => self.handle_refusal(refusal, context),
+            Ok(()) if self.draft.as_ref().is_some_and(|draft| self.goes_on_waiting(draft, context)) => {
+                self.blocking.has_found_nothing = true;
+                self.begin_attempt(context);
+            }
+            Ok(()) => {
+                context.counts.commits += 1;
+                self.succeed(context);
+            }
+        }
+    }
+
+    /// An attempt has failed, and has changed nothing.
+    fn handle_refusal(&mut self, refusal: Refusal, context: &mut Context) {
+        context.counts.conflicts += u64::from(refusal.why.is_none());
+        match refusal.why {
+            // A pipeline needs no atomicity. Its commands go one by one, so that it does not wait for holds on a hot key.
+            _ if self.request.batch.items.len() > 1 => self.answer(Err(Refused::Elsewhere), context),
+            Some(Why::WatchedKeyChanged(())) => self.answer(Ok(vec![Done::Block(None)]), context),
+            Some(Why::TooLarge(())) => {
+                self.fail("ERR the changes are too large for one log entry; nothing was done", context)
+            }
+            Some(Why::NoRoom(room)) => {
+                self.room = self.room.join(&room);
+                self.begin_attempt(context);
+            }
+            Some(Why::InDoubt(in_doubt)) => {
+                mark!(TransactionInDoubt);
+                self.back_off(Obstacle::InDoubt(in_doubt), context);
+            }
+            None => {
+                mark!(TransactionHolds);
+                self.draft.iter().for_each(|draft| self.holding.want(draft, &context.post));
+                self.conflicts += 1;
+                if self.conflicts < QUICK_CONFLICTS && context.now < self.deadline {
+                    self.begin_attempt(context)
+                } else {
+                    self.back_off(Obstacle::Conflicts, context)
+                }
+            }
+        }
+    }
+
+    fn back_off(&mut self, obstacle: Obstacle, context: &mut Context) {
+        if self.request.batch.items.len() > 1 {
+            return self.answer(Err(Refused::Elsewhere), context);
+        }
+        self.end(context);
+        (self.phase, self.obstacle, self.timer) = (Phase::Backoff, obstacle, context.now + BACKOFF);
+    }
+
+    fn prolong(&mut self, context: &Context) {
+        if self.conflicts < QUICK_CONFLICTS {
+            self.deadline = self.deadline.max(context.now + context.request_timeout);
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, context: &mut Context) {
+        self.timer = context.now + context.interval();
+        if self.awaits_draft() {
+            self.prolong(context);
+        }
+        let is_late = context.now >= self.deadline;
+        match &self.phase {
+            Phase::Voting(_) if is_late => self.answer(Err(Refused::Lost), context),
+            Phase::Validating { pending, .. } if !pending.is_empty() => {
+                self.back_off(Obstacle::Range(pending[0].range), context)
+            }
+            _ if is_late => self.time_out(context),
+            Phase::Backoff => self.begin_attempt(context),
+            Phase::Blocked if context.now >= self.blocking.until => self.begin_attempt(context),
+            // A replica that lags must not keep others from their keys.
+            Phase::Holding(Awaits::Replica(_)) => self.back_off(Obstacle::Replicas, context),
+            Phase::Holding(_) | Phase::Blocked => {
+                if !self.holding.renew(&mut context.post) {
+                    self.begin_attempt(context);
+                }
+            }
+            Phase::Drafting => _ = self.holding.renew(&mut context.post),
+            Phase::Validating { .. } | Phase::Voting(_) | Phase::Ended => {}
+        }
+    }
+
+    fn time_out(&mut self, context: &mut Context) {
+        let why = match &self.obstacle {
+            Obstacle::Range(range) => format!("no quorum of range {range} answered"),
+            Obstacle::Replicas => "this node's replicas did not catch up".to_owned(),
+            Obstacle::Conflicts => "no attempt found its keys unchanged".to_owned(),
+            Obstacle::InDoubt(InDoubt { id, parties }) => {
+                let silent = parties.iter().find(|party| context.post.party(RangeId(party.range)).is_none());
+                let range = silent.map_or("one of its ranges".to_owned(), |party| format!("range {}", party.range));
+                format!("transaction {id} has locked a key, and no quorum of {range} answered")
+            }
+        };
+        self.fail(&format!("NOQUORUM not executed: {why} within {} ms", context.request_timeout.as_millis()), context);
+    }
+
+    fn fail(&mut self, error: &str, context: &mut Context) {
+        self.answer(Ok(vec![Done::Reply(Reply::error(error.to_owned()))]), context);
+    }
+
+    /// Sends the results of a draft that is validated or committed.
+    fn succeed(&mut self, context: &mut Context) {
+        let mut draft = self.draft.take().expect("it was confirmed");
+        self.phase = Phase::Ended;
+        if let Work::Watch { keys, .. } = &self.item().work {
+            // No key has the version 0, so EXEC fails if a leader has left one out.
+            draft.done =
+                vec![Done::Versions(keys.iter().map(|name| self.versions.get(name).copied().unwrap_or(0)).collect())];
+        } else if self.has_nothing(&draft) && self.blocking.fails {
+            draft.done = vec![Done::Reply(Reply::error(UNBLOCKED))];
+        } else if self.has_nothing(&draft) && matches!(draft.done[0], Done::Reply(Reply::Error(_))) {
+            draft.done = vec![Done::Reply(Reply::NullArray)];
+        }
+        let calls = draft.script_calls.map(|calls| Told::ScriptCalls(self.request.reply_to, calls));
+        context.post.outputs.extend(draft.messages.into_iter().map(Told::Message).chain(calls).map(Output::Tell));
+        self.answer(Ok(draft.done), context);
+    }
+
+    fn answer(&mut self, result: Result<Vec<Done>, Refused>, context: &mut Context) {
+        self.end(context);
+        let Request { reply_to, origin, batch, .. } = self.request.clone();
+        context.post.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: None }));
+    }
+
+    /// Drops the draft and the holds of this attempt.
+    pub(super) fn end(&mut self, context: &mut Context) {
+        if self.awaits_draft() {
+            let connection = self.connection();
+            context
+                .post
+                .outputs
+                .retain(|output| !matches!(output, Output::Draft(draft) if draft.connection == connection));
+            context.post.outputs.push_back(Output::CancelDraft(connection));
+        }
+        self.holding.release(&[], &mut context.post);
+        (self.phase, self.draft) = (Phase::Ended, None);
+    }
+}

@@ -1,0 +1,62 @@
+//! [`Draft`]: the result of a batch over this node's replicas. It may be stale, so it counts only once the leaders have confirmed it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use dstore_kv::{Message, ScriptCalls};
+use dstore_storage::RangeId;
+use dstore_wire::{Batch, Claim, Done};
+
+use crate::locks::Locks;
+use crate::messages::{Basis, Part, Room};
+
+/// Asks the node for a draft.
+#[derive(Clone, Debug)]
+pub struct DraftRequest {
+    /// The client's connection. It has one request at a time.
+    pub connection: u64,
+    /// One piece of work, or several single commands that do not block.
+    pub batch: Arc<Batch>,
+    /// The leaders' date, if they have told it; else this node's is used.
+    pub date_ms: Option<u64>,
+    /// What leaders refuse for lack of space.
+    pub room: Room,
+}
+
+/// What became of a [`DraftRequest`].
+#[derive(Debug)]
+pub enum Drafted {
+    /// The work is long, and has begun on frozen data. Its result follows.
+    Frozen(Basis),
+    /// The result.
+    Done(Box<Draft>),
+    /// The work exceeds a limit. This is its error.
+    Refused(Done),
+    /// This node lacks the data of a range at the moment.
+    Unavailable,
+    /// The commands of the batch are too much together.
+    TooMany,
+}
+
+/// Results and changes that no leader has seen yet.
+#[derive(Debug, Default)]
+pub struct Draft {
+    /// The result of each item. That of a WATCH is not known yet.
+    pub done: Vec<Done>,
+    /// The share of each range that it has read or changed; at least one.
+    pub parts: BTreeMap<RangeId, (Locks, Part)>,
+    /// Whether it has read a key that a prepared transaction writes.
+    pub has_met_locks: bool,
+    /// To publish once it is committed.
+    pub messages: Vec<Message>,
+    /// What its scripts have called.
+    pub script_calls: Option<Box<ScriptCalls>>,
+    /// The memory of a large reply.
+    pub claim: Option<Claim>,
+}
+
+impl Draft {
+    pub(crate) fn writes(&self) -> bool {
+        self.parts.values().any(|(locks, _)| !locks.writes.is_empty())
+    }
+}

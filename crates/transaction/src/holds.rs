@@ -1,0 +1,116 @@
+//! [`Holds`]: locks in a leader's memory, which let a transaction succeed after a conflict.
+//!
+//! A hold may end at any time: validation does not rely on it unless it still exists. Coordinators wait for holds in the order of
+//! the ranges, and each range grants them in the order of arrival. So nobody waits in a circle, and nobody starves.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_storage::layout::Stamp;
+
+use crate::locks::{LockBag, LockOwner, LockTable, Locks};
+use crate::messages::{Id, Subject};
+
+/// More holds and waits than the clients of a cluster can ask for. Further ones are refused.
+const HOLDS_MAX: usize = 1 << 20;
+
+/// How far a hold is.
+#[derive(Debug)]
+pub enum HoldState {
+    /// It waits for these locks.
+    Queued(Locks),
+    /// It waits for data, as the blocked client with this token.
+    Blocked(u64),
+    /// It has its locks. Its keys have not changed behind this stamp.
+    Granted(Stamp),
+}
+
+#[derive(Debug)]
+struct Hold {
+    subject: Subject,
+    state: HoldState,
+    renewed_at: Time,
+}
+
+/// The holds of one leader.
+#[derive(Debug, Default)]
+pub struct Holds {
+    all: BTreeMap<Id, Hold>,
+    /// The queued holds in the order of arrival, and their locks.
+    queue: VecDeque<Id>,
+    queued: LockBag,
+}
+
+impl Holds {
+    /// Whether a hold with this id can be added.
+    pub fn accepts(&self, id: Id) -> bool {
+        self.all.len() < HOLDS_MAX && !self.all.contains_key(&id)
+    }
+
+    /// Adds a hold, or changes the state of one that is not queued.
+    pub fn set(&mut self, now: Time, subject: Subject, state: HoldState) {
+        if let HoldState::Queued(locks) = &state {
+            mark!(HoldQueued);
+            self.queued.add(locks);
+            self.queue.push_back(subject.id);
+        }
+        self.all.entry(subject.id).or_insert(Hold { subject, state: HoldState::Blocked(0), renewed_at: now }).state =
+            state;
+    }
+
+    /// The state of a hold.
+    pub fn get(&self, id: Id) -> Option<&HoldState> {
+        self.all.get(&id).map(|hold| &hold.state)
+    }
+
+    /// Its coordinator still needs a hold.
+    pub fn renew(&mut self, now: Time, id: Id) {
+        self.all.entry(id).and_modify(|hold| hold.renewed_at = now);
+    }
+
+    /// Whether these locks would pass a hold that waits for them.
+    pub fn are_awaited(&self, locks: &Locks) -> bool {
+        self.queued.conflicts_with(locks)
+    }
+
+    /// Ends a hold and releases its locks.
+    pub fn end(&mut self, id: Id, table: &mut LockTable) -> Option<HoldState> {
+        let state = self.all.remove(&id)?.state;
+        table.release(LockOwner::Hold(id));
+        if let HoldState::Queued(locks) = &state {
+            self.queued.remove(locks);
+            self.queue.retain(|queued| *queued != id);
+            table.wake();
+        }
+        Some(state)
+    }
+
+    /// Takes the holds out of the queue whose turn it is. The caller grants them all.
+    pub fn dequeue(&mut self, table: &LockTable) -> Vec<(Subject, Locks)> {
+        let (mut ahead, mut ready) = (LockBag::default(), Vec::new());
+        self.queue.retain(|id| {
+            let Hold { subject, state: HoldState::Queued(locks), .. } = &self.all[id] else {
+                unreachable!("it is queued")
+            };
+            let waits = ahead.conflicts_with(locks) || table.conflicts_with(locks);
+            ahead.add(locks);
+            if !waits {
+                self.queued.remove(locks);
+                ready.push((*subject, locks.clone()));
+            }
+            waits
+        });
+        ready
+    }
+
+    /// The holds that were not renewed for so long.
+    pub fn expired(&self, now: Time, timeout: Duration) -> Vec<Id> {
+        let silent = self.all.iter().filter(|(_, hold)| now.since(hold.renewed_at) > timeout);
+        let expired: Vec<Id> = silent.map(|(id, _)| *id).collect();
+        if !expired.is_empty() {
+            mark!(HoldExpired);
+        }
+        expired
+    }
+}

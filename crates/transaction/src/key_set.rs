@@ -1,0 +1,315 @@
+//! [`KeySet`]: keys that were read, changed or locked; and [`KeyBag`]: many such sets, to be searched at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, Range};
+
+use bytes::Bytes;
+use dstore_kv::Change;
+use dstore_storage::WriteOp;
+use dstore_storage::layout::{key, tag};
+
+/// Maximum number of single keys.
+const KEYS_MAX: usize = 10_000;
+/// Maximum number of single spans.
+const SPANS_MAX: usize = 100;
+
+/// Keys and spans. If there are too many, a span that covers them all replaces them. So a set is always small, and never misses a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeySet {
+    keys: BTreeSet<Bytes>,
+    spans: Vec<Range<Bytes>>,
+}
+
+impl KeySet {
+    /// All user keys, scripts and functions.
+    pub fn everything() -> KeySet {
+        let all = Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::LIBRARY + 1]);
+        KeySet { keys: BTreeSet::new(), spans: vec![all] }
+    }
+
+    /// The single keys, in order.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        self.keys.iter()
+    }
+
+    /// The spans, in no order.
+    pub fn spans(&self) -> &[Range<Bytes>] {
+        &self.spans
+    }
+
+    /// Whether it has neither keys nor spans.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.spans.is_empty()
+    }
+
+    /// Adds the key that a record belongs to. Records that belong to no key are ignored.
+    pub fn add(&mut self, data_key: &[u8]) {
+        if let Some(head) = name_of(data_key) {
+            self.add_record(head);
+        }
+    }
+
+    /// Adds exactly this record, whatever it belongs to.
+    pub fn add_record(&mut self, data_key: &[u8]) {
+        if !self.keys.contains(data_key) {
+            self.keys.insert(Bytes::copy_from_slice(data_key));
+        }
+        if self.keys.len() > KEYS_MAX
+            && let (Some(first), Some(last)) = (self.keys.pop_first(), self.keys.pop_last())
+        {
+            self.keys.clear();
+            self.add_records(&first, &behind(&last));
+        }
+    }
+
+    /// Adds the keys in a span.
+    pub fn add_span(&mut self, start: &[u8], end: &[u8]) {
+        if matches!(start, [tag::USER | tag::LIBRARY, ..]) {
+            self.add_records(start, end);
+        }
+    }
+
+    /// Adds exactly the records in a span, whatever they belong to.
+    pub fn add_records(&mut self, start: &[u8], end: &[u8]) {
+        if start >= end || self.covers_span(start, end) {
+            return;
+        }
+        self.spans.push(Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end));
+        if self.spans.len() > SPANS_MAX {
+            let all = self.spans.drain(..).reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
+            self.spans.extend(all);
+        }
+    }
+
+    /// Adds the keys that an operation changes.
+    pub fn add_op(&mut self, op: &WriteOp) {
+        match op {
+            WriteOp::Put { key, .. } | WriteOp::Delete { key } => self.add(key),
+            WriteOp::DeleteRange { start, end } => self.add_span(start, end),
+        }
+    }
+
+    /// Adds the keys that a scan over this span has read.
+    pub fn add_scanned(&mut self, start: &[u8], end: &[u8]) {
+        match name_of(start) {
+            Some(head) if *end <= *behind(head) => self.add(head),
+            _ => self.add_span(start, end),
+        }
+    }
+
+    /// Adds the keys of a change.
+    pub fn add_change(&mut self, change: &Change) {
+        match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } => self.add(key),
+            Change::Emptied { db } => {
+                let span = db.map_or_else(key::user_span, key::db_span);
+                self.add_span(&span.start, &span.end);
+            }
+        }
+    }
+
+    /// The part of it that lies in a span. The span must not be inverted.
+    #[must_use]
+    pub fn within(&self, span: &Range<Bytes>) -> KeySet {
+        let mut part = KeySet { keys: self.keys.range(span.clone()).cloned().collect(), spans: Vec::new() };
+        for Range { start, end } in &self.spans {
+            part.add_records(start.max(&span.start), end.min(&span.end));
+        }
+        part
+    }
+
+    /// True only if it has all keys of the other set.
+    pub fn covers(&self, other: &KeySet) -> bool {
+        other.keys.iter().all(|head| self.keys.contains(head) || self.covers_span(head, &behind(head)))
+            && other.spans.iter().all(|span| self.covers_span(&span.start, &span.end))
+    }
+
+    fn covers_span(&self, start: &[u8], end: &[u8]) -> bool {
+        self.spans.iter().any(|span| span.start[..] <= *start && *end <= span.end[..])
+    }
+
+    /// Adds all keys of another set.
+    pub fn join(&mut self, other: &KeySet) {
+        other.keys.iter().for_each(|key| self.add(key));
+        other.spans.iter().for_each(|span| self.add_span(&span.start, &span.end));
+    }
+
+    /// Whether the set contains the key that a record belongs to.
+    pub fn has(&self, data_key: &[u8]) -> bool {
+        let Some(head) = name_of(data_key) else { return false };
+        self.keys.contains(head) || self.spans.iter().any(|span| has_part_of(span, head))
+    }
+
+    pub(crate) fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+        let from = name_of(start).unwrap_or(start);
+        self.keys.range::<[u8], _>((Bound::Included(from), Bound::Excluded(end))).next().is_some()
+            || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..])
+    }
+
+    /// Whether the two sets have a key in common.
+    pub fn meets(&self, other: &KeySet) -> bool {
+        other.keys.iter().any(|key| self.has(key))
+            || other.spans.iter().any(|span| self.meets_span(&span.start, &span.end))
+    }
+
+    /// Whether a change is to one of these keys.
+    pub fn is_changed_by(&self, change: &Change) -> bool {
+        match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } => self.has(key),
+            Change::Emptied { db } => {
+                let span = db.map_or_else(key::user_span, key::db_span);
+                self.meets_span(&span.start, &span.end)
+            }
+        }
+    }
+}
+
+impl From<Range<Bytes>> for KeySet {
+    fn from(span: Range<Bytes>) -> KeySet {
+        let mut set = KeySet::default();
+        set.add_span(&span.start, &span.end);
+        set
+    }
+}
+
+/// The union of sets that come and go.
+#[derive(Clone, Debug, Default)]
+pub struct KeyBag {
+    /// How many sets have each key.
+    keys: BTreeMap<Bytes, usize>,
+    spans: Vec<Range<Bytes>>,
+}
+
+impl KeyBag {
+    /// Whether it has no key.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.spans.is_empty()
+    }
+
+    /// Adds a set.
+    pub fn add(&mut self, set: &KeySet) {
+        set.keys.iter().for_each(|head| *self.keys.entry(head.clone()).or_default() += 1);
+        self.spans.extend_from_slice(&set.spans);
+    }
+
+    /// Removes a set.
+    ///
+    /// # Panics
+    ///
+    /// If it was not added.
+    pub fn remove(&mut self, set: &KeySet) {
+        for head in &set.keys {
+            match self.keys.get_mut(head).expect("the set was added") {
+                1 => _ = self.keys.remove(head),
+                count => *count -= 1,
+            }
+        }
+        for span in &set.spans {
+            let at = self.spans.iter().position(|known| known == span).expect("the set was added");
+            self.spans.swap_remove(at);
+        }
+    }
+
+    /// Whether it has the key that a record belongs to.
+    pub fn has(&self, data_key: &[u8]) -> bool {
+        let has = |head| self.keys.contains_key(head) || self.spans.iter().any(|span| has_part_of(span, head));
+        !self.is_empty() && name_of(data_key).is_some_and(has)
+    }
+
+    /// Whether it has a key with records in this span.
+    pub fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+        let heads = || (Bound::Included(name_of(start).unwrap_or(start)), Bound::Excluded(end));
+        !self.is_empty()
+            && start < end
+            && (self.keys.range::<[u8], _>(heads()).next().is_some()
+                || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..]))
+    }
+
+    /// Whether it has a key of this set.
+    pub fn meets(&self, set: &KeySet) -> bool {
+        set.keys.iter().any(|head| self.has(head))
+            || set.spans.iter().any(|span| self.meets_span(&span.start, &span.end))
+    }
+}
+
+/// Whether a span may hold records of the key with this head.
+fn has_part_of(span: &Range<Bytes>, head: &[u8]) -> bool {
+    (span.start[..] < *head || span.start.starts_with(head)) && *head < span.end[..]
+}
+
+/// The record that names a key. None for internal records such as the count of scripts.
+pub(crate) fn name_of(data_key: &[u8]) -> Option<&[u8]> {
+    match data_key {
+        [tag::LIBRARY, _, _, ..] => Some(data_key),
+        _ => key::head(data_key).ok(),
+    }
+}
+
+/// The end of the key range that holds all records of the key with this head.
+fn behind(head: &[u8]) -> Vec<u8> {
+    key::prefix_successor(head).expect("it begins with a tag")
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::layout::library::{self, Table};
+
+    use super::*;
+
+    fn put(data_key: impl Into<Bytes>) -> WriteOp {
+        WriteOp::Put { key: data_key.into(), value: Bytes::new() }
+    }
+
+    fn of(ops: &[WriteOp]) -> KeySet {
+        let mut set = KeySet::default();
+        ops.iter().for_each(|op| set.add_op(op));
+        set
+    }
+
+    fn member(name: &[u8]) -> Vec<u8> {
+        [&key::encode(0, name)[..], b"member"].concat()
+    }
+
+    #[test]
+    fn a_key_is_the_same_by_whichever_of_its_records() {
+        let head = of(&[put(key::encode(0, b"k"))]);
+        assert!(head.meets(&of(&[put(member(b"k"))])));
+        assert!(of(&[put(member(b"k"))]).meets(&head));
+        assert!(!head.meets(&of(&[put(key::encode(1, b"k"))])), "another database");
+        assert!(!head.meets(&of(&[put(key::encode(0, b"k2"))])));
+        assert!(of(&[put(vec![tag::RANGE_LOCAL, 1])]).is_empty(), "what the range notes for itself");
+    }
+
+    #[test]
+    fn a_function_is_locked_like_a_key() {
+        let [function, other] = [b"f", b"g"].map(|name| put(library::key(Table::Functions, name)));
+        let set = of(std::slice::from_ref(&function));
+        assert!(set.meets(&of(&[function])) && !set.meets(&of(&[other])));
+        assert!(KeySet::everything().meets(&set));
+        assert!(
+            of(&[put(library::key(Table::Counts, b""))]).is_empty(),
+            "or each new script would wait for the others"
+        );
+    }
+
+    #[test]
+    fn spans_meet_the_keys_in_them() {
+        let span = key::db_span(3);
+        let emptied = of(&[WriteOp::DeleteRange { start: span.start.into(), end: span.end.into() }]);
+        let inside = of(&[put(key::encode(3, b"x"))]);
+        assert!(emptied.meets(&inside) && inside.meets(&emptied));
+        assert!(!emptied.meets(&of(&[put(key::encode(2, b"x"))])));
+        assert!(inside.is_changed_by(&Change::Emptied { db: None }));
+        assert!(!inside.is_changed_by(&Change::Emptied { db: Some(2) }));
+        assert!(KeySet::everything().meets(&inside));
+    }
+
+    #[test]
+    fn many_keys_become_a_span_that_holds_them_all() {
+        let many: Vec<WriteOp> = (0..=KEYS_MAX).map(|n| put(key::encode(0, format!("k{n:06}").as_bytes()))).collect();
+        let set = of(&many);
+        assert!(set.keys.len() <= 1 && set.spans.len() == 1);
+        assert!(many.iter().all(|op| set.meets(&of(std::slice::from_ref(op)))));
+        assert!(!set.meets(&of(&[put(key::encode(0, b"l"))])));
+    }
+}

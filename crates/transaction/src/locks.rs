@@ -1,0 +1,192 @@
+//! [`LockTable`]: the keys of a range that only their owners may change.
+//!
+//! A plain write that meets a lock waits and holds nothing. After each release it is evaluated again, in order.
+
+use std::collections::BTreeMap;
+
+use dstore_kv::Change;
+
+use crate::key_set::{KeyBag, KeySet};
+use crate::messages::{Id, Part, WireLocks};
+
+/// The keys that some work reads and writes in one range. Readers share a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Locks {
+    /// Others must not write these keys.
+    pub reads: KeySet,
+    /// Others must not lock these keys.
+    pub writes: KeySet,
+}
+
+impl Locks {
+    /// Locks that only keep writers away.
+    pub fn shared(reads: KeySet) -> Locks {
+        Locks { reads, writes: KeySet::default() }
+    }
+
+    /// The locks of a part.
+    pub fn of(part: &Part) -> Locks {
+        Locks::from(&part.locks)
+    }
+
+    pub(crate) fn join(&mut self, other: &Locks) {
+        self.reads.join(&other.reads);
+        self.writes.join(&other.writes);
+    }
+
+    /// Whether two owners cannot have these locks at the same time.
+    pub fn conflict_with(&self, other: &Locks) -> bool {
+        self.writes.meets(&other.writes) || self.writes.meets(&other.reads) || self.reads.meets(&other.writes)
+    }
+}
+
+impl From<&WireLocks> for Locks {
+    fn from(wire: &WireLocks) -> Locks {
+        Locks { reads: (&wire.reads).into(), writes: (&wire.writes).into() }
+    }
+}
+
+impl From<&Locks> for WireLocks {
+    fn from(locks: &Locks) -> WireLocks {
+        WireLocks { reads: (&locks.reads).into(), writes: (&locks.writes).into() }
+    }
+}
+
+/// The locks of many owners together.
+#[derive(Debug, Default)]
+pub(crate) struct LockBag {
+    reads: KeyBag,
+    writes: KeyBag,
+}
+
+impl LockBag {
+    pub(crate) fn add(&mut self, locks: &Locks) {
+        self.reads.add(&locks.reads);
+        self.writes.add(&locks.writes);
+    }
+
+    pub(crate) fn remove(&mut self, locks: &Locks) {
+        self.reads.remove(&locks.reads);
+        self.writes.remove(&locks.writes);
+    }
+
+    pub(crate) fn conflicts_with(&self, locks: &Locks) -> bool {
+        self.writes.meets(&locks.reads) || self.writes.meets(&locks.writes) || self.reads.meets(&locks.writes)
+    }
+}
+
+/// Who has locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LockOwner {
+    /// A write on another thread, by the token of its batch.
+    LongWrite(u64),
+    /// A hold.
+    Hold(Id),
+    /// A prepared transaction. Only these locks are in the log too.
+    Prepared(Id),
+}
+
+/// The locks in the memory of a range's leader, in log order.
+#[derive(Debug, Default)]
+pub struct LockTable {
+    owners: BTreeMap<LockOwner, Locks>,
+    all: LockBag,
+    has_released: bool,
+}
+
+impl LockTable {
+    /// Whether a long write has locks.
+    pub fn has_long_write(&self) -> bool {
+        matches!(self.owners.keys().next(), Some(LockOwner::LongWrite(_)))
+    }
+
+    /// An owner's locks.
+    pub fn of(&self, owner: LockOwner) -> Option<&Locks> {
+        self.owners.get(&owner)
+    }
+
+    /// Adds to an owner's locks, without looking for conflicts.
+    pub fn lock(&mut self, owner: LockOwner, mut locks: Locks) {
+        if let Some(before) = self.owners.remove(&owner) {
+            self.all.remove(&before);
+            locks.join(&before);
+        }
+        if locks != Locks::default() {
+            self.all.add(&locks);
+            self.owners.insert(owner, locks);
+        }
+    }
+
+    /// Releases all locks of an owner.
+    pub fn release(&mut self, owner: LockOwner) {
+        if let Some(locks) = self.owners.remove(&owner) {
+            self.all.remove(&locks);
+            self.has_released = true;
+        }
+    }
+
+    /// Whether these locks cannot be granted now.
+    pub fn conflicts_with(&self, locks: &Locks) -> bool {
+        self.all.conflicts_with(locks)
+    }
+
+    /// Whether the key that a record belongs to is locked.
+    pub fn has(&self, data_key: &[u8]) -> bool {
+        self.all.reads.has(data_key) || self.all.writes.has(data_key)
+    }
+
+    /// Whether the locks of others forbid `writer` to make these changes.
+    #[inline]
+    pub fn forbids(&self, writer: Option<LockOwner>, changes: &[Change]) -> bool {
+        !self.owners.is_empty()
+            && changes.iter().any(|change| match (writer, change) {
+                (_, Change::Key { key, .. } | Change::Sub { key, .. }) if !self.has(key) => false,
+                (None, Change::Key { .. } | Change::Sub { .. }) => true,
+                _ => self.owners.iter().any(|(owner, Locks { reads, writes })| {
+                    Some(*owner) != writer && (reads.is_changed_by(change) || writes.is_changed_by(change))
+                }),
+            })
+    }
+
+    /// Whether the work that waits for locks must be tried again.
+    pub fn has_released(&self) -> bool {
+        self.has_released
+    }
+
+    /// The same, for the caller that does so.
+    pub fn take_released(&mut self) -> bool {
+        std::mem::take(&mut self.has_released)
+    }
+
+    /// Has the waiting work tried again, since a waiter before it has left.
+    pub(crate) fn wake(&mut self) {
+        self.has_released = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::WriteOp;
+    use dstore_storage::layout::key;
+
+    use super::*;
+
+    #[test]
+    fn each_owner_keeps_others_from_its_keys_until_it_releases_them() {
+        let mut locks = LockTable::default();
+        for db in [1, 2] {
+            let mut keys = KeySet::default();
+            keys.add_op(&WriteOp::Delete { key: key::encode(db, b"k") });
+            locks.lock(LockOwner::LongWrite(db.into()), Locks::shared(keys));
+        }
+        let forbidden =
+            |locks: &LockTable, writer| [1, 2, 3].map(|db| locks.forbids(writer, &[Change::Emptied { db: Some(db) }]));
+        assert_eq!(forbidden(&locks, None), [true, true, false]);
+        assert_eq!(forbidden(&locks, Some(LockOwner::LongWrite(1))), [false, true, false]);
+        locks.release(LockOwner::LongWrite(3));
+        assert!(!locks.has_released(), "it held nothing");
+        locks.release(LockOwner::LongWrite(2));
+        assert!(locks.take_released() && !locks.has_released());
+        assert_eq!(forbidden(&locks, None), [true, false, false]);
+    }
+}

@@ -1,0 +1,14 @@
+//! The marked places of this crate; see [`dstore_raft::marks`].
+
+dstore_raft::list_marks! {
+    TransactionCommitted => "all parts of a transaction are prepared",
+    TransactionAborted => "a part of a transaction is refused",
+    TransactionProbed => "the vote of a range is missing, and its leader is probed",
+    TransactionRecovered => "a leader takes over the commit of a transaction",
+    TransactionHolds => "a transaction meets a conflict, and takes holds",
+    TransactionInDoubt => "a transaction needs keys that another has left in doubt",
+    TransactionWoken => "a client that waits for keys of several ranges is offered one",
+    TransactionFrozen => "a long read ends its holds before it is evaluated",
+    HoldQueued => "a hold waits for locks",
+    HoldExpired => "a hold ends because its coordinator is silent",
+}

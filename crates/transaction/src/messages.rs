@@ -1,0 +1,436 @@
+//! The messages between coordinators and leaders, and the record that a range keeps of a transaction. All are protobuf.
+
+use std::fmt;
+
+use bytes::Bytes;
+use dstore_kv::{Change, Growth, RangeState};
+use dstore_storage::layout::{Head, key};
+
+use crate::key_set::KeySet;
+
+/// The body of [`TRANSACT`](dstore_wire::messages::TRANSACT): what one node has for another in a turn.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Envelope {
+    /// For the leaders at the receiver.
+    #[prost(message, repeated, tag = "1")]
+    pub steps: Vec<Step>,
+    /// For its coordinator.
+    #[prost(message, repeated, tag = "2")]
+    pub answers: Vec<Answer>,
+}
+
+/// Names one attempt of a transaction, or its holds. The ids of a node only rise.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Id {
+    /// The coordinator's node.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// That node's start.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    /// Counts within the start.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+}
+
+/// What a step and its answers are about.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Subject {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The attempt.
+    #[prost(message, required, tag = "2")]
+    pub id: Id,
+    /// The client's connection at the coordinator.
+    #[prost(uint64, tag = "3")]
+    pub connection: u64,
+}
+
+/// A request to the leader of a range.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Step {
+    /// What it is about.
+    #[prost(message, required, tag = "1")]
+    pub subject: Subject,
+    /// The leader's term. For Probe, Finish and Forget: that of the Prepare, and a later leader answers too.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// What to do; none if this version does not know it.
+    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    pub action: Option<Action>,
+}
+
+/// What a leader is asked to do. Each may be lost or repeated.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Action {
+    /// Confirm that what a draft has read is current. Answer: Yes or No.
+    #[prost(message, tag = "8")]
+    Validate(Box<Part>),
+    /// The same, and log the part with its locks. Only in exactly this term. Answer: Yes or No.
+    #[prost(message, tag = "9")]
+    Prepare(Box<Part>),
+    /// Tell whether the part was prepared, and never prepare it later. Answer: Yes or No.
+    #[prost(message, tag = "10")]
+    Probe(()),
+    /// Commit the prepared part, or abort it. Answer: Finished.
+    #[prost(bool, tag = "11")]
+    Finish(bool),
+    /// Delete the record of a committed part. Answer: Forgotten.
+    #[prost(message, tag = "12")]
+    Forget(()),
+    /// Lock keys in memory, behind those that wait for them. Answer: Granted or No.
+    #[prost(message, tag = "13")]
+    Hold(Box<WireLocks>),
+    /// Validate, then hold the first of some keys that gets data. Answer: Granted or No.
+    #[prost(message, tag = "14")]
+    Wait(Box<Wait>),
+    /// Keep a hold or a wait. Answer: Granted, Waiting or No.
+    #[prost(message, tag = "15")]
+    Renew(()),
+    /// End a hold or a wait. No answer.
+    #[prost(message, tag = "16")]
+    Release(()),
+}
+
+/// The answer to a step.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Answer {
+    /// That of the step.
+    #[prost(message, required, tag = "1")]
+    pub subject: Subject,
+    /// None if this version does not know it.
+    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14")]
+    pub verdict: Option<Verdict>,
+}
+
+/// A leader's answer.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Verdict {
+    /// The part is current, or prepared.
+    #[prost(message, tag = "8")]
+    Yes(Versions),
+    /// The step is refused. After a Prepare or a Probe, the part will never commit.
+    #[prost(message, tag = "9")]
+    No(Refusal),
+    /// The keys are held.
+    #[prost(message, tag = "10")]
+    Granted(Grant),
+    /// The hold or the wait is in its queue.
+    #[prost(message, tag = "11")]
+    Waiting(()),
+    /// The outcome is committed.
+    #[prost(message, tag = "12")]
+    Finished(()),
+    /// The deletion of the record is committed.
+    #[prost(message, tag = "13")]
+    Forgotten(()),
+    /// This node does not serve that term. This is no vote.
+    #[prost(message, tag = "14")]
+    NotLeader(()),
+}
+
+/// The share of one range in a draft.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Part {
+    /// What all parts of the draft have in common.
+    #[prost(message, required, tag = "1")]
+    pub basis: Basis,
+    /// The stamp that the coordinator's replica had applied.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    /// The keys that were read and written.
+    #[prost(message, required, tag = "3")]
+    pub locks: WireLocks,
+    /// The changes.
+    #[prost(message, repeated, tag = "4")]
+    pub changes: Vec<WireChange>,
+    /// The keys of a WATCH, or those that EXEC compares.
+    #[prost(message, repeated, tag = "5")]
+    pub watched: Vec<WatchedKey>,
+    /// The number of the holds that the draft was made under, or 0. The step ends the hold.
+    #[prost(uint64, tag = "6")]
+    pub hold: u64,
+    /// For Prepare: all parts.
+    #[prost(message, repeated, tag = "7")]
+    pub parties: Vec<Party>,
+    /// For Prepare: a leader begins recovery after this time.
+    #[prost(uint64, tag = "8")]
+    pub timeout_ms: u64,
+}
+
+/// The assumptions of a draft.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Basis {
+    /// The time of the evaluation, and its first version.
+    #[prost(uint64, tag = "1")]
+    pub stamp: u64,
+    /// The number of versions that it has used.
+    #[prost(uint64, tag = "2")]
+    pub versions: u64,
+    /// The coordinator's date.
+    #[prost(uint64, tag = "3")]
+    pub date_ms: u64,
+    /// The first deadline of a key that was read as present.
+    #[prost(uint64, optional, tag = "4")]
+    pub expires_at_ms: Option<u64>,
+    /// Whether a key was read as expired: the ranges must reach `stamp`.
+    #[prost(bool, tag = "5")]
+    pub needs_time: bool,
+    /// The version of scripts, functions, users and settings.
+    #[prost(uint64, tag = "6")]
+    pub library_version: u64,
+    /// Whether it makes `stamp` their new version.
+    #[prost(bool, tag = "7")]
+    pub changes_library: bool,
+    /// The commands that were refused for lack of space.
+    #[prost(message, required, tag = "8")]
+    pub room: Room,
+}
+
+/// A range that takes part in a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Party {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The only term in which it may prepare.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+}
+
+/// What a range stores of a transaction, from Prepare to Forget.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Record {
+    /// After the commit, only its parties and its timeout are left.
+    #[prost(message, required, tag = "1")]
+    pub part: Part,
+    /// Whether its changes were written. Until then it is *prepared*, and its keys are locked.
+    #[prost(bool, tag = "2")]
+    pub is_committed: bool,
+}
+
+/// A blocked client.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Wait {
+    /// The draft that found nothing.
+    #[prost(message, required, tag = "1")]
+    pub part: Part,
+    /// The data keys that it waits for.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: Vec<Bytes>,
+    /// The [`Kind`](dstore_storage::layout::Kind) that such a key must have; 0 if any change will do.
+    #[prost(uint32, tag = "3")]
+    pub kind: u32,
+    /// How long it has waited. This keeps its place among the blocked clients.
+    #[prost(uint64, tag = "4")]
+    pub waited_us: u64,
+}
+
+/// A hold has begun.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Grant {
+    /// The held keys have not changed behind this stamp. The draft waits until its replica has applied it.
+    #[prost(uint64, tag = "1")]
+    pub changed_at: u64,
+    /// The time of the range's next entry.
+    #[prost(uint64, tag = "2")]
+    pub date_ms: u64,
+}
+
+/// The result of a WATCH.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Versions {
+    /// The keys that came without a version.
+    #[prost(message, repeated, tag = "1")]
+    pub keys: Vec<WatchedKey>,
+}
+
+/// A watched key.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WatchedKey {
+    /// Its database.
+    #[prost(uint32, tag = "1")]
+    pub db: u32,
+    /// Its name.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+    /// Its version at WATCH; none to ask for it.
+    #[prost(uint64, optional, tag = "3")]
+    pub version: Option<u64>,
+}
+
+/// A No.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Refusal {
+    /// None for a conflict: a key has changed or is locked, or a hold has ended.
+    #[prost(oneof = "Why", tags = "8, 9, 10, 11")]
+    pub why: Option<Why>,
+}
+
+/// Why a step is refused.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Why {
+    /// EXEC fails.
+    #[prost(message, tag = "8")]
+    WatchedKeyChanged(()),
+    /// The changes exceed a log entry.
+    #[prost(message, tag = "9")]
+    TooLarge(()),
+    /// The range refuses more commands than the draft assumed.
+    #[prost(message, tag = "10")]
+    NoRoom(Room),
+    /// The keys are locked by a transaction whose outcome is overdue.
+    #[prost(message, tag = "11")]
+    InDoubt(InDoubt),
+}
+
+/// A prepared transaction whose outcome is overdue.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct InDoubt {
+    /// The transaction.
+    #[prost(message, required, tag = "1")]
+    pub id: Id,
+    /// Its parts.
+    #[prost(message, repeated, tag = "2")]
+    pub parties: Vec<Party>,
+}
+
+/// Which commands a range refuses for lack of space.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Room {
+    /// The data has reached `maxmemory`.
+    #[prost(bool, tag = "1")]
+    pub is_full: bool,
+    /// See [`Growth::why`].
+    #[prost(string, optional, tag = "2")]
+    pub full_disks: Option<String>,
+    /// See [`Growth::all_but_removals`].
+    #[prost(bool, tag = "3")]
+    pub only_removals: bool,
+}
+
+/// [`Locks`](crate::Locks), encoded.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireLocks {
+    /// The keys that are read.
+    #[prost(message, required, tag = "1")]
+    pub reads: WireKeys,
+    /// The keys that are written.
+    #[prost(message, required, tag = "2")]
+    pub writes: WireKeys,
+}
+
+/// A [`KeySet`], encoded.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireKeys {
+    /// The single keys.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: Vec<Bytes>,
+    /// Start and end of each span.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub bounds: Vec<Bytes>,
+}
+
+/// A [`Change`], encoded.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireChange {
+    /// The record's key; to empty a database or all, the start of their span.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// The new record.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub record: Option<Bytes>,
+    /// The replaced head, without its value.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub was: Option<Bytes>,
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{}-{}", self.node, self.incarnation, self.number)
+    }
+}
+
+impl Verdict {
+    /// A Yes without versions.
+    pub const YES: Verdict = Verdict::Yes(Versions { keys: Vec::new() });
+    /// The No after a conflict.
+    pub const CONFLICT: Verdict = Verdict::No(Refusal { why: None });
+}
+
+impl From<Why> for Verdict {
+    fn from(why: Why) -> Verdict {
+        Verdict::No(Refusal { why: Some(why) })
+    }
+}
+
+impl Room {
+    /// That of a range.
+    pub fn of(state: &RangeState) -> Room {
+        let only_removals = state.growth.as_ref().is_some_and(|growth| growth.all_but_removals);
+        Room {
+            is_full: state.is_full,
+            full_disks: state.growth.as_ref().map(|growth| growth.why.clone()),
+            only_removals,
+        }
+    }
+
+    /// Makes a state refuse these commands.
+    pub fn apply_to(&self, state: &mut RangeState) {
+        state.is_full = self.is_full;
+        state.growth = self.full_disks.clone().map(|why| Growth { all_but_removals: self.only_removals, why });
+    }
+
+    /// Refuses what either refuses.
+    #[must_use]
+    pub fn join(&self, other: &Room) -> Room {
+        Room {
+            is_full: self.is_full || other.is_full,
+            full_disks: self.full_disks.as_ref().or(other.full_disks.as_ref()).cloned(),
+            only_removals: self.only_removals || other.only_removals,
+        }
+    }
+}
+
+impl From<&KeySet> for WireKeys {
+    fn from(set: &KeySet) -> WireKeys {
+        let bounds = set.spans().iter().flat_map(|span| [span.start.clone(), span.end.clone()]).collect();
+        WireKeys { keys: set.keys().cloned().collect(), bounds }
+    }
+}
+
+impl From<&WireKeys> for KeySet {
+    fn from(wire: &WireKeys) -> KeySet {
+        let mut set = KeySet::default();
+        wire.keys.iter().for_each(|key| set.add(key));
+        wire.bounds.as_chunks::<2>().0.iter().for_each(|[start, end]| set.add_span(start, end));
+        set
+    }
+}
+
+impl From<Change> for WireChange {
+    fn from(change: Change) -> WireChange {
+        match change {
+            Change::Key { key, record, was } => WireChange { key, record, was: was.map(|head| head.encode(b"")) },
+            Change::Sub { key, record } => WireChange { key, record, was: None },
+            Change::Emptied { db } => {
+                WireChange { key: db.map_or_else(key::user_span, key::db_span).start.into(), record: None, was: None }
+            }
+        }
+    }
+}
+
+impl WireChange {
+    /// The change; none if it is invalid.
+    pub fn to_change(&self) -> Option<Change> {
+        let (key, record) = (self.key.clone(), self.record.clone());
+        if key::is_users(&key) && key.len() <= 2 {
+            Some(Change::Emptied { db: key.get(1).copied() })
+        } else if key::is_users(&key) && key::is_head(&key).ok()? {
+            Some(Change::Key { key, record, was: self.was.as_deref().map(Head::decode).transpose().ok()? })
+        } else {
+            Some(Change::Sub { key, record })
+        }
+    }
+}
