@@ -1,8 +1,9 @@
-//! Audits the consistency of the user range's records. After every log entry these must hold (`docs/internals/kv.md`, rule 5):
+//! Audits the consistency of a range's records. After every log entry these must hold (`docs/internals/kv.md`, rule 5):
 //!
 //! - a database's key count equals the number of its head records;
 //! - each head with a deadline, its own or that of fields, has its record in the expiry index, and each such record has
 //!   its head, except after FLUSHDB, which leaves stale records to the sweep;
+//! - the expiry index names no key outside of the range's span;
 //! - each sub-record either belongs to its head's generation, and as a chunk lies within the value's length; or it is
 //!   an orphan whose generation is named in the expiry index.
 //!
@@ -10,9 +11,10 @@
 //! that the sweep will delete.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_node::USER_RANGE;
+use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, Head, chunk, key, local};
 
 use crate::machine::Replica;
@@ -31,14 +33,38 @@ struct Books<'a> {
     databases_are_cleared: bool,
 }
 
-/// Returns the first inconsistency in a replica of the user range. If databases are cleared, the expiry index may
+/// Returns the first inconsistency in a replica of a range with user data. If databases are cleared, the expiry index may
 /// contain stale records.
-pub fn audit(replica: &Replica, databases_are_cleared: bool) -> Result<(), String> {
+pub fn audit(
+    replica: &Replica,
+    range: RangeId,
+    span: Option<&Range<Bytes>>,
+    databases_are_cleared: bool,
+) -> Result<(), String> {
     let mut books = Books { databases_are_cleared, ..Books::default() };
     for (key, value) in &replica.records {
-        books.enter(key, value)?;
+        if let (Some(span), Some((_, data_key))) = (span, local::decode_expiry(key))
+            && !(&span.start[..]..&span.end[..]).contains(&data_key)
+        {
+            return Err(format!("the index names {}, which is in another range", printed(data_key)));
+        }
+        books.enter(range, key, value)?;
     }
     books.balance()
+}
+
+/// Describes a transaction record of a range if it must not remain in a cluster at rest: it holds locks, or its
+/// coordinator is one of the `running` nodes.
+pub fn leftover(range: RangeId, key: &[u8], value: &[u8], running: &[u64]) -> Option<String> {
+    let id = &key[local::transaction_span(range).start.len()..];
+    let ([node, start, number], []) = id.as_chunks::<8>() else {
+        return Some(format!("{} is no transaction record", printed(key)));
+    };
+    let [node, start, number] = [*node, *start, *number].map(u64::from_be_bytes);
+    let is_prepared = dstore_node::is_prepared(value);
+    let state = if is_prepared { "holds locks" } else { "still has a record" };
+    (is_prepared || running.contains(&node))
+        .then(|| format!("transaction {number} of node {node}, start {start}, {state}"))
 }
 
 /// The deadlines of a key, and of its next field.
@@ -51,9 +77,9 @@ fn printed(data_key: &[u8]) -> impl std::fmt::Display {
 }
 
 impl<'a> Books<'a> {
-    fn enter(&mut self, record: &'a Bytes, value: &Bytes) -> Result<(), String> {
+    fn enter(&mut self, range: RangeId, record: &'a Bytes, value: &Bytes) -> Result<(), String> {
         let damaged = |what: &str| format!("{} is no {what}", printed(record));
-        let counts = local::count_span(USER_RANGE);
+        let counts = local::count_span(range);
         if let Some((deadline_ms, data_key)) = local::decode_expiry(record) {
             let decoded = key::decode(data_key).map_err(|error| format!("{}: {error}", printed(data_key)))?;
             let (head, sub) = data_key.split_at(data_key.len() - decoded.sub.len());
@@ -134,6 +160,7 @@ impl<'a> Books<'a> {
 
 #[cfg(test)]
 mod tests {
+    use dstore_node::USER_RANGE;
     use dstore_storage::layout::Chunked;
 
     use super::*;
@@ -141,7 +168,7 @@ mod tests {
     type Records = BTreeMap<Bytes, Bytes>;
 
     fn told(records: &Records) -> Result<(), String> {
-        audit(&Replica { applied: None, records: records.clone().into_iter().collect() }, false)
+        audit(&Replica { applied: None, records: records.clone().into_iter().collect() }, USER_RANGE, None, false)
     }
 
     /// A short value that expires at 70; a long one with generation 5 in two chunks; and an orphaned chunk of generation 3.
@@ -198,9 +225,9 @@ mod tests {
         let mut records = sound();
         records.insert(local::expiry_key(USER_RANGE, 90, &key::encode(0, b"gone")), Bytes::new());
         let replica = |records: &Records| Replica { applied: None, records: records.clone().into_iter().collect() };
-        assert!(audit(&replica(&records), false).is_err());
-        assert_eq!(audit(&replica(&records), true), Ok(()));
+        assert!(audit(&replica(&records), USER_RANGE, None, false).is_err());
+        assert_eq!(audit(&replica(&records), USER_RANGE, None, true), Ok(()));
         records.remove(&local::expiry_key(USER_RANGE, 70, &key::encode(0, b"short"))).expect("it is there");
-        assert!(audit(&replica(&records), true).is_err());
+        assert!(audit(&replica(&records), USER_RANGE, None, true).is_err());
     }
 }

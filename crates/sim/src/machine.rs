@@ -1,14 +1,12 @@
 //! A simulated machine: a persistent disk, clocks, and the process that runs on it, if any.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_driver::{Fatal, Parts, PeerAdmission, SnapshotLimits};
-use dstore_node::{
-    Administer, Applied, Join, Member, Node, NodeLimits, NodeParts, SYSTEM_RANGE, ServerInfo, Space, USER_RANGE,
-    spans_of,
-};
+use dstore_node::{Administer, Applied, Join, Member, Node, NodeLimits, NodeParts, ServerInfo, Space, spans_of};
 use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
@@ -24,8 +22,8 @@ use crate::process::{Comfort, Core, Input, NoHost, Process, Surroundings};
 use crate::random::Random;
 use crate::time::{Clock, Moment};
 
-/// The ranges of a node.
-pub const RANGES: [RangeId; 2] = [SYSTEM_RANGE, USER_RANGE];
+/// The keys of a range. None for the system range, and in a cluster without cuts.
+pub type Span = Option<Range<Bytes>>;
 
 /// Log bytes after which a node flushes its engine. Most runs log less and only have the flushes that the seed causes.
 const UNFLUSHED_BYTES_MAX: usize = 1 << 20;
@@ -39,6 +37,10 @@ pub struct ClusterSettings {
     pub machines: usize,
     /// The limits of every node.
     pub limits: NodeLimits,
+    /// The ascending cuts that the cluster is founded with.
+    pub cuts: Vec<Bytes>,
+    /// All ranges, which follow from the cuts. Every node holds them all.
+    pub ranges: Arc<[(RangeId, Span)]>,
     /// Approximate size of a snapshot's chunks.
     pub chunk_bytes: usize,
     /// Number of different program versions in the cluster.
@@ -373,6 +375,7 @@ impl Machine {
             identity: self.identity(),
             key: self.key().public(),
             founders: (0..founders).map(founder).collect(),
+            cuts: if founders > 0 { settings.cuts.clone() } else { Vec::new() },
             contacts: self.contacts.clone(),
             peer_address: self.address.clone(),
             pass: self.told.take().unwrap_or_else(|| self.random.number().to_le_bytes().repeat(2).into()),
@@ -491,10 +494,10 @@ impl Machine {
         Ok(dstore_driver::persisted(&self.engine)?)
     }
 
-    /// Whether it leads the range of user data, as far as it knows.
-    pub fn leads(&self) -> bool {
+    /// Whether it leads a range, as far as it knows.
+    pub fn leads(&self, range: RangeId) -> bool {
         let status = self.process.as_ref().and_then(|process| process.core().status().ok());
-        status.is_some_and(|status| status.user_range().is_some_and(|range| range.is_serving))
+        status.is_some_and(|status| status.ranges.iter().any(|held| held.range == range && held.is_serving))
     }
 
     /// The data as the process sees it, without verifying it.
@@ -503,23 +506,29 @@ impl Machine {
     }
 
     /// The records of a range that are equal on all replicas at the same applied index, and that index.
-    pub fn replica(&self, range: RangeId) -> Replica {
+    pub fn replica(&self, range: RangeId, span: Option<&Range<Bytes>>) -> Replica {
         let mut records = Vec::new();
-        for span in &spans_of(range) {
-            let data = self.data();
-            let mut cursor =
-                data.scan(&span.start[..]..&span.end[..], Direction::Forward).expect("memory does not fail");
-            while let Some((key, value)) = cursor.entry() {
-                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
-                cursor.advance().expect("memory does not fail");
-            }
+        for span in &spans_of(range, span) {
+            records.extend(self.records(&span.start[..]..&span.end[..]));
         }
         Replica { applied: self.applied(range), records }
     }
 
-    /// Whether the expiry index is empty: no key expires, and there are no orphans.
-    pub fn is_swept(&self) -> bool {
-        let index = local::expiry_span(USER_RANGE);
+    /// The records in a span, in order.
+    pub fn records(&self, span: Range<&[u8]>) -> Vec<(Bytes, Bytes)> {
+        let mut records = Vec::new();
+        let data = self.data();
+        let mut cursor = data.scan(span, Direction::Forward).expect("memory does not fail");
+        while let Some((key, value)) = cursor.entry() {
+            records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            cursor.advance().expect("memory does not fail");
+        }
+        records
+    }
+
+    /// Whether a range's expiry index is empty: no key expires, and there are no orphans.
+    pub fn is_swept(&self, range: RangeId) -> bool {
+        let index = local::expiry_span(range);
         let data = self.data();
         let cursor = data.scan(&index.start[..]..&index.end[..], Direction::Forward);
         cursor.expect("memory does not fail").entry().is_none()

@@ -58,6 +58,9 @@ struct Arguments {
     /// Maximum duration of faults in simulated seconds.
     #[arg(long)]
     seconds: Option<u64>,
+    /// Whether clusters are founded with several ranges of keys. By default the seed decides.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    cuts: Option<String>,
 }
 
 impl Arguments {
@@ -74,6 +77,7 @@ impl Arguments {
         narrow.clients_max = self.clients.unwrap_or(narrow.clients_max);
         narrow.transactions_max = self.transactions.unwrap_or(narrow.transactions_max);
         narrow.faults_max = self.seconds.map_or(narrow.faults_max, |seconds| seconds * SECOND);
+        narrow.cuts = self.cuts.as_deref().map(|when| when == "always");
         Ok(narrow)
     }
 

@@ -18,6 +18,8 @@ pub struct Narrow {
     pub transactions_max: usize,
     /// Maximum duration of faults and work.
     pub faults_max: Moment,
+    /// Whether the cluster is founded with cuts; the seed decides if not set.
+    pub cuts: Option<bool>,
 }
 
 impl Default for Narrow {
@@ -28,6 +30,7 @@ impl Default for Narrow {
             clients_max: usize::MAX,
             transactions_max: usize::MAX,
             faults_max: Moment::MAX,
+            cuts: None,
         }
     }
 }
@@ -57,6 +60,9 @@ impl Narrow {
         }
         if self.faults_max != Moment::MAX {
             text += &format!(" --seconds {}", self.faults_max.div_ceil(SECOND));
+        }
+        if let Some(cuts) = self.cuts {
+            text += if cuts { " --cuts always" } else { " --cuts never" };
         }
         text
     }

@@ -19,7 +19,7 @@ use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
-use crate::workload::Habits;
+use crate::workload::{Habits, draw_cuts};
 use crate::world::World;
 
 /// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
@@ -35,6 +35,12 @@ pub const CONVERGENCE_MAX: Moment = 30 * SECOND;
 /// Maximum time until everything expired or replaced is removed, in addition to the longest lifetime of a token and the
 /// differences between clocks.
 pub const SWEEP_MAX: Moment = 20 * SECOND;
+
+/// Maximum time after the last reads until the records of transactions are removed.
+pub const TRANSACTIONS_MAX: Moment = 10 * SECOND;
+
+/// Lower seeds have cuts only on request: tests rely on their course.
+const CUTS_SEED_MIN: u64 = 1_000_000;
 
 /// Time after a request's timeout until nothing of it is in progress any more.
 const SETTLING: Moment = SECOND;
@@ -160,11 +166,19 @@ fn run_to_verdict(options: Options) -> Outcome {
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };
-    let limits = node_limits(&mut random, options.seed, lease_reads, &habits);
+    let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits);
+    let mut cuts = Vec::new();
+    if has_cuts(&options) {
+        let mut separate = Random::new(!options.seed.rotate_left(17));
+        cuts = draw_cuts(&mut habits, &mut separate);
+        limits.follower_reads |= separate.one_in(3);
+    }
     let settings = ClusterSettings {
         founders,
         machines: founders + if lives { NEWCOMERS_MAX } else { 0 },
         limits,
+        ranges: dstore_node::first_ranges(&cuts).into(),
+        cuts,
         // Every chunk takes the time of a read: with smaller ones a snapshot would take minutes.
         chunk_bytes: *random.pick(&[1 << 13, 1 << 14, 1 << 16]),
         versions: if random.one_in(4) { 2 } else { 1 },
@@ -187,11 +201,21 @@ fn run_to_verdict(options: Options) -> Outcome {
     if dates_are_bounded {
         world.recorder.note_clock_error(clock_error_ms);
     }
-    world.trace = crate::trace::Trace::new(options.trace);
+    world.begin_trace(options.trace);
     world.run(faults_until, |_| false);
     world.recover();
     settle(&mut world, &habits, request_timeout, clock_error_ms);
     judge(world)
+}
+
+/// Whether the cluster is founded with cuts.
+fn has_cuts(options: &Options) -> bool {
+    #[cfg(feature = "planted")]
+    if options.planted.is_some() {
+        return options.narrow.cuts == Some(true);
+    }
+    // No other choice depends on the remainder by 11.
+    options.narrow.cuts.unwrap_or(options.seed >= CUTS_SEED_MIN && options.seed % 11 < 4)
 }
 
 /// After the faults: waits until clients, members and replicas have come to rest, and compares the replicas.
@@ -208,6 +232,7 @@ fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_err
             world.read_everything(habits);
             reach(world, CONVERGENCE_MAX, World::clients_are_done, "not every node can be read")
         }
+        && reach(world, TRANSACTIONS_MAX, World::transactions_are_over, "records of transactions are not removed")
         && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
         && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
         && {

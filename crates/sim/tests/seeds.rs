@@ -1,7 +1,7 @@
 //! A slice of the simulation, the same in every test run, and that a seed repeats to the last message. Fresh seeds belong to
 //! `make sim`. What failed once is kept as a planted bug, which has to be found for ever: seeds change with the simulator.
 //!
-//! `DSTORE_SEED=n` begins with another seed, `SIM_SEEDS=n` runs that many.
+//! `DSTORE_SEED=n` begins with another seed, `SIM_SEEDS=n` runs that many without cuts, `SIM_CUT_SEEDS=n` that many with cuts.
 
 use std::time::Instant;
 
@@ -9,6 +9,7 @@ use dstore_sim::fleet;
 use dstore_sim::run::{Options, Outcome, run};
 
 const SEEDS_DEFAULT: u64 = 300;
+const CUT_SEEDS_DEFAULT: u64 = 60;
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
@@ -30,10 +31,10 @@ fn epoch() -> Instant {
     Instant::now()
 }
 
-fn assert_good(seed: u64, outcome: &Outcome) {
+fn assert_good(seed: u64, arguments: &str, outcome: &Outcome) {
     assert!(
         outcome.failures.is_empty(),
-        "seed {seed}:\n{}\nagain: make sim SEED={seed} SEEDS=1 TRACE=1",
+        "seed {seed}:\n{}\nagain: make sim SEED={seed} SEEDS=1 TRACE=1 ARGS=\"{arguments}\"",
         outcome.failures.join("\n")
     );
 }
@@ -42,16 +43,33 @@ fn assert_good(seed: u64, outcome: &Outcome) {
 fn seeds_are_strictly_serializable_and_recover() {
     let first = number("DSTORE_SEED").unwrap_or(1);
     let seeds = number("SIM_SEEDS").unwrap_or(SEEDS_DEFAULT);
-    println!("DSTORE_SEED={first} SIM_SEEDS={seeds}");
+    let cut_seeds = number("SIM_CUT_SEEDS").unwrap_or(CUT_SEEDS_DEFAULT);
+    println!("DSTORE_SEED={first} SIM_SEEDS={seeds} SIM_CUT_SEEDS={cut_seeds}");
+    assert_all_good(first, seeds, false);
+    assert_all_good(first, cut_seeds, true);
+}
+
+fn assert_all_good(first: u64, seeds: u64, cuts: bool) {
+    let mut options = options(first, epoch());
+    options.narrow.cuts = Some(cuts);
     let mut committed = 0;
     let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    fleet::run(&options(first, epoch()), seeds, jobs, |seed, outcome| {
-        assert_good(seed, &outcome);
+    fleet::run(&options, seeds, jobs, |seed, outcome| {
+        assert_good(seed, options.narrow.arguments().trim(), &outcome);
         committed += outcome.transactions.0;
         true
     });
     // A cluster that refuses everything would be consistent too.
-    assert!(committed as u64 > 50 * seeds, "only {committed} transactions committed in {seeds} seeds");
+    assert!(seeds == 0 || committed as u64 > 50 * seeds, "only {committed} transactions committed in {seeds} seeds");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run_with_cuts() {
+    for seed in 7..10 {
+        let mut options = options(seed, epoch());
+        options.narrow.cuts = Some(true);
+        assert_eq!(run(options.clone()).hash, run(options).hash, "seed {seed}");
+    }
 }
 
 #[test]

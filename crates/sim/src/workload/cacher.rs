@@ -16,7 +16,7 @@ use crate::time::{Moment, SECOND};
 /// The prefix of these keys.
 pub(super) const PREFIX: &str = "zcopied";
 /// Number of keys.
-const KEYS: u64 = 4;
+pub(super) const KEYS: u64 = 4;
 /// The copies are compared so long after the last change could have begun.
 const QUIET: Moment = 20 * SECOND;
 
@@ -49,7 +49,7 @@ pub struct Cache {
 /// See [`Cache`].
 pub type Cacher = Caller<Cache>;
 
-fn key(number: u64) -> String {
+pub(super) fn key(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 

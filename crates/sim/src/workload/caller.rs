@@ -1,4 +1,4 @@
-//! [`Caller`]: a client that sends one request at a time. Its [`Errand`] defines the requests and handles the answers.
+//! [`Caller`]: a client that sends one request, or one pipeline, at a time. Its [`Errand`] defines the requests and handles the answers.
 
 use std::collections::VecDeque;
 
@@ -27,6 +27,11 @@ pub trait Errand {
     ///
     /// The reply is invalid.
     fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String>;
+
+    /// Whether it has sent a pipeline, and more replies are due.
+    fn awaits_more(&self) -> bool {
+        false
+    }
 
     /// It is about to send the first request of a new connection.
     fn connects(&mut self) {}
@@ -97,6 +102,7 @@ impl<T: Errand> Caller<T> {
         if let Err(what) = self.errand.answered(now, reply, recorder) {
             recorder.problem(connection.number, what);
         }
+        connection.is_asked = self.errand.awaits_more();
     }
 }
 

@@ -60,6 +60,8 @@ pub struct Habits {
     pub cachers: usize,
     /// Number of clients that publish messages. None if there are faults.
     pub publishers: usize,
+    /// Number of clients that move money. None without cuts.
+    pub bankers: usize,
     /// Number of transactions that all clients begin before the end of the faults.
     pub transactions_max: usize,
 }
@@ -119,6 +121,7 @@ impl Habits {
             watchers: 0,
             cachers: 0,
             publishers: 0,
+            bankers: 0,
             transactions_max: usize::MAX,
         }
     }

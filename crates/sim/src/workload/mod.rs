@@ -6,15 +6,17 @@
 //! connect, send and close. Requests and answers are recorded by the [`Recorder`], whose history the checker examines.
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
-//! Their results are checked separately.
+//! [`Banker`]s move money between ranges. Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
 
 mod answers;
+mod banker;
 mod cacher;
 mod caller;
 mod client;
+mod cuts;
 mod habits;
 mod jobs;
 mod publisher;
@@ -27,8 +29,10 @@ mod visitor;
 mod watcher;
 mod worker;
 
+pub use banker::{Bank, Banker};
 pub use cacher::{Cache, Cacher};
 pub use client::Client;
+pub use cuts::draw_cuts;
 pub use habits::Habits;
 pub use jobs::Jobs;
 pub use publisher::{Publish, Publisher};

@@ -1,6 +1,6 @@
 //! Begins and ends faults of the network, processes, disks and clocks.
 
-use dstore_node::Space;
+use dstore_node::{Space, USER_RANGE};
 
 use super::World;
 use super::event::{Ending, Event};
@@ -15,8 +15,11 @@ const DEAF_MIN: Moment = 2 * SECOND;
 const DEAF_AFTER: Moment = 300 * MILLI;
 
 impl World {
+    /// The leader that a fault aims at: with cuts, that of a random range.
     fn leader(&mut self) -> Option<MachineId> {
-        self.machines.iter().find(|machine| machine.leads()).map(|machine| machine.id)
+        let range =
+            if self.settings.cuts.is_empty() { USER_RANGE } else { self.timing.pick(&self.settings.ranges[..]).0 };
+        self.machines.iter().find(|machine| machine.leads(range)).map(|machine| machine.id)
     }
 
     pub(super) fn fault(&mut self) {

@@ -1,13 +1,13 @@
 //! The activity of machines: turns of their loops, syncs, background jobs; and how processes start and end.
 
 use dstore_driver::Fatal;
-use dstore_node::{Applied, NodeError, Space, USER_RANGE};
+use dstore_node::{Applied, NodeError, SYSTEM_RANGE, Space};
 use dstore_storage::EngineError;
 
 use super::World;
 use super::event::{Ending, Event};
 use crate::audit::audit;
-use crate::machine::{CrashAt, Death, Membership, RANGES};
+use crate::machine::{CrashAt, Death, Membership};
 use crate::network::Machine as MachineId;
 use crate::process::Surroundings;
 use crate::time::{MICRO, MILLI, Moment, SECOND};
@@ -222,7 +222,8 @@ impl World {
 
     /// Replicas at the same position must have equal data. Comparing all positions would dominate the run time.
     fn sample(&mut self, number: MachineId) {
-        for range in RANGES {
+        let ranges = self.settings.ranges.clone();
+        for (range, span) in ranges.iter().map(|(range, span)| (*range, span.as_ref())) {
             let Some(applied) = self.machines[number].applied(range).as_ref().map(Applied::encode) else { continue };
             let key = (range, applied.to_vec());
             if !crc32c::crc32c(&applied).is_multiple_of(SAMPLED_ONE_IN) {
@@ -231,15 +232,15 @@ impl World {
             if self.samples.get(&key).is_some_and(|(_, first)| *first == number) {
                 continue;
             }
-            let replica = self.machines[number].replica(range);
+            let replica = self.machines[number].replica(range, span);
             let checksum = replica.checksum();
             let (expected, first) = *self.samples.entry(key).or_insert((checksum, number));
             if first == number
-                && range == USER_RANGE
-                && let Err(what) = audit(&replica, self.databases_are_cleared)
+                && range != SYSTEM_RANGE
+                && let Err(what) = audit(&replica, range, span, self.databases_are_cleared)
             {
                 let applied = replica.applied.unwrap_or_default().position;
-                self.fail(format!("{}, at entry {applied}: {what}", self.machines[number].name()));
+                self.fail(format!("range {range}: {}, at entry {applied}: {what}", self.machines[number].name()));
             }
             if expected != checksum {
                 let (ours, theirs) = (self.machines[number].name(), self.machines[first].name());

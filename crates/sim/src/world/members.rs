@@ -9,7 +9,7 @@ use dstore_node::{Administer, HandOver, Remove};
 
 use super::World;
 use super::event::{Ending, Event};
-use crate::machine::{Membership, RANGES};
+use crate::machine::Membership;
 use crate::nemesis::{Fault, Kind};
 use crate::network::Machine as MachineId;
 use crate::peers::node_of;
@@ -348,7 +348,7 @@ impl World {
     fn members_agree(&self) -> Option<Vec<usize>> {
         let members = self.members();
         let mut voters = Vec::new();
-        for range in RANGES {
+        for range in self.ranges() {
             let mut views = members.iter().map(|member| self.machines[*member].members_of(range));
             let first = views.next()??;
             let mut belong: Vec<u64> = first.members().iter().map(|node| node.0).collect();

@@ -14,20 +14,23 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use bytes::Bytes;
-use dstore_node::USER_RANGE;
+use dstore_node::SYSTEM_RANGE;
 use dstore_storage::RangeId;
+use dstore_storage::layout::local;
 
-use crate::audit::audit;
-use crate::machine::{ClusterSettings, Machine, Membership, RANGES, draw_clock};
+use crate::audit::{audit, leftover};
+use crate::machine::{ClusterSettings, Machine, Membership, draw_clock};
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::network::{Arrival, End, Machine as MachineId, Network, StreamId};
+use crate::peers::node_of;
 use crate::process::{Input, Surroundings};
 use crate::random::Random;
 use crate::time::{MILLI, Moment};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Cache, Cacher, Client, ClientAction, Habits, Publish, Publisher, Recorder, Visitor, Watch, Watcher, Work, Worker,
+    Bank, Banker, Cache, Cacher, Client, ClientAction, Habits, Publish, Publisher, Recorder, Visitor, Watch, Watcher,
+    Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -107,6 +110,10 @@ impl World {
         self.failures.push(what);
     }
 
+    fn ranges(&self) -> impl Iterator<Item = RangeId> {
+        self.settings.ranges.iter().map(|(range, _)| *range)
+    }
+
     fn count(&mut self, kind: Kind) {
         *self.faults.entry(kind).or_default() += 1;
     }
@@ -114,7 +121,7 @@ impl World {
 
 /// The clients whose results are checked separately.
 fn visitors(
-    [workers, watchers, cachers, publishers]: [usize; 4],
+    [workers, watchers, cachers, publishers, bankers]: [usize; 5],
     founders: &[MachineId],
     random: &mut Random,
 ) -> Vec<Connected> {
@@ -127,6 +134,8 @@ fn visitors(
     others.extend((0..cachers).map(|_| cacher(random.fork())));
     let publisher = |random: Random| Connected::new(Publisher::new(random, founders.to_vec(), Publish::default()));
     others.extend((0..publishers).map(|_| publisher(random.fork())));
+    let banker = |random: Random| Connected::new(Banker::new(random, founders.to_vec(), Bank::default()));
+    others.extend((0..bankers).map(|_| banker(random.fork())));
     others
 }
 
@@ -142,7 +151,7 @@ impl World {
         // The last two machines belong to the operator and to a non-member.
         let machines = settings.machines + 2;
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
-        let others = [habits.workers, habits.watchers, habits.cachers, habits.publishers];
+        let others = [habits.workers, habits.watchers, habits.cachers, habits.publishers, habits.bankers];
         let others = others.map(|some| some.min(narrow.clients_max));
         let readers = machines + 1;
         let mut network = Network::new(random.fork(), machines + clients + others.iter().sum::<usize>() + readers);
@@ -201,6 +210,16 @@ impl World {
         world
     }
 
+    /// Begins the trace, with the spans of the ranges if there are cuts.
+    pub fn begin_trace(&mut self, prints: bool) {
+        self.trace = Trace::new(prints);
+        for (range, span) in self.settings.ranges.iter() {
+            if let Some(span) = span {
+                self.trace.note(self.now, format_args!("range {range} has {span:?}"));
+            }
+        }
+    }
+
     /// Runs until no events are left before `until`, an error occurs, or `done` is true.
     pub fn run(&mut self, until: Moment, done: impl Fn(&World) -> bool) {
         while !self.has_failed() && !done(self) {
@@ -254,8 +273,8 @@ impl World {
     /// Whether all replicas of all ranges have applied the same entries.
     pub fn replicas_are_level(&self) -> bool {
         let members = self.write_back_members();
-        RANGES.iter().all(|range| {
-            let mut applied = members.iter().map(|member| self.machines[*member].applied(*range));
+        self.ranges().all(|range| {
+            let mut applied = members.iter().map(|member| self.machines[*member].applied(range));
             let first = applied.next().flatten();
             first.is_some() && applied.all(|other| other == first)
         })
@@ -263,21 +282,50 @@ impl World {
 
     /// Whether all members have removed everything expired and orphaned.
     pub fn is_swept(&self) -> bool {
-        self.write_back_members().into_iter().all(|member| self.machines[member].is_swept())
+        let members = self.write_back_members();
+        self.ranges()
+            .filter(|range| *range != SYSTEM_RANGE)
+            .all(|range| members.iter().all(|member| self.machines[*member].is_swept(range)))
+    }
+
+    /// Whether no transaction holds locks, and no running member has left a record of one.
+    pub fn transactions_are_over(&self) -> bool {
+        self.leftover_transaction().is_none()
+    }
+
+    /// Describes the first transaction record that must still be removed.
+    fn leftover_transaction(&self) -> Option<String> {
+        if self.settings.cuts.is_empty() {
+            return None;
+        }
+        let members: Vec<&Machine> =
+            self.write_back_members().into_iter().map(|member| &self.machines[member]).collect();
+        let running: Vec<u64> =
+            members.iter().filter(|member| member.is_up()).map(|member| node_of(member.id).0).collect();
+        for range in self.ranges() {
+            let span = local::transaction_span(range);
+            for member in &members {
+                let records = member.records(&span.start[..]..&span.end[..]);
+                if let Some(what) = records.iter().find_map(|(key, value)| leftover(range, key, value, &running)) {
+                    return Some(format!("range {range} at {}: {what}", member.name()));
+                }
+            }
+        }
+        None
     }
 
     /// Compares replicas at the same position byte by byte, and audits one of them.
     pub fn compare_replicas(&mut self) {
         let members = self.members();
-        for range in RANGES {
-            let first = self.machines[members[0]].replica(range);
-            if range == USER_RANGE
-                && let Err(what) = audit(&first, self.databases_are_cleared)
+        for (range, span) in self.settings.ranges.iter().map(|(range, span)| (*range, span.as_ref())) {
+            let first = self.machines[members[0]].replica(range, span);
+            if range != SYSTEM_RANGE
+                && let Err(what) = audit(&first, range, span, self.databases_are_cleared)
             {
-                self.failures.push(format!("n{}, at the end: {what}", members[0] + 1));
+                self.failures.push(format!("range {range}: n{}, at the end: {what}", members[0] + 1));
             }
             for machine in members[1..].iter().map(|member| &self.machines[*member]) {
-                if let Some(difference) = first.difference(&machine.replica(range)) {
+                if let Some(difference) = first.difference(&machine.replica(range, span)) {
                     self.failures.push(format!(
                         "range {range}: n{} and {} have applied the same and hold different data: {difference}",
                         members[0] + 1,
@@ -328,6 +376,9 @@ impl World {
         }
         for (number, client) in self.clients.iter().enumerate().filter(|(_, client)| !client.client.is_done()) {
             text += &format!("\n    client {number} at {:?} is not done", client.client.machine().map(|node| node + 1));
+        }
+        if let Some(what) = self.leftover_transaction() {
+            text += &format!("\n    {what}");
         }
         text
     }
