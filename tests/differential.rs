@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 use std::io::{BufReader, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -21,6 +21,7 @@ use dstore_e2e::conversation::{Conversation, Request};
 use dstore_e2e::exceptions::excuses;
 use dstore_testkit::answer::{Answer, read_raw};
 use dstore_testkit::client::pack;
+use dstore_testkit::cluster::Plan;
 use dstore_testkit::collections::Collections;
 use dstore_testkit::process::{Dstore, PATIENCE, Server, start_redis_like};
 use dstore_testkit::python::valkey_server;
@@ -48,8 +49,8 @@ const SHOWN_BYTES: usize = 300;
 struct Wire(BufReader<TcpStream>);
 
 impl Wire {
-    fn open(server: &Server) -> Wire {
-        let stream = TcpStream::connect(server.address()).unwrap();
+    fn open(address: SocketAddr) -> Wire {
+        let stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.set_nodelay(true).unwrap();
         Wire(BufReader::new(stream))
@@ -71,8 +72,9 @@ struct Pair {
 }
 
 impl Pair {
-    fn open(servers: &Servers) -> Pair {
-        let (redis, ours) = (Wire::open(&servers.redis), Wire::open(&servers.ours));
+    fn open(servers: &Servers, connection: usize) -> Pair {
+        let (redis, ours) =
+            (Wire::open(servers.redis.address()), Wire::open(servers.ours[connection % servers.ours.len()]));
         Pair { redis, ours, queued: Vec::new(), last: VecDeque::new() }
     }
 
@@ -146,11 +148,12 @@ fn shown(raw: &[u8]) -> String {
 
 struct Servers {
     redis: Server,
-    ours: Server,
+    ours: Vec<SocketAddr>,
+    _nodes: Box<dyn std::any::Any>,
 }
 
 impl Servers {
-    fn start(scratch: &Scratch, about: About) -> Servers {
+    fn start(scratch: &Scratch, about: About, cuts: Option<&str>) -> Servers {
         let [theirs, ours] = VALUE_BYTES_MAX;
         let (mut flags, mut program) =
             (vec!["--save", "", "--proto-max-bulk-len", theirs], PathBuf::from("redis-server"));
@@ -159,8 +162,21 @@ impl Servers {
             flags.extend(["--extended-redis-compatibility", "yes"]);
         }
         let redis = start_redis_like(&program, scratch, &scratch.directory("redis"), &flags);
-        let ours = Dstore::on(&scratch.directory("data")).flags(&["--value-bytes-max", ours]).start(scratch);
-        Servers { redis, ours: ours.unwrap_or_else(|refused| panic!("{refused:?}")) }
+        let flags = ["--value-bytes-max", ours];
+        if let Some(cuts) = cuts {
+            // An election would fail the next EXEC that watches an absent key.
+            let cluster = Plan::new("differential-nodes")
+                .flags(&flags)
+                .flags(&["--election-timeout-ms", "3000"])
+                .cuts(cuts)
+                .start();
+            return Servers { redis, ours: cluster.addresses(cluster.nodes()), _nodes: Box::new(cluster) };
+        }
+        let node = Dstore::on(&scratch.directory("data"))
+            .flags(&flags)
+            .start(scratch)
+            .unwrap_or_else(|refused| panic!("{refused:?}"));
+        Servers { redis, ours: vec![node.address()], _nodes: Box::new(node) }
     }
 }
 
@@ -236,11 +252,11 @@ enum About {
 }
 
 #[allow(clippy::print_stdout)] // belongs to the output of a test
-fn run(name: &str, requests: u64, about: About) {
+fn run(name: &str, requests: u64, about: About, cuts: Option<&str>) {
     let (scratch, seed, large) = (Scratch::new(name), seed(), about == About::LongStrings);
-    let servers = Servers::start(&scratch, about);
-    let mut control = Pair::open(&servers);
-    let mut pairs: Vec<Pair> = (0..CONNECTIONS).map(|_| Pair::open(&servers)).collect();
+    let servers = Servers::start(&scratch, about, cuts);
+    let mut control = Pair::open(&servers, 0);
+    let mut pairs: Vec<Pair> = (0..CONNECTIONS).map(|connection| Pair::open(&servers, connection)).collect();
     let mut conversation = Conversation::new(seed, CONNECTIONS);
     conversation.generator.large = large;
     match about {
@@ -292,16 +308,30 @@ fn requests() -> u64 {
 
 #[test]
 fn a_node_answers_as_redis_does_to_the_byte() {
-    run("differential", requests(), About::Strings);
+    run("differential", requests(), About::Strings, None);
 }
 
 #[test]
 fn a_node_answers_as_redis_does_about_long_values() {
-    run("differential-large", requests() * LARGE_REQUESTS / REQUESTS, About::LongStrings);
+    run("differential-large", requests() * LARGE_REQUESTS / REQUESTS, About::LongStrings, None);
 }
 
 #[test]
 fn a_node_answers_about_collections_as_valkey_does() {
-    run("differential-short-collections", requests(), About::Collections(12));
-    run("differential-long-collections", requests() / 4, About::Collections(3000));
+    run("differential-short-collections", requests(), About::Collections(12), None);
+    run("differential-long-collections", requests() / 4, About::Collections(3000), None);
+}
+
+#[test]
+fn three_nodes_with_many_ranges_answer_as_redis_does() {
+    let cuts = Some("a,ab,b,c,key:2,1/b,1/key,3/");
+    run("differential-ranges", requests() / 4, About::Strings, cuts);
+    run("differential-ranges-large", requests() / 4 * LARGE_REQUESTS / REQUESTS, About::LongStrings, cuts);
+}
+
+#[test]
+fn three_nodes_with_many_ranges_answer_about_collections_as_valkey_does() {
+    let cuts = Some("e2,g2,h2,l2,p2,s2,z2,1/l2,1/s2");
+    run("differential-ranges-short", requests() / 4, About::Collections(12), cuts);
+    run("differential-ranges-long", requests() / 16, About::Collections(3000), cuts);
 }

@@ -35,6 +35,7 @@ pub struct Plan {
     name: String,
     nodes: usize,
     flags: Vec<String>,
+    cuts: Option<String>,
     is_watched: bool,
     network: Option<Arc<Network>>,
     /// `None` for [`dstore_program`].
@@ -44,7 +45,15 @@ pub struct Plan {
 impl Plan {
     /// Three nodes on loopback. `name` is part of the scratch directory's name.
     pub fn new(name: &str) -> Plan {
-        Plan { name: name.to_owned(), nodes: 3, flags: Vec::new(), is_watched: false, network: None, program: None }
+        Plan {
+            name: name.to_owned(),
+            nodes: 3,
+            flags: Vec::new(),
+            cuts: None,
+            is_watched: false,
+            network: None,
+            program: None,
+        }
     }
 
     /// Sets the number of nodes.
@@ -62,6 +71,12 @@ impl Plan {
     /// Uses another build of the program than the one under test.
     pub fn program(mut self, program: &Path) -> Plan {
         self.program = Some(program.to_path_buf());
+        self
+    }
+
+    /// See [`Dstore::cuts`].
+    pub fn cuts(mut self, cuts: &str) -> Plan {
+        self.cuts = Some(cuts.to_owned());
         self
     }
 
@@ -233,7 +248,7 @@ impl Cluster {
             // RocksDB writes its text log through stdio, which the library does not see. That is fine, because the log is never read back.
             PowerLoss::watch(&data, &journal).expect("the scratch directory can be written").tolerate("LOG")
         });
-        let dstore = Dstore::on(&data).flags(&flags);
+        let dstore = Dstore::on(&data).flags(&flags).cuts(self.plan.cuts.as_deref());
         let dstore = match &self.plan.program {
             Some(program) => dstore.program(program),
             None => dstore,

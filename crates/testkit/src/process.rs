@@ -273,12 +273,13 @@ pub struct Dstore {
     program: Option<PathBuf>,
     data: PathBuf,
     arguments: Vec<String>,
+    cuts: Option<String>,
 }
 
 impl Dstore {
     /// A node with its data in `data`, on a port that it chooses.
     pub fn on(data: &Path) -> Dstore {
-        Dstore { program: None, data: data.to_path_buf(), arguments: Vec::new() }
+        Dstore { program: None, data: data.to_path_buf(), arguments: Vec::new(), cuts: None }
     }
 
     /// Uses another build of the program than the one under test.
@@ -293,6 +294,12 @@ impl Dstore {
         self
     }
 
+    /// Founds the cluster with several ranges. `cuts` are their first keys, such as `h,p,1/a`; the last is in database 1.
+    pub fn cuts(mut self, cuts: Option<&str>) -> Dstore {
+        self.cuts = cuts.map(str::to_owned);
+        self
+    }
+
     /// The command line, for a test that runs it itself.
     pub fn command(&self) -> Command {
         let mut command = Command::new(self.program.clone().unwrap_or_else(dstore_program));
@@ -300,7 +307,7 @@ impl Dstore {
         if !self.arguments.iter().any(|flag| matches!(flag.as_str(), "--listen" | "--tls-listen")) {
             command.args(["--listen", "127.0.0.1:0"]);
         }
-        command.args(&self.arguments);
+        command.args(&self.arguments).envs(self.cuts.iter().map(|cuts| ("DSTORE_TEST_CUTS", cuts)));
         command
     }
 
