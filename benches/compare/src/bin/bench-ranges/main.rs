@@ -1,0 +1,157 @@
+//! Three nodes with 3 and with 30 ranges, beside three nodes with one range: what the cuts cost. `bench-ranges [ROUNDS]`
+//!
+//! The program must be built with the feature `cuts`. The closing lines are `ratio NAME VALUE`, the rate with many ranges over that with one.
+
+#![allow(clippy::print_stdout)] // it is a program that prints
+
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use dstore_bench::load::Figures;
+use dstore_bench::report::Report;
+use dstore_bench::{Run, in_turn, middle, usage};
+use dstore_load::{Histogram, NOTHING, Player, Target, drive};
+use dstore_testkit::client::{Client, Reply, pack};
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::powerloss::{Choose, Seeded};
+
+const ROUNDS: usize = 5;
+const DURING: Duration = Duration::from_millis(700);
+const KEYS: usize = 90_000;
+const ACCOUNTS: usize = 10;
+const PIPELINE: usize = 16;
+
+/// The requests that a connection sends together, as lines of words. They count as one.
+type Group = fn(&mut Seeded) -> Vec<String>;
+
+/// Name, connections and requests of each row.
+const ROWS: [(&str, usize, Group); 7] = [
+    ("set-c50", 50, |random| vec![set(random.choose(KEYS))]),
+    ("get-c50", 50, |random| vec![format!("GET {}", key(random.choose(KEYS)))]),
+    ("set-p16", 50, |random| (0..PIPELINE).map(|_| set(random.choose(KEYS))).collect()),
+    ("set-p16-hot", 50, |random| {
+        (1..PIPELINE).map(|_| set(random.choose(KEYS))).chain(["INCR hot".to_owned()]).collect()
+    }),
+    ("multi-c1", 1, |random| multi(set(random.choose(KEYS / 3)), set(KEYS - 1 - random.choose(KEYS / 3)))),
+    ("mget-c1", 1, |random| {
+        vec![(0..8).fold("MGET".to_owned(), |line, n| line + " " + &key(n * KEYS / 8 + random.choose(100)))]
+    }),
+    ("transfer-c50", 50, |random| {
+        let (from, distance) = (random.choose(ACCOUNTS), 1 + random.choose(ACCOUNTS - 1));
+        multi(format!("DECR {}", account(from)), format!("INCR {}", account((from + distance) % ACCOUNTS)))
+    }),
+];
+
+fn key(number: usize) -> String {
+    format!("key:{number:06}")
+}
+
+fn account(number: usize) -> String {
+    key(number * KEYS / ACCOUNTS) + ":money"
+}
+
+fn set(number: usize) -> String {
+    format!("SET {} {:x<100}", key(number), "")
+}
+
+fn multi(first: String, second: String) -> Vec<String> {
+    vec!["MULTI".to_owned(), first, second, "EXEC".to_owned()]
+}
+
+struct Clients {
+    group: Group,
+    random: Seeded,
+    until: Instant,
+    latencies: Histogram,
+}
+
+impl Player for Clients {
+    fn ask(&mut self, output: &mut Vec<u8>, _: usize) -> usize {
+        let lines = if Instant::now() < self.until { (self.group)(&mut self.random) } else { Vec::new() };
+        lines.iter().for_each(|line| pack(output, &Vec::from_iter(line.split(' ').map(str::as_bytes))));
+        lines.len()
+    }
+
+    fn answered(&mut self, took: Duration, _: usize) {
+        self.latencies.add(took, 1);
+    }
+
+    fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+        if reply == NOTHING { Ok(()) } else { bail!("dstore answered: {reply}") }
+    }
+
+    fn lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
+        Err(why)
+    }
+
+    fn goes_on(&mut self) -> bool {
+        true
+    }
+}
+
+fn start(ranges: usize) -> anyhow::Result<Cluster> {
+    let cuts = Vec::from_iter((1..ranges).map(|range| key(range * KEYS / ranges))).join(",");
+    let cluster = Plan::new("bench-ranges").cuts(&cuts).start();
+    let has_all = || ranges == 1 || cluster.stderr(0).contains(&format!("range {}", ranges + 1));
+    call(&cluster, &["DBSIZE".to_owned()])?;
+    ensure!(has_all(), "the program ignores the cuts: build it with `--features cuts`");
+    Ok(cluster)
+}
+
+fn call(cluster: &Cluster, words: &[String]) -> anyhow::Result<Reply> {
+    Ok(Client::connect(cluster.address(0), Duration::from_secs(10))?
+        .call(&Vec::from_iter(words.iter().map(String::as_bytes)))?)
+}
+
+/// One run of a row, and its longest wait in milliseconds. A single client is one of the first range's leader.
+fn run(cluster: &Cluster, round: usize, connections: usize, group: Group) -> anyhow::Result<(Run, f64)> {
+    let nodes = cluster.nodes().cycle().skip(cluster.leader()).take(connections.min(cluster.len()));
+    let addresses = cluster.addresses(nodes).iter().map(ToString::to_string).collect();
+    let pids = Vec::from_iter(cluster.nodes().map(|node| cluster.pid(node)));
+    let (cpu, begun) = (usage::cpu(&pids), Instant::now());
+    let mut clients =
+        Clients { group, random: Seeded::new(round as u64), until: begun + DURING, latencies: Histogram::default() };
+    drive(&Target { addresses, tls: None, greeting: Vec::new() }, connections, PIPELINE, &mut clients)?;
+    let requests = clients.latencies.total();
+    let [p50_ms, p99_ms, p999_ms, longest_ms] = [0.5, 0.99, 0.999, 1.0].map(|part| clients.latencies.at(part));
+    let figures = Figures { requests, rate: requests as f64 / begun.elapsed().as_secs_f64(), p50_ms, p99_ms, p999_ms };
+    Ok((Run::of(figures, usage::cpu(&pids) - cpu), longest_ms))
+}
+
+fn check_money(cluster: &Cluster) -> anyhow::Result<()> {
+    let balance = |number| match call(cluster, &["INCRBY".to_owned(), account(number), "0".to_owned()])? {
+        Reply::Integer(balance) => Ok(balance),
+        other => bail!("an account has {other:?}"),
+    };
+    let sum = (0..ACCOUNTS).map(balance).sum::<anyhow::Result<i64>>()?;
+    ensure!(sum == 0, "the transfers have changed the sum by {sum}");
+    Ok(())
+}
+
+fn main() -> anyhow::Result<()> {
+    let rounds = std::env::args().nth(1).map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
+    let mut ratios = Vec::new();
+    for ranges in [3, 30] {
+        let (many, one) = (start(ranges)?, start(1)?);
+        let (mut report, mut longest_ms) = (Report::new(ROWS.map(|(name, ..)| name)), 0f64);
+        for round in 0..rounds {
+            for (row, (_, connections, group)) in ROWS.into_iter().enumerate() {
+                let run = |cluster| run(cluster, round, connections, group);
+                let ((ours, waited_ms), (theirs, _)) = in_turn(round, || run(&many), || run(&one))?;
+                report.add(row, (ours, theirs));
+                longest_ms = longest_ms.max(waited_ms);
+            }
+        }
+        check_money(&many)?;
+        println!("medians of {rounds} rounds; a pipeline or a MULTI counts as one request");
+        report.print(&format!("{ranges} ranges"), "one range");
+        println!("longest wait with {ranges} ranges: {longest_ms:.0} ms\n");
+        ratios.extend(
+            ROWS.iter()
+                .enumerate()
+                .map(|(row, (name, ..))| format!("ratio ranges-{ranges}-{name} {:.3}", middle(&report.rates(row)))),
+        );
+    }
+    println!("{}", ratios.join("\n"));
+    Ok(())
+}
