@@ -163,7 +163,8 @@ impl Servers {
         }
         let redis = start_redis_like(&program, scratch, &scratch.directory("redis"), &flags);
         let flags = ["--value-bytes-max", ours];
-        if let Some(cuts) = cuts {
+        // Requests about the server, such as WAIT, would tell three nodes from one Redis.
+        if let (Some(cuts), About::Collections(_)) = (cuts, about) {
             // An election would fail the next EXEC that watches an absent key.
             let cluster = Plan::new("differential-nodes")
                 .flags(&flags)
@@ -174,6 +175,7 @@ impl Servers {
         }
         let node = Dstore::on(&scratch.directory("data"))
             .flags(&flags)
+            .cuts(cuts)
             .start(scratch)
             .unwrap_or_else(|refused| panic!("{refused:?}"));
         Servers { redis, ours: vec![node.address()], _nodes: Box::new(node) }
@@ -323,7 +325,7 @@ fn a_node_answers_about_collections_as_valkey_does() {
 }
 
 #[test]
-fn three_nodes_with_many_ranges_answer_as_redis_does() {
+fn a_node_with_many_ranges_answers_as_redis_does() {
     let cuts = Some("a,ab,b,c,key:2,1/b,1/key,3/");
     run("differential-ranges", requests() / 4, About::Strings, cuts);
     run("differential-ranges-large", requests() / 4 * LARGE_REQUESTS / REQUESTS, About::LongStrings, cuts);

@@ -14,6 +14,11 @@ impl Bug {
         }
     }
 
+    /// Whether it shows only with several ranges. These are the last in the list.
+    pub(crate) fn needs_cuts(self) -> bool {
+        matches!(self, Bug::Core(bug) if bug as u32 >= CoreBug::CommitAtFirstYes as u32)
+    }
+
     /// Keeps only the faults that a rare bug needs. Otherwise it takes hundreds of seeds to draw such a mixture.
     pub(crate) fn choose_faults(self, temper: &mut Temper) {
         let kinds: &[Kind] = match self {
@@ -25,7 +30,15 @@ impl Bug {
             }
             Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
             Bug::Core(CoreBug::RetryCommitted) => &[Kind::Pause, Kind::Partition],
-            Bug::Core(CoreBug::SkipFences) => &[],
+            Bug::Core(
+                CoreBug::SkipFences
+                | CoreBug::SkipReadLocks
+                | CoreBug::ReadPastPrepared
+                | CoreBug::ValidatePastPrepared,
+            ) => &[],
+            Bug::Core(CoreBug::PrepareBehindFence) => &[Kind::Stray, Kind::Clog],
+            Bug::Core(CoreBug::ForgetPrepared | CoreBug::HistoryFromZero) => &[Kind::HandOver, Kind::Crash],
+            Bug::Core(CoreBug::ForgetBeforeCoordinator | CoreBug::TrustEndedHold) => &[Kind::Pause, Kind::Partition],
             _ => return,
         };
         temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());

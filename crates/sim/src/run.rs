@@ -211,8 +211,8 @@ fn run_to_verdict(options: Options) -> Outcome {
 /// Whether the cluster is founded with cuts.
 fn has_cuts(options: &Options) -> bool {
     #[cfg(feature = "planted")]
-    if options.planted.is_some() {
-        return options.narrow.cuts == Some(true);
+    if let Some(bug) = options.planted {
+        return options.narrow.cuts.unwrap_or(bug.needs_cuts());
     }
     // No other choice depends on the remainder by 11.
     options.narrow.cuts.unwrap_or(options.seed >= CUTS_SEED_MIN && options.seed % 11 < 4)

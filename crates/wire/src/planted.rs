@@ -145,6 +145,7 @@ planted_bugs! {
     LeaseWithStoppedClocks,
     /// A span counts as completely cached although a snapshot has brought new records into it.
     KeepCoverage,
+    // The simulator cuts the key space for the bugs from here on.
     /// A transaction counts as committed when one part is prepared.
     CommitAtFirstYes,
     /// The answer of a node that does not lead counts as a No.

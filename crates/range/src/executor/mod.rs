@@ -115,7 +115,8 @@ impl Executor {
             state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
             // Followers hand out cursors too, with `follower_reads`.
             let applied = level::applied(replica.id(), replica.state().engine())?;
-            state.features.has_short_cursors |= level::features(applied).has_short_cursors;
+            state.features.has_short_cursors |=
+                level::features(applied).has_short_cursors || replica.state().span().is_some();
         }
         replica
             .state()
