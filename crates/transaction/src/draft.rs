@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use dstore_kv::{Message, ScriptCalls};
 use dstore_storage::RangeId;
-use dstore_wire::{Batch, Claim, Done};
+use dstore_wire::{Batch, Charge, Done};
 
 use crate::locks::Locks;
 use crate::messages::{Basis, Part, Room};
@@ -51,8 +51,8 @@ pub struct Draft {
     pub messages: Vec<Message>,
     /// What its scripts have called.
     pub script_calls: Option<Box<ScriptCalls>>,
-    /// The memory of a large reply.
-    pub claim: Option<Claim>,
+    /// Counts the memory of a large draft.
+    pub charge: Option<Charge>,
 }
 
 impl Draft {

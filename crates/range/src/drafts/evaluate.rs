@@ -21,7 +21,7 @@ use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::refusals::{CHANGES_TOO_LARGE, NEEDS_ONE_RANGE, nothing_done};
 use crate::eval::{Evaluator, Settings, done_of, without_returned};
 use crate::format::spans::{LIBRARY_RANGE, library_span};
-use crate::leader::long_writes::encoded_for;
+use crate::leader::long_writes::{encoded_for, why_too_long};
 
 struct Source {
     range: RangeId,
@@ -77,13 +77,14 @@ impl Sources {
         &self.settings.limits
     }
 
-    /// Evaluates a batch over `data`, the node's engine at the moment of these sources.
+    /// Evaluates a batch over `data`, the node's engine at the moment of these sources. If the meter runs out in its last try, the reply is an error.
     pub(super) fn evaluate(
         &self,
         batch: &Batch,
         data: &dyn View,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
+        is_last_try: &dyn Fn() -> bool,
     ) -> Result<Drafted, ViewError> {
         let (first, is_single) = (&batch.items[0], batch.items.len() == 1);
         if let Some(refusal) = batch.items.iter().find_map(|item| self.settings.has_no_room(&item.work)) {
@@ -96,7 +97,7 @@ impl Sources {
         let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         let Outcome { reply, changes, versions_used, needs_time, messages } = match is_single {
-            true => evaluator.unchecked(&first.work, &view, mode)?,
+            true => self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?,
             false => evaluator.block(
                 &Vec::from_iter(batch.items.iter().flat_map(|item| item.work.commands()).cloned()),
                 &view,
@@ -145,6 +146,25 @@ impl Sources {
         Ok(Drafted::Done(draft))
     }
 
+    /// Makes an error reply of work that exceeds a limit. Stale data may be the cause, so it is validated like any read.
+    fn within_limits(
+        &self,
+        outcome: Result<Outcome, ViewError>,
+        work: &Work,
+        is_last_try: &dyn Fn() -> bool,
+    ) -> Result<Outcome, ViewError> {
+        let why = match &outcome {
+            Err(ViewError::TooMuch) if is_last_try() => why_too_long(work),
+            Ok(outcome)
+                if outcome.changes.iter().map(Change::bytes_len).sum::<usize>() > self.limits().entry_bytes_max =>
+            {
+                CHANGES_TOO_LARGE
+            }
+            _ => return outcome,
+        };
+        Ok(Outcome::unchanged(nothing_done(why)))
+    }
+
     /// The keys, changes and watched keys of each source. None if no range owns a change.
     fn share(&self, reads: &KeySet, changes: Vec<Change>, work: &Work) -> Option<Vec<(Locks, Part)>> {
         let spans = || self.all.iter().map(|source| source.ownership.span());
@@ -186,7 +206,7 @@ impl Sources {
 }
 
 /// The result of work that exceeds a limit.
-pub(super) fn refusal(why: &str) -> Drafted {
+fn refusal(why: &str) -> Drafted {
     Drafted::Refused(Done::Reply(nothing_done(why)))
 }
 

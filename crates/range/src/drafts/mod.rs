@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_storage::{Caching, Engine};
-use dstore_transaction::{DraftRequest, Drafted};
-use dstore_wire::{CLAIM_INTERVAL, COORDINATOR, Claim, Now};
+use dstore_transaction::{Draft, DraftRequest, Drafted};
+use dstore_wire::{CLAIM_INTERVAL, COORDINATOR, Claim, Done, Now};
 
-use self::evaluate::{Sources, refusal};
+use self::evaluate::Sources;
 use crate::error::NodeError;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::executor::long_reads::SCRIPT_BYTES_MAX;
 use crate::executor::loop_meter;
 use crate::job::{Read, ReadDone, Reading, Token};
-use crate::leader::long_writes::{why_too_long, work_max};
+use crate::leader::long_writes::work_max;
 use crate::pool::NodePool;
 use crate::range::Range;
 
@@ -102,7 +102,7 @@ impl Drafts {
             }
             let meter = loop_meter(sources.limits(), &request.batch.items[0].work);
             let data = OverlayView { io: IoMode::NonBlocking, ..OverlayView::frozen(COORDINATOR, engine) };
-            let drafted = sources.evaluate(&request.batch, &data, &mut self.cursors, &meter);
+            let drafted = sources.evaluate(&request.batch, &data, &mut self.cursors, &meter, &|| false);
             self.pool.turn.spend(meter.spent());
             let drafted = match drafted {
                 Err(ViewError::NotInMemory) => {
@@ -139,10 +139,11 @@ impl Drafts {
         claim: Option<Claim>,
         drafted: Option<Drafted>,
     ) -> Option<(u64, Drafted)> {
-        let fits = |drafted: &Drafted| claim.is_some() || self.pool.replies.admits(|| reply_bytes(drafted));
+        let fits = |drafted: &Drafted| claim.is_some() || self.pool.replies.admits(|| bytes_of(drafted));
         match drafted.filter(fits) {
             Some(Drafted::Done(mut draft)) => {
-                draft.claim = claim;
+                let bytes = draft_bytes(&draft);
+                draft.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
                 Some((request.connection, Drafted::Done(draft)))
             }
             None if request.batch.items.len() == 1 => {
@@ -176,10 +177,10 @@ impl Drafts {
                 Some(_) => Meter::in_portions(sources.limits().portion_bytes_max, &goes_on).with_memory(&may_hold),
                 None => loop_meter(sources.limits(), work),
             };
-            let drafted = match sources.evaluate(&batch, &data, &mut cursors, &meter) {
-                Err(ViewError::TooMuch) if claim.as_ref().is_none_or(Claim::waits) => None,
-                Err(ViewError::TooMuch) => Some(refusal(why_too_long(work))),
-                drafted => Some(drafted?).filter(|drafted| may_hold(reply_bytes(drafted))),
+            let is_last_try = || claim.as_ref().is_some_and(|claim| !claim.waits());
+            let drafted = match sources.evaluate(&batch, &data, &mut cursors, &meter, &is_last_try) {
+                Err(ViewError::TooMuch) => None,
+                drafted => Some(drafted?).filter(|drafted| may_hold(bytes_of(drafted))),
             };
             Ok(Read::Draft(drafted.map(|drafted| Box::new((drafted, cursors)))))
         })
@@ -198,6 +199,12 @@ impl Drafts {
     }
 }
 
-fn reply_bytes(drafted: &Drafted) -> usize {
-    if let Drafted::Done(draft) = drafted { draft.done.iter().map(dstore_wire::Done::bytes).sum() } else { 0 }
+fn bytes_of(drafted: &Drafted) -> usize {
+    if let Drafted::Done(draft) = drafted { draft_bytes(draft) } else { 0 }
+}
+
+/// The memory of its replies and changes.
+fn draft_bytes(draft: &Draft) -> usize {
+    let changes = draft.parts.values().flat_map(|(_, part)| &part.changes);
+    draft.done.iter().map(Done::bytes).chain(changes.map(prost::Message::encoded_len)).sum()
 }

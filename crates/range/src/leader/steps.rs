@@ -7,16 +7,17 @@
 //! 2. Prepare never waits, and Finish is never refused.
 //! 3. Nothing changes a key that a hold or a prepared part has locked, except that part's Finish.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use dstore_kv::{Change, Outcome, View, ViewError};
 use dstore_raft::Time;
 use dstore_resp::Reply;
-use dstore_storage::layout::{Head, Stamp, key, local};
+use dstore_storage::layout::{Head, Kind, Stamp, key, local};
 use dstore_storage::{Engine, WriteOp};
 use dstore_transaction::messages::{
-    Action, Answer, Basis, Grant, Id, Part, Record, Room, Step, Subject, Verdict, Versions, Wait, WatchedKey, Why,
-    WireChange,
+    Action, Answer, Basis, Grant, Id, Part, Party, Record, Room, Step, Subject, Verdict, Versions, Wait, WatchedKey,
+    Why, WireChange,
 };
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
 use dstore_wire::{Now, planted};
@@ -33,9 +34,15 @@ use crate::format::{entry, transaction_record};
 use crate::job::Token;
 use crate::output::Output;
 use crate::replica::Replica;
-use crate::replica::date::BOUND_MS;
 use crate::replica::validator::STAMP_MAX;
 use crate::scheduler::Scheduler;
+
+/// How far the date of a draft may be from the leader's, in milliseconds. An earlier date shortens the deadlines that it sets; a later one
+/// makes all keys of the range expire early.
+const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
+
+/// No coordinator asks for a longer timeout before recovery.
+const TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// An answer, and when it may be sent.
 enum Send {
@@ -127,7 +134,11 @@ impl Leader {
             || history.is_unchanged(reads, since)
             || (planted!(replica, TrustEndedHold) && part.hold != 0);
         // A draft under holds has its date from the leaders.
-        let is_on_time = part.hold != 0 || basis.date_ms.abs_diff(replica.date_ms(now)) <= BOUND_MS.unsigned_abs();
+        let is_timeless =
+            part.changes.is_empty() && part.parties.is_empty() && basis.expires_at_ms.is_none() && !basis.needs_time;
+        let is_on_time = is_timeless
+            || part.hold != 0
+            || DATE_ERROR_MS.contains(&basis.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
         let is_current = is_unchanged
             && is_on_time
             && basis.stamp.saturating_add(basis.versions) < STAMP_MAX
@@ -207,7 +218,12 @@ impl Leader {
             return Ok(refusal);
         }
         let is_its_turn = checked.is_some_and(|was_held| was_held || !self.holds.are_awaited(&locks));
-        if !is_first || !is_its_turn || self.locks.conflicts_with(&locks) || self.has_expired(now, &part.basis, replica)
+        let own = Party { range: replica.id().0, term: self.proposals.term().0 };
+        if !is_first
+            || !part.parties.contains(&own)
+            || !is_its_turn
+            || self.locks.conflicts_with(&locks)
+            || self.has_expired(now, &part.basis, replica)
         {
             return Ok(CONFLICT);
         }
@@ -216,7 +232,10 @@ impl Leader {
             return Ok(Send::Now(Why::NoRoom(room).into()));
         }
         let Some(effect_bytes) = self.effect_bytes(&part, &locks.writes, replica)? else { return Ok(CONFLICT) };
-        let record = Record { part: Part { watched: Vec::new(), ..part }, is_committed: false };
+        let record = Record {
+            part: Part { watched: Vec::new(), timeout_ms: part.timeout_ms.min(TIMEOUT_MS_MAX), ..part },
+            is_committed: false,
+        };
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Send::Now(Why::TooLarge(()).into()));
@@ -245,7 +264,7 @@ impl Leader {
             Change::Key { key, .. } | Change::Sub { key, .. } => {
                 ownership.has(key) && (locked.has(key) || !key::is_users(key))
             }
-            Change::Emptied { .. } => replica.id() != LIBRARY_RANGE,
+            Change::Emptied { .. } => replica.id() != LIBRARY_RANGE && locked.is_changed_by(change),
         };
         let Some(changes) = part.changes.iter().map(|wire| wire.to_change().filter(is_own)).collect::<Option<Vec<_>>>()
         else {
@@ -398,7 +417,9 @@ impl Leader {
                 offered.add(key);
             }
         }
-        let locks = Locks { reads: offered.clone(), writes: offered };
+        // XREAD takes nothing away.
+        let writes = if kind == Kind::Stream as u32 { KeySet::default() } else { offered.clone() };
+        let locks = Locks { reads: offered, writes };
         if locks.reads.is_empty() {
             return Ok(Served::Found(Found::NothingForItself));
         } else if self.locks.conflicts_with(&locks) {

@@ -31,6 +31,8 @@ pub(super) struct Holding {
     /// The keys of all drafts that have failed.
     wanted: BTreeMap<RangeId, Locks>,
     growths: u32,
+    /// How often it was found waiting for this node's replicas.
+    lags: u32,
     /// Names the holds in `asked`.
     id: Id,
     asked: BTreeMap<RangeId, (Party, Option<(Grant, Time)>)>,
@@ -122,6 +124,13 @@ impl Holding {
     /// The latest date of the leaders that have granted holds.
     pub(super) fn date_ms(&self, now: Time) -> Option<u64> {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
+    }
+
+    /// Counts an interval of waiting for this node's replicas. They must not keep others from the keys for long, so the holds are given up
+    /// after 2, 4, 8 ... intervals.
+    pub(super) fn has_lagged_too_long(&mut self) -> bool {
+        self.lags += 1;
+        self.lags > 1 && self.lags.is_power_of_two()
     }
 
     /// Keeps the holds alive. False if one has ended with its term.

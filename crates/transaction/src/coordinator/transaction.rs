@@ -202,7 +202,9 @@ impl Transaction {
             Err(range) => return self.back_off(Obstacle::Range(range), context),
         };
         let hold = self.holding.number();
-        if hold == 0 && (draft.has_met_locks || context.commits.conflict_with(&draft)) {
+        // If it were left in doubt, it would lock all keys. Holds show first that all leaders answer.
+        let locks_all = draft.parts.values().any(|(_, part)| part.basis.changes_library);
+        if hold == 0 && (draft.has_met_locks || locks_all || context.commits.conflict_with(&draft)) {
             self.draft = Some(draft);
             return self.handle_refusal(Refusal::default(), context);
         }
@@ -254,6 +256,7 @@ impl Transaction {
         let kind = match command.spec.group {
             Group::List => Kind::List as u32,
             Group::SortedSet => Kind::SortedSet as u32,
+            _ if command.spec.id == CommandId::XRead => Kind::Stream as u32,
             _ => 0,
         };
         let waited_us = context.now.since(self.item().arrived).as_micros() as u64;
@@ -385,8 +388,9 @@ impl Transaction {
             _ if is_late => self.time_out(context),
             Phase::Backoff => self.begin_attempt(context),
             Phase::Blocked if context.now >= self.blocking.until => self.begin_attempt(context),
-            // A replica that lags must not keep others from their keys.
-            Phase::Holding(Awaits::Replica(_)) => self.back_off(Obstacle::Replicas, context),
+            Phase::Holding(Awaits::Replica(_)) if self.holding.has_lagged_too_long() => {
+                self.back_off(Obstacle::Replicas, context)
+            }
             Phase::Holding(_) | Phase::Blocked => {
                 if !self.holding.renew(&mut context.post) {
                     self.begin_attempt(context);
