@@ -1,5 +1,4 @@
 /* One cursor for a feed of changes over two ranges: no change may appear at or behind a cursor that was returned.
- * The feed is not built yet.
  *
  * A range assigns a version when it evaluates a change, and the change appears at Finish. Each range reports how far
  * its feed is complete. The cursor is the lower of the two reports, however old they are.

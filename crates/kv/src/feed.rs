@@ -34,6 +34,9 @@ pub(crate) const HISTORY_MS: u64 = 3_600_000;
 /// Maximum time that a client waits, so that it asks again before its feed ends.
 pub(crate) const WAIT_MS_MAX: u64 = HISTORY_MS / 4;
 
+/// A request is recorded in its feed if the last recorded one is older than this.
+pub const FEED_RENEWAL_MS: u64 = HISTORY_MS / 4;
+
 /// Maximum number of watched prefixes.
 const FEEDS_MAX: usize = 1_000;
 
@@ -70,6 +73,11 @@ impl Request {
         }
         Ok(request)
     }
+}
+
+/// The version behind FROM in a valid KV.WATCH.
+pub fn feed_cursor(args: &[Bytes]) -> Option<u64> {
+    Request::parse(args).ok()?.from
 }
 
 /// `KV.WATCH prefix [FROM version] [COUNT n] [BLOCK ms]`
@@ -113,7 +121,7 @@ pub(crate) fn watch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             "GONE changes since this version are not kept; read the keys again, and begin anew without FROM",
         ));
     };
-    if known.asked_ms + WAIT_MS_MAX < now_ms {
+    if known.asked_ms + FEED_RENEWAL_MS < now_ms {
         let record = Feed { asked_ms: now_ms, ..known }.encode();
         evaluation.changes.push(Change::Sub { key: at, record: Some(record) });
     }
@@ -126,7 +134,8 @@ pub(crate) fn watch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             fits = room.take(record.len());
             changes.push(described(version, change));
         }
-        if fits.is_ok() && changes.len() < request.count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        let wants_more = changes.len() < request.count || !feed::is_last_of_version(key);
+        if fits.is_ok() && wants_more { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     fits?;
     if changes.is_empty() && request.block_ms.is_some() {
@@ -237,6 +246,14 @@ impl Feeds {
         (version - first_version, called)
     }
 
+    /// The records for a flush of the database, or all, whose span has this start; each with its prefix in the form of a key.
+    pub fn flushes(&self, start: &[u8], version: u64) -> impl Iterator<Item = (WriteOp, Bytes)> {
+        self.all.iter().filter(move |(prefix, _)| prefix.starts_with(start)).map(move |(prefix, id)| {
+            let value = feed::encode_change(What::Emptied, b"", b"");
+            (WriteOp::Put { key: feed::change_key(*id, version), value }, key::named_like(prefix))
+        })
+    }
+
     /// The feeds of the prefixes that a data key begins with. If it stands for a whole database, all feeds in it.
     fn concerned<'a>(&'a self, data_key: &'a [u8]) -> impl Iterator<Item = &'a (Bytes, u64)> {
         let whole = if data_key.len() <= 2 { &self.all[..] } else { &[] };
@@ -303,7 +320,7 @@ pub fn sweep_feeds(view: &dyn View, now_ms: u64, max: usize) -> Result<Vec<Write
         if is_unwanted && is_all {
             ops.push(WriteOp::Delete { key: at });
         } else if let Some(last) = last {
-            ops.push(WriteOp::Put { key: at, value: Feed { from: last, ..known }.encode() });
+            ops.push(WriteOp::Put { key: at, value: Feed { from: last.max(known.from), ..known }.encode() });
         }
     }
     Ok(ops)

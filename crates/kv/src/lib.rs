@@ -100,7 +100,7 @@ pub use error::{CorruptReason, ViewError};
 pub use evaluate::{evaluate, evaluates};
 pub use events::{Events, Happening, Message};
 pub use evict::{Evicted, evict};
-pub use feed::{Feeds, sweep_feeds};
+pub use feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
 pub use growth::Growth;
 pub use layer::{Bounds, Layer, scan_through};
 pub use meter::{Meter, RECORD_BYTES};

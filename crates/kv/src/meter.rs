@@ -38,6 +38,7 @@ pub struct Meter<'a> {
     may_hold: &'a dyn Fn(usize) -> bool,
     /// What scripts have called.
     script_calls: RefCell<Option<Box<ScriptCalls>>>,
+    shown_version: Cell<u64>,
 }
 
 impl<'a> Meter<'a> {
@@ -61,6 +62,7 @@ impl<'a> Meter<'a> {
             asks_to_hold_at: Cell::new(MEMORY_STEP_BYTES),
             may_hold: &|_| true,
             script_calls: RefCell::default(),
+            shown_version: Cell::new(0),
         }
     }
 
@@ -89,6 +91,15 @@ impl<'a> Meter<'a> {
             self.asks_to_hold_at.set(total + MEMORY_STEP_BYTES);
         }
         Ok(())
+    }
+
+    /// The highest version of a key that a command has returned, to a client or to a script.
+    pub fn shown_version(&self) -> u64 {
+        self.shown_version.get()
+    }
+
+    pub(crate) fn note_shown(&self, version: u64) {
+        self.shown_version.update(|shown| shown.max(version));
     }
 
     /// The total so far.

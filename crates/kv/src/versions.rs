@@ -12,6 +12,7 @@ use crate::stop::Stop;
 /// `KV.VERSION key`: the version as a string of digits; `0` if the key is missing.
 pub(crate) fn version(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let version = evaluation.read(&command.args[1])?.map_or(0, |record| record.head.version);
+    evaluation.context.meter.note_shown(version);
     Ok(version_reply(version))
 }
 
@@ -46,7 +47,9 @@ pub(crate) fn cas(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
         evaluation.remove(&slot);
         return Ok(version_reply(0));
     }
-    evaluation.put(&slot, &command.args[3], expires_at_ms).map(version_reply)
+    let version = evaluation.put(&slot, &command.args[3], expires_at_ms)?;
+    evaluation.context.meter.note_shown(version);
+    Ok(version_reply(version))
 }
 
 /// A string instead of an integer: versions may exceed the integer range of JavaScript and Lua clients.

@@ -28,8 +28,9 @@ pub(crate) enum ForGateway {
 /// See the [module](self).
 pub(crate) struct Transactions {
     pub(crate) coordinator: Coordinator,
-    drafts: Drafts,
+    pub(crate) drafts: Drafts,
     me: u64,
+    has_cuts: bool,
     /// What this turn has for each peer, and its bytes.
     envelopes: BTreeMap<u64, (Envelope, usize)>,
     /// Answers are taken in after the entries that came with them are applied.
@@ -40,15 +41,21 @@ impl Transactions {
     pub(crate) fn new(Resources { identity, limits, pool, seed, .. }: &Resources<impl Engine>) -> Transactions {
         let (me, drafts) = (identity.node.0, Drafts::new(pool.clone(), !seed));
         let coordinator = Coordinator::new(me, identity.incarnation.0, limits);
-        Transactions { coordinator, drafts, me, envelopes: BTreeMap::new(), answers: VecDeque::new() }
+        Transactions { coordinator, drafts, me, has_cuts: false, envelopes: BTreeMap::new(), answers: VecDeque::new() }
     }
 
     /// Takes in the state of a replica after its turn.
     pub(crate) fn note_replica(&mut self, now: Time, replica: &Range<impl Engine>) {
         if let Some(span) = replica.span() {
+            self.has_cuts = true;
             let leader = replica.leader().map(|(leader, term)| (leader.0, term));
             self.coordinator.set_replica(now, replica.id(), span, leader, replica.applied().stamp);
         }
+    }
+
+    /// Whether the key space is cut.
+    pub(crate) fn has_cuts(&self) -> bool {
+        self.has_cuts
     }
 
     pub(crate) fn handle_envelope(
@@ -70,12 +77,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// Passes on the answer of a range that is led here.
-    pub(crate) fn answer(&mut self, to: u64, answer: Answer, out: &mut Outbox) {
+    /// Passes on the answer of a range that is led here. It has applied no more than `stamp`.
+    pub(crate) fn answer(&mut self, to: u64, answer: Answer, stamp: u64, out: &mut Outbox) {
         if to == self.me {
             self.answers.push_back(answer)
         } else {
-            self.envelope(to, answer.encoded_len(), out).answers.push(answer)
+            let envelope = self.envelope(to, answer.encoded_len(), out);
+            envelope.stamp = envelope.stamp.max(stamp);
+            envelope.answers.push(answer);
         }
     }
 

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dstore_kv::{Message, ScriptCalls};
 use dstore_storage::RangeId;
+use dstore_storage::layout::Stamp;
 use dstore_wire::{Batch, Charge, Done};
 
 use crate::locks::Locks;
@@ -53,6 +55,23 @@ pub struct Draft {
     pub script_calls: Option<Box<ScriptCalls>>,
     /// Counts the memory of a large draft.
     pub charge: Option<Charge>,
+    /// Set if it only follows a feed. Then it has no parts.
+    pub feed: Option<FeedRead>,
+    /// Whether it flushes databases that are empty. No range tells clients to drop their caches then.
+    pub flushes_nothing: bool,
+}
+
+/// What a `KV.WATCH ... FROM` has read.
+#[derive(Debug)]
+pub struct FeedRead {
+    /// The data prefix.
+    pub prefix: Bytes,
+    /// The version behind FROM.
+    pub cursor: u64,
+    /// The ranges of the prefix, with their applied stamps.
+    pub ranges: BTreeMap<RangeId, Stamp>,
+    /// This node has all changes up to this version. The reply has no later ones.
+    pub complete_to: u64,
 }
 
 impl Draft {

@@ -28,7 +28,7 @@ pub mod marks;
 pub mod messages;
 
 pub use coordinator::{Coordinator, Output, TransactionCounts};
-pub use draft::{Draft, DraftRequest, Drafted};
+pub use draft::{Draft, DraftRequest, Drafted, FeedRead};
 pub use history::History;
 pub use holds::{HoldState, Holds};
 pub use key_set::{KeyBag, KeySet};

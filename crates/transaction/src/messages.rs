@@ -17,6 +17,9 @@ pub struct Envelope {
     /// For its coordinator.
     #[prost(message, repeated, tag = "2")]
     pub answers: Vec<Answer>,
+    /// No version that the answers confirm is higher.
+    #[prost(uint64, tag = "3")]
+    pub stamp: u64,
 }
 
 /// Names one attempt of a transaction, or its holds. The ids of a node only rise.
@@ -57,7 +60,7 @@ pub struct Step {
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// What to do; none if this version does not know it.
-    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26")]
     pub action: Option<Action>,
 }
 
@@ -91,6 +94,15 @@ pub enum Action {
     /// End a hold or a wait. No answer.
     #[prost(message, tag = "16")]
     Release(()),
+    /// For a reader of the feed with this data prefix: tell the last version. Answer: Granted, which holds nothing.
+    #[prost(bytes = "bytes", tag = "24")]
+    FeedEnd(Bytes),
+    /// Log this stamp or a later one. No answer.
+    #[prost(uint64, tag = "25")]
+    Pass(u64),
+    /// Wait until a feed has news. It is renewed and released like a Wait. Answer: No.
+    #[prost(message, tag = "26")]
+    FeedWait(Box<FeedWait>),
 }
 
 /// The answer to a step.
@@ -157,6 +169,12 @@ pub struct Part {
     /// For Prepare: a leader begins recovery after this time.
     #[prost(uint64, tag = "8")]
     pub timeout_ms: u64,
+    /// The data prefixes whose feeds begin or go on.
+    #[prost(bytes = "bytes", repeated, tag = "14")]
+    pub feeds: Vec<Bytes>,
+    /// In a record: the first version of its changes in feeds; 0 if none is watched.
+    #[prost(uint64, tag = "15")]
+    pub feed_version: u64,
 }
 
 /// The assumptions of a draft.
@@ -186,6 +204,12 @@ pub struct Basis {
     /// The commands that were refused for lack of space.
     #[prost(message, required, tag = "8")]
     pub room: Room,
+    /// Whether a reply or a script has seen a version that the draft writes. Otherwise leaders may change them.
+    #[prost(bool, tag = "14")]
+    pub shows_versions: bool,
+    /// Whether its commands are a pipeline, which can also go one by one.
+    #[prost(bool, tag = "15")]
+    pub is_pipeline: bool,
 }
 
 /// A range that takes part in a transaction.
@@ -227,6 +251,17 @@ pub struct Wait {
     pub waited_us: u64,
 }
 
+/// A blocked KV.WATCH.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct FeedWait {
+    /// The data prefix.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: Bytes,
+    /// It waits for a change behind this version.
+    #[prost(uint64, tag = "2")]
+    pub cursor: u64,
+}
+
 /// A hold has begun.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Grant {
@@ -264,7 +299,7 @@ pub struct WatchedKey {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Refusal {
     /// None for a conflict: a key has changed or is locked, or a hold has ended.
-    #[prost(oneof = "Why", tags = "8, 9, 10, 11")]
+    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15")]
     pub why: Option<Why>,
 }
 
@@ -283,6 +318,9 @@ pub enum Why {
     /// The keys are locked by a transaction whose outcome is overdue.
     #[prost(message, tag = "11")]
     InDoubt(InDoubt),
+    /// The draft must keep its versions, but the range has given out later ones.
+    #[prost(message, tag = "15")]
+    Overtaken(()),
 }
 
 /// A prepared transaction whose outcome is overdue.
@@ -349,6 +387,13 @@ pub struct WireChange {
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}-{}-{}", self.node, self.incarnation, self.number)
+    }
+}
+
+impl Basis {
+    /// The version behind those that the draft has used.
+    pub fn end(&self) -> u64 {
+        self.stamp.saturating_add(self.versions)
     }
 }
 

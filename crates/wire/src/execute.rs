@@ -41,6 +41,9 @@ pub struct Execute {
     /// Whether the gateway can fetch a [large answer](crate::large_answer).
     #[prost(bool, tag = "9")]
     pub fetches: bool,
+    /// If the key space is cut: the highest stamp that the gateway knows. Writes get higher versions.
+    #[prost(uint64, tag = "10")]
+    pub stamp: u64,
 }
 
 /// The leader's answer: results or a refusal.
@@ -55,6 +58,9 @@ pub struct Executed {
     /// Set if the leader keeps the bytes of the replies.
     #[prost(message, optional, tag = "3")]
     pub kept: Option<KeptAnswer>,
+    /// If the key space is cut: no version that the batch has read or written is higher.
+    #[prost(uint64, tag = "4")]
+    pub stamp: u64,
 }
 
 /// Why a leader refused a batch.
@@ -241,6 +247,15 @@ fn done_to_wire(version: ProtocolVersion, done: &Done) -> WireDone {
 }
 
 impl Executed {
+    /// Adds a stamp to an encoded answer, unless it is 0.
+    #[inline]
+    pub fn with_stamp(answer: Bytes, stamp: u64) -> Bytes {
+        if stamp == 0 {
+            return answer;
+        }
+        [&answer[..], &Executed { stamp, ..Executed::default() }.encode_to_vec()].concat().into()
+    }
+
     /// Encodes the answer with the results of a batch.
     pub fn encode_results(batch: &Batch, done: &[Done]) -> Bytes {
         Executed::encoded(done, batch.items.iter().map(|item| item.version))

@@ -172,4 +172,6 @@ planted_bugs! {
     TrustEndedHold,
     /// A new leader takes its empty history for a complete one.
     HistoryFromZero,
+    /// KV.WATCH returns changes as far as the fastest of its ranges has got.
+    CursorPassesSlowRange,
 }

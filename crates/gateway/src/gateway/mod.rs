@@ -183,6 +183,7 @@ impl Gateway {
             self.invalidate(evicted);
         }
         self.publish_deferred();
+        self.router.note_listeners(env, &self.pubsub);
         self.router.begin_turn(&mut self.out);
         self.finish_in_doubt(env);
     }
@@ -243,6 +244,17 @@ impl Gateway {
     /// Sets the ranges with user keys, each by its first data key.
     pub fn set_ranges(&mut self, spans: BTreeMap<Bytes, RangeId>) {
         self.router.set_spans(spans);
+    }
+
+    /// If the key space is cut: a range has committed this stamp. Tell it before the outcomes that depend on it.
+    pub fn note_stamp(&mut self, stamp: u64) {
+        self.router.note_stamp(stamp);
+    }
+
+    /// The highest such stamp, or 0. Writes must get versions above it, so that they rise along each connection.
+    #[inline]
+    pub fn stamp(&self) -> u64 {
+        self.router.stamp()
     }
 
     /// Updates the route to a range.

@@ -7,6 +7,11 @@
 //!
 //! Each path keeps its order. Before a connection changes the path, it waits at a *fence*: until the other nodes have acknowledged
 //! what was sent on the old one. A MULTI cannot wait in its middle, so the leader sends all its messages if it may send one.
+//!
+//! With several ranges, each leader is a path of its own, and a transaction's messages leave from this node. A part that may send messages
+//! is held at a fence if another node has executed the last such part.
+
+use std::time::Duration;
 
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Group};
@@ -14,6 +19,7 @@ use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence};
 use dstore_wire::{SessionId, Work, planted, publishes};
 
 use super::Router;
+use super::queue::{Part, Place};
 use crate::env::Env;
 use crate::output::Outbox;
 use crate::pubsub::{ACK_TIMEOUT, PubSub};
@@ -29,6 +35,10 @@ pub(super) struct MessagePaths {
     /// The number of that fence, and how many nodes have not opened it.
     fence: u64,
     senders: usize,
+    /// With several ranges: the node that has executed its last part with messages.
+    last_sender: Option<u64>,
+    /// The number of the fence that its part is held at, and the time at which it goes on anyway.
+    part_fence: Option<(u64, Time)>,
 }
 
 impl MessagePaths {
@@ -45,6 +55,20 @@ impl MessagePaths {
 pub(super) struct Fences {
     closed: Vec<ClosedFence>,
     last_number: u64,
+    /// As of this turn: whether there are several ranges and a subscriber; and whether keyspace events are on.
+    stand_between_parts: bool,
+    has_events: bool,
+}
+
+impl Fences {
+    #[inline]
+    pub(super) fn stand_between_parts(&self) -> bool {
+        self.stand_between_parts
+    }
+
+    fn may_publish(&self, part: &Part) -> bool {
+        part.batch.items.iter().any(|item| item.work.writes() && (self.has_events || item.work.runs_script()))
+    }
 }
 
 #[derive(Debug)]
@@ -73,6 +97,57 @@ pub(crate) fn leader_publishes_for(env: Env<'_>, multi: &Multi) -> bool {
 }
 
 impl Router {
+    /// Finds out whether the parts of this turn need fences.
+    #[inline]
+    pub(crate) fn note_listeners(&mut self, env: Env<'_>, pubsub: &PubSub) {
+        self.fences.stand_between_parts =
+            self.map.ranges().len() > 1 && !pubsub.is_unused() && !planted!(self, SkipFences);
+        self.fences.has_events = self.fences.stand_between_parts && has_events(env);
+    }
+
+    /// A session's part was executed.
+    pub(super) fn note_sender(&mut self, id: SessionId) {
+        let Some(part) = self.part(id).filter(|part| self.fences.may_publish(part)) else { return };
+        let sender = match part.place {
+            Place::Sent { leader, .. } => leader,
+            Place::Kept(answer) => answer.node,
+            Place::Here | Place::Held => self.node,
+        };
+        let paths = &mut self.queues.get_or_default(id).paths;
+        (paths.last_sender, paths.part_fence) = (Some(sender), None);
+    }
+
+    /// The node that may still have messages of a session's parts. One that leads nothing any more may be down, and is not waited for.
+    fn last_sender(&self, paths: &MessagePaths) -> Option<u64> {
+        paths
+            .last_sender
+            .filter(|node| *node == self.node || self.map.leaders().any(|(_, (leader, _))| leader == *node))
+    }
+
+    /// Holds a session's part if its messages could overtake earlier ones.
+    pub(super) fn holds_at_fence(&mut self, now: Time, id: SessionId, out: &mut Outbox) -> bool {
+        let Some(queue) = self.queues.get(id) else { return false };
+        let part = queue.part().filter(|part| part.place == Place::Held && self.fences.may_publish(part));
+        let next = part.and_then(|part| self.map.route(part.range).leader);
+        let Some(last) = self.last_sender(&queue.paths).filter(|last| next.is_some_and(|(next, _)| next != *last))
+        else {
+            return false;
+        };
+        let delay = match queue.paths.part_fence {
+            Some((_, until)) if until <= now => return false,
+            Some(_) => Duration::ZERO,
+            None => {
+                let number = self.ask_for_fence(now, id, &[last], out);
+                self.queues.get_or_default(id).paths.part_fence = Some((number, now + ACK_TIMEOUT));
+                ACK_TIMEOUT
+            }
+        };
+        let part = self.queues.get_or_default(id).part_mut().expect("it is held");
+        part.deadline = part.deadline + delay;
+        self.retries.hold(id, part);
+        true
+    }
+
     /// The gateway sends a message for a session.
     pub(crate) fn note_publish(&mut self, id: SessionId) {
         self.queues.get_or_default(id).paths.published = true;
@@ -103,16 +178,25 @@ impl Router {
         } else if by_leader {
             paths.published.then(|| vec![self.node])
         } else {
-            (by_gateway && (paths.ran_script || (paths.wrote && has_events(env)))).then(|| leaders().collect())
+            let senders = || match self.map.ranges().len() {
+                1 => leaders().collect(),
+                _ => vec![self.last_sender(paths).unwrap_or(self.node)],
+            };
+            (by_gateway && (paths.ran_script || (paths.wrote && has_events(env)))).then(senders)
         }
     }
 
     /// Asks these nodes for a fence behind their messages so far.
     pub(crate) fn request_fence(&mut self, now: Time, id: SessionId, senders: &[u64], out: &mut Outbox) {
-        self.fences.last_number += 1;
-        let number = self.fences.last_number;
+        let number = self.ask_for_fence(now, id, senders, out);
         self.queues.get_or_default(id).paths =
             MessagePaths { fence: number, senders: senders.len(), ..MessagePaths::default() };
+    }
+
+    /// Returns the number of the new fence.
+    fn ask_for_fence(&mut self, now: Time, id: SessionId, senders: &[u64], out: &mut Outbox) -> u64 {
+        self.fences.last_number += 1;
+        let number = self.fences.last_number;
         for &sender in senders {
             let fence = Fence { slot: id.slot() as u32, connection: id.client(), number };
             if sender == self.node {
@@ -121,6 +205,7 @@ impl Router {
                 out.send(sender, FENCE.number, &fence)
             }
         }
+        number
     }
 
     /// Adds a fence behind this node's messages so far, for a session of `node`.
@@ -148,6 +233,12 @@ impl Router {
     /// A node has opened a session's fence. The session goes on if that node was the last.
     pub(crate) fn fence_opened(&mut self, now: Time, fence: &Fence, sessions: &mut Sessions) {
         let id = SessionId::new(fence.slot, fence.connection);
+        if let Some(queue) = self.queues.get_mut(id)
+            && queue.paths.part_fence.take_if(|(number, _)| *number == fence.number).is_some()
+        {
+            queue.paths.last_sender = None;
+            return self.retries.due.push_back(id);
+        }
         let Some(queue) = self.queues.get_mut(id).filter(|queue| queue.paths.fence == fence.number) else { return };
         queue.paths.senders = queue.paths.senders.saturating_sub(1);
         if queue.paths.senders == 0 {

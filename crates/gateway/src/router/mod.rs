@@ -86,6 +86,8 @@ pub(crate) struct Router {
     incarnation: u64,
     /// Number of peer connections established so far. Leaders refuse late copies by it.
     epoch: u64,
+    /// The highest stamp of any range that this node knows; 0 if the key space is not cut.
+    stamp: u64,
     timeout: Duration,
     follower_reads: bool,
     map: RangeMap,
@@ -131,6 +133,9 @@ impl Router {
 
     /// Sends a session's part to the leader, or holds it until there is one. Returns it if this node executes it.
     pub(crate) fn route(&mut self, now: Time, id: SessionId, out: &mut Outbox) -> Option<(RangeId, Request)> {
+        if self.fences.stand_between_parts() && self.holds_at_fence(now, id, out) {
+            return None;
+        }
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
         let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
@@ -153,6 +158,7 @@ impl Router {
             incarnation: self.incarnation,
             connection: id.client(),
             fetches: true,
+            stamp: self.stamp,
             ..Execute::default()
         };
         execute.set_batch(now, &part.batch);
@@ -172,6 +178,9 @@ impl Router {
         first: u64,
         mut outcomes: Vec<Done>,
     ) -> Option<Finished> {
+        if self.fences.stand_between_parts() {
+            self.note_sender(id);
+        }
         let batch = self.update(id, |queue| queue.complete(now, first, &mut outcomes))?;
         Some(Finished { session: id, batch, outcomes, is_uncertain: false })
     }
@@ -206,6 +215,9 @@ impl Router {
             return self.handle_fetched(now, fetching, result, out);
         }
         let result = result.map(Executed::decode);
+        if let Ok(Ok(executed)) = &result {
+            self.note_stamp(executed.stamp);
+        }
         let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.part_mut()?)));
         let is_current = |place| matches!(place, Place::Sent { token: current, .. } if current == token);
         let Some((id, part)) = waiting.filter(|(_, part)| is_current(part.place)) else {
@@ -471,6 +483,14 @@ impl Router {
 
     fn part(&self, id: SessionId) -> Option<&Part> {
         self.queues.get(id)?.part()
+    }
+
+    pub(crate) fn note_stamp(&mut self, stamp: u64) {
+        self.stamp = self.stamp.max(stamp);
+    }
+
+    pub(crate) fn stamp(&self) -> u64 {
+        self.stamp
     }
 
     pub(crate) fn map(&self) -> &RangeMap {

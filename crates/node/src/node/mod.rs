@@ -26,7 +26,9 @@ use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_wire::messages::NodeRecord;
-use dstore_wire::{COORDINATOR, Done, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
+use dstore_wire::{
+    COORDINATOR, Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId,
+};
 
 use crate::NodeError;
 use crate::answers::Answers;
@@ -200,9 +202,16 @@ impl<E: Engine> Node<E> {
 
     /// Passes a request to a range of this node, or to its coordinator.
     fn submit(&mut self, now: Now, range: RangeId, request: Request) -> Result<(), NodeError> {
+        let stamp = self.gateway.stamp();
         match self.ranges.get_mut(range) {
-            Some(replica) => replica.handle_request(now, request)?,
+            Some(replica) => {
+                if stamp > 0 && request.batch.writes() {
+                    replica.pass_stamp(now, stamp);
+                }
+                replica.handle_request(now, request)?;
+            }
             None if range == COORDINATOR => {
+                self.transactions.drafts.pass_stamp(stamp);
                 self.transactions.coordinator.handle_request(now.mono, request);
                 return self.drain_transactions(now);
             }
@@ -215,10 +224,16 @@ impl<E: Engine> Node<E> {
     /// Carries out a range's outputs and passes its outcomes to the gateways.
     fn drain_range(&mut self, now: Now, range: RangeId) {
         use dstore_range::Output as FromRange;
+        if self.transactions.has_cuts()
+            && let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE)
+        {
+            self.gateway.note_stamp(replica.applied().stamp.as_u64());
+        }
         while let Some(output) = self.ranges.poll_output(range) {
             let output = match output {
                 FromRange::Outcome(outcome @ Outcome { reply_to: ReplyTo::Peer { request, fetches }, .. }) => {
-                    Output::Answer { request, result: Ok(self.answers.encode(now.mono, outcome, fetches)) }
+                    let answer = self.answers.encode(now.mono, outcome, fetches);
+                    Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) }
                 }
                 FromRange::Outcome(Outcome { reply_to, batch, result, .. }) => {
                     self.deliver_outcome(now, reply_to, batch.first, result);
@@ -233,7 +248,7 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::Answer(to, answer) => {
-                    self.transactions.answer(to, *answer, &mut self.outputs);
+                    self.transactions.answer(to, *answer, self.gateway.stamp(), &mut self.outputs);
                     continue;
                 }
                 FromRange::Overdue { id, parties, is_committed } => {

@@ -9,6 +9,7 @@ use dstore_range::SYSTEM_RANGE;
 use dstore_rpc::{Code, Execution, Identity, NodeId, RequestId, Status};
 use dstore_storage::snapshot::Install;
 use dstore_storage::{Engine, LogIndex, RangeId};
+use dstore_transaction::messages::Envelope;
 use dstore_wire::channels::CLIENTS;
 use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
@@ -81,7 +82,11 @@ impl<E: Engine> Node<E> {
                     self.notify_range(now, from.0, RangeId(forget.range), Notice::Forget(forget))?;
                 }
             }
-            messages::TRANSACT => self.transactions.handle_envelope(now, from.0, decode(body), &mut self.ranges)?,
+            messages::TRANSACT => {
+                let envelope: Envelope = decode(body);
+                self.gateway.note_stamp(envelope.stamp);
+                self.transactions.handle_envelope(now, from.0, envelope, &mut self.ranges)?;
+            }
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
             number if number == WORKING.number => self.gateway.handle_working(now, &decode(body)),
             number if number == DISCARD.number => self.answers.discard(from.0, decode(body)),
@@ -178,7 +183,7 @@ impl<E: Engine> Node<E> {
     /// Executes a batch for another node's gateway.
     fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
         let range = RangeId(execute.range);
-        let Execute { term, epoch, incarnation, connection, fetches, .. } = execute;
+        let Execute { term, epoch, incarnation, connection, fetches, stamp, .. } = execute;
         let is_congested = self.is_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
         let has_left = self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(range, from.node.0);
@@ -188,6 +193,9 @@ impl<E: Engine> Node<E> {
             Refused::Stale
         } else if let Some(replica) = self.ranges.get_mut(range) {
             if let Some(batch) = execute.batch(now.mono) {
+                if stamp > 0 && batch.writes() {
+                    replica.pass_stamp(now, stamp);
+                }
                 let origin = Origin { node: from.node.0, incarnation, connection };
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));
                 let asked = Request { reply_to, origin, is_remembered: true, batch };

@@ -18,6 +18,7 @@ mod long_writes;
 mod membership;
 mod non_members;
 mod notifications;
+mod order;
 mod passwords;
 mod sweeps;
 mod users;

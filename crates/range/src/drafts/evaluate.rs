@@ -13,28 +13,31 @@ use dstore_storage::layout::{Stamp, key, tag};
 use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
 use dstore_transaction::{Draft, DraftRequest, Drafted, KeySet, Locks};
-use dstore_wire::{Batch, Done, NodeLimits, Now, Work};
+use dstore_wire::{Batch, DATABASES, Done, NodeLimits, Now, Work};
 use prost::Message as _;
 
+use super::feeds::{self, MergedFeeds};
 use crate::eval::ownership::{Ownership, is_of_script};
 use crate::eval::read_set::{Granularity, Recorder};
-use crate::eval::refusals::{CHANGES_TOO_LARGE, NEEDS_ONE_RANGE, nothing_done};
+use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
 use crate::eval::{Evaluator, Settings, done_of, without_returned};
 use crate::format::spans::{LIBRARY_RANGE, library_span};
 use crate::leader::long_writes::{encoded_for, why_too_long};
 
-struct Source {
-    range: RangeId,
-    ownership: Arc<Ownership>,
-    applied: Stamp,
+pub(super) struct Source {
+    pub(super) range: RangeId,
+    pub(super) ownership: Arc<Ownership>,
+    pub(super) applied: Stamp,
 }
 
 /// See the [module](self).
 pub(super) struct Sources {
     /// In the order of their keys, without a gap. The library is the last.
-    all: Vec<Source>,
+    pub(super) all: Vec<Source>,
     settings: Arc<Settings>,
     basis: Basis,
+    #[cfg(feature = "planted")]
+    pub(super) planted: Option<dstore_wire::Planted>,
 }
 
 impl Sources {
@@ -43,6 +46,7 @@ impl Sources {
         now: Now,
         ranges: impl Iterator<Item = &'a crate::range::Range<E>>,
         request: &DraftRequest,
+        passed: u64,
     ) -> Option<(Sources, &'a Cached<E>)> {
         let (mut all, mut library) = (Vec::new(), None);
         for (replica, executor) in ranges.map(|range| range.for_drafts()) {
@@ -58,7 +62,7 @@ impl Sources {
             .filter(|end| *end == [tag::USER + 1])?;
 
         let date_ms = request.date_ms.unwrap_or_else(|| replica.date_ms(now)).min(Stamp::MS_MAX);
-        let stamp = Stamp::next(all.iter().map(|source| source.applied).max()?.as_u64(), date_ms).as_u64();
+        let stamp = Stamp::next(all.iter().map(|source| source.applied).max()?.as_u64().max(passed), date_ms).as_u64();
         let mut settings = executor.settings().clone();
         let known = Room::of(&settings.state);
         let room = known.join(&request.room);
@@ -66,7 +70,14 @@ impl Sources {
             room.apply_to(&mut Arc::make_mut(&mut settings).state);
         }
         let basis = Basis { stamp, date_ms, library_version: executor.library_version(), room, ..Basis::default() };
-        Some((Sources { all, settings, basis }, replica.state().engine()))
+        let sources = Sources {
+            all,
+            settings,
+            basis,
+            #[cfg(feature = "planted")]
+            planted: replica.planted,
+        };
+        Some((sources, replica.state().engine()))
     }
 
     pub(super) fn basis(&self) -> &Basis {
@@ -90,6 +101,7 @@ impl Sources {
         if let Some(refusal) = batch.items.iter().find_map(|item| self.settings.has_no_room(&item.work)) {
             return Ok(if is_single { Drafted::Refused(refusal) } else { Drafted::TooMany });
         }
+        let data = &MergedFeeds::new(data, self, &first.work);
         let (all, stamp) = (
             AllRanges { data, sources: &self.all, needs_library: Cell::new(false) },
             Stamp::from_u64(self.basis.stamp),
@@ -113,24 +125,42 @@ impl Sources {
         let basis = Basis {
             versions: versions_used,
             expires_at_ms: read.first_deadline_ms(),
-            needs_time,
+            // No change may appear behind a version that KV.WATCH has returned.
+            needs_time: needs_time || !data.spans().is_empty(),
+            shows_versions: meter.shown_version() >= self.basis.stamp,
+            is_pipeline: !is_single,
             changes_library,
             ..self.basis.clone()
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter().fold(calls, without_returned));
-        let mut draft = Box::new(Draft { done, messages, script_calls, ..Draft::default() });
-        let Some(shares) = self.share(read.keys(), changes, &first.work) else { return Ok(refusal(NEEDS_ONE_RANGE)) };
+        let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
+        let draft = Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ..Draft::default() });
+        if draft.feed.is_some() {
+            return Ok(Drafted::Done(draft));
+        }
+        let mut reads = read.into_keys();
+        data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
+        let shares = self.share(&reads, changes, &first.work).expect("the sources have all keys and the library");
+        Ok(self.with_parts(draft, shares, &basis, all.needs_library.get()))
+    }
+
+    /// Adds a part for each share that is not empty.
+    fn with_parts(
+        &self,
+        mut draft: Box<Draft>,
+        shares: Vec<(Locks, Part)>,
+        basis: &Basis,
+        needs_library: bool,
+    ) -> Drafted {
         for (source, (mut locks, part)) in self.all.iter().zip(shares) {
             if source.range == LIBRARY_RANGE {
                 // It is locked as a whole. Mostly the other parts can confirm its version instead.
                 let whole = |is_needed: bool| if is_needed { library_span().into() } else { KeySet::default() };
                 let writes = !part.changes.is_empty();
-                locks = Locks {
-                    reads: whole(writes || all.needs_library.get() || draft.parts.is_empty()),
-                    writes: whole(writes),
-                };
+                locks =
+                    Locks { reads: whole(writes || needs_library || draft.parts.is_empty()), writes: whole(writes) };
             }
-            if changes_library {
+            if basis.changes_library {
                 locks.writes = KeySet::everything();
             }
             if locks != Locks::default() {
@@ -138,12 +168,12 @@ impl Sources {
                 let part =
                     Part { basis: basis.clone(), since: source.applied.as_u64(), locks: (&locks).into(), ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {
-                    return Ok(if is_single { refusal(CHANGES_TOO_LARGE) } else { Drafted::TooMany });
+                    return if basis.is_pipeline { Drafted::TooMany } else { refusal(CHANGES_TOO_LARGE) };
                 }
                 draft.parts.insert(source.range, (locks, part));
             }
         }
-        Ok(Drafted::Done(draft))
+        Drafted::Done(draft)
     }
 
     /// Makes an error reply of work that exceeds a limit. Stale data may be the cause, so it is validated like any read.
@@ -174,6 +204,11 @@ impl Sources {
             self.all.get(at)?.ownership.has(data_key).then_some(at)
         };
         for change in changes {
+            if let Some(prefix) = feeds::kept_by(&change) {
+                let covered = spans().zip(&mut shares).filter(|(span, _)| feeds::covers(&prefix, span));
+                covered.for_each(|(_, (_, part))| part.feeds.push(prefix.clone()));
+                continue;
+            }
             if let Change::Key { key, .. } | Change::Sub { key, .. } = &change {
                 let (locks, part) = &mut shares[owner(key)?];
                 locks.writes.add(key);
@@ -208,6 +243,18 @@ impl Sources {
 /// The result of work that exceeds a limit.
 fn refusal(why: &str) -> Drafted {
     Drafted::Refused(Done::Reply(nothing_done(why)))
+}
+
+/// Whether changes flush databases, and all of these are empty. Flushes come first among them.
+fn flushes_nothing(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
+    let mut keys = None;
+    for change in changes {
+        let Change::Emptied { db } = change else { break };
+        for db in db.map_or(0..=DATABASES - 1, |db| db..=db) {
+            *keys.get_or_insert(0) += view.key_count(db)?;
+        }
+    }
+    Ok(keys == Some(0))
 }
 
 /// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.

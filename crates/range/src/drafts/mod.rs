@@ -6,6 +6,7 @@
 //! ```
 
 mod evaluate;
+mod feeds;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,6 +26,7 @@ use crate::job::{Read, ReadDone, Reading, Token};
 use crate::leader::long_writes::work_max;
 use crate::pool::NodePool;
 use crate::range::Range;
+use crate::replica::validator::STAMP_MAX;
 
 /// Long drafts at a time. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
@@ -48,13 +50,22 @@ pub struct Drafts {
     long: VecDeque<(DraftRequest, Claim)>,
     jobs: BTreeMap<Token, Job>,
     last_token: Token,
+    /// The stamps of drafts are above this one.
+    passed: u64,
 }
 
 impl Drafts {
     /// Creates the one of a node. The seed must differ at every start.
     pub fn new(pool: NodePool, seed: u64) -> Drafts {
         let (new, long, jobs) = Default::default();
-        Drafts { pool, cursors: Cursors::new(seed), new, long, jobs, last_token: 0 }
+        Drafts { pool, cursors: Cursors::new(seed), new, long, jobs, last_token: 0, passed: 0 }
+    }
+
+    /// Later drafts get versions above this stamp, which this node's replicas may not have reached.
+    pub fn pass_stamp(&mut self, stamp: u64) {
+        if stamp < STAMP_MAX {
+            self.passed = self.passed.max(stamp);
+        }
     }
 
     /// Queues a request.
@@ -92,7 +103,7 @@ impl Drafts {
     ) -> Result<Option<(u64, Drafted)>, NodeError> {
         while let Some((request, claim)) = self.next() {
             let connection = request.connection;
-            let Some((sources, engine)) = Sources::of(now, ranges.clone(), &request) else {
+            let Some((sources, engine)) = Sources::of(now, ranges.clone(), &request, self.passed) else {
                 return Ok(Some((connection, Drafted::Unavailable)));
             };
             if claim.is_some() {

@@ -27,6 +27,8 @@ pub(crate) struct Ownership {
     library_version: u64,
     prepared: BTreeMap<Id, KeySet>,
     locked: KeyBag,
+    /// The first version in feeds of each prepared part that changes watched keys.
+    feed_versions: BTreeMap<Id, u64>,
 }
 
 /// Decodes a version of the library.
@@ -62,6 +64,12 @@ impl Ownership {
         &self.locked
     }
 
+    /// The lowest version that a prepared part has reserved in the feeds of these keys.
+    pub(crate) fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
+        let keys = KeySet::from(span);
+        self.feed_versions.iter().filter(|(id, _)| self.prepared[id].meets(&keys)).map(|(_, version)| *version).min()
+    }
+
     /// Whether [`Ownership::note`] needs an operation.
     #[inline]
     pub(crate) fn follows(op: &WriteOp) -> bool {
@@ -79,7 +87,9 @@ impl Ownership {
 
     fn set(&mut self, id: Id, record: Option<Record>) {
         self.prepared.remove(&id).iter().for_each(|keys| self.locked.remove(keys));
+        self.feed_versions.remove(&id);
         if let Some(record) = record.filter(|record| !record.is_committed) {
+            self.feed_versions.extend((record.part.feed_version > 0).then_some((id, record.part.feed_version)));
             self.locked.add(self.prepared.entry(id).or_insert((&record.part.locks.writes).into()));
         }
     }

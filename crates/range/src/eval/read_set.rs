@@ -36,6 +36,10 @@ impl ReadSet {
         &self.keys
     }
 
+    pub(crate) fn into_keys(self) -> KeySet {
+        self.keys
+    }
+
     pub(crate) fn first_deadline_ms(&self) -> Option<u64> {
         Some(self.first_deadline_ms).filter(|ms| *ms < u64::MAX)
     }

@@ -20,9 +20,6 @@ pub(crate) const EXPIRES_TOO_FAST: &str = "keys that it reads expire faster than
 /// For work whose effects in one range exceed the size of a log entry.
 pub(crate) const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";
 
-/// For KV.WATCH, whose records belong to no range if the key space is cut.
-pub(crate) const NEEDS_ONE_RANGE: &str = "KV.WATCH needs a cluster with one range";
-
 /// The reply for [`CHANGES_TOO_LARGE`].
 pub(crate) fn changes_too_large() -> Reply {
     nothing_done(CHANGES_TOO_LARGE)

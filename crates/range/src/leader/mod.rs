@@ -8,6 +8,7 @@ mod blocked;
 pub(crate) mod check;
 pub(crate) mod eviction;
 mod execute;
+mod feeds;
 pub(crate) mod gateways;
 pub(crate) mod long_writes;
 mod participant;
@@ -17,6 +18,7 @@ pub(crate) mod proposals;
 pub(crate) mod results;
 pub(crate) mod steps;
 mod sweep;
+mod versions;
 
 use std::sync::Arc;
 
@@ -78,7 +80,11 @@ impl Leader {
         let (mut locks, mut participant) = (LockTable::default(), Participant::default());
         if let Some(ownership) = replica.state().ownership() {
             let begins = if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { replica.state().last_stamp() };
-            proposals.follow(Arc::unwrap_or_clone(ownership.clone()), History::new(begins));
+            proposals.follow(
+                Arc::unwrap_or_clone(ownership.clone()),
+                History::new(begins),
+                replica.state().last_stamp(),
+            );
             participant.inherit(now, &mut locks, replica)?;
         }
         Ok(Leader {

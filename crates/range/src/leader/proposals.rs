@@ -15,26 +15,31 @@
 //!    no other node leads. An entry proposed earlier is not enough: its acknowledgements may predate another leader's
 //!    election, and the evaluated state may have been stale.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_kv::{Feeds, Message, Mode, Outcome, ViewError};
 use dstore_storage::layout::Stamp;
-use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
+use dstore_storage::{Engine, EngineError, Position, RangeId, Term, WriteOp};
 use dstore_transaction::{History, KeySet};
 use dstore_wire::{Done, Now, Origin, ReplyBudget, planted};
 
 use super::blocked::BlockedClients;
 use super::results::{Pending, PendingResults};
+use super::versions::FeedVersions;
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
 use crate::eval::ownership::Ownership;
 use crate::eval::refusals::changes_too_large;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
+use crate::format::feeds::LocalFeeds;
 use crate::format::{entry, request_record};
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
 use crate::replica::size::{Size, growth};
+use crate::replica::validator::STAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
 
 /// See the [module](self).
@@ -57,6 +62,10 @@ pub(crate) struct Proposals {
     changed: Option<KeySet>,
     /// If the key space is cut: what the range owns in log order, and what it has changed lately.
     shard: Option<Box<(Ownership, History)>>,
+    /// If it is cut: no key, change in a feed or prepared part has a higher version.
+    last_version: u64,
+    /// Set while the changes of a prepared part are appended.
+    prepared_versions: Option<FeedVersions>,
 }
 
 #[derive(Debug, Default)]
@@ -114,6 +123,8 @@ impl Proposals {
             fed_prefixes: Vec::new(),
             changed: None,
             shard: None,
+            last_version: 0,
+            prepared_versions: None,
         }
     }
 
@@ -122,7 +133,8 @@ impl Proposals {
     }
 
     /// Begins to follow the ownership and the changes, from the applied state on.
-    pub(super) fn follow(&mut self, ownership: Ownership, history: History) {
+    pub(super) fn follow(&mut self, ownership: Ownership, history: History, last: Stamp) {
+        self.last_version = last.as_u64();
         self.shard = Some(Box::new((ownership, history)));
     }
 
@@ -203,6 +215,43 @@ impl Proposals {
         }
     }
 
+    /// The same for a stamp from another range, unless the log has reached it.
+    pub(crate) fn catch_up(&mut self, now: Now, stamp: u64, replica: &Replica<impl Engine>) {
+        if replica.state().last_stamp().as_u64() < stamp && stamp < STAMP_MAX {
+            self.pass(now, Stamp::from_u64(stamp), replica);
+        }
+    }
+
+    /// Gives out so many versions, and logs that. Returns the first.
+    pub(super) fn reserve(&mut self, now: Now, count: u64, replica: &Replica<impl Engine>) -> u64 {
+        let open = self.open(now, replica);
+        let first = open.next_version;
+        (open.next_version, open.carries_time) = (first + count, true);
+        self.last_version = first + count - 1;
+        first
+    }
+
+    pub(super) fn last_version(&self) -> u64 {
+        self.last_version
+    }
+
+    pub(super) fn feeds(&self) -> &Feeds {
+        &self.feeds
+    }
+
+    /// Names the versions that the next effects have reserved in feeds.
+    pub(super) fn set_prepared_versions(&mut self, versions: Option<FeedVersions>) {
+        self.prepared_versions = versions;
+    }
+
+    /// Drafts that have read these keys so far are no longer current.
+    pub(super) fn outdate(&mut self, now: Now, Range { start, end }: Range<Bytes>, replica: &Replica<impl Engine>) {
+        let stamp = self.stamp(now, replica);
+        if let Some((_, history)) = self.shard.as_deref_mut() {
+            history.note(stamp, &WriteOp::DeleteRange { start, end });
+        }
+    }
+
     /// Names the connection that the next effects come from.
     pub(super) fn set_writer(&mut self, writer: Option<Origin>) {
         self.writer = writer;
@@ -229,7 +278,7 @@ impl Proposals {
         if let Some(bug) = replica.planted {
             super::planted::spoil(bug, replica.id(), stamp, &mut effects);
         }
-        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used);
+        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id());
         if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
             return Ok(Some(false));
@@ -265,6 +314,9 @@ impl Proposals {
             replica.state().last_stamp().as_u64().max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
         self.open = Some(OpenEntry::at(Stamp::next(used, replica.date_ms(now))));
         let has_changed = self.append(outcome, IoMode::Blocking, replica)?.expect("a new entry has room");
+        if has_changed {
+            self.last_version = self.last_version.max(used);
+        }
         // Too large to keep.
         self.effects = Vec::new();
         Ok(has_changed)
@@ -277,7 +329,7 @@ impl Proposals {
         messages: Vec<Message>,
         replica: &mut Replica<impl Engine>,
     ) -> bool {
-        let (versions, bytes) = self.feed(&mut effects, 0);
+        let (versions, bytes) = self.feed(&mut effects, 0, replica.id());
         let fits = bytes <= self.entry_bytes_max;
         if fits {
             self.add(effects.into_iter(), versions, replica).messages.extend(messages);
@@ -293,9 +345,14 @@ impl Proposals {
 
     /// Adds records for the change feeds to the effects. Returns the versions and the bytes that all of them use.
     #[inline]
-    fn feed(&mut self, effects: &mut Vec<WriteOp>, mut versions: u64) -> (u64, usize) {
+    fn feed(&mut self, effects: &mut Vec<WriteOp>, mut versions: u64, range: RangeId) -> (u64, usize) {
         if let Some(open) = self.open.as_ref().filter(|_| !self.feeds.is_empty()) {
-            let (more, prefixes) = self.feeds.add(effects, open.next_version + versions);
+            let first = open.next_version + versions;
+            let (more, prefixes) = match &self.prepared_versions {
+                Some(prepared) => (0, prepared.add(&self.feeds, range, effects).1),
+                None if self.shard.is_some() => FeedVersions::starting_at(first).add(&self.feeds, range, effects),
+                None => self.feeds.add(effects, first),
+            };
             self.fed_prefixes.extend(prefixes);
             versions += more;
         }
@@ -316,6 +373,9 @@ impl Proposals {
                 changed.add_op(&op);
             }
             if let Some((ownership, history)) = self.shard.as_deref_mut() {
+                if versions > 0 {
+                    self.last_version = open.next_version - 1;
+                }
                 if Ownership::follows(&op) { ownership.note(&op) } else { history.note(open.stamp, &op) }
             }
             replica.state_mut().tracking().note(&op, index, &self.writer);
@@ -335,7 +395,12 @@ impl Proposals {
 
     /// Reads which prefixes are watched.
     pub(super) fn read_feeds(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
-        self.feeds = Feeds::read(&self.view(IoMode::Blocking, replica))?;
+        let (view, range) = (&self.view(IoMode::Blocking, replica), replica.id());
+        self.feeds = if replica.state().span().is_some() {
+            Feeds::read(&LocalFeeds { view, range })
+        } else {
+            Feeds::read(view)
+        }?;
         Ok(())
     }
 

@@ -20,12 +20,14 @@ use dstore_transaction::messages::{
     Why, WireChange,
 };
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
-use dstore_wire::{Now, planted};
+use dstore_wire::{Now, Origin, planted};
 use prost::Message as _;
 
 use super::Leader;
 use super::blocked::Found;
 use super::execute::{SHARED_BYTES_MAX, Served};
+use super::feeds::FEED_KIND;
+use super::versions::{self, FeedVersions};
 use crate::eval::unmetered;
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
@@ -45,7 +47,7 @@ const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
 const TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// An answer, and when it may be sent.
-enum Send {
+pub(super) enum Send {
     Nothing,
     Now(Verdict),
     AfterCommit(Verdict),
@@ -82,7 +84,13 @@ impl Leader {
                 Send::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
             }
             Action::Finish(commits) => {
+                self.proposals.set_writer(Some(Origin {
+                    node: id.node,
+                    incarnation: id.incarnation,
+                    connection: subject.connection,
+                }));
                 self.finish(now, id, commits, replica)?;
+                self.proposals.set_writer(None);
                 self.wake_blocked(now, replica, executor, scheduler)?;
                 Send::AfterCommit(Verdict::Finished(()))
             }
@@ -95,10 +103,20 @@ impl Leader {
             }
             _ if term < self.proposals.term().0 || from != id.node => Send::Now(Verdict::NotLeader(())),
             Action::Validate(part) => self.validate(now, id, &part, replica)?,
-            Action::Prepare(part) => self.prepare(now, id, *part, replica, executor)?,
+            Action::Prepare(part) => self.prepare(now, id, Part { feed_version: 0, ..*part }, replica, executor)?,
             Action::Hold(locks) if self.holds.accepts(id) => self.hold(now, subject, Locks::from(&*locks), replica),
             Action::Wait(wait) if self.holds.accepts(id) => self.wait(now, subject, *wait, replica, scheduler),
-            Action::Hold(_) | Action::Wait(_) | Action::Renew(()) => Send::Now(self.renew(now, id, replica)),
+            Action::FeedWait(wait) if self.holds.accepts(id) => {
+                self.wait_for_feed(now, subject, &wait, replica, scheduler)?
+            }
+            Action::FeedEnd(prefix) => self.feed_end(now, &prefix, replica)?,
+            Action::Pass(stamp) => {
+                self.proposals.catch_up(now, stamp, replica);
+                Send::Nothing
+            }
+            Action::Hold(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
+                Send::Now(self.renew(now, id, replica))
+            }
             Action::Release(()) => {
                 self.end_hold(id);
                 Send::Nothing
@@ -141,7 +159,8 @@ impl Leader {
             || DATE_ERROR_MS.contains(&basis.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
         let is_current = is_unchanged
             && is_on_time
-            && basis.stamp.saturating_add(basis.versions) < STAMP_MAX
+            && basis.end() < STAMP_MAX
+            && u32::try_from(basis.versions).is_ok()
             && basis.library_version == ownership.library_version()
             && KeySet::from(ownership.span().clone()).covers(reads)
             && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
@@ -193,6 +212,7 @@ impl Leader {
         if checked.is_none_or(|was_held| !was_held && self.has_expired(now, &part.basis, replica)) {
             return Ok(CONFLICT);
         }
+        self.keep_feeds(now, part, replica)?;
         if part.basis.needs_time {
             self.proposals.pass(now, Stamp::from_u64(part.basis.stamp), replica);
         } else if replica.is_latest(now, self.proposals.term()) {
@@ -231,8 +251,18 @@ impl Leader {
         if room != part.basis.room && !part.changes.is_empty() {
             return Ok(Send::Now(Why::NoRoom(room).into()));
         }
-        let Some(effect_bytes) = self.effect_bytes(&part, &locks.writes, replica)? else { return Ok(CONFLICT) };
-        let record = Record {
+        if versions::is_overtaken(&part, &self.proposals) {
+            return Ok(Send::Now(Why::Overtaken(()).into()));
+        }
+        self.keep_feeds(now, &part, replica)?;
+        let Some((effect_bytes, feed_records)) = self.effect_bytes(&part, &locks.writes, replica)? else {
+            return Ok(CONFLICT);
+        };
+        // A feed has each command of a pipeline, in order; a draft has only the last change of each key.
+        if part.basis.is_pipeline && feed_records > 0 {
+            return Ok(CONFLICT);
+        }
+        let mut record = Record {
             part: Part { watched: Vec::new(), timeout_ms: part.timeout_ms.min(TIMEOUT_MS_MAX), ..part },
             is_committed: false,
         };
@@ -247,18 +277,19 @@ impl Leader {
             locks.reads = KeySet::default();
         }
         self.locks.lock(LockOwner::Prepared(id), locks);
-        self.proposals.pass(now, Stamp::from_u64(record.part.basis.stamp + record.part.basis.versions), replica);
+        versions::assign(now, &mut record.part, feed_records, &mut self.proposals, replica);
         self.store(now, id, Some(record), replica);
         Ok(if planted!(replica, VoteBeforeCommit) { Send::Now(Verdict::YES) } else { Send::AfterCommit(Verdict::YES) })
     }
 
-    /// An upper bound for the bytes that Finish will log for the changes of a part. None if no correct coordinator sends such changes.
+    /// An upper bound for the bytes that Finish will log for the changes of a part, and for its records in feeds.
+    /// None if no correct coordinator sends such changes.
     fn effect_bytes(
         &self,
         part: &Part,
         locked: &KeySet,
         replica: &Replica<impl Engine>,
-    ) -> Result<Option<usize>, ViewError> {
+    ) -> Result<Option<(usize, u64)>, ViewError> {
         let (ownership, _) = self.proposals.shard();
         let is_own = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => {
@@ -275,7 +306,10 @@ impl Leader {
         let spare = 256 * size_of::<u64>();
         match dstore_kv::settle(changes, replica.state().owner(), Stamp::ZERO, &view, &mut effects) {
             Err(ViewError::Corrupt { .. }) => Ok(None),
-            settled => settled.map(|()| Some(spare + effects.iter().map(entry::encoded_len).sum::<usize>())),
+            settled => settled.map(|()| {
+                let (records, _) = FeedVersions::of(part).add(self.proposals.feeds(), replica.id(), &mut effects);
+                Some((spare + effects.iter().map(entry::encoded_len).sum::<usize>(), records))
+            }),
         }
     }
 
@@ -286,7 +320,9 @@ impl Leader {
         self.locks.release(LockOwner::Prepared(id));
         self.proposals.make_room_for_cleanup(replica);
         if commits {
+            self.proposals.set_prepared_versions(Some(FeedVersions::of(&part)));
             self.write_changes(now, &part, replica)?;
+            self.proposals.set_prepared_versions(None);
         }
         let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(replica, ForgetAtFinish);
@@ -408,6 +444,11 @@ impl Leader {
         scheduler: &mut Scheduler,
     ) -> Result<Served, ViewError> {
         let (subject, kind, keys) = self.blocked.remote(token).expect("it waits at a coordinator");
+        if kind == FEED_KIND {
+            self.end_hold(subject.id);
+            scheduler.push(answer(subject.id.node, subject, Verdict::CONFLICT));
+            return Ok(Served::Done);
+        }
         let mut offered = KeySet::default();
         for key in keys {
             let stored = self.proposals.view(IoMode::Blocking, replica).get(key)?;

@@ -15,6 +15,7 @@ use dstore_wire::{NodeLimits, Now, planted};
 use super::proposals::Proposals;
 use crate::eval::Settings;
 use crate::executor::prefetch::Prefetches;
+use crate::format::feeds;
 use crate::job::Token;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
@@ -144,8 +145,8 @@ impl Sweeper {
         if now.mono < self.feeds_deadline || self.feed_prefetches.is_running() {
             return Ok(false);
         }
-        let now_ms = replica.date_ms(now);
-        let sweep = move |view: &dyn View| dstore_kv::sweep_feeds(view, now_ms, FEED_RECORDS_MAX);
+        let (now_ms, local) = (replica.date_ms(now), replica.state().span().map(|_| replica.id()));
+        let sweep = move |view: &dyn View| feeds::sweep(view, local, now_ms, FEED_RECORDS_MAX);
         let ops = match sweep(&proposals.view(self.feed_prefetches.io(), replica)) {
             Err(ViewError::NotInMemory) => {
                 self.feed_prefetches.start(replica, scheduler, move |view| sweep(view).map(drop));

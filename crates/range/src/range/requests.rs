@@ -85,6 +85,14 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
+    /// Later writes get versions above this stamp of another range, if this node leads.
+    pub fn pass_stamp(&mut self, now: Now, stamp: u64) {
+        if let Some(leader) = serving(&mut self.leader, &self.replica).filter(|_| self.replica.state().span().is_some())
+        {
+            leader.proposals_mut().catch_up(now, stamp, &self.replica);
+        }
+    }
+
     /// Whether this node has the users and settings that the range's commands need.
     #[inline]
     fn has_library(&mut self) -> Result<bool, NodeError> {

@@ -43,6 +43,21 @@ pub fn version_of(change_key: &[u8]) -> Option<u64> {
     change_key.get(10..18).and_then(|version| Some(u64::from_be_bytes(version.try_into().ok()?)))
 }
 
+/// The feed of a change.
+pub fn id_of(change_key: &[u8]) -> Option<u64> {
+    change_key.get(2..)?.first_chunk().copied().map(u64::from_be_bytes)
+}
+
+/// The key of a change in the merged feeds of several ranges, where `more` changes with the same version follow. It is never stored.
+pub fn merged_key(feed: u64, version: u64, more: u32) -> Bytes {
+    [&change_key(feed, version)[..], &(!more).to_be_bytes()].concat().into()
+}
+
+/// Whether no change with the same version follows.
+pub fn is_last_of_version(change_key: &[u8]) -> bool {
+    change_key.iter().skip(18).all(|byte| *byte == u8::MAX)
+}
+
 /// A feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feed {

@@ -15,6 +15,7 @@
 //! field 0x0a                                        the data keys that the range owns (the node's format); absent is all
 //! field 0x0b                                        the version of scripts, functions, users and settings (u64); absent is 0
 //! field 0x0c | node | incarnation | number          the range's part of a transaction (the node's format); all three u64
+//! field 0x0e | key of a feed or of a change         KV.WATCH for the range's keys, if it has a span
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -42,6 +43,7 @@ const FIELD_SUSPECTS: u8 = 0x09;
 const FIELD_SPAN: u8 = 0x0a;
 const FIELD_LIBRARY_VERSION: u8 = 0x0b;
 const FIELD_TRANSACTION: u8 = 0x0c;
+const FIELD_FEED: u8 = 0x0e;
 
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
@@ -117,6 +119,11 @@ pub fn decode_transaction(key: &[u8]) -> Option<[u64; 3]> {
     let ([tag::RANGE_LOCAL, .., FIELD_TRANSACTION], id) = key.split_at_checked(PREFIX_BYTES)? else { return None };
     let (&[node, incarnation, number], []) = id.as_chunks() else { return None };
     Some([node, incarnation, number].map(u64::from_be_bytes))
+}
+
+/// The key under which a range with a span stores a record of [`feed`](super::feed).
+pub fn feed_key(range: RangeId, key: &[u8]) -> Bytes {
+    join(&[&prefix(range, FIELD_FEED), key])
 }
 
 /// The key that records the removal of a node.

@@ -84,6 +84,15 @@ impl Holding {
         }
     }
 
+    /// The next attempt keeps all other writers from the ranges that this draft writes.
+    pub(super) fn want_ranges(&mut self, draft: &Draft, post: &Post) {
+        for (range, replica) in &post.replicas {
+            if draft.parts.get(range).is_some_and(|(locks, _)| !locks.writes.is_empty()) {
+                self.wanted.entry(*range).or_default().join(&Locks::shared(replica.span.clone().into()));
+            }
+        }
+    }
+
     /// Asks for the next hold once the one before it is granted. None if a draft may begin.
     pub(super) fn advance(&mut self, post: &mut Post) -> Option<Awaits> {
         let is_granted = |range: &RangeId| matches!(self.asked.get(range), Some((_, Some(_))));

@@ -1,6 +1,7 @@
 //! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
 
 mod commits;
+mod following;
 mod holding;
 mod post;
 mod transaction;
@@ -93,7 +94,7 @@ impl Coordinator {
         replica.leader = leader;
         if std::mem::replace(&mut replica.applied, applied) != applied {
             for connection in self.catching_up.clone() {
-                self.with(now, connection, Transaction::advance_holds);
+                self.with(now, connection, Transaction::handle_applied);
             }
         }
     }

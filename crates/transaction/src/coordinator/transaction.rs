@@ -18,13 +18,14 @@ use dstore_resp::{CommandId, Group, Reply};
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Kind, key};
 use dstore_wire::messages::UNBLOCKED;
-use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Work};
+use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Touched, Work};
 
 use super::Context;
+use super::following::{Following, Next};
 use super::holding::{Awaits, Holding};
 use super::post::Output;
 use crate::draft::{Draft, DraftRequest, Drafted};
-use crate::messages::{Action, Basis, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Wait, Why};
+use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Wait, Why};
 
 /// The delay of the next attempt while a range or a key is unavailable.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -43,6 +44,8 @@ enum Phase {
         pending: Vec<Party>,
     },
     Voting(Id),
+    /// A draft of KV.WATCH may lack changes.
+    Following,
     Blocked,
     Ended,
 }
@@ -54,6 +57,7 @@ enum Obstacle {
     InDoubt(InDoubt),
     Replicas,
     Conflicts,
+    Prepared,
 }
 
 /// The state of a blocking command.
@@ -73,6 +77,7 @@ pub(super) struct Transaction {
     request: Request,
     phase: Phase,
     holding: Holding,
+    following: Following,
     /// The draft of this attempt, once it is there.
     draft: Option<Box<Draft>>,
     /// The versions that leaders have told a WATCH.
@@ -93,6 +98,7 @@ impl Transaction {
         Transaction {
             holding: Holding::new(request.origin.connection),
             request,
+            following: Following::default(),
             phase: Phase::Backoff,
             draft: None,
             versions: BTreeMap::new(),
@@ -115,7 +121,12 @@ impl Transaction {
     }
 
     pub(super) fn is_catching_up(&self) -> bool {
-        matches!(self.phase, Phase::Holding(Awaits::Replica(_)))
+        matches!(self.phase, Phase::Holding(Awaits::Replica(_)) | Phase::Following)
+    }
+
+    /// A replica has applied entries while it was catching up.
+    pub(super) fn handle_applied(&mut self, context: &mut Context) {
+        if matches!(self.phase, Phase::Following) { self.follow(context) } else { self.advance_holds(context) }
     }
 
     fn connection(&self) -> u64 {
@@ -133,6 +144,7 @@ impl Transaction {
     pub(super) fn begin_attempt(&mut self, context: &mut Context) {
         self.end(context);
         self.timer = context.now + context.interval();
+        self.following.repeat();
         self.advance_holds(context);
     }
 
@@ -165,6 +177,12 @@ impl Transaction {
             // It begins again, on other data than what was validated.
             Drafted::Frozen(_) if is_validated => self.phase = Phase::Drafting,
             Drafted::Frozen(basis) => self.validate_holds(&basis, context),
+            Drafted::Done(draft) if draft.feed.is_some() => {
+                // If a message is lost, the attempt is repeated then.
+                (self.draft, self.timer) = (Some(draft), self.deadline.min(context.now + context.election_timeout));
+                self.holding.release(&[], &mut context.post);
+                self.follow(context);
+            }
             Drafted::Done(draft) if is_validated && !draft.writes() && self.holding.covers(&draft) => {
                 self.draft = Some(draft);
                 self.maybe_validated(context);
@@ -179,6 +197,7 @@ impl Transaction {
         if hold == 0
             || !batch.only_reads()
             || batch.watches()
+            || self.item().work.commands().iter().any(|command| command.spec.id == CommandId::KvWatch)
             || self.holding.wanted().values().any(|locks| !locks.writes.is_empty())
         {
             return;
@@ -191,6 +210,31 @@ impl Transaction {
         if let Some((parties, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
             self.holding.release(&parties, &mut context.post);
             self.validate(parties, parts, context);
+        }
+    }
+
+    /// Goes on with the draft of a `KV.WATCH ... FROM`.
+    fn follow(&mut self, context: &mut Context) {
+        let Some(draft @ Draft { feed: Some(read), .. }) = self.draft.as_deref() else { return };
+        let parties: Vec<Party> =
+            match read.ranges.keys().map(|range| context.post.party(*range).ok_or(range.0)).collect() {
+                Ok(parties) => parties,
+                Err(range) => return self.back_off(Obstacle::Range(range), context),
+            };
+        match self.following.advance(read, &parties, self.connection(), &mut context.post) {
+            Next::Await(range) => (self.phase, self.obstacle) = (Phase::Following, Obstacle::Range(range.0)),
+            Next::AwaitPrepared => (self.phase, self.obstacle) = (Phase::Following, Obstacle::Prepared),
+            Next::Draft => self.advance_holds(context),
+            Next::Answer if self.goes_on_waiting(draft, context) => {
+                let wait = Action::FeedWait(FeedWait { prefix: read.prefix.clone(), cursor: read.cursor }.into());
+                parties.iter().for_each(|party| self.holding.ask(*party, wait.clone(), &mut context.post));
+                (self.phase, self.following) = (Phase::Blocked, Following::default());
+                self.timer = context.now + context.interval();
+            }
+            Next::Answer => {
+                context.counts.reads += 1;
+                self.succeed(context);
+            }
         }
     }
 
@@ -281,6 +325,7 @@ impl Transaction {
                 *id == subject.id && pending.iter().any(|party| party.range == subject.range)
             }
             Phase::Holding(_) | Phase::Blocked => self.holding.is_about(subject),
+            Phase::Following => self.following.is_about(subject),
             Phase::Backoff | Phase::Drafting | Phase::Voting(_) | Phase::Ended => false,
         };
         match (verdict, &mut self.phase) {
@@ -298,6 +343,13 @@ impl Transaction {
                 }
                 self.holding.note_grant(context.now, RangeId(subject.range), grant);
                 self.advance_holds(context);
+            }
+            (Verdict::Granted(end), Phase::Following) => {
+                self.following.note_end(RangeId(subject.range), end.changed_at);
+                self.follow(context);
+            }
+            (Verdict::No(_), _) if self.draft.as_ref().is_some_and(|draft| draft.feed.is_some()) => {
+                self.begin_attempt(context)
             }
             (Verdict::Waiting(()), _) => self.prolong(context),
             (Verdict::No(refusal), _) => self.handle_refusal(refusal, context),
@@ -343,6 +395,10 @@ impl Transaction {
                 self.room = self.room.join(&room);
                 self.begin_attempt(context);
             }
+            Some(Why::Overtaken(())) => {
+                self.draft.iter().for_each(|draft| self.holding.want_ranges(draft, &context.post));
+                self.handle_refusal(Refusal::default(), context);
+            }
             Some(Why::InDoubt(in_doubt)) => {
                 mark!(TransactionInDoubt);
                 self.back_off(Obstacle::InDoubt(in_doubt), context);
@@ -386,7 +442,7 @@ impl Transaction {
                 self.back_off(Obstacle::Range(pending[0].range), context)
             }
             _ if is_late => self.time_out(context),
-            Phase::Backoff => self.begin_attempt(context),
+            Phase::Backoff | Phase::Following => self.begin_attempt(context),
             Phase::Blocked if context.now >= self.blocking.until => self.begin_attempt(context),
             Phase::Holding(Awaits::Replica(_)) if self.holding.has_lagged_too_long() => {
                 self.back_off(Obstacle::Replicas, context)
@@ -405,6 +461,7 @@ impl Transaction {
         let why = match &self.obstacle {
             Obstacle::Range(range) => format!("no quorum of range {range} answered"),
             Obstacle::Replicas => "this node's replicas did not catch up".to_owned(),
+            Obstacle::Prepared => "a transaction on watched keys did not end".to_owned(),
             Obstacle::Conflicts => "no attempt found its keys unchanged".to_owned(),
             Obstacle::InDoubt(InDoubt { id, parties }) => {
                 let silent = parties.iter().find(|party| context.post.party(RangeId(party.range)).is_none());
@@ -434,6 +491,9 @@ impl Transaction {
         }
         let calls = draft.script_calls.map(|calls| Told::ScriptCalls(self.request.reply_to, calls));
         context.post.outputs.extend(draft.messages.into_iter().map(Told::Message).chain(calls).map(Output::Tell));
+        if draft.flushes_nothing {
+            context.post.outputs.push_back(Output::Tell(Told::Changed(Touched { all: true, ..Touched::default() })));
+        }
         self.answer(Ok(draft.done), context);
     }
 

@@ -1,0 +1,71 @@
+//! The records of KV.WATCH when the key space is cut. Each range stores the feeds of its own keys, as range-local records.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_kv::{Direction, View, ViewError, Visitor};
+use dstore_storage::layout::feed::{self, Feed};
+use dstore_storage::layout::{key, local};
+use dstore_storage::{RangeId, WriteOp};
+
+/// Shows the feeds of one range under the keys of [`feed`].
+pub(crate) struct LocalFeeds<'a> {
+    pub(crate) view: &'a dyn View,
+    pub(crate) range: RangeId,
+}
+
+impl LocalFeeds<'_> {
+    /// The feed of a data prefix.
+    pub(crate) fn feed(&self, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
+        Ok(self.get(&feed::feed_key(prefix))?.and_then(|record| Feed::decode(&record)))
+    }
+
+    /// Visits the changes of a feed that have these versions.
+    pub(crate) fn changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        if versions.is_empty() {
+            return Ok(());
+        }
+        self.scan(&feed::change_key(id, versions.start)..&feed::change_key(id, versions.end), Direction::Forward, visit)
+    }
+}
+
+impl View for LocalFeeds<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        self.view.get(&local::feed_key(self.range, key))
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let (start, end) = (local::feed_key(self.range, span.start), local::feed_key(self.range, span.end));
+        let added = start.len() - span.start.len();
+        self.view.scan(&start..&end, direction, &mut |key, record| visit(&key[added..], record))
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.view.key_count(db)
+    }
+}
+
+/// Moves an operation on a record of [`feed`] into a range.
+pub(crate) fn localized(range: RangeId, mut op: WriteOp) -> WriteOp {
+    if let WriteOp::Put { key, .. } | WriteOp::Delete { key } = &mut op {
+        *key = local::feed_key(range, key);
+    }
+    op
+}
+
+/// [`dstore_kv::sweep_feeds`]; for the local feeds of a range if one is given.
+pub(crate) fn sweep(
+    view: &dyn View,
+    range: Option<RangeId>,
+    now_ms: u64,
+    max: usize,
+) -> Result<Vec<WriteOp>, ViewError> {
+    let Some(range) = range else { return dstore_kv::sweep_feeds(view, now_ms, max) };
+    let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now_ms, max)?;
+    Ok(ops.into_iter().map(|op| localized(range, op)).collect())
+}
+
+/// The data keys that begin with a data prefix.
+pub(crate) fn span_of(prefix: &Bytes) -> Range<Bytes> {
+    prefix.clone()..key::prefix_successor(prefix).map_or_else(|| prefix.clone(), Bytes::from)
+}

@@ -1,0 +1,97 @@
+//! The versions of a part of a transaction: those of its keys, and those of its changes in feeds.
+//!
+//! They are fixed at Prepare, since the client is answered before Finish. So whatever begins after the answer gets higher ones.
+
+use bytes::Bytes;
+use dstore_kv::{Change, Feeds};
+use dstore_storage::layout::{Head, Stamp};
+use dstore_storage::{Engine, RangeId, WriteOp};
+use dstore_transaction::messages::{Part, WireChange};
+use dstore_wire::Now;
+
+use super::proposals::Proposals;
+use crate::format::feeds::localized;
+use crate::replica::Replica;
+
+/// The versions under which changes appear in the feeds of a range with a span.
+#[derive(Debug, Default)]
+pub(super) struct FeedVersions {
+    /// That of the first changed key.
+    first: u64,
+    /// The emptied databases, each as the start of its span.
+    flushed: Vec<Bytes>,
+    /// Their version. It is the same in all ranges, so that a reader sees one flush.
+    flushed_at: u64,
+}
+
+impl FeedVersions {
+    /// For work on one range, which empties no database.
+    pub(super) fn starting_at(first: u64) -> FeedVersions {
+        FeedVersions { first, ..FeedVersions::default() }
+    }
+
+    pub(super) fn of(part: &Part) -> FeedVersions {
+        FeedVersions {
+            first: part.feed_version,
+            flushed: flushed(part).cloned().collect(),
+            flushed_at: part.basis.end(),
+        }
+    }
+
+    /// Adds the records for the feeds to effects. Returns their number, and the prefixes with new changes in the form of keys.
+    pub(super) fn add(&self, feeds: &Feeds, range: RangeId, effects: &mut Vec<WriteOp>) -> (u64, Vec<Bytes>) {
+        if feeds.is_empty() {
+            return (0, Vec::new());
+        }
+        let mut records: Vec<_> = effects.iter().filter(|op| op.key().is_some()).cloned().collect();
+        let given = records.len();
+        let (_, mut names) = feeds.add(&mut records, self.first);
+        for (record, name) in self.flushed.iter().flat_map(|start| feeds.flushes(start, self.flushed_at)) {
+            records.push(record);
+            names.push(name);
+        }
+        let count = (records.len() - given) as u64;
+        effects.extend(records.drain(given..).map(|record| localized(range, record)));
+        (count, names)
+    }
+}
+
+fn flushed(part: &Part) -> impl Iterator<Item = &Bytes> {
+    let empties =
+        |wire: &&WireChange| wire.record.is_none() && matches!(wire.to_change(), Some(Change::Emptied { .. }));
+    part.changes.iter().filter(empties).map(|wire| &wire.key)
+}
+
+/// Whether a part must keep the versions of its draft, although the range has given out later ones.
+pub(super) fn is_overtaken(part: &Part, proposals: &Proposals) -> bool {
+    let is_watched = |start: &Bytes| !part.feeds.is_empty() || proposals.feeds().flushes(start, 0).next().is_some();
+    let is_late = !part.changes.is_empty() && part.basis.stamp <= proposals.last_version();
+    is_late && (part.basis.shows_versions || flushed(part).any(is_watched))
+}
+
+/// Gives a part versions above all that the range has given out; also for so many records in feeds. Generations stay.
+pub(super) fn assign(
+    now: Now,
+    part: &mut Part,
+    feed_records: u64,
+    proposals: &mut Proposals,
+    replica: &Replica<impl Engine>,
+) {
+    let (drafted, count) = (part.basis.stamp..part.basis.end(), part.basis.versions);
+    let keeps_versions = part.basis.shows_versions || proposals.last_version() < drafted.start;
+    proposals.pass(now, Stamp::from_u64(drafted.end), replica);
+    if part.changes.is_empty() {
+        return;
+    }
+    let first = proposals.reserve(now, count + feed_records, replica);
+    part.feed_version = if feed_records > 0 { first + count } else { 0 };
+    for wire in part.changes.iter_mut().filter(|_| !keeps_versions) {
+        if let Some(Change::Key { record: Some(record), .. }) = wire.to_change()
+            && let Ok(head) = Head::decode(&record)
+            && drafted.contains(&head.version)
+        {
+            let renumbered = Head { version: first + (head.version - drafted.start), ..head }.encode(b"");
+            wire.record = Some([renumbered, head.into_value(record)].concat().into());
+        }
+    }
+}
