@@ -7,10 +7,13 @@ use crate::planted::Bug;
 use crate::time::Stopped;
 
 impl Bug {
-    /// Leaves out clients that would change the course of the seeds that are known to catch it.
+    /// Leaves out clients that would change the course of the seeds that are known to catch it, and adds those that it needs.
     pub(crate) fn choose_others(self, habits: &mut crate::workload::Habits) {
         if self != Bug::Core(CoreBug::KeepCopies) {
             habits.cachers = 0;
+        }
+        if self == Bug::Core(CoreBug::CursorPassesSlowRange) && habits.clear_permille == 0 {
+            habits.watchers = 3;
         }
     }
 
@@ -36,6 +39,7 @@ impl Bug {
                 | CoreBug::ReadPastPrepared
                 | CoreBug::ValidatePastPrepared,
             ) => &[],
+            Bug::Core(CoreBug::CursorPassesSlowRange) => &[Kind::Slow, Kind::HandOver],
             Bug::Core(CoreBug::PrepareBehindFence) => &[Kind::Stray, Kind::Clog],
             Bug::Core(CoreBug::ForgetPrepared | CoreBug::HistoryFromZero) => &[Kind::HandOver, Kind::Crash],
             Bug::Core(CoreBug::ForgetBeforeCoordinator | CoreBug::TrustEndedHold) => &[Kind::Pause, Kind::Partition],

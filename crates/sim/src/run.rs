@@ -197,10 +197,12 @@ fn run_to_verdict(options: Options) -> Outcome {
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;
     let odd_error_ms = temper.odd_clock.map_or(0, |_| ODD_CLOCK_ERROR_MS);
     let clock_error_ms = temper.wall_error_us.unsigned_abs().div_ceil(1000) + odd_error_ms;
+    let is_cut = !settings.cuts.is_empty();
     let mut world = World::new(settings, temper, &habits, &mut random, (options.epoch, options.narrow));
     if dates_are_bounded {
         world.recorder.note_clock_error(clock_error_ms);
     }
+    world.recorder.sightings.has_cuts = is_cut;
     world.begin_trace(options.trace);
     world.run(faults_until, |_| false);
     world.recover();

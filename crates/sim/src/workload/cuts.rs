@@ -7,14 +7,14 @@ use dstore_storage::layout::key::encode_prefix;
 
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
-use super::{banker, cacher};
+use super::{banker, cacher, watcher};
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
 
 /// Draws 1 to 8 ascending cuts, and changes the habits so that many transactions cross them.
 pub fn draw_cuts(habits: &mut Habits, random: &mut Random) -> Vec<Bytes> {
-    // A cluster with cuts refuses KV.WATCH.
-    habits.watchers = 0;
+    // Changes of different ranges must be under way at once.
+    habits.watchers *= 3;
     // Blocks read some keys and write others, which is what write skew needs.
     habits.block_permille = habits.block_permille.max(200);
     (habits.keys, habits.others) = (habits.keys.max(4), habits.others.max(2));
@@ -47,6 +47,9 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.workers > 0 {
         workloads.push(between(WAITING.into_iter().chain([SCORED, MOVED]).map(|queue| (0, queue.to_owned()))));
+    }
+    if habits.watchers > 0 {
+        workloads.push(between((0..watcher::KEYS).map(|number| (0, watcher::key(number)))));
     }
     if habits.cachers > 0 {
         workloads.push(between([0, cacher::KEYS / 2].into_iter().map(|number| (0, cacher::key(number)))));

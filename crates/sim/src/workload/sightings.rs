@@ -4,7 +4,8 @@
 //!
 //! - every token acknowledged after its watch began, once, ordered by version;
 //! - no token that was refused;
-//! - the same tokens with the same versions as all other watchers.
+//! - the same tokens with the same versions as all other watchers;
+//! - the tokens of one connection in their order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +39,10 @@ pub struct Sightings {
     writes: BTreeMap<Token, (Moment, Written)>,
     seen: Vec<Seen>,
     last_token: Token,
+    /// Pairs of writes that one connection has made one after the other.
+    ordered: Vec<(Token, Token)>,
+    /// Whether the key space is cut. Changes of different ranges may have the same version.
+    pub has_cuts: bool,
 }
 
 impl Sightings {
@@ -58,6 +63,11 @@ impl Sightings {
         self.last_token
     }
 
+    /// A connection writes a token, after this one was acknowledged.
+    pub(super) fn note_order(&mut self, before: Option<Token>, token: Token) {
+        self.ordered.extend(before.map(|before| (before, token)));
+    }
+
     /// Records the outcome of a write.
     pub(super) fn settle(&mut self, token: Token, outcome: Written) {
         self.writes.entry(token).and_modify(|(_, written)| *written = outcome);
@@ -68,7 +78,8 @@ impl Sightings {
         let mut wrong = Vec::new();
         let mut versions: BTreeMap<Token, u64> = BTreeMap::new();
         for (watcher, seen) in self.seen.iter().enumerate() {
-            if let Some(pair) = seen.told.windows(2).find(|pair| pair[0].0 >= pair[1].0) {
+            let is_wrong = |pair: &&[(u64, Token)]| pair[0].0 > pair[1].0 || (pair[0].0 == pair[1].0 && !self.has_cuts);
+            if let Some(pair) = seen.told.windows(2).find(is_wrong) {
                 wrong.push(format!("watcher {watcher} was told of version {} behind {}", pair[1].0, pair[0].0));
             }
             let mut tokens = BTreeSet::new();
@@ -90,6 +101,11 @@ impl Sightings {
             let missed = self.writes.iter().find(|(token, write)| is_due(write) && !tokens.contains(token));
             if let Some((token, _)) = missed {
                 wrong.push(format!("watcher {watcher} was never told of {token}, which was acknowledged"));
+            }
+        }
+        for (first, second) in &self.ordered {
+            if versions.get(first).zip(versions.get(second)).is_some_and(|(first, second)| first >= second) {
+                wrong.push(format!("a connection wrote {second} after {first}, but its version is not higher"));
             }
         }
         wrong

@@ -13,7 +13,11 @@ use crate::time::{MILLI, Moment};
 /// The prefix of these keys.
 pub(super) const PREFIX: &str = "watched";
 /// Number of these keys.
-const KEYS: u64 = 4;
+pub(super) const KEYS: u64 = 4;
+
+pub(super) fn key(number: u64) -> String {
+    format!("{PREFIX}{number}")
+}
 
 /// The current request of a watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +35,8 @@ pub struct Watch {
     place: Option<usize>,
     version: Option<u64>,
     asked: Asked,
+    /// The last acknowledged write of this connection.
+    last_written: Option<Token>,
     /// Whether it writes no more; it rests once it has seen everything.
     is_ending: bool,
     is_done: bool,
@@ -42,11 +48,15 @@ pub type Watcher = Caller<Watch>;
 impl Watch {
     /// Creates a watcher without observations.
     pub fn blank() -> Watch {
-        Watch { place: None, version: None, asked: Asked::Begin, is_ending: false, is_done: false }
+        Watch { place: None, version: None, asked: Asked::Begin, last_written: None, is_ending: false, is_done: false }
     }
 }
 
 impl Errand for Watch {
+    fn connects(&mut self) {
+        self.last_written = None;
+    }
+
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
         let sightings = &mut recorder.sightings;
         self.place.get_or_insert_with(|| sightings.add_watcher());
@@ -57,8 +67,10 @@ impl Errand for Watch {
         if !self.is_ending && random.one_in(2) {
             let token = sightings.write(now);
             self.asked = Asked::Write(token);
-            let key = format!("{PREFIX}{}", random.below(KEYS));
-            return (request::encode(&["SET", &key, &token.to_string()]), 0);
+            sightings.note_order(self.last_written, token);
+            let set = request::encode(&["SET", &key(random.below(KEYS)), &token.to_string()]);
+            // A script that names no key runs as a transaction.
+            return (if sightings.has_cuts && random.one_in(3) { request::by_script(&set) } else { set }, 0);
         }
         let wait_ms = if self.is_ending { 0 } else { *random.pick(&[0, 30, 300]) };
         let count = random.between(1, 9);
@@ -87,6 +99,7 @@ impl Errand for Watch {
             }
             (Asked::Write(token), Reply::Status(_) | Reply::Simple(_)) => {
                 sightings.settle(token, Written::Acknowledged(now));
+                self.last_written = Some(token);
             }
             (Asked::Begin | Asked::Follow(..), Reply::Array(parts)) => {
                 let [version, Reply::Array(changes)] = &parts[..] else { return Err(wrong()) };
