@@ -11,7 +11,11 @@ use dstore_testkit::python;
 
 /// Runs `examples/NAME.py` with the addresses of three nodes, and returns what it prints.
 fn example(name: &str) -> String {
-    let cluster = Plan::new(name).start();
+    example_on(Plan::new(name), name)
+}
+
+fn example_on(plan: Plan, name: &str) -> String {
+    let cluster = plan.start();
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let python = python::interpreter(&here.join("requirements.txt"));
     let nodes = cluster.nodes().map(|node| cluster.address(node).to_string());
@@ -21,6 +25,13 @@ fn example(name: &str) -> String {
 #[test]
 fn locks_leases_and_configuration_work_as_the_page_says() {
     let printed = example("coordination");
+    assert_eq!(printed.lines().count(), 3, "{printed}");
+}
+
+#[test]
+fn locks_leases_and_configuration_work_with_cuts_inside_their_prefixes() {
+    let plan = Plan::new("coordination-ranges").cuts("config:b,config:d,lock:r,worker:5");
+    let printed = example_on(plan, "coordination");
     assert_eq!(printed.lines().count(), 3, "{printed}");
 }
 
