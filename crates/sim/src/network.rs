@@ -10,7 +10,7 @@
 //! A machine that loses power sends nothing; its peers notice only the silence, or a reset once it is back. If a
 //! process is killed, its kernel closes its connections at once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -143,6 +143,8 @@ pub struct Network {
     next: u64,
     schedule: Vec<(Moment, StreamId, End)>,
     names: BTreeMap<String, Machine>,
+    /// The streams on which a node has told a client `NOQUORUM`, whether that has arrived or not.
+    pub(crate) refusing: BTreeSet<StreamId>,
 }
 
 impl Network {
@@ -152,6 +154,7 @@ impl Network {
         Network {
             machines,
             names: BTreeMap::new(),
+            refusing: BTreeSet::new(),
             window_bytes: *random.pick(&WINDOWS_BYTES),
             random,
             links: vec![Link::default(); machines * machines],

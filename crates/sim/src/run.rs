@@ -306,7 +306,8 @@ fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: 
     true
 }
 
-fn judge(world: World) -> Outcome {
+fn judge(mut world: World) -> Outcome {
+    world.recorder.note_refusals(&world.network.refusing);
     let mut failures = world.failures.clone();
     failures.extend(world.recorder.problems().iter().cloned());
     failures.extend(world.recorder.jobs.judge().into_iter().take(VIOLATIONS_SHOWN_MAX));

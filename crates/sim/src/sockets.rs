@@ -20,6 +20,8 @@ const REFUSED: i32 = 111;
 /// `ECONNRESET`
 const RESET: i32 = 104;
 
+const NO_QUORUM: &[u8] = b"-NOQUORUM";
+
 /// Size of the buffer of a socket between nodes.
 const PEER_ROOM_BYTES: usize = 256 << 10;
 
@@ -179,6 +181,9 @@ impl Sockets {
                     .note(wire.now, format_args!("{} sends on stream {}: {}", wire.name, stream.0, Digest(&bytes)));
             } else {
                 wire.trace.note(wire.now, format_args!("{} replies: {}", wire.name, Text(&bytes)));
+                if bytes.contains(&b'Q') && bytes.windows(NO_QUORUM.len()).any(|word| word == NO_QUORUM) {
+                    wire.network.refusing.insert(stream);
+                }
             }
             wire.network.send(wire.now, stream, end, bytes);
         }

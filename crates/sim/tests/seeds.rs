@@ -80,3 +80,9 @@ fn the_same_seed_gives_the_same_run_and_another_gives_another() {
         assert_ne!(first.hash, run(options(seed + 100, epoch())).hash);
     }
 }
+
+/// A paused node refuses the first commands of a pipeline and runs the next, after their client has closed its connection.
+#[test]
+fn a_refusal_that_nobody_hears_is_no_gap_in_the_order_of_a_connection() {
+    assert_good(391_713_001, "", &run(options(391_713_001, epoch())));
+}

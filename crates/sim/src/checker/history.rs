@@ -68,7 +68,7 @@ pub struct Transaction {
     pub outcome: Outcome,
     /// Its operations, in order.
     pub ops: Vec<MicroOp>,
-    /// Whether it watched a key, so that it may have done nothing without being refused.
+    /// Whether it may have done nothing although later commands ran: it watched a key, or its refusal may have gone unheard.
     pub is_conditional: bool,
 }
 

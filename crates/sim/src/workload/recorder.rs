@@ -1,8 +1,11 @@
 //! [`Recorder`]: the requests and answers of all clients as one history.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::jobs::Jobs;
 use super::sightings::Sightings;
 use crate::checker::{History, MicroOp, Outcome, Token, Transaction};
+use crate::network::StreamId;
 use crate::time::Moment;
 
 /// The index of a transaction in the history.
@@ -16,6 +19,8 @@ pub struct Recorder {
     pub jobs: Jobs,
     /// The writes and observations of watchers.
     pub sightings: Sightings,
+    /// The stream of each connection.
+    pub(crate) streams: BTreeMap<u64, StreamId>,
     tokens: Token,
     connections: u64,
     /// Answers that the store must never give.
@@ -31,6 +36,15 @@ impl Recorder {
     /// A disk was full: commands may have been refused because of that.
     pub fn note_full_disk(&mut self) {
         self.history.disks_were_full = true;
+    }
+
+    /// Nodes have refused commands on these streams. A client that did not wait for the answers has not heard which, and the
+    /// commands behind a refused one may still run.
+    pub(crate) fn note_refusals(&mut self, streams: &BTreeSet<StreamId>) {
+        for transaction in self.history.transactions.iter_mut().filter(|one| one.outcome == Outcome::Unknown) {
+            transaction.is_conditional |=
+                self.streams.get(&transaction.connection).is_some_and(|stream| streams.contains(stream));
+        }
     }
 
     /// Sets the maximum clock error: then deadlines are checked.

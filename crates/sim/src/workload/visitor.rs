@@ -37,6 +37,11 @@ pub trait Visitor {
     /// The node that it is connected to, for reports.
     fn machine(&self) -> Option<Machine>;
 
+    /// The number of its connection in the history, if it has one there.
+    fn connection(&self) -> Option<u64> {
+        None
+    }
+
     /// Runs what is due: the next command, or a timeout.
     fn handle_timeout(&mut self, now: Moment, recorder: &mut Recorder);
 

@@ -503,6 +503,7 @@ impl World {
                     client.disconnect(self.now, &mut self.network);
                     let stream = self.network.dial(self.now, machines + number, machine);
                     client.stream = Some(stream);
+                    self.recorder.streams.extend(client.client.connection().map(|connection| (connection, stream)));
                     self.trace.note(self.now, format_args!("c{number} connects to n{}", machine + 1));
                 }
                 ClientAction::Send(bytes) => {

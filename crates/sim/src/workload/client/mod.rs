@@ -401,6 +401,10 @@ impl Visitor for Client {
         self.connection.as_ref().map(|connection| connection.machine)
     }
 
+    fn connection(&self) -> Option<u64> {
+        self.connection.as_ref().map(|connection| connection.number)
+    }
+
     fn handle_timeout(&mut self, now: Moment, recorder: &mut Recorder) {
         if now < self.due {
             return;
