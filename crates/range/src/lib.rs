@@ -48,11 +48,12 @@ mod scheduler;
 
 pub use drafts::Drafts;
 pub use error::{HandOverError, NodeError};
+pub use eval::ownership::stored_span;
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
 pub use format::spans::{
-    LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, decode_span, encode_span, library_span, spans_of, stored_span,
+    LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, decode_span, encode_span, library_span, spans_of,
 };
 pub use format::transaction_record::is_prepared;
 pub use job::{ReadDone, Reading};

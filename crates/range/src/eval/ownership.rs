@@ -16,7 +16,7 @@ use dstore_transaction::{KeyBag, KeySet};
 use prost::Message as _;
 
 use crate::error::NodeError;
-use crate::format::spans::{LIBRARY_RANGE, stored_span};
+use crate::format::spans::{LIBRARY_RANGE, decode_span};
 use crate::format::transaction_record;
 
 /// The span of a range, and the keys in it that prepared transactions write. The state machine has one as of the applied
@@ -29,6 +29,32 @@ pub(crate) struct Ownership {
     locked: KeyBag,
     /// The first version in feeds of each prepared part that changes watched keys.
     feed_versions: BTreeMap<Id, u64>,
+}
+
+/// The data keys that a range owns; none if the key space is not cut.
+///
+/// # Errors
+///
+/// The record cannot be read.
+pub fn stored_span(data: &dyn Reader, range: RangeId) -> Result<Option<Range<Bytes>>, NodeError> {
+    data.get(&local::span_key(range))?
+        .map(|stored| decode_span(&stored).ok_or(NodeError::Ownership { range }))
+        .transpose()
+}
+
+/// All transaction records of a range.
+pub(crate) fn stored_transactions(range: RangeId, data: &dyn Reader) -> Result<Vec<(Id, Record)>, NodeError> {
+    let (span, mut records) = (local::transaction_span(range), Vec::new());
+    let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
+    while let Some((key, stored)) = cursor.entry() {
+        records.push(
+            transaction_record::id_of(key)
+                .zip(transaction_record::decode(Bytes::copy_from_slice(stored)))
+                .ok_or(NodeError::Ownership { range })?,
+        );
+        cursor.advance()?;
+    }
+    Ok(records)
 }
 
 /// Decodes a version of the library.
@@ -47,7 +73,7 @@ impl Ownership {
         let Some(span) = stored_span(data, range)? else { return Ok(None) };
         let library_version = library_version(data.get(&local::library_version_key(range))?.as_deref());
         let mut ownership = Ownership { span, library_version, ..Ownership::default() };
-        transaction_record::read_all(range, data)?.into_iter().for_each(|(id, record)| ownership.set(id, Some(record)));
+        stored_transactions(range, data)?.into_iter().for_each(|(id, record)| ownership.set(id, Some(record)));
         Ok(Some(ownership))
     }
 

@@ -133,7 +133,7 @@ mod tests {
 
     fn seen(engine: &MemoryEngine, overlay: &Overlay, direction: Direction) -> String {
         let (range, io) = (RangeId(1), IoMode::Blocking);
-        let view = OverlayView { range, engine, overlay: Some(overlay), io };
+        let view = OverlayView { ownership: None, range, engine, overlay: Some(overlay), io };
         let mut out = Vec::new();
         view.scan(b"a"..b"z", direction, &mut |key, value| {
             let value = String::from_utf8_lossy(value).into_owned();

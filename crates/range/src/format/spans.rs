@@ -3,11 +3,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use dstore_storage::RangeId;
 use dstore_storage::layout::{local, tag};
 use dstore_storage::snapshot::Spans;
-use dstore_storage::{RangeId, Reader};
-
-use crate::error::NodeError;
 
 /// The range with the cluster's own records: its nodes and the descriptors of its ranges.
 pub const SYSTEM_RANGE: RangeId = RangeId(0);
@@ -34,17 +32,6 @@ pub fn decode_span(stored: &[u8]) -> Option<Range<Bytes>> {
         .filter(|span| is_of_users || *span == library_span())
 }
 
-/// The data keys that a range owns; none if the key space is not cut.
-///
-/// # Errors
-///
-/// The record cannot be read.
-pub fn stored_span(data: &dyn Reader, range: RangeId) -> Result<Option<Range<Bytes>>, NodeError> {
-    data.get(&local::span_key(range))?
-        .map(|stored| decode_span(&stored).ok_or(NodeError::Ownership { range }))
-        .transpose()
-}
-
 /// The key spans of a user range that a backup holds: the data, without the records about replicas, nodes and connections, and without the
 /// changes kept for KV.WATCH.
 pub fn backup_spans_of(range: RangeId) -> Spans {
@@ -63,7 +50,7 @@ pub fn backup_spans_of(range: RangeId) -> Spans {
     Spans::new(spans).expect("fields and tags ascend")
 }
 
-/// The key spans of a range with this [stored span](stored_span).
+/// The key spans of a range with this [stored span](crate::stored_span).
 pub fn spans_of(range: RangeId, span: Option<&Range<Bytes>>) -> Spans {
     let local = local::span(range);
     let mut spans = vec![Bytes::from(local.start)..Bytes::from(local.end)];

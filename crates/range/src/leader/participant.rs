@@ -11,7 +11,7 @@ use dstore_transaction::{LockOwner, LockTable, Locks};
 use dstore_wire::planted;
 
 use crate::error::NodeError;
-use crate::format::transaction_record;
+use crate::eval::ownership::stored_transactions;
 use crate::output::Output;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
@@ -41,7 +41,7 @@ impl Participant {
         locks: &mut LockTable,
         replica: &Replica<impl Engine>,
     ) -> Result<(), NodeError> {
-        for (id, record) in transaction_record::read_all(replica.id(), replica.state().engine())? {
+        for (id, record) in stored_transactions(replica.id(), replica.state().engine())? {
             if !record.is_committed && !planted!(replica, ForgetPrepared) {
                 mark!(PreparedInherited);
                 locks.lock(LockOwner::Prepared(id), Locks::of(&record.part));

@@ -88,7 +88,7 @@ pub struct World {
     temper: Temper,
     queue: BTreeMap<(Moment, u64), Event>,
     events: u64,
-    network: Network,
+    pub(crate) network: Network,
     machines: Vec<Machine>,
     clients: Vec<Connected>,
     nemesis: Random,

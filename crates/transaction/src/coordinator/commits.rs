@@ -178,7 +178,8 @@ impl Commits {
             }
             _ => return None,
         }
-        if !commit.pending.is_empty() && !(planted!(self, CommitAtFirstYes) && commit.phase == Phase::Voting) {
+        let is_hasty = planted!(self, CommitAtFirstYes) && commit.phase == Phase::Voting;
+        if !commit.pending.is_empty() && !is_hasty {
             return None;
         }
         if commit.phase == Phase::Voting {
