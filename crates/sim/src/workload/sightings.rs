@@ -127,7 +127,7 @@ mod tests {
         let writes = [(1, acknowledged), (2, Written::Unknown), (3, Written::Refused), (4, acknowledged)];
         let writes = writes.into_iter().map(|(token, written)| write(token, written)).collect();
         let seen = vec![Seen { since: Some(0), told: told.to_vec(), level: 100 }];
-        Sightings { writes, seen, last_token: 4 }.judge().join("; ")
+        Sightings { writes, seen, last_token: 4, ..Sightings::default() }.judge().join("; ")
     }
 
     #[test]
