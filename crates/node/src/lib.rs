@@ -74,3 +74,6 @@ pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};
 
 /// The method number of Raft messages, for tools that watch the traffic between nodes.
 pub const RAFT_METHOD: u32 = dstore_wire::messages::RAFT.number;
+
+/// The same for the steps of transactions.
+pub const TRANSACT_METHOD: u32 = dstore_wire::messages::TRANSACT;

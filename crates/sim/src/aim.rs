@@ -33,16 +33,19 @@ impl Bug {
             }
             Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
             Bug::Core(CoreBug::RetryCommitted) => &[Kind::Pause, Kind::Partition],
-            Bug::Core(
-                CoreBug::SkipFences
-                | CoreBug::SkipReadLocks
-                | CoreBug::ReadPastPrepared
-                | CoreBug::ValidatePastPrepared,
-            ) => &[],
+            Bug::Core(CoreBug::SkipFences | CoreBug::SkipReadLocks | CoreBug::ReadPastPrepared) => &[],
             Bug::Core(CoreBug::CursorPassesSlowRange) => &[Kind::Slow, Kind::HandOver],
-            Bug::Core(CoreBug::PrepareBehindFence) => &[Kind::Stray, Kind::Clog],
-            Bug::Core(CoreBug::ForgetPrepared | CoreBug::HistoryFromZero) => &[Kind::HandOver, Kind::Crash],
-            Bug::Core(CoreBug::ForgetBeforeCoordinator | CoreBug::TrustEndedHold) => &[Kind::Pause, Kind::Partition],
+            // A harmless fault, so that messages of transactions are lost too.
+            Bug::Core(
+                CoreBug::PrepareBehindFence
+                | CoreBug::ForgetAtFinish
+                | CoreBug::ForgetBeforeCoordinator
+                | CoreBug::TrustEndedHold,
+            ) => &[Kind::Flush],
+            Bug::Core(CoreBug::ForgetPrepared | CoreBug::NotLeaderCountsAsNo) => &[Kind::HandOver, Kind::Crash],
+            Bug::Core(CoreBug::HistoryFromZero | CoreBug::ValidatePastPrepared) => {
+                &[Kind::HandOver, Kind::Partition, Kind::Busy, Kind::Slow]
+            }
             _ => return,
         };
         temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());

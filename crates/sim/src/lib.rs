@@ -22,6 +22,7 @@ pub mod asker;
 pub mod audit;
 pub mod checker;
 pub mod fleet;
+mod lossy;
 pub mod machine;
 pub mod narrow;
 pub mod nemesis;

@@ -14,6 +14,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{Caching, Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, RangeId, Reader};
 
 use crate::asker::Asker;
+use crate::lossy::LossyPost;
 use crate::network::Machine as MachineId;
 use crate::non_member::NonMember;
 use crate::peers::{Peers, node_of};
@@ -39,6 +40,8 @@ pub struct ClusterSettings {
     pub limits: NodeLimits,
     /// The ascending cuts that the cluster is founded with.
     pub cuts: Vec<Bytes>,
+    /// Until then, messages of transactions are lost, delayed and repeated; 0 for never.
+    pub lossy_until: Moment,
     /// All ranges, which follow from the cuts. Every node holds them all.
     pub ranges: Arc<[(RangeId, Span)]>,
     /// Approximate size of a snapshot's chunks.
@@ -339,8 +342,10 @@ impl Machine {
         let now = around.instant();
         let comfort = Comfort::draw(&mut self.random.fork());
         let (log, identity) = (self.log.clone(), self.identity());
+        let left = Some(settings.lossy_until.saturating_sub(around.moment)).filter(|left| *left > 0);
+        let lossy = left.map(|left| LossyPost::new(self.random.fork(), around.now().mono.as_nanos() + left));
         let parts = |client_limits| Parts {
-            platform: SimPlatform::new(around.now(), settings.chunk_bytes, self.newer),
+            platform: SimPlatform::new(around.now(), settings.chunk_bytes, self.newer, lossy),
             node,
             rpc: Rpc::new(config, admission.shared(), seed, now),
             admission,

@@ -15,6 +15,7 @@ use dstore_node::{Now, Output};
 use dstore_rpc::NodeId;
 use dstore_storage::{LogOp, MemoryEngine};
 
+use crate::lossy::LossyPost;
 use crate::trace::Digest;
 
 /// Number of recent messages to keep.
@@ -36,11 +37,12 @@ pub struct SimPlatform {
     sent: Vec<NodeId>,
     /// The latest messages sent to peers.
     said: VecDeque<(u32, Bytes)>,
+    lossy: Option<LossyPost>,
 }
 
 impl SimPlatform {
     /// Creates a platform without jobs.
-    pub fn new(now: Now, chunk_bytes: usize, newer: bool) -> SimPlatform {
+    pub(crate) fn new(now: Now, chunk_bytes: usize, newer: bool, lossy: Option<LossyPost>) -> SimPlatform {
         SimPlatform {
             now,
             newer,
@@ -50,6 +52,7 @@ impl SimPlatform {
             notes: Vec::new(),
             sent: Vec::new(),
             said: VecDeque::new(),
+            lossy,
         }
     }
 
@@ -142,6 +145,9 @@ impl Platform for SimPlatform {
             Output::Checksum { range, .. } => format!("sums up range {range}"),
             Output::Write { range, ticket, ops } => format!("writes {ticket} of range {range}: {}", Ops(ops)),
             Output::Send { to, method, body } => {
+                if let Some(lossy) = self.lossy.as_mut().filter(|_| *method == dstore_node::TRANSACT_METHOD) {
+                    *body = lossy.pass(self.now.mono.as_nanos(), *to, body.clone());
+                }
                 self.say(*method, body);
                 self.sent.push(*to);
                 format!("sends {to} message {method}, {}", Digest(body))

@@ -167,11 +167,12 @@ fn run_to_verdict(options: Options) -> Outcome {
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits);
-    let mut cuts = Vec::new();
+    let (mut cuts, mut lossy_until) = (Vec::new(), 0);
     if has_cuts(&options) {
         let mut separate = Random::new(!options.seed.rotate_left(17));
         cuts = draw_cuts(&mut habits, &mut separate);
         limits.follower_reads |= separate.one_in(3);
+        lossy_until = if separate.one_in(2) && !temper.is_calm() { temper.faults_until } else { 0 };
     }
     let settings = ClusterSettings {
         founders,
@@ -179,6 +180,7 @@ fn run_to_verdict(options: Options) -> Outcome {
         limits,
         ranges: dstore_node::first_ranges(&cuts).into(),
         cuts,
+        lossy_until,
         // Every chunk takes the time of a read: with smaller ones a snapshot would take minutes.
         chunk_bytes: *random.pick(&[1 << 13, 1 << 14, 1 << 16]),
         versions: if random.one_in(4) { 2 } else { 1 },
