@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dstore_cache::{Cached, WriteBack};
 use dstore_raft::{NodeId, Time};
 use dstore_range::{
-    HandOverError, LIBRARY_RANGE, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted,
+    DataSize, HandOverError, LIBRARY_RANGE, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted,
 };
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
@@ -93,6 +93,7 @@ struct Place<E> {
     is_touched: bool,
     deadline: Time,
     load: Load,
+    size: DataSize,
 }
 
 /// Data in flight to the log and the engine.
@@ -170,7 +171,16 @@ impl<E: Engine> Ranges<E> {
         range.tell_changes(self.reports_changes);
         #[cfg(feature = "planted")]
         self.planted.into_iter().for_each(|bug| range.plant(bug));
-        self.all.insert(id, Place { range, is_touched: true, deadline: Time::default(), load: Load::default() });
+        self.all.insert(
+            id,
+            Place {
+                range,
+                is_touched: true,
+                deadline: Time::default(),
+                load: Load::default(),
+                size: DataSize::default(),
+            },
+        );
         self.summary.deadlines.insert((Time::default(), id));
         self.touched.push(id);
         Ok(())
@@ -310,8 +320,22 @@ impl<E: Engine> Ranges<E> {
         let output = place.range.poll_output();
         if output.is_none() {
             self.summary.update(id, place);
+            if let Some(size) = place.range.stored_size() {
+                let before = std::mem::replace(&mut place.size, size);
+                self.update_size(before, size);
+            }
         }
         output
+    }
+
+    /// Tells the ranges their total size, after the turn of one of them. That may also have changed `maxmemory`.
+    fn update_size(&mut self, before: DataSize, after: DataSize) {
+        let (cluster, unlimited) = (&self.resources.pool.size, dstore_kv::Shared::default());
+        let mut total = cluster.get();
+        total.replace(before, after);
+        if cluster.set(total, self.library().map_or(&unlimited, Range::shared)) {
+            _ = self.touch_all();
+        }
     }
 
     /// The ranges to visit at the beginning of a turn: those with new input, and those with work left from the last turn.

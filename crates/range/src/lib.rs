@@ -60,6 +60,7 @@ pub use job::{ReadDone, Reading};
 pub use leader::check::CheckStatus;
 pub use output::{Event, Output};
 pub use pool::NodePool;
+pub use pool::data_size::{ClusterSize, DataSize};
 pub use range::Range;
 pub use replica::RangeCounts;
 pub use replica::applied::Applied;

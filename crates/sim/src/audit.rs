@@ -3,6 +3,7 @@
 //! - a database's key count equals the number of its head records;
 //! - each head with a deadline, its own or that of fields, has its record in the expiry index, and each such record has
 //!   its head, except after FLUSHDB, which leaves stale records to the sweep;
+//! - a range with a span stores the size of each database;
 //! - the expiry index names no key outside of the range's span;
 //! - each sub-record either belongs to its head's generation, and as a chunk lies within the value's length; or it is
 //!   an orphan whose generation is named in the expiry index.
@@ -50,7 +51,23 @@ pub fn audit(
         }
         books.enter(range, key, value)?;
     }
-    books.balance()
+    books.balance()?;
+    if span.is_some() { audit_sizes(replica) } else { Ok(()) }
+}
+
+fn audit_sizes(replica: &Replica) -> Result<(), String> {
+    let (mut stored, mut found) = (BTreeMap::new(), BTreeMap::new());
+    for (key, value) in &replica.records {
+        if let Some(&[db]) = local::size_suffix(key) {
+            stored.insert(db, local::decode_count(value).ok_or_else(|| format!("{} is no size", printed(key)))?);
+        } else if dstore_kv::has_size(key) {
+            *found.entry(key[1]).or_default() += dstore_kv::size_of_record(key, value);
+        }
+    }
+    if stored != found {
+        return Err(format!("the sizes of the databases are stored as {stored:?}, and are {found:?}"));
+    }
+    Ok(())
 }
 
 /// Describes a transaction record of a range if it must not remain in a cluster at rest: it holds locks, or its

@@ -17,6 +17,7 @@ macro_rules! mark {
     };
 }
 
+mod balance;
 mod coordinator;
 mod draft;
 mod history;
@@ -26,10 +27,13 @@ mod locks;
 #[cfg(feature = "marks")]
 pub mod marks;
 pub mod messages;
+mod status;
 
+pub use balance::balance_of;
 pub use coordinator::{Coordinator, Output, TransactionCounts};
 pub use draft::{Draft, DraftRequest, Drafted, FeedRead};
 pub use history::History;
 pub use holds::{HoldState, Holds};
 pub use key_set::{KeyBag, KeySet};
 pub use locks::{LockOwner, LockTable, Locks};
+pub use status::{OpenTransaction, PreparedPart};

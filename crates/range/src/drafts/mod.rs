@@ -23,6 +23,7 @@ use crate::eval::view::{IoMode, OverlayView};
 use crate::executor::long_reads::SCRIPT_BYTES_MAX;
 use crate::executor::loop_meter;
 use crate::job::{Read, ReadDone, Reading, Token};
+use crate::leader::eviction::{WAIT_MAX, may_grow};
 use crate::leader::long_writes::work_max;
 use crate::pool::NodePool;
 use crate::range::Range;
@@ -46,6 +47,8 @@ pub struct Drafts {
     cursors: Cursors,
     /// They wait for the budget of a turn.
     new: VecDeque<DraftRequest>,
+    /// They wait until eviction has caught up with the writes.
+    throttled: VecDeque<DraftRequest>,
     /// They wait for a thread, or for memory.
     long: VecDeque<(DraftRequest, Claim)>,
     jobs: BTreeMap<Token, Job>,
@@ -57,8 +60,8 @@ pub struct Drafts {
 impl Drafts {
     /// Creates the one of a node. The seed must differ at every start.
     pub fn new(pool: NodePool, seed: u64) -> Drafts {
-        let (new, long, jobs) = Default::default();
-        Drafts { pool, cursors: Cursors::new(seed), new, long, jobs, last_token: 0, passed: 0 }
+        let (new, throttled, long, jobs) = Default::default();
+        Drafts { pool, cursors: Cursors::new(seed), new, throttled, long, jobs, last_token: 0, passed: 0 }
     }
 
     /// Later drafts get versions above this stamp, which this node's replicas may not have reached.
@@ -70,12 +73,15 @@ impl Drafts {
 
     /// Queues a request.
     pub fn push(&mut self, request: DraftRequest) {
-        self.new.push_back(request);
+        // A draft with a date has holds, which others wait for.
+        let waits = self.pool.size.is_outrun() && request.date_ms.is_none() && may_grow(&request.batch);
+        if waits { self.throttled.push_back(request) } else { self.new.push_back(request) }
     }
 
     /// Drops the request of a connection. Its thread stops.
     pub fn cancel(&mut self, connection: u64) {
         self.new.retain(|request| request.connection != connection);
+        self.throttled.retain(|request| request.connection != connection);
         self.long.retain(|(request, _)| request.connection != connection);
         self.jobs.retain(|_, job| job.request.connection != connection);
     }
@@ -83,7 +89,7 @@ impl Drafts {
     /// Time until [`Drafts::poll`] may have work.
     #[inline]
     pub fn poll_timeout(&self) -> Duration {
-        match (self.new.is_empty(), self.long.is_empty()) {
+        match (self.new.is_empty(), self.long.is_empty() && self.throttled.is_empty()) {
             (false, _) => Duration::ZERO,
             (true, false) => CLAIM_INTERVAL,
             (true, true) => Duration::MAX,
@@ -101,6 +107,11 @@ impl Drafts {
         ranges: impl Iterator<Item = &'a Range<E>> + Clone,
         mut spawn: impl FnMut(Reading),
     ) -> Result<Option<(u64, Drafted)>, NodeError> {
+        while let Some(request) = self.throttled.pop_front_if(|request| {
+            !self.pool.size.is_outrun() || now.mono.since(request.batch.items[0].arrived) >= WAIT_MAX
+        }) {
+            self.new.push_back(request);
+        }
         while let Some((request, claim)) = self.next() {
             let connection = request.connection;
             let Some((sources, engine)) = Sources::of(now, ranges.clone(), &request, self.passed) else {

@@ -104,6 +104,18 @@ impl Executor {
         }
     }
 
+    /// The same by the size of all ranges, if the key space is cut.
+    fn set_full_by_cluster(&mut self) {
+        self.set_full(self.pool.size.get().is_full(&self.settings.state.shared));
+    }
+
+    /// A transaction has used these keys.
+    pub(crate) fn note_used(&self, now: Now, data_keys: &[Bytes]) {
+        if self.notes_key_use {
+            data_keys.iter().for_each(|data_key| self.pool.key_use.note_use(now.mono, data_key));
+        }
+    }
+
     pub(crate) fn note_key_use(&mut self, is_wanted: bool) {
         self.notes_key_use = is_wanted;
     }
@@ -126,6 +138,7 @@ impl Executor {
     }
 
     /// Reads users and settings from the node's replica of the library, if those in use are older than `version`. False if that is too.
+    /// Also takes in the size of the cluster.
     pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.library_version < version {
             let stored = replica.state().engine().get(&local::library_version_key(LIBRARY_RANGE))?;
@@ -133,6 +146,7 @@ impl Executor {
             let state = &mut self.settings_mut().state;
             state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
         }
+        self.set_full_by_cluster();
         Ok(self.library_version >= version)
     }
 

@@ -5,4 +5,5 @@ pub(crate) mod feeds;
 pub(crate) mod level;
 pub(crate) mod request_record;
 pub(crate) mod spans;
+pub(crate) mod stored_size;
 pub(crate) mod transaction_record;

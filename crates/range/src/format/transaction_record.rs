@@ -1,9 +1,10 @@
 //! Where a range keeps its parts of transactions. [`Record`] is their format.
 
 use bytes::Bytes;
-use dstore_storage::RangeId;
+use dstore_kv::{View, ViewError};
 use dstore_storage::layout::local;
-use dstore_transaction::messages::{Id, Record};
+use dstore_storage::{RangeId, WriteOp};
+use dstore_transaction::messages::{Id, Party, Record};
 use prost::Message as _;
 
 pub(crate) fn key(range: RangeId, id: Id) -> Bytes {
@@ -25,3 +26,13 @@ pub(crate) fn decode(stored: Bytes) -> Option<Record> {
 pub fn is_prepared(stored: &[u8]) -> bool {
     Record::decode(stored).is_ok_and(|record| !record.is_committed)
 }
+
+/// The operation that adds a committed part to the [balance](dstore_transaction::balance_of) of its range.
+pub(crate) fn add_to_balance(range: RangeId, id: Id, parties: &[Party], view: &dyn View) -> Result<WriteOp, ViewError> {
+    let key = local::balance_key(range);
+    let before = view.get(&key)?.and_then(|stored| local::decode_count(&stored)).unwrap_or(0);
+    let after = before.wrapping_add(dstore_transaction::balance_of(id, parties, range));
+    Ok(WriteOp::Put { key, value: local::encode_count(after) })
+}
+
+

@@ -3,32 +3,29 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use dstore_kv::{Cursors, Evicted, Mode, Policy, Shared, ViewError};
+use dstore_kv::{Cursors, Evicted, Mode, Policy, Shared, View, ViewError};
 use dstore_raft::Time;
 use dstore_resp::CommandFlags;
 use dstore_storage::layout::Stamp;
-use dstore_storage::{Caching, Engine, EngineError};
-use dstore_wire::{Now, Work};
+use dstore_storage::{Caching, Engine};
+use dstore_transaction::LockTable;
+use dstore_wire::{Batch, Now, Work};
 
+use super::eviction_share::{Candidates, Share};
 use super::proposals::Proposals;
 use super::sweep::SWEEP_INTERVAL;
+use crate::error::NodeError;
 use crate::eval::{Evaluator, unmetered};
 use crate::executor::Executor;
 use crate::executor::prefetch::Prefetches;
 use crate::job::Read;
+use crate::pool::data_size::{bytes_over, is_far_over};
 use crate::replica::Replica;
 use crate::replica::size::Size;
 use crate::scheduler::{Scheduler, Task};
 
-/// What counts as the size of no data at all. So a `maxmemory` of 1 refuses every write, as in Redis: tests of applications rely on it.
-const EMPTY_BYTES: u64 = 100;
-
-/// Writes wait if the data exceeds the limit by this share of it (an eighth), and by so many bytes.
-const OVER_SHARE: u64 = 8;
-const OVER_BYTES_MIN: u64 = 1 << 20;
-
-/// They wait no longer than this, so that they do not fail when the limit is lowered by much.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+/// Writes wait for eviction no longer than this, so that they do not fail when the limit is lowered by much.
+pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// So many evictions are remembered while the sweep is behind. So an endless sweep does not lift the limit.
 const ORPHANS_MAX: usize = 100;
@@ -47,14 +44,16 @@ pub(crate) struct Eviction {
     /// The random numbers for the next choice of keys, if that is prefetched: it must draw the same keys again.
     draws: Option<Cursors>,
     prefetches: Prefetches,
+    /// The range's share of the cluster's excess, if the key space is cut.
+    share: Share,
 }
 
-/// By how many bytes data of this size is too large. Data of unknown size counts as empty.
-fn bytes_over(shared: &Shared, bytes: Option<u64>) -> u64 {
-    match shared.data_bytes_max {
-        0 => 0,
-        bytes_max => (bytes.unwrap_or(0) + EMPTY_BYTES).saturating_sub(bytes_max),
-    }
+/// Whether a batch may grow the data.
+pub(crate) fn may_grow(batch: &Batch) -> bool {
+    let grows = |work: &Work| {
+        work.runs_script() || work.commands().iter().any(|command| command.spec.flags.has(CommandFlags::DENYOOM))
+    };
+    batch.items.iter().any(|item| grows(&item.work))
 }
 
 /// Whether commands must not grow the data, as far as a node knows that does not lead.
@@ -78,10 +77,15 @@ impl Eviction {
     /// Begins to measure the data if its size is needed. Returns whether it is full: the next commands must not grow it.
     pub(super) fn watch_size(
         &mut self,
-        shared: &Shared,
+        executor: &Executor,
         replica: &Replica<impl Engine>,
         scheduler: &mut Scheduler,
     ) -> bool {
+        let shared = &executor.settings().state.shared;
+        if replica.state().ownership().is_some() {
+            self.is_outrun = executor.pool().size.is_outrun();
+            return executor.settings().state.is_full;
+        }
         if shared.data_bytes_max == 0 {
             self.size = None;
         } else if self.size.is_none() {
@@ -93,16 +97,13 @@ impl Eviction {
         let over = bytes_over(shared, self.data_bytes());
         self.is_in_vain &= over > 0;
         let evicts = shared.policy != Policy::NoEviction && !self.is_in_vain;
-        self.is_outrun = evicts && over > (shared.data_bytes_max / OVER_SHARE).max(OVER_BYTES_MIN);
+        self.is_outrun = evicts && is_far_over(shared, over);
         over > 0 && !evicts
     }
 
     /// Whether a batch has to wait, because eviction does not keep up with the writes.
     pub(crate) fn is_outrun_by(&self, task: &Task) -> bool {
-        let may_grow = |work: &Work| {
-            work.runs_script() || work.commands().iter().any(|command| command.spec.flags.has(CommandFlags::DENYOOM))
-        };
-        self.is_outrun && task.batch().items.iter().any(|item| may_grow(&item.work))
+        self.is_outrun && may_grow(task.batch())
     }
 
     /// Whether such a batch may go on: eviction has caught up, or it has waited long enough.
@@ -113,22 +114,33 @@ impl Eviction {
     /// How many bytes to evict now. `is_sweeping` if the sweep has more to remove.
     pub(super) fn bytes_wanted(
         &mut self,
-        now: Time,
+        now: Now,
         is_sweeping: bool,
-        shared: &Shared,
-        proposals: &Proposals,
-        replica: &Replica<impl Engine>,
-    ) -> Result<u64, EngineError> {
-        if shared.policy == Policy::NoEviction || self.prefetches.is_running() {
+        executor: &Executor,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<u64, NodeError> {
+        if self.prefetches.is_running() {
+            return Ok(0);
+        }
+        // Evicted members may still count as data. No further keys are evicted for them.
+        self.orphans.retain(|(_, due)| is_sweeping || now.mono < *due);
+        let (shared, orphan_bytes) =
+            (&executor.settings().state.shared, self.orphans.iter().map(|(bytes, _)| bytes).sum());
+        if proposals.ownership().is_some() {
+            return Ok(self.share.bytes_wanted(now, orphan_bytes, executor, proposals, replica)?);
+        } else if shared.policy == Policy::NoEviction {
             return Ok(0);
         }
         let logged_bytes = match self.data_bytes() {
             Some(bytes) => proposals.growth(replica)?.map(|grown| bytes.saturating_add_signed(grown)),
             None => None,
         };
-        // Evicted members may still count as data. No further keys are evicted for them.
-        self.orphans.retain(|(_, due)| is_sweeping || now < *due);
-        Ok(bytes_over(shared, logged_bytes).saturating_sub(self.orphans.iter().map(|(bytes, _)| bytes).sum()))
+        Ok(bytes_over(shared, logged_bytes).saturating_sub(orphan_bytes))
+    }
+
+    pub(super) fn share(&mut self) -> &mut Share {
+        &mut self.share
     }
 
     /// Chooses keys of this size in all. The same ones again, until [`Eviction::evicted`].
@@ -136,6 +148,7 @@ impl Eviction {
         &mut self,
         now: Now,
         bytes: u64,
+        locks: &LockTable,
         proposals: &mut Proposals,
         replica: &Replica<impl Engine>,
         executor: &mut Executor,
@@ -144,12 +157,16 @@ impl Eviction {
         let (settings, mode) = (executor.settings(), proposals.mode(now, replica));
         let (policy, view) = (settings.state.shared.policy, proposals.view(self.prefetches.io(), replica));
         let age = |data_key: &[u8]| executor.pool().key_use.age(now.mono, policy, data_key);
-        Evaluator::new(replica.date_ms(now), settings, &mut draws, &unmetered()).evict(
-            (&view, replica.id()),
+        let candidates = Candidates::new(&view, replica.state().owner(), locks);
+        let view: &dyn View = if proposals.ownership().is_some() { &candidates } else { &view };
+        let evicted = Evaluator::new(replica.date_ms(now), settings, &mut draws, &unmetered()).evict(
+            (view, replica.id()),
             mode,
             (policy, bytes),
             &age,
-        )
+        );
+        self.share.note_choice(&candidates);
+        evicted
     }
 
     fn draws(&mut self, executor: &mut Executor) -> Cursors {
@@ -171,7 +188,7 @@ impl Eviction {
         self.prefetches.start(replica, scheduler, move |view| {
             let (mode, wanted) = (Mode::Write { stamp, ordinal: 0 }, (settings.state.shared.policy, bytes));
             let evicted = Evaluator::new(now_ms, &settings, &mut draws, &unmetered()).evict(
-                (view, owner.range),
+                (&Candidates::new(view, &owner, &LockTable::default()), owner.range),
                 mode,
                 wanted,
                 &|_| 0,

@@ -7,6 +7,7 @@
 mod blocked;
 pub(crate) mod check;
 pub(crate) mod eviction;
+mod eviction_share;
 mod execute;
 mod feeds;
 pub(crate) mod gateways;
@@ -26,7 +27,7 @@ use dstore_kv::ViewError;
 use dstore_raft::Time;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Term};
-use dstore_transaction::{History, Holds, LockTable};
+use dstore_transaction::{History, Holds, LockTable, PreparedPart};
 use dstore_wire::{Done, Now, Refused, Work, planted};
 
 use self::blocked::{BlockedClients, has_nothing};
@@ -130,6 +131,10 @@ impl Leader {
         &self.eviction
     }
 
+    pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
+        self.participant.prepared()
+    }
+
     pub(crate) fn check(&self) -> Option<&CheckStatus> {
         self.check.as_ref()
     }
@@ -217,7 +222,7 @@ impl Leader {
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) -> Result<bool, NodeError> {
-        let is_full = self.eviction.watch_size(&executor.settings().state.shared, replica, scheduler);
+        let is_full = self.eviction.watch_size(executor, replica, scheduler);
         executor.set_full(is_full);
         self.proposals.release(replica, scheduler);
         self.participant.release(replica.state().applied().stamp, scheduler);
@@ -293,17 +298,26 @@ impl Leader {
         scheduler: &mut Scheduler,
     ) -> Result<bool, NodeError> {
         let shared = &executor.settings().state.shared;
-        let bytes = self.eviction.bytes_wanted(now.mono, is_sweeping, shared, &self.proposals, replica)?;
+        let bytes = self.eviction.bytes_wanted(now, is_sweeping, executor, &mut self.proposals, replica)?;
         executor.note_key_use(shared.policy.looks_at_use());
-        if bytes == 0 || self.proposals.ownership().is_some() {
-            return Ok(false);
+        if bytes == 0 {
+            return Ok(self.eviction.share().is_waiting());
         }
         let io = self.eviction.prefetches().io();
-        let chosen = self.eviction.choose(now, bytes, &mut self.proposals, replica, executor);
+        let chosen = self.eviction.choose(now, bytes, &self.locks, &mut self.proposals, replica, executor);
         match chosen.and_then(|mut evicted| Ok((self.append(now, &mut evicted.outcome, io, replica)?, evicted))) {
             Ok((Some(has_changed), evicted)) => {
                 replica.counts_mut().evicted_keys += evicted.keys;
                 self.eviction.evicted(now.mono, has_changed, evicted.orphan_bytes);
+                if self.proposals.ownership().is_some() {
+                    self.eviction.share().evicted(
+                        now,
+                        has_changed,
+                        evicted.orphan_bytes,
+                        &mut self.proposals,
+                        replica,
+                    )?;
+                }
                 return Ok(has_changed);
             }
             // The next sweep has a new entry.

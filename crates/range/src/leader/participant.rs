@@ -7,7 +7,7 @@ use dstore_raft::Time;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::{Answer, Id, InDoubt, Record};
-use dstore_transaction::{LockOwner, LockTable, Locks};
+use dstore_transaction::{LockOwner, LockTable, Locks, PreparedPart};
 use dstore_wire::planted;
 
 use crate::error::NodeError;
@@ -64,6 +64,11 @@ impl Participant {
     pub(super) fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
         self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;
         self.records.remove(&id).map(|(record, _)| record)
+    }
+
+    pub(super) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
+        let prepared = self.records.iter().filter(|(_, (record, _))| !record.is_committed);
+        prepared.map(|(id, (record, overdue_at))| PreparedPart { id: *id, part: &record.part, overdue_at: *overdue_at })
     }
 
     /// Records a vote. True if it is the first on this id or a later one.

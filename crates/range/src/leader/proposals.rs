@@ -35,6 +35,7 @@ use crate::eval::refusals::changes_too_large;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
 use crate::format::feeds::LocalFeeds;
+use crate::format::stored_size::add_sizes;
 use crate::format::{entry, request_record};
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
@@ -278,8 +279,8 @@ impl Proposals {
         if let Some(bug) = replica.planted {
             super::planted::spoil(bug, replica.id(), stamp, &mut effects);
         }
-        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id());
-        if bytes > self.entry_bytes_max {
+        self.add_sizes(&mut effects, replica)?;
+        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id()); if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
             return Ok(Some(false));
         }
@@ -328,13 +329,23 @@ impl Proposals {
         mut effects: Vec<WriteOp>,
         messages: Vec<Message>,
         replica: &mut Replica<impl Engine>,
-    ) -> bool {
+    ) -> Result<bool, ViewError> {
+        self.add_sizes(&mut effects, replica)?;
         let (versions, bytes) = self.feed(&mut effects, 0, replica.id());
         let fits = bytes <= self.entry_bytes_max;
         if fits {
             self.add(effects.into_iter(), versions, replica).messages.extend(messages);
         }
-        fits
+        Ok(fits)
+    }
+
+    /// Adds the range's new size to the effects, if it stores one.
+    #[inline]
+    fn add_sizes(&self, effects: &mut Vec<WriteOp>, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
+        if self.shard.is_none() {
+            return Ok(());
+        }
+        add_sizes(effects, replica.id(), &self.view(IoMode::Blocking, replica))
     }
 
     /// Adds an operation that does not come from a command to the open entry.

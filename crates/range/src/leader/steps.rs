@@ -32,6 +32,7 @@ use crate::eval::unmetered;
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
 use crate::format::spans::LIBRARY_RANGE;
+use crate::format::stored_size::SIZES_BYTES_MAX;
 use crate::format::{entry, transaction_record};
 use crate::job::Token;
 use crate::output::Output;
@@ -75,6 +76,9 @@ impl Leader {
         scheduler: &mut Scheduler,
     ) -> Result<(), ViewError> {
         let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
+        if let Action::Validate(part) | Action::Prepare(part) = &action {
+            executor.note_used(now, &part.locks.reads.keys);
+        }
         let send = match action {
             _ if term > self.proposals.term().0 => Send::Now(Verdict::NotLeader(())),
             Action::Probe(()) => {
@@ -302,8 +306,8 @@ impl Leader {
             return Ok(None);
         };
         let (view, mut effects) = (self.proposals.view(IoMode::Blocking, replica), Vec::new());
-        // Until then only the range's key counts can change: a deletion of one may become a write.
-        let spare = 256 * size_of::<u64>();
+        // Until then only the range's key counts can change: a deletion of one may become a write. Finish adds the sizes.
+        let spare = 256 * size_of::<u64>() + SIZES_BYTES_MAX;
         match dstore_kv::settle(changes, replica.state().owner(), Stamp::ZERO, &view, &mut effects) {
             Err(ViewError::Corrupt { .. }) => Ok(None),
             settled => settled.map(|()| {
@@ -323,6 +327,9 @@ impl Leader {
             self.proposals.set_prepared_versions(Some(FeedVersions::of(&part)));
             self.write_changes(now, &part, replica)?;
             self.proposals.set_prepared_versions(None);
+            let view = self.proposals.view(IoMode::Blocking, replica);
+            let op = transaction_record::add_to_balance(replica.id(), id, &part.parties, &view)?;
+            self.proposals.put(now, op, replica);
         }
         let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(replica, ForgetAtFinish);

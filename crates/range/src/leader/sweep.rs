@@ -115,7 +115,7 @@ impl Sweeper {
                 mark!(SweepRemoves);
             }
             resume_ms = sweep.resume_ms.min(view.skipped_ms.get());
-            if proposals.append_swept(sweep.effects, settings.state.shared.events.messages(&sweep.happened), replica) {
+            if proposals.append_swept(sweep.effects, settings.state.shared.events.messages(&sweep.happened), replica)? {
                 self.prefetches.succeeded();
                 self.from_ms = resume_ms;
                 replica.counts_mut().expired_keys += sweep.keys_removed;

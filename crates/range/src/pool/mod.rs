@@ -3,6 +3,7 @@
 //! Only the loop writes them. They are atomics so that the handle needs no lock and other threads can read.
 
 pub(crate) mod absent_keys;
+pub(crate) mod data_size;
 pub(crate) mod key_use;
 
 use std::hash::{DefaultHasher, Hasher};
@@ -13,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use dstore_wire::{NodeLimits, ReplyBudget};
 
 use self::absent_keys::KeyTurnover;
+use self::data_size::ClusterSize;
 use self::key_use::KeyUse;
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
@@ -26,6 +28,8 @@ const SLOTS: usize = 1 << 16;
 pub struct NodePool {
     /// The memory for replies. While it is used up, the loop builds only small ones.
     pub replies: ReplyBudget,
+    /// The size of all ranges, if the key space is cut. The node keeps it current.
+    pub size: Arc<ClusterSize>,
     pub(crate) turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
     pub(crate) key_use: Arc<KeyUse>,
@@ -39,6 +43,7 @@ impl NodePool {
         let log_cache = LogCacheBudget { bytes_max: limits.log_cache_bytes_max, shares: Arc::default() };
         NodePool {
             replies,
+            size: Arc::default(),
             turn: turn.into(),
             log_cache: log_cache.into(),
             key_use: Arc::default(),

@@ -11,6 +11,7 @@ use dstore_resp::CommandSpec;
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::{Install, SpanSum, Spans};
 use dstore_storage::{Engine, EngineError, LogIndex, PowerHistogram, RangeId, Reader, Term, WriteOp};
+use dstore_transaction::PreparedPart;
 use dstore_wire::Now;
 use dstore_wire::messages::Sum;
 use dstore_wire::overview::KeyFigure;
@@ -23,6 +24,7 @@ use crate::format::level;
 use crate::format::level::{decode_level, encode_level};
 use crate::leader::Leader;
 use crate::leader::check::CheckStatus;
+use crate::pool::data_size::DataSize;
 use crate::replica::applied::Applied;
 use crate::replica::date::Verdict;
 use crate::replica::{RangeCounts, validator};
@@ -443,9 +445,22 @@ impl<E: Engine> Range<E> {
         &self.replica.commits().took_us
     }
 
-    /// The size of the data as `maxmemory` counts it. Only a leader with a `maxmemory` knows it.
+    /// The applied size that the range stores; none if the key space is not cut.
+    #[inline]
+    pub fn stored_size(&self) -> Option<DataSize> {
+        let stored = self.span().map(|_| self.replica.state().stored_size())?;
+        let bytes = stored.bytes();
+        Some(DataSize { bytes, evictable_bytes: if stored.is_exhausted { 0 } else { bytes } })
+    }
+
+    /// The parts of transactions that are prepared in this range, if this node leads it.
+    pub fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
+        self.leader.iter().flat_map(|leader| leader.prepared())
+    }
+
+    /// The size of the data as `maxmemory` counts it. If the key space is not cut, only a leader with a `maxmemory` knows it.
     pub fn data_bytes(&self) -> Option<u64> {
-        self.leader.as_ref()?.eviction().data_bytes()
+        self.stored_size().map(|size| size.bytes).or_else(|| self.leader.as_ref()?.eviction().data_bytes())
     }
 
     /// The most used keys with their commands per second, in no order.

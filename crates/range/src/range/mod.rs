@@ -145,6 +145,7 @@ impl<E: Engine> Range<E> {
         long_reads.start(now, leader.as_deref().map(Leader::absent), replica, executor, scheduler);
         match leader {
             Some(leader) => has_more |= leader.end_turn(now, replica, executor, scheduler)?,
+            None if replica.state().ownership().is_some() => {}
             None => executor.set_full(is_full_when_empty(&executor.settings().state.shared)),
         }
         if let Some(touched) = replica.state_mut().tracking().take() {

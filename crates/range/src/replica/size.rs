@@ -1,4 +1,4 @@
-//! [`Size`]: the size of a range's data, which the leader needs for `maxmemory`.
+//! [`Size`]: the size of the data, which the leader needs for `maxmemory` if the key space is not cut.
 //!
 //! Another thread measures the data once, frozen at an applied entry. The loop adds what each later entry changes. So the size is
 //! exact, and costs nothing without a `maxmemory`. It is measured anew by each leader, and after FLUSHDB and FLUSHALL.

@@ -26,6 +26,7 @@ use crate::eval::ownership::Ownership;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
 use crate::format::spans::spans_of;
+use crate::format::stored_size::StoredSize;
 
 /// Maximum operations applied together. Bounds the time per turn of the loop.
 const APPLY_OPS_MAX: usize = 2_000;
@@ -40,6 +41,8 @@ pub(crate) struct StateMachine<E> {
     ownership: Option<Arc<Ownership>>,
     /// Whether it has changed since the reads that wait for locks were last tried.
     has_new_ownership: bool,
+    /// Zero if the key space is not cut.
+    stored_size: StoredSize,
     engine: Cached<E>,
     logged: VecDeque<Logged>,
     /// Bytes of operations in `logged`.
@@ -90,7 +93,9 @@ impl<E: Engine> StateMachine<E> {
     ) -> Result<Self, NodeError> {
         let ownership = Ownership::read(range, &engine)?.map(Arc::new);
         let owner = ownership.as_ref().map(|ownership| Owner { range, span: ownership.span().clone() });
+        let read_size = |_| StoredSize::read(range, &OverlayView::frozen(range, &engine));
         Ok(StateMachine {
+            stored_size: ownership.as_ref().map(read_size).transpose()?.unwrap_or_default(),
             owner: owner.unwrap_or_else(|| Owner::of_everything(range)),
             has_new_ownership: ownership.is_some(),
             ownership,
@@ -131,6 +136,10 @@ impl<E: Engine> StateMachine<E> {
     /// The data keys that the range owns; none if the key space is not cut.
     pub(crate) fn span(&self) -> Option<&Range<Bytes>> {
         self.ownership.as_deref().map(Ownership::span)
+    }
+
+    pub(crate) fn stored_size(&self) -> &StoredSize {
+        &self.stored_size
     }
 
     /// Whether applied entries may have unlocked keys.
@@ -312,6 +321,7 @@ impl<E: Engine> StateMachine<E> {
                 overlay.applied(logged.position.index, &logged.ops);
             }
             if let Some(ownership) = &mut self.ownership {
+                logged.ops.iter().for_each(|op| self.stored_size.note(op));
                 for op in logged.ops.iter().filter(|op| Ownership::follows(op)) {
                     Arc::make_mut(ownership).note(op);
                     self.has_new_ownership = true;

@@ -15,7 +15,10 @@
 //! field 0x0a                                        the data keys that the range owns (the node's format); absent is all
 //! field 0x0b                                        the version of scripts, functions, users and settings (u64); absent is 0
 //! field 0x0c | node | incarnation | number          the range's part of a transaction (the node's format); all three u64
+//! field 0x0d                                        eviction has found no key; the value is empty
+//! field 0x0d | db (u8)                              size of a database in a range with a span (u64); absent is 0
 //! field 0x0e | key of a feed or of a change         KV.WATCH for the range's keys, if it has a span
+//! field 0x10                                        the range's balance of committed transactions (u64); absent is 0
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -43,7 +46,9 @@ const FIELD_SUSPECTS: u8 = 0x09;
 const FIELD_SPAN: u8 = 0x0a;
 const FIELD_LIBRARY_VERSION: u8 = 0x0b;
 const FIELD_TRANSACTION: u8 = 0x0c;
+const FIELD_SIZE: u8 = 0x0d;
 const FIELD_FEED: u8 = 0x0e;
+const FIELD_BALANCE: u8 = 0x10;
 
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
@@ -233,6 +238,28 @@ pub fn count_key(range: RangeId, db: u8) -> Bytes {
 /// The key span of the key counts of all databases.
 pub fn count_span(range: RangeId) -> Range<Vec<u8>> {
     prefix(range, FIELD_COUNT)..prefix(range, FIELD_COUNT + 1)
+}
+
+/// The key of a database's size. The value is encoded like a key count.
+pub fn size_key(range: RangeId, db: u8) -> Bytes {
+    join(&[&[tag::RANGE_LOCAL], &range.0.to_be_bytes(), &[FIELD_SIZE, db]])
+}
+
+/// The key of the record that says that eviction has found no key in the range.
+pub fn exhausted_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_SIZE))
+}
+
+/// What follows the field in a [`size_key`] or an [`exhausted_key`]; none for other keys.
+#[inline]
+pub fn size_suffix(key: &[u8]) -> Option<&[u8]> {
+    let ([tag::RANGE_LOCAL, .., FIELD_SIZE], suffix) = key.split_at_checked(PREFIX_BYTES)? else { return None };
+    Some(suffix)
+}
+
+/// The key of the range's balance of committed transactions. The value is encoded like a key count.
+pub fn balance_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_BALANCE))
 }
 
 /// Encodes a key count.

@@ -101,6 +101,11 @@ impl Commits {
         self.all.contains_key(&id)
     }
 
+    /// A range whose answer is missing.
+    pub(super) fn awaited(&self, id: Id) -> Option<u64> {
+        Some(self.all.get(&id)?.pending.first()?.range)
+    }
+
     /// Whether a draft conflicts with an earlier transaction of this node.
     pub(super) fn conflict_with(&self, draft: &Draft) -> bool {
         draft.parts.values().any(|(locks, _)| self.locked.conflicts_with(locks))

@@ -22,6 +22,7 @@ use self::post::Post;
 use self::transaction::Transaction;
 use crate::draft::Drafted;
 use crate::messages::{Answer, Id, Party};
+use crate::status::OpenTransaction;
 
 /// Counters since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -172,6 +173,11 @@ impl Coordinator {
     /// The counters.
     pub fn counts(&self) -> TransactionCounts {
         self.context.counts
+    }
+
+    /// The transactions whose clients wait.
+    pub fn open(&self) -> impl Iterator<Item = OpenTransaction> {
+        self.transactions.values().map(|transaction| transaction.status(&self.context))
     }
 
     /// Passes an event to a transaction, and keeps its timer in step.

@@ -26,6 +26,7 @@ use super::holding::{Awaits, Holding};
 use super::post::Output;
 use crate::draft::{Draft, DraftRequest, Drafted};
 use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Wait, Why};
+use crate::status::OpenTransaction;
 
 /// The delay of the next attempt while a range or a key is unavailable.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -127,6 +128,31 @@ impl Transaction {
     /// A replica has applied entries while it was catching up.
     pub(super) fn handle_applied(&mut self, context: &mut Context) {
         if matches!(self.phase, Phase::Following) { self.follow(context) } else { self.advance_holds(context) }
+    }
+
+    pub(super) fn status(&self, context: &Context) -> OpenTransaction {
+        let (phase, range) = match (&self.phase, &self.obstacle) {
+            (Phase::Backoff, Obstacle::Range(range)) => ("backoff", Some(*range)),
+            (Phase::Backoff, Obstacle::InDoubt(InDoubt { parties, .. })) => (
+                "backoff",
+                parties.iter().map(|party| party.range).find(|range| context.post.party(RangeId(*range)).is_none()),
+            ),
+            (Phase::Backoff | Phase::Ended, _) => ("backoff", None),
+            (Phase::Holding(Awaits::Leader(range) | Awaits::Grant(range)), _) => ("holding", Some(range.0)),
+            (Phase::Holding(Awaits::Replica(range)), _) => ("catching-up", Some(range.0)),
+            (Phase::Drafting, _) => ("drafting", None),
+            (Phase::Validating { pending, .. }, _) => ("validating", pending.first().map(|party| party.range)),
+            (Phase::Voting(id), _) => ("preparing", context.commits.awaited(*id)),
+            (Phase::Blocked, _) => ("blocked", None),
+        };
+        OpenTransaction {
+            client: self.connection(),
+            arrived: self.item().arrived,
+            phase,
+            range: range.map(RangeId),
+            awaits_hold: matches!(self.phase, Phase::Holding(Awaits::Grant(_))),
+            conflicts: self.conflicts,
+        }
     }
 
     fn connection(&self) -> u64 {

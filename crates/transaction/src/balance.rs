@@ -1,0 +1,22 @@
+//! Shows whether replicas of different ranges agree on their transactions, long after these are forgotten.
+
+use dstore_storage::RangeId;
+
+use crate::messages::{Id, Party};
+
+/// What a committed part adds to the *balance* of its range, modulo 2^64. Balances are stored, so this must never change.
+///
+/// The amounts of all parts of a transaction add up to zero, and those of only some parts almost certainly do not. So the balances
+/// of all ranges add up to zero if every transaction is written in all of its ranges or in none.
+pub fn balance_of(id: Id, parties: &[Party], range: RangeId) -> u64 {
+    let hash = |at: usize| [id.node, id.incarnation, id.number, (at % parties.len()) as u64].into_iter().fold(0, mix);
+    parties.iter().position(|party| party.range == range.0).map_or(0, |at| hash(at).wrapping_sub(hash(at + 1)))
+}
+
+/// A step of `SplitMix64`.
+fn mix(state: u64, word: u64) -> u64 {
+    let mut bits = (state ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);
+    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    bits ^ (bits >> 31)
+}
