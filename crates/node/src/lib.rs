@@ -70,6 +70,7 @@ pub use host::{Host, LogUse, Usage};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::{Node, NodeParts};
 pub use output::Output;
+pub use status::transactions::TransactionStatus;
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};
 
 /// The method number of Raft messages, for tools that watch the traffic between nodes.

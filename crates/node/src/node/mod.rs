@@ -5,7 +5,12 @@ macro_rules! at {
     ($node:ident, $now:expr) => {
         dstore_gateway::Env {
             now: $now,
-            node: &crate::node::NodeView { ranges: &$node.ranges, cluster: &$node.cluster, process: &$node.process },
+            node: &crate::node::NodeView {
+                ranges: &$node.ranges,
+                cluster: &$node.cluster,
+                process: &$node.process,
+                coordinator: &$node.transactions.coordinator,
+            },
         }
     };
 }

@@ -57,7 +57,12 @@ impl<E: Engine> Node<E> {
     }
 
     fn view(&self) -> NodeView<'_, E> {
-        NodeView { ranges: &self.ranges, cluster: &self.cluster, process: &self.process }
+        NodeView {
+            ranges: &self.ranges,
+            cluster: &self.cluster,
+            process: &self.process,
+            coordinator: &self.transactions.coordinator,
+        }
     }
 
     /// The node's current status.

@@ -6,6 +6,7 @@
 
 mod recovery;
 mod state;
+mod transactions;
 
 pub use recovery::{RangeRecovery, Recovery, RecoveryError, WriteBatch};
 pub use state::{Content, NodeInfo, RangeState, begin_restored, check_log, is_known_by_another_key};

@@ -10,6 +10,7 @@
 //!  remembered requests          none: they came through gateways of the old cluster
 //!  records of nodes             none, not even of removed ones; the new node writes its own when it serves
 //!  descriptors of ranges        the new node is the only replica
+//!  records of transactions      only those that the new cluster has to commit
 //! ```
 //!
 //! The log restarts after that data. The caller gives the node a new id and its cluster a new id too, so the nodes of
@@ -21,15 +22,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::{Configuration, NodeId, Restored};
-use dstore_range::position;
-use dstore_storage::layout::{Stamp, local, system};
+use dstore_range::{library_span, position, stored_span};
+use dstore_storage::layout::{Stamp, local, system, tag};
 use dstore_storage::log::HardState;
 use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, RangeId, Reader, Term, WriteOp};
 use dstore_wire::messages::{Descriptor, NodeRecord};
 use prost::Message as _;
 
 use super::state::{Content, NodeInfo, RangeState};
-use crate::metadata::{self, all_ranges, node_written_by};
+use super::transactions::Ledger;
+use crate::metadata::{self, BOOTSTRAP_RANGES, all_ranges, node_written_by};
 use crate::{Applied, NodeError};
 
 /// Bytes of entries per read from the log.
@@ -50,6 +52,11 @@ pub enum RecoveryError {
     /// The node has no data for this range.
     #[error("range {0} has no data here: this node never caught up, choose another")]
     NoData(RangeId),
+    /// The node's ranges do not cover all keys.
+    #[error(
+        "the ranges in this node's data do not cover all keys: it never caught up or never flushed, choose another"
+    )]
+    MissingRange,
     /// An entry of the log cannot be decoded.
     #[error("entry {position} of range {range}: {what}")]
     Entry {
@@ -75,6 +82,7 @@ pub struct Recovery {
     pub ranges: Vec<RangeRecovery>,
     /// The nodes of the cluster, including this one, except removed ones. Addresses are the last that this node knows.
     pub nodes: Vec<NodeInfo>,
+    ledger: Ledger,
 }
 
 /// The state of one range.
@@ -109,11 +117,15 @@ impl Recovery {
     pub fn plan(reader: &dyn Reader, log: &dyn Log, me: u64, founders: &[u64]) -> Result<Recovery, RecoveryError> {
         let mut records = metadata::nodes(reader)?.into_iter().map(|record| (record.node, record)).collect();
         let ranges = all_ranges(reader, log)?;
-        let found = ranges.into_iter().map(|range| RangeRecovery::find(reader, log, range, founders, &mut records));
+        let mut ledger = Ledger::default();
+        let found = ranges
+            .into_iter()
+            .map(|range| RangeRecovery::find(reader, log, range, founders, &mut records, &mut ledger));
         let ranges = found.collect::<Result<Vec<RangeRecovery>, _>>()?;
         if records.get(&me).is_some_and(NodeRecord::is_removed) {
             return Err(RecoveryError::Removed);
         }
+        check_spans(reader, &ranges)?;
         let members = ranges.iter().flat_map(|found| found.members.members()).map(|node| node.0);
         let all: BTreeSet<u64> =
             members.chain(records.keys().copied()).chain(founders.iter().copied()).chain([me]).collect();
@@ -122,7 +134,12 @@ impl Recovery {
             records.get(&node).cloned().unwrap_or_else(unknown)
         });
         let nodes = known.filter(|record| !record.is_removed()).map(NodeInfo::from).collect();
-        Ok(Recovery { ranges, nodes })
+        Ok(Recovery { ranges, nodes, ledger })
+    }
+
+    /// Whether a transaction would stay written in only some of its ranges. [`Recovery::carry_out`] does not ask.
+    pub fn tears_transactions(&self) -> bool {
+        self.ledger.imbalance() != 0
     }
 
     /// Turns the data into that of a new cluster whose only node is `node`. `data` must see what `write` wrote.
@@ -139,7 +156,7 @@ impl Recovery {
         log: &dyn Log,
         write: &mut WriteBatch<'_>,
     ) -> Result<Vec<LogOp>, RecoveryError> {
-        let (mut ops, mut log_ops) = (Vec::new(), Vec::new());
+        let (mut ops, mut log_ops) = (self.ledger.close(), Vec::new());
         for found in &self.ranges {
             let applied = found.replay(log, write)?;
             let RangeRecovery { range, term, last, .. } = *found;
@@ -163,6 +180,18 @@ impl Recovery {
     }
 }
 
+/// Fails if the key space is cut, and the node lacks a piece of it.
+fn check_spans(data: &dyn Reader, ranges: &[RangeRecovery]) -> Result<(), RecoveryError> {
+    let mut ends = BTreeMap::new();
+    for found in ranges {
+        ends.extend(stored_span(data, found.range)?.map(|span| (span.start, span.end)));
+    }
+    let is_cut = !ends.is_empty() || ranges.len() > BOOTSTRAP_RANGES.len();
+    let last = std::iter::successors(ends.get(&[tag::USER][..]), |end| ends.get(*end)).last();
+    let is_whole = last.is_some_and(|end| end[..] == [tag::USER + 1]) && ends.contains_key(&library_span().start);
+    if is_cut && !is_whole { Err(RecoveryError::MissingRange) } else { Ok(()) }
+}
+
 /// The descriptor of a range, if it has one, with `node` as its only replica.
 fn describe_anew(data: &dyn Reader, range: RangeId, node: u64) -> Result<Option<WriteOp>, RecoveryError> {
     let key = system::descriptor_key(range);
@@ -180,7 +209,9 @@ impl RangeRecovery {
         range: RangeId,
         founders: &[u64],
         records: &mut BTreeMap<u64, NodeRecord>,
+        ledger: &mut Ledger,
     ) -> Result<RangeRecovery, RecoveryError> {
+        ledger.read(range, reader)?;
         let RangeState { mut applied, mut members } = RangeState::read(reader, range)?;
         if applied.position == Position::default() {
             let founders = founders.iter().map(|node| NodeId(*node));
@@ -196,6 +227,7 @@ impl RangeRecovery {
                 Content::Blank | Content::Unreadable(_) => {}
                 Content::Configuration(changed) => members = changed,
                 Content::Effects(effects) => {
+                    effects.ops.iter().for_each(|op| ledger.note(range, op));
                     records.extend(effects.ops.iter().filter_map(node_written_by).map(|record| (record.node, record)));
                 }
             }
@@ -278,7 +310,6 @@ mod tests {
     use dstore_wire::kind_number;
 
     use super::*;
-    use crate::metadata::BOOTSTRAP_RANGES;
     use crate::{SYSTEM_RANGE, USER_RANGE};
 
     const ME: u64 = 2;

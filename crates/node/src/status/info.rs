@@ -11,8 +11,8 @@ use dstore_storage::layout::{key, local};
 use dstore_storage::{Engine, EngineStats};
 use dstore_wire::{DATABASES, Now};
 
-use super::NodeStatus;
 use super::view::NodeView;
+use super::{NodeStatus, RangeStatus, transactions};
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
 
@@ -20,6 +20,9 @@ use crate::{NodeError, metadata};
 const EXPIRES_MAX: usize = 10_000;
 /// INFO counts up to this many scripts.
 const SCRIPTS_MAX: usize = 10_000;
+
+/// The section that only a cluster with cuts has.
+const TRANSACTIONS: &str = "Transactions";
 
 type Lines = fn(&Info<'_>) -> Vec<String>;
 
@@ -32,6 +35,7 @@ const SECTIONS: &[(&str, bool, bool, Lines)] = &[
     ("Stats", true, true, stats_lines),
     ("Replication", true, true, replication_lines),
     ("Raft", true, true, raft_lines),
+    (TRANSACTIONS, true, true, |info| info.transactions.clone()),
     ("CPU", true, true, cpu_lines),
     ("Modules", true, false, |_| Vec::new()),
     ("Commandstats", false, true, |info| info.clients.command_lines.clone()),
@@ -65,6 +69,7 @@ struct Info<'a> {
     scripts: [usize; 2],
     /// The other members that are up.
     others: Vec<ClusterNode>,
+    transactions: Vec<String>,
 }
 
 /// INFO [section ...]
@@ -79,6 +84,9 @@ pub(super) fn info(
     let info = collect(node, now, clients)?;
     let mut sections = Vec::new();
     for (title, by_default, in_all, lines) in SECTIONS {
+        if *title == TRANSACTIONS && info.transactions.is_empty() {
+            continue;
+        }
         if everything || (all && *in_all) || (default && *by_default) || has(title) {
             sections.push(lines(&info).iter().fold(format!("# {title}\r\n"), |text, line| text + line + "\r\n"));
         }
@@ -113,6 +121,7 @@ fn collect<'a>(
         expires: count_expires(now, node.ranges)?,
         scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
         others,
+        transactions: status.transactions.map_or_else(Vec::new, |status| transactions::lines(node, now.mono, status)),
         status,
     })
 }
@@ -365,7 +374,7 @@ fn stats_lines(info: &Info<'_>) -> Vec<String> {
 
 fn replication_lines(info: &Info<'_>) -> Vec<String> {
     // Clients look here for the node that takes writes: every node does.
-    let offset = info.status.user_range().map_or(0, |range| range.applied);
+    let offset: u64 = info.status.user_ranges().map(|range| range.applied).sum();
     let mut lines = vec!["role:master".to_owned(), format!("connected_slaves:{}", info.others.len())];
     for (at, other) in info.others.iter().enumerate() {
         let (host, port) = other.client_address.rsplit_once(':').unwrap_or_default();
@@ -411,6 +420,16 @@ fn raft_lines(info: &Info<'_>) -> Vec<String> {
             format!("raft_last:{}", range.last),
             format!("raft_log_entries:{}", range.last - range.begin),
         ]);
+    }
+    if status.transactions.is_some() {
+        lines.push(format!("raft_ranges:{}", status.user_ranges().count()));
+        lines.push(format!("raft_ranges_led:{}", status.user_ranges().filter(|range| range.role == "leader").count()));
+        for (at, RangeStatus { range, role, term, leader, commit, applied, .. }) in status.user_ranges().enumerate() {
+            let leader = leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
+            lines.push(format!(
+                "raft_range{at}:id={range},role={role},term={term},leader={leader},commit={commit},applied={applied}"
+            ));
+        }
     }
     lines.push(format!("raft_log_bytes:{}", info.status.log.bytes));
     lines.push(format!("raft_members:{}", status.members.len()));

@@ -2,6 +2,7 @@
 
 mod info;
 pub(crate) mod overview;
+pub(crate) mod transactions;
 pub(crate) mod view;
 
 use dstore_cache::CacheStatus;
@@ -11,6 +12,7 @@ use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::DATABASES;
 
+use self::transactions::TransactionStatus;
 use crate::cluster::health::DiskStatus;
 use crate::host::{LogUse, Usage};
 
@@ -37,6 +39,8 @@ pub struct NodeStatus {
     pub keys: [u64; DATABASES as usize],
     /// Counters since the start.
     pub stats: Stats,
+    /// Transactions across ranges; none if the key space is not cut.
+    pub transactions: Option<TransactionStatus>,
     /// Microseconds from a command's arrival to its reply, by the number of its [`Kind`]. Without the wait of blocked commands.
     pub command_us: [PowerHistogram; Kind::ALL.len()],
     /// Microseconds from the proposal of entries to their commit, on the leader.
@@ -124,9 +128,14 @@ impl Part {
 }
 
 impl NodeStatus {
+    /// The ranges with the data of clients, the library included.
+    pub fn user_ranges(&self) -> impl Iterator<Item = &RangeStatus> {
+        self.ranges.iter().filter(|range| range.range != SYSTEM_RANGE)
+    }
+
     /// The first range of user data.
     pub fn user_range(&self) -> Option<&RangeStatus> {
-        self.ranges.iter().find(|range| range.range != SYSTEM_RANGE)
+        self.user_ranges().next()
     }
 }
 

@@ -9,10 +9,11 @@ use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId};
+use dstore_transaction::Coordinator;
 use dstore_wire::messages::{Awaited, NodeRecord};
 use dstore_wire::{DATABASES, Now};
 
-use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, info};
+use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, info, transactions};
 use crate::NodeError;
 use crate::cluster::Controller;
 use crate::cluster::membership::reachable;
@@ -24,6 +25,7 @@ pub(crate) struct NodeView<'a, E> {
     pub(crate) ranges: &'a Ranges<E>,
     pub(crate) cluster: &'a Controller,
     pub(crate) process: &'a Process,
+    pub(crate) coordinator: &'a Coordinator,
 }
 
 impl<E: Engine> LocalNode for NodeView<'_, E> {
@@ -131,6 +133,7 @@ impl<E: Engine> NodeView<'_, E> {
             is_leaving: self.cluster.membership.is_leaving(),
             keys,
             stats,
+            transactions: transactions::status(self),
             command_us: Default::default(),
             commit_us,
             usage: self.process.host().usage(),
@@ -157,7 +160,7 @@ impl<E: Engine> NodeView<'_, E> {
             client_address: record.address_for_client(false).to_owned(),
             version: record.version.clone(),
             part,
-            is_receiving_snapshot: keys.is_some_and(|replica| sending == Some((replica.id(), id))),
+            is_receiving_snapshot: sending.is_some_and(|(range, to)| range != SYSTEM_RANGE && to == id),
             is_leaving: record.is_removed(),
         }
     }

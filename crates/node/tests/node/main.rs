@@ -20,6 +20,7 @@ mod non_members;
 mod notifications;
 mod order;
 mod passwords;
+mod range_operations;
 mod sweeps;
 mod users;
 mod waiting;

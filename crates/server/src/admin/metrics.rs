@@ -36,6 +36,7 @@ impl Collector for Metrics {
         process(&mut page, snapshot)?;
         clients(&mut page, snapshot)?;
         times(&mut page, snapshot)?;
+        transactions(&mut page, snapshot)?;
         raft(&mut page, snapshot)
     }
 }
@@ -90,6 +91,20 @@ fn times(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     let help = "From the proposal of log entries to their commit, while the node led";
     page.time("commit", help, &snapshot.commit_us)?;
     page.time("sync", "Duration of fdatasync of the log", &snapshot.sync_us)
+}
+
+fn transactions(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
+    let Some(status) = snapshot.transactions else { return Ok(()) };
+    page.gauge("ranges", "Ranges of user data with a replica here", None, snapshot.user_ranges().count() as u64)?;
+    let led = snapshot.user_ranges().filter(|range| range.role == "leader").count();
+    page.gauge("ranges_led", "Ranges of user data that the node leads", None, led as u64)?;
+    page.counter("transaction_commits", "Transactions across ranges that wrote", None, status.counts.commits)?;
+    page.counter("transaction_reads", "Transactions across ranges that only read", None, status.counts.reads)?;
+    page.counter("transaction_conflicts", "Attempts that met a conflict", None, status.counts.conflicts)?;
+    page.counter("transaction_recoveries", "Transactions that the node took over", None, status.counts.recoveries)?;
+    page.gauge("transactions_open", "Transactions whose clients wait", None, status.open)?;
+    page.gauge("transactions_waiting", "Transactions that wait for a hold", None, status.waiting)?;
+    page.gauge("transactions_prepared", "Prepared parts in the ranges that the node leads", None, status.prepared)
 }
 
 fn raft(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! The status of a node for monitoring. Plain data; as JSON it is `/status`.
 
 use dstore_driver::DriverStatus;
-use dstore_node::{MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE};
+use dstore_node::{MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus};
 use dstore_resp::Kind;
 use dstore_rpc::NodeId;
 use dstore_storage::PowerHistogram;
@@ -62,6 +62,9 @@ pub struct Snapshot {
     /// Microseconds of each sync of the log.
     #[serde(skip)]
     pub sync_us: PowerHistogram,
+    /// Transactions across ranges; none if the key space is not cut.
+    #[serde(skip)]
+    pub transactions: Option<TransactionStatus>,
     /// Keys in all databases.
     pub keys: u64,
     /// Resident memory of the process in bytes.
@@ -88,7 +91,7 @@ pub struct Snapshot {
     pub disk_stalled: bool,
     /// Why the node refuses writes that grow the data, if it leads user data and does so.
     pub growth_refused: Option<String>,
-    /// The ranges with a replica on the node. Readiness depends on the one with user data.
+    /// The ranges with a replica on the node. Readiness depends on those with user data.
     pub ranges: Vec<RangeSnapshot>,
     /// The nodes of the cluster.
     pub members: Vec<MemberSnapshot>,
@@ -169,7 +172,8 @@ impl Snapshot {
         }
     }
 
-    /// Whether clients may connect here: the range with user data has a leader, which is this node, or this node has caught up.
+    /// Whether clients may connect here: a range with user data has a leader, and this node has caught up in all.
+    /// One range without a leader must not take every node out of service.
     ///
     /// # Errors
     ///
@@ -179,11 +183,11 @@ impl Snapshot {
         if self.leaving {
             return Err("this node is being removed from its cluster".to_owned());
         }
-        let range = self.ranges.iter().find(|range| range.is_user).ok_or("there is no range of user data yet")?;
-        if range.leader.is_none() {
+        let range = self.user_ranges().next().ok_or("there is no range of user data yet")?;
+        if self.user_ranges().all(|range| range.leader.is_none()) {
             return Err(format!("no leader is known in term {}", range.term));
         }
-        let behind = range.commit.saturating_sub(range.applied);
+        let behind = self.user_ranges().map(|range| range.commit.saturating_sub(range.applied)).max().unwrap_or(0);
         if behind > BEHIND_MAX {
             return Err(format!("{behind} entries are still to be applied"));
         }
@@ -192,6 +196,11 @@ impl Snapshot {
 }
 
 impl Snapshot {
+    /// The ranges with user data.
+    pub fn user_ranges(&self) -> impl Iterator<Item = &RangeSnapshot> {
+        self.ranges.iter().filter(|range| range.is_user)
+    }
+
     /// Warnings about a node that is ready.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
@@ -203,6 +212,10 @@ impl Snapshot {
             remarks.push(format!("room on the disk is {}{free}", self.disk_space));
         }
         remarks.extend(self.growth_refused.as_ref().map(|why| format!("writes that add data are refused: {why}")));
+        if self.transactions.is_some() {
+            let leaderless = self.user_ranges().filter(|range| range.leader.is_none());
+            remarks.extend(leaderless.map(|range| format!("no leader of range {} is known", range.range)));
+        }
         remarks
     }
 }
@@ -233,6 +246,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         command_us: status.command_us,
         commit_us: status.commit_us,
         sync_us: log.sync_us,
+        transactions: status.transactions,
         keys: status.keys.iter().sum(),
         resident_bytes: usage.resident_bytes,
         data_in_cache: cache.data.name(),
@@ -298,6 +312,7 @@ pub(super) fn sample() -> Snapshot {
         node: "0000000000000001".to_owned(),
         incarnation: 3,
         commands_total: 12,
+        transactions: Some(TransactionStatus::default()),
         tls_certificate_expires_at: Some(1_798_761_599),
         cpu_user_us: 1_500_000,
         disk_space: "ample".to_owned(),

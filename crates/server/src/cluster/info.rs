@@ -39,6 +39,42 @@ pub struct NodeInfo {
     pub members: Vec<Member>,
     /// Nodes that were removed.
     pub removed: Vec<String>,
+    /// Its ranges of user data, if there are several. The fields above describe the first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ranges: Vec<RangeInfo>,
+}
+
+/// A node's replica of one of several ranges.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct RangeInfo {
+    /// The range's id.
+    pub range: u64,
+    /// The replica's role.
+    pub role: String,
+    /// Its term.
+    pub term: u64,
+    /// The leader, if known.
+    pub leader: Option<String>,
+    /// The commit index, as far as it knows.
+    pub commit: u64,
+    /// The last applied entry.
+    pub applied: u64,
+}
+
+impl RangeInfo {
+    /// Parses `id=...,role=...,term=...,leader=...,commit=...,applied=...`.
+    fn parse(line: &str) -> Option<RangeInfo> {
+        let fields: BTreeMap<&str, &str> = line.split(',').filter_map(|field| field.split_once('=')).collect();
+        let number = |name: &str| fields.get(name)?.parse::<u64>().ok();
+        Some(RangeInfo {
+            range: number("id")?,
+            role: (*fields.get("role")?).to_owned(),
+            term: number("term")?,
+            leader: fields.get("leader").filter(|id| is_node(id)).map(|id| (*id).to_owned()),
+            commit: number("commit")?,
+            applied: number("applied")?,
+        })
+    }
 }
 
 /// INFO's word for a voting member.
@@ -105,6 +141,7 @@ impl NodeInfo {
         let number =
             |name: &str| word(name)?.parse::<u64>().with_context(|| format!("tells a {name} that is no number"));
         let members = (0..).map_while(|place| fields.get(&*format!("raft_member{place}")));
+        let ranges = (0..).map_while(|place| fields.get(&*format!("raft_range{place}")));
         let removed = fields.get("raft_removed").copied().unwrap_or_default();
         Ok(NodeInfo {
             cluster: fields.get("raft_cluster").copied().unwrap_or_default().to_owned(),
@@ -121,6 +158,10 @@ impl NodeInfo {
             disk_space: fields.get("dstore_disk_space").copied().unwrap_or_default().to_owned(),
             disk_stalled: fields.get("dstore_disk_stalled") == Some(&"1"),
             members: members.map(|line| Member::parse(line)).collect::<Result<_, _>>()?,
+            ranges: ranges
+                .map(|line| RangeInfo::parse(line))
+                .collect::<Option<_>>()
+                .context("tells of a malformed range")?,
             removed: removed.split(',').filter(|id| is_node(id)).map(str::to_owned).collect(),
         })
     }

@@ -7,7 +7,7 @@ use anyhow::bail;
 use serde::Serialize;
 
 use super::access::Credentials;
-use super::info::{Asked, LEARNER, Member, NodeInfo, VOTER};
+use super::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
 use super::survey;
 use crate::console::aligned;
 
@@ -27,8 +27,8 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
 }
 
-/// The overall state of a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+/// The overall state of a cluster, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
     /// Every node answers and follows the same leader closely.
@@ -111,9 +111,38 @@ impl ClusterStatus {
     }
 }
 
-/// Evaluates the answers of a cluster's nodes.
+/// Evaluates the answers of a cluster's nodes. The worst range decides the verdict, and the state of each node.
 pub fn judge(asked: &[Asked]) -> ClusterStatus {
     let scene = Scene::of(asked);
+    let mut status = judge_range(asked, &scene);
+    let replicas = asked.iter().flat_map(|asked| &asked.answer).flat_map(|info| &info.ranges);
+    for range in replicas.map(|replica| replica.range).collect::<BTreeSet<u64>>() {
+        let answers: Vec<Asked> = asked.iter().map(|asked| about_range(asked, range)).collect();
+        let other = judge_range(&answers, &Scene { best: scene.best, ..Scene::of(&answers) });
+        if other.verdict > status.verdict {
+            (status.verdict, status.summary) = (other.verdict, format!("{} (range {range})", other.summary));
+        }
+        for (node, other) in status.nodes.iter_mut().zip(other.nodes) {
+            node.lag = node.lag.max(other.lag);
+            if node.state == "ok" && other.state != "ok" {
+                node.state = format!("{} in range {range}", other.state);
+            }
+        }
+    }
+    status
+}
+
+/// A node's answer as if this were its first range.
+fn about_range(asked: &Asked, range: u64) -> Asked {
+    let answer = asked.answer.clone().map(|info| {
+        let replica = info.ranges.iter().find(|replica| replica.range == range);
+        let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
+        NodeInfo { role, term, leader, commit, applied, ..info }
+    });
+    Asked { node: asked.node.clone(), address: asked.address.clone(), answer }
+}
+
+fn judge_range(asked: &[Asked], scene: &Scene<'_>) -> ClusterStatus {
     let nodes: Vec<&Asked> = asked.iter().filter(|asked| scene.shows(asked)).collect();
     let voters: Vec<&Asked> = nodes.iter().copied().filter(|asked| scene.part(&asked.node) == VOTER).collect();
     let answers = || voters.iter().filter_map(|asked| asked.answer.as_ref().ok());
@@ -258,6 +287,28 @@ node              address  peers    part   role      term  commit  applied  lag 
 healthy: 3 of 3
 ";
         assert_eq!(status.table(), expected);
+    }
+
+    #[test]
+    fn the_worst_range_decides() {
+        let with_leaders = |leaders: [&str; 3]| {
+            let mut asked = cluster([LEADER, FOLLOWER, FOLLOWER]);
+            for (asked, leader) in asked.iter_mut().zip(leaders) {
+                let role = if asked.node == leader { "leader" } else { "follower" }.to_owned();
+                let leader = Some(leader.to_owned()).filter(|leader| !leader.is_empty());
+                asked.answer.as_mut().unwrap().ranges.push(RangeInfo {
+                    range: 3,
+                    role,
+                    leader,
+                    ..RangeInfo::default()
+                });
+            }
+            judge(&asked)
+        };
+        let second = "0000000000000002";
+        assert_eq!(with_leaders([second; 3]).verdict, Verdict::Healthy);
+        assert_eq!(with_leaders([second, second, ""]).nodes[2].state, "knows no leader in range 3");
+        assert_eq!(with_leaders([""; 3]).verdict, Verdict::NoQuorum);
     }
 
     #[test]

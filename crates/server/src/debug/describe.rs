@@ -104,7 +104,16 @@ fn range_local(bytes: &[u8]) -> Option<String> {
     if bytes == local::suspects_key(id) {
         return Some(format!("replicas that differ in range {id}"));
     }
+    if bytes == local::balance_key(id) {
+        return Some(format!("balance of transactions in range {id}"));
+    }
+    if bytes == local::exhausted_key(id) {
+        return Some(format!("nothing to evict in range {id}"));
+    }
     let db = bytes.last()?;
+    if bytes == local::size_key(id, *db) {
+        return Some(format!("size of db{db} in range {id}"));
+    }
     if bytes == local::count_key(id, *db) {
         return Some(format!("key count of db{db} in range {id}"));
     }

@@ -28,6 +28,10 @@ use crate::identity::{Identity, Membership, Plan, node_text};
 /// Delay before a batch that a busy engine refused is written again.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
 
+/// Why a survivor with torn transactions is refused.
+const TORN: &str = "this node has only a part of at least one transaction: the logs of its ranges end at different moments. \
+    Nothing was changed. Choose another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
+
 /// The options of `dstore debug recover`.
 #[derive(Args)]
 pub struct RecoverOptions {
@@ -41,6 +45,10 @@ pub struct RecoverOptions {
     /// Recover even if nodes of the old cluster still answer. Then there are two clusters with separate data
     #[arg(long, requires = "i_know_that_writes_may_be_lost")]
     i_know_that_two_clusters_will_diverge: bool,
+
+    /// Recover even if transactions stay written in only some of their ranges
+    #[arg(long, requires = "i_know_that_writes_may_be_lost")]
+    i_know_that_transactions_are_torn: bool,
 }
 
 impl RecoverOptions {
@@ -57,6 +65,7 @@ impl RecoverOptions {
         let recovery = Recovery::plan(&view, &log, identity.node.0, &founders)?;
         drop(view);
         say(&explain(&recovery, &identity));
+        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN);
         let living = self.living(&recovery, plan)?;
         if !self.i_know_that_writes_may_be_lost || (living && !self.i_know_that_two_clusters_will_diverge) {
             let more = if living { " --i-know-that-two-clusters-will-diverge" } else { "" };

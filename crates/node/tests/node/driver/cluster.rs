@@ -27,7 +27,7 @@ const STEP: Duration = Duration::from_millis(10);
 pub(crate) struct Machine {
     pub(crate) node: Node<Arc<MemoryEngine>>,
     pub(crate) engine: Arc<MemoryEngine>,
-    log: Arc<MemoryLog>,
+    pub(crate) log: Arc<MemoryLog>,
     address: String,
     incarnation: u64,
     /// Where its peers are.
@@ -126,7 +126,8 @@ impl Cluster {
         self.boot(id, address, founders, (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new())), 1);
     }
 
-    fn boot(
+    /// Starts a node on this data.
+    pub(crate) fn boot(
         &mut self,
         id: u64,
         address: &str,

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::history::{History, Point};
 use super::warnings::{Warning, warnings};
-use crate::cluster::info::{Asked, Member, NodeInfo};
+use crate::cluster::info::{Asked, Member, NodeInfo, RangeInfo};
 use crate::cluster::status::{ClusterStatus, Verdict, judge};
 use crate::identity::node_text;
 
@@ -153,7 +153,23 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         snapshot: member.is_receiving_snapshot,
         leaving: member.is_leaving,
     };
+    let range = |RangeOverview { range, role, term, leader, commit, applied, .. }| RangeInfo {
+        range,
+        role,
+        term,
+        leader: (leader != 0).then(|| node_text(NodeId(leader))),
+        commit,
+        applied,
+    };
     NodeInfo {
+        ranges: overview
+            .ranges
+            .iter()
+            .filter(|range| range.range != SYSTEM_RANGE.0)
+            .skip(1)
+            .cloned()
+            .map(range)
+            .collect(),
         cluster: cluster.identity.cluster.to_string(),
         node: node_text(node),
         version: overview.version.clone(),

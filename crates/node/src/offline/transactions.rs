@@ -1,0 +1,89 @@
+//! [`Ledger`]: what a surviving node knows of transactions across ranges, at the ends of its logs.
+//!
+//! Its replicas end at different moments. So one may have the changes of a transaction that another has never heard of, and the records
+//! of that transaction may be gone. The [balances](balance_of) of the ranges still show it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_storage::layout::local;
+use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
+use dstore_transaction::balance_of;
+use dstore_transaction::messages::{Id, Record};
+
+use crate::metadata::{self, USER_RANGE};
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ledger {
+    records: BTreeMap<([u64; 3], RangeId), Record>,
+    balances: BTreeMap<RangeId, u64>,
+    library_versions: BTreeMap<RangeId, u64>,
+}
+
+impl Ledger {
+    /// Takes in the applied state of a range.
+    pub(super) fn read(&mut self, range: RangeId, data: &dyn Reader) -> Result<(), EngineError> {
+        for key in [local::balance_key(range), local::library_version_key(range)] {
+            self.set(range, &key, data.get(&key)?);
+        }
+        metadata::scan(data, local::transaction_span(range), usize::MAX, |key, stored| {
+            self.set(range, key, Some(Bytes::copy_from_slice(stored)));
+            Some(())
+        })
+        .map(drop)
+    }
+
+    /// Takes in the next operation of its log.
+    pub(super) fn note(&mut self, range: RangeId, op: &WriteOp) {
+        match op {
+            WriteOp::Put { key, value } => self.set(range, key, Some(value.clone())),
+            WriteOp::Delete { key } => self.set(range, key, None),
+            WriteOp::DeleteRange { .. } => {}
+        }
+    }
+
+    fn set(&mut self, range: RangeId, key: &[u8], stored: Option<Bytes>) {
+        let number = stored.as_deref().and_then(local::decode_count).unwrap_or(0);
+        if let Some(id) = local::decode_transaction(key) {
+            self.records.remove(&(id, range));
+            self.records.extend(metadata::decode(stored).map(|record| ((id, range), record)));
+        } else if local::is_library_version(key) {
+            self.library_versions.insert(range, number);
+        } else if key == local::balance_key(range) {
+            self.balances.insert(range, number);
+        }
+    }
+
+    /// Whether the new cluster has to finish a transaction: all its parts have a record, and some are only prepared.
+    fn will_commit(&self, id: [u64; 3], record: &Record) -> bool {
+        let parts = || record.part.parties.iter().map(|party| self.records.get(&(id, RangeId(party.range))));
+        parts().all(|part| part.is_some()) && parts().flatten().any(|part| !part.is_committed)
+    }
+
+    /// The sum of all balances after that. Unless it is zero, a transaction is written in only some of its ranges.
+    pub(super) fn imbalance(&self) -> u64 {
+        let open =
+            self.records.iter().filter(|((id, _), record)| !record.is_committed && self.will_commit(*id, record));
+        let amounts = open.map(|(&([node, incarnation, number], range), record)| {
+            balance_of(Id { node, incarnation, number }, &record.part.parties, range)
+        });
+        amounts.chain(self.balances.values().copied()).fold(0, u64::wrapping_add)
+    }
+
+    /// Deletes the records of all other transactions: they may name terms that the new cluster never reaches. Accepts torn transactions.
+    pub(super) fn close(&self) -> Vec<WriteOp> {
+        let ended = self.records.iter().filter(|((id, _), record)| !self.will_commit(*id, record));
+        let mut ops: Vec<_> =
+            ended.map(|((id, range), _)| WriteOp::Delete { key: local::transaction_key(*range, *id) }).collect();
+        if self.imbalance() != 0 {
+            let put = |key, number| WriteOp::Put { key, value: local::encode_count(number) };
+            ops.push(put(local::balance_key(USER_RANGE), self.balances[&USER_RANGE].wrapping_sub(self.imbalance())));
+            // A range runs nothing while its version differs from the library's.
+            let version = self.library_versions.values().copied().max().unwrap_or(0);
+            let ranges = self.library_versions.keys().filter(|range| **range != dstore_range::SYSTEM_RANGE);
+            ops.extend(ranges.map(|range| put(local::library_version_key(*range), version)));
+        }
+        ops
+    }
+}
