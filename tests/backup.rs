@@ -28,7 +28,7 @@ use dstore_testkit::seed::seed;
 pub(crate) const FILES: [&str; 4] = ["--value-bytes-max", "1MiB", "--log-segment-bytes", "10MiB"];
 const ACCOUNTS: u64 = 500;
 
-fn dstore(arguments: &[&str]) -> Command {
+pub(crate) fn dstore(arguments: &[&str]) -> Command {
     let mut command = Command::new(dstore_program());
     command.args(arguments);
     command
@@ -197,7 +197,7 @@ pub(crate) fn next_millisecond(connection: &mut redis::Connection) -> String {
 }
 
 /// Starts `dstore backup --follow`, and waits until it has taken its backup.
-fn follow(backups: &str, nodes: &str) -> Child {
+pub(crate) fn follow(backups: &str, nodes: &str) -> Child {
     let mut following = dstore(&["backup", backups, "--connect", nodes, "--follow"]);
     let mut following = following.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(following.stdout.as_mut().unwrap()).lines();

@@ -2,6 +2,7 @@
 
 mod access;
 mod backup;
+mod backup_ranges;
 mod bucket;
 mod cli;
 mod clients;

@@ -3,6 +3,8 @@
 //! Twice a second, the program asks the leader for the newest stamp, and a node for the log up to there. Then everything is archived that was
 //! acknowledged before. Where a node fails, another one goes on: committed entries are the same everywhere.
 //!
+//! With several ranges it asks for a [`Point`] instead, archives each log up to there, and then the point.
+//!
 //! While a bucket fails, entries wait in memory. When that is full, they wait in the cluster's log.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,10 +20,14 @@ use dstore_storage::snapshot::Records;
 use crate::archive::Archive;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::place::Place;
-use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, Taker, number};
+use crate::point::Point;
+use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, Taker, number, point};
 
 /// Pause between two looks at the log. So much may be lost if the whole cluster is.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
+/// Writers may wait while a point is taken. The pause behind it is at least so many times as long, up to a limit.
+const POINT_PAUSE_FACTOR: u32 = 10;
+const POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// After the request to stop, new attempts begin for so long. That is enough for an election.
 const LAST_ATTEMPTS_FOR: Duration = Duration::from_secs(5);
 /// While nothing is written, the archive notes this once in such a time.
@@ -72,6 +78,10 @@ pub fn follow(
         shown_failure: None,
     };
     let mut tails: Vec<Tail> = backup.ranges.iter().map(tail).collect();
+    if backup.has_points() {
+        let archive = Archive::of_points(files.clone(), &backup.cluster, backup.last_write_ms());
+        tails.push(Tail { range: RangeId(0), stamp: 0, archive, shown_failure: None });
+    }
     let incomplete = |tails: &[Tail]| Followed::Incomplete { covered_ms: stored_ms(tails).max(backup.began_ms) };
     let mut stopped_at = None;
     let followed = taker.persist(Duration::MAX, |taker| {
@@ -85,7 +95,11 @@ pub fn follow(
         if id != backup.cluster {
             return Ok(Some(Followed::Lost));
         }
-        let followed = taker.follow_at(&mut client, &mut tails, is_over);
+        let followed = if backup.has_points() {
+            taker.follow_points_at(&mut client, &mut tails, is_over)
+        } else {
+            taker.follow_at(&mut client, &mut tails, is_over)
+        };
         taker.blame(&node, followed)
     });
     // What was read is stored, also after an error.
@@ -99,7 +113,7 @@ fn stored_ms(tails: &[Tail]) -> u64 {
     tails.iter().map(|tail| tail.archive.stored().covered_ms).min().unwrap_or(0)
 }
 
-/// The end of the archived log of a range.
+/// The end of the archived log of a range. With several ranges, one more behind theirs has the points; its range and stamp are 0.
 struct Tail {
     range: RangeId,
     /// The last stamp of the last archived entry with effects.
@@ -128,8 +142,8 @@ impl Taker<'_> {
                     return Ok(None);
                 }
                 let Some(tail) = tails.iter_mut().find(|tail| tail.stamp < stamp) else { break };
-                let Some(entries) = tail.read(client)? else { return Ok(Some(Followed::Lost)) };
-                tail.archive(&entries, now_ms, stamp)?;
+                let Some(entries) = tail.read(client, "LOG")? else { return Ok(Some(Followed::Lost)) };
+                tail.archive(&entries, now_ms, |_, reached| reached >= stamp)?;
             }
             for Tail { archive, .. } in &mut *tails {
                 let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
@@ -146,6 +160,53 @@ impl Taker<'_> {
                 return Ok(Some(Followed::Stopped { covered_ms: now_ms }));
             }
             std::thread::sleep(FOLLOW_INTERVAL);
+        }
+    }
+
+    /// The same for several ranges.
+    fn follow_points_at(
+        &mut self,
+        client: &mut Client,
+        tails: &mut [Tail],
+        is_over: &AtomicBool,
+    ) -> anyhow::Result<Option<Followed>> {
+        let (ranges, mut previous) = (tails.len() - 1, Point::default());
+        loop {
+            let (ends, asked) = (is_over.load(Ordering::Relaxed), Instant::now());
+            let (mut point, _) = point(client)?;
+            let pause = (asked.elapsed() * POINT_PAUSE_FACTOR).clamp(FOLLOW_INTERVAL, POINT_PAUSE_MAX);
+            if point.indexes.len() != ranges
+                || tails[..ranges].iter().any(|tail| !point.indexes.contains_key(&tail.range.0))
+            {
+                return Ok(Some(Followed::Lost));
+            }
+            // The clocks of nodes differ.
+            point.at_ms = point.at_ms.max(tails[ranges].archive.last() + 1);
+            loop {
+                if !self.wait_for_uploads(tails, BACKLOG_BYTES_MAX, is_over) {
+                    return Ok(None);
+                }
+                let mut goals = tails[..ranges].iter_mut().map(|tail| (point.indexes[&tail.range.0], tail));
+                let Some((index, tail)) = goals.find(|(index, tail)| tail.archive.last() < *index) else { break };
+                let Some(entries) = tail.read(client, "ENTRIES")? else { return Ok(Some(Followed::Lost)) };
+                tail.archive(&entries, point.at_ms, |last, _| last >= index)?;
+            }
+            let is_due = tails[ranges].archive.is_due();
+            if ends || is_due || point.indexes != previous.indexes || point.at_ms >= previous.at_ms + IDLE_FRAME_MS {
+                for tail in tails[..ranges].iter_mut().filter(|tail| tail.archive.covered_ms() < point.at_ms) {
+                    tail.archive.append(tail.archive.last(), point.at_ms, &[])?;
+                }
+                tails[ranges].archive.append(point.at_ms, point.at_ms, &point.encode())?;
+                previous = point;
+            }
+            if is_due {
+                tails.iter_mut().for_each(|tail| tail.archive.flush());
+            }
+            self.progressed = Instant::now();
+            if ends {
+                return Ok(Some(Followed::Stopped { covered_ms: previous.at_ms }));
+            }
+            std::thread::sleep(pause);
         }
     }
 
@@ -181,10 +242,10 @@ impl Taker<'_> {
 
 impl Tail {
     /// The next entries. None if the node does not have them any more.
-    fn read(&self, client: &mut Client) -> anyhow::Result<Option<Bytes>> {
+    fn read(&self, client: &mut Client, subcommand: &str) -> anyhow::Result<Option<Bytes>> {
         let until = Instant::now() + CATCH_UP_WITHIN;
         loop {
-            match client.call(&["KV.BACKUP", "LOG", &self.range.0.to_string(), &self.archive.last().to_string()]) {
+            match client.call(&["KV.BACKUP", subcommand, &self.range.0.to_string(), &self.archive.last().to_string()]) {
                 Ok(Reply::Bulk(entries)) => return Ok(Some(entries)),
                 Ok(Reply::Null) if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
                 Ok(Reply::Null) => bail!("it does not have all data yet"),
@@ -195,8 +256,8 @@ impl Tail {
         }
     }
 
-    /// Archives the next entries. If they reach `newest`, they cover `now_ms`.
-    fn archive(&mut self, entries: &[u8], now_ms: u64, newest: u64) -> anyhow::Result<()> {
+    /// Archives the next entries. They cover `now_ms` if their last index and stamp `suffice`.
+    fn archive(&mut self, entries: &[u8], now_ms: u64, suffice: impl Fn(u64, u64) -> bool) -> anyhow::Result<()> {
         let (mut last, mut stamp) = (self.archive.last(), self.stamp);
         for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
             let index = index.try_into().map(u64::from_be_bytes)?;
@@ -209,7 +270,7 @@ impl Tail {
                 stamp = u64::from_le_bytes(last_stamp.try_into()?);
             }
         }
-        let covered_ms = if stamp >= newest { now_ms } else { self.archive.covered_ms() };
+        let covered_ms = if suffice(last, stamp) { now_ms } else { self.archive.covered_ms() };
         self.archive.append(last, covered_ms, entries)?;
         self.stamp = stamp;
         Ok(())

@@ -16,6 +16,7 @@
 //! | `compression` | packs chunks and log entries, and bounds what is unpacked |
 //! | `ahead` | reads several files at the same time |
 //! | `manifest` | [`Manifest`]: what a backup consists of |
+//! | `point` | [`Point`]: one moment of several ranges |
 //! | `cut` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `take` | [`take()`]: takes a backup of a running cluster |
 //! | `follow` | [`follow()`]: archives the log of a running cluster |
@@ -39,6 +40,7 @@ mod follow;
 mod hash;
 mod manifest;
 mod place;
+mod point;
 mod read;
 mod remove;
 mod store;
@@ -50,6 +52,7 @@ pub use self::files::Use;
 pub use self::follow::{Followed, follow};
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
 pub use self::place::Place;
+pub use self::point::Point;
 pub use self::read::Verified;
 pub use self::store::Store;
 pub use self::take::{Cluster, Look, Progress, Taken, take};

@@ -10,6 +10,8 @@ use crate::hash::{digits, hash, undigits};
 
 /// The format of manifests and chunks.
 pub(crate) const FORMAT: u32 = 1;
+/// That of a cluster with several ranges. The fields are the same, but the logs may only be replayed up to a point.
+pub(crate) const FORMAT_WITH_POINTS: u32 = 2;
 /// Positions, stamps and sizes are far below this, so they can be added up.
 const NUMBER_MAX: u64 = 1 << 62;
 
@@ -81,8 +83,11 @@ impl Manifest {
             format: u32,
         }
         let form: Form = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        if form.format != FORMAT {
-            return Err(format!("it has format {}, and this version of dstore knows format {FORMAT}", form.format));
+        if ![FORMAT, FORMAT_WITH_POINTS].contains(&form.format) {
+            return Err(format!(
+                "it has format {}, and this version of dstore knows formats up to {FORMAT_WITH_POINTS}",
+                form.format
+            ));
         }
         let manifest: Manifest = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let numbers = |range: &RangeBackup| [range.index, range.stamp, range.keys, range.records, range.bytes];
@@ -95,7 +100,17 @@ impl Manifest {
 
     /// The time of its state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
     pub fn state_ms(&self) -> u64 {
-        self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).fold(self.began_ms, u64::max)
+        self.began_ms.max(self.last_write_ms())
+    }
+
+    /// The time of its last stamp.
+    pub(crate) fn last_write_ms(&self) -> u64 {
+        self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).max().unwrap_or(0)
+    }
+
+    /// Whether it is of a cluster with several ranges, whose logs are replayed up to a [`Point`](crate::Point).
+    pub fn has_points(&self) -> bool {
+        self.format == FORMAT_WITH_POINTS
     }
 
     /// Number of keys of clients.
@@ -167,7 +182,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        let error = Manifest::decode(&Manifest { format: 2, ..manifest() }.encode()).unwrap_err();
-        assert_eq!(error, "it has format 2, and this version of dstore knows format 1");
+        let error = Manifest::decode(&Manifest { format: 3, ..manifest() }.encode()).unwrap_err();
+        assert_eq!(error, "it has format 3, and this version of dstore knows formats up to 2");
     }
 }

@@ -1,14 +1,16 @@
 //! [`take`]: takes a backup of a running cluster.
 //!
-//! For each range, a node freezes its data, and this program reads it chunk by chunk. The node must have everything that was acknowledged when
+//! A node freezes its data, and this program reads it chunk by chunk. The node must have everything that was acknowledged when
 //! the backup began: the leader is asked for the newest stamp first. If the node fails, another one begins anew, but most of its chunks are
 //! stored already.
+//!
+//! Several ranges are frozen together, at a [`Point`], and all are read from that node.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use dstore_import::{Client, Target};
 use dstore_resp::Reply;
@@ -19,7 +21,8 @@ use crate::cut::{Cut, Cutter};
 use crate::error::StoreError;
 use crate::files::lock;
 use crate::hash::digits;
-use crate::manifest::{FORMAT, Manifest, RangeBackup, is_cluster};
+use crate::manifest::{FORMAT, FORMAT_WITH_POINTS, Manifest, RangeBackup, is_cluster};
+use crate::point::Point;
 use crate::store::Store;
 
 /// Maximum time for connecting and for a reply. A node that takes longer is given up.
@@ -95,8 +98,19 @@ pub fn take(
     let mut taker = Taker::new(cluster, show);
     let (id, found) = taker.persist(PATIENCE, |taker| {
         let (_, id, mut client) = taker.connect()?;
-        Ok((id, ranges(&mut client)?))
+        match ranges(&mut client) {
+            Err(error) if error.to_string().contains("several ranges") => Ok((id, None)),
+            found => Ok((id, Some(found?))),
+        }
     })?;
+    let Some(found) = found else {
+        let manifest = taker.persist(PATIENCE, |taker| {
+            let (node, cluster, mut client) = taker.connect()?;
+            let taken = taker.take_all((&node, &mut client), store);
+            Ok(Manifest { format: FORMAT_WITH_POINTS, began_ms, cluster, ranges: taker.blame(&node, taken)? })
+        })?;
+        return Ok(Taken { manifest, written_bytes: taker.written_bytes });
+    };
     let mut manifest = Manifest { format: FORMAT, began_ms, cluster: id, ranges: Vec::new() };
     for (range, start) in found {
         manifest.ranges.push(taker.persist(PATIENCE, |taker| taker.take_range(store, range, &start))?);
@@ -115,6 +129,21 @@ fn ranges(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
         other => bail!("a range is described by {other:?}"),
     };
     ranges.into_iter().map(range).collect()
+}
+
+/// Asks for a point. Returns the ranges too, by their first keys.
+pub(crate) fn point(client: &mut Client) -> anyhow::Result<(Point, BTreeMap<Bytes, RangeId>)> {
+    let reply = client.call(&["KV.BACKUP", "POINT"]).context("it cannot confirm one moment of all ranges")?;
+    let Reply::Array(parts) = reply else { bail!("a point is described by {reply:?}") };
+    let (time, ranges) = parts.split_first().context("a point is empty")?;
+    let (mut point, mut starts) = (Point { at_ms: number(time)?, ..Point::default() }, BTreeMap::new());
+    for range in ranges {
+        let parts = if let Reply::Array(parts) = range { &parts[..] } else { &[] };
+        let [id, Reply::Bulk(start), index] = parts else { bail!("a range is described by {range:?}") };
+        point.indexes.insert(number(id)?, number(index)?);
+        starts.insert(start.clone(), RangeId(number(id)?));
+    }
+    Ok((point, starts))
 }
 
 pub(crate) fn number(reply: &Reply) -> anyhow::Result<u64> {
@@ -207,8 +236,27 @@ impl<'a> Taker<'a> {
 
     fn take_range(&mut self, store: &Arc<Store>, range: RangeId, start: &[u8]) -> anyhow::Result<RangeBackup> {
         let (node, _, mut client) = self.connect()?;
-        let taken = self.take_from((&node, &mut client), store, (range, start));
+        let taken = begin(&mut client, range)
+            .and_then(|position| self.take_from((&node, &mut client), store, (range, start), position));
         self.blame(&node, taken)
+    }
+
+    /// Stores all ranges as they are at one point.
+    fn take_all(
+        &mut self,
+        (node, client): (&str, &mut Client),
+        store: &Arc<Store>,
+    ) -> anyhow::Result<Vec<RangeBackup>> {
+        client.call(&["KV.BACKUP", "OPEN"])?;
+        let ((point, starts), mut taken) = (point(client)?, Vec::new());
+        for (start, range) in starts {
+            let position @ [index, ..] = position(client.call(&["KV.BACKUP", "READ", &range.0.to_string()])?)?;
+            ensure!(index == point.indexes[&range.0], "range {range} is frozen at another moment than the others");
+            taken.push(self.take_from((node, client), store, (range, &start), position)?);
+            // One more chunk was asked for in advance.
+            ensure!(client.reply()? == Reply::Null, "range {range} goes on behind its last chunk");
+        }
+        Ok(taken)
     }
 
     /// Remembers that a node has failed, if it has.
@@ -227,8 +275,8 @@ impl<'a> Taker<'a> {
         (node, client): (&str, &mut Client),
         store: &Arc<Store>,
         (range, start): (RangeId, &[u8]),
+        [index, term, stamp]: [u64; 3],
     ) -> anyhow::Result<RangeBackup> {
-        let [index, term, stamp] = begin(client, range)?;
         let next = ["KV.BACKUP", "NEXT"];
         let Reply::Bulk(first) = client.call(&next)? else { bail!("the backup ended before it began") };
         let spans = spans_in(&first)?;
@@ -298,17 +346,19 @@ fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let until = Instant::now() + CATCH_UP_WITHIN;
     loop {
         match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
-            Ok(Reply::Array(parts)) => {
-                let numbers = parts.iter().map(number).collect::<anyhow::Result<Vec<u64>>>()?;
-                return numbers.try_into().map_err(|other| anyhow::anyhow!("a position is described by {other:?}"));
-            }
-            Ok(other) => bail!("a position is described by {other:?}"),
+            Ok(reply) => return position(reply),
             Err(error) if error.to_string().starts_with("TRYAGAIN") && Instant::now() < until => {
                 std::thread::sleep(RETRY_INTERVAL);
             }
             Err(error) => return Err(error),
         }
     }
+}
+
+fn position(reply: Reply) -> anyhow::Result<[u64; 3]> {
+    let Reply::Array(parts) = reply else { bail!("a position is described by {reply:?}") };
+    let numbers = parts.iter().map(number).collect::<anyhow::Result<Vec<u64>>>()?;
+    numbers.try_into().map_err(|other| anyhow::anyhow!("a position is described by {other:?}"))
 }
 
 /// Why a chunk was refused: if the store has failed, its own error.

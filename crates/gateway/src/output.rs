@@ -85,6 +85,10 @@ pub enum Output {
 pub enum BackupStep {
     /// Freeze the data of a range, which must have everything up to this stamp.
     Begin(RangeId, Stamp),
+    /// With several ranges: freeze them all at each point that the client asks for.
+    Open,
+    /// Go on with this one of the frozen ranges.
+    Read(RangeId),
     /// Read the next chunk.
     Next,
     /// Read entries of the range's log that follow this one.

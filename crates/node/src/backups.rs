@@ -28,6 +28,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// Bytes of log entries that are handed out together; a single larger one is allowed.
 const LOG_BYTES: usize = 1 << 20;
 
+const NO_ROOM: &str = "ERR this node hands out other backups already";
+const NOT_BEGUN: &str = "ERR no backup is begun here, or it was idle for too long";
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
@@ -36,9 +39,18 @@ pub(crate) struct Backups {
 
 #[derive(Debug)]
 struct Backup {
-    /// None while another thread reads from it.
+    /// None while another thread reads from it, and between ranges.
     export: Option<Export>,
+    is_being_read: bool,
+    /// With several ranges: those that are frozen, and not begun yet.
+    frozen: BTreeMap<RangeId, (Export, Applied)>,
     used: Time,
+}
+
+impl Backup {
+    fn new(now: Now, export: Option<Export>) -> Backup {
+        Backup { export, is_being_read: false, frozen: BTreeMap::new(), used: now.mono }
+    }
 }
 
 /// How a step of a backup goes on.
@@ -64,23 +76,34 @@ impl Backups {
             BackupStep::Begin(range, stamp) => {
                 let Some(replica) = user_range(range) else { return missing(range) };
                 let applied = replica.applied();
-                if replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0 {
+                let is_behind = replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0;
+                // A new node may have one of several ranges before its gateway knows of the others.
+                if is_behind || replica.span().is_some() {
                     return refuse("TRYAGAIN this node does not have all data yet");
                 }
                 if !self.have_room(session) {
-                    return refuse("ERR this node hands out other backups already");
+                    return refuse(NO_ROOM);
                 }
                 // It needs no id: a connection has one backup at a time. The position is read from the same frozen state as the data.
-                let export = Export::begin(ranges.engine(), 0, backup_spans_of(range));
-                let Applied { position, stamp } = metadata::applied(export.reader(), range)?;
+                let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, None));
+                let applied = metadata::applied(export.reader(), range)?;
                 self.begin(now, session, export);
-                tracing::info!("range {range}: a client takes a backup at entry {position}");
-                let numbers = [position.index.0, position.term.0, stamp.as_u64()];
-                Ok(Progress::Reply(Reply::Array(numbers.map(|number| Reply::Bulk(number.to_string().into())).into())))
+                Ok(announce(range, applied))
+            }
+            BackupStep::Open if !self.have_room(session) => refuse(NO_ROOM),
+            BackupStep::Open => {
+                self.open.insert(session, Backup::new(now, None));
+                Ok(Progress::Reply(Reply::OK))
+            }
+            BackupStep::Read(range) => {
+                let Some(backup) = self.open.get_mut(&session) else { return refuse(NOT_BEGUN) };
+                let Some((export, applied)) = backup.frozen.remove(&range) else { return missing(range) };
+                (backup.export, backup.used) = (Some(export), now.mono);
+                Ok(announce(range, applied))
             }
             BackupStep::Next => match self.next(session) {
                 Some(read) => Ok(Progress::Read(read)),
-                None => refuse("ERR no backup is begun here, or it was idle for too long"),
+                None => refuse(NOT_BEGUN),
             },
             BackupStep::Log(range, after) => {
                 let Some(replica) = user_range(range) else { return missing(range) };
@@ -96,6 +119,18 @@ impl Backups {
         }
     }
 
+    /// Freezes all ranges, if this connection has opened a backup. Each draft of its point replaces the last, so the validated one stays.
+    pub(crate) fn freeze<E: Engine>(&mut self, connection: u64, ranges: &Ranges<E>) {
+        let Some((_, backup)) = self.open.iter_mut().find(|(session, _)| session.client() == connection) else {
+            return;
+        };
+        let frozen = ranges.user_ranges().map(|replica| {
+            let export = Export::begin(ranges.engine(), 0, backup_spans_of(replica.id(), replica.span()));
+            (replica.id(), (export, replica.applied()))
+        });
+        backup.frozen = frozen.collect();
+    }
+
     /// Whether another client may begin a backup.
     fn have_room(&self, session: SessionId) -> bool {
         self.open.len() < BACKUPS_MAX || self.open.contains_key(&session)
@@ -108,12 +143,14 @@ impl Backups {
 
     /// Replaces the client's backup.
     fn begin(&mut self, now: Now, session: SessionId, export: Export) {
-        self.open.insert(session, Backup { export: Some(export), used: now.mono });
+        self.open.insert(session, Backup::new(now, Some(export)));
     }
 
     /// What to read for the client's next chunk; none if it has no backup.
     fn next(&mut self, session: SessionId) -> Option<BackupRead> {
-        let export = self.open.get_mut(&session)?.export.take()?;
+        let backup = self.open.get_mut(&session)?;
+        let export = backup.export.take()?;
+        backup.is_being_read = true;
         Some(BackupRead { session, source: Source::Data(export) })
     }
 
@@ -131,12 +168,13 @@ impl Backups {
             }
             piece => piece?,
         };
-        if export.is_some() && piece.is_none() {
-            self.end(session);
-        } else if export.is_some()
+        if export.is_some()
             && let Some(backup) = self.open.get_mut(&session)
         {
-            *backup = Backup { export, used: now.mono };
+            (backup.export, backup.is_being_read, backup.used) = (export.filter(|_| piece.is_some()), false, now.mono);
+            if backup.export.is_none() && backup.frozen.is_empty() {
+                self.end(session);
+            }
         }
         Ok(piece.map_or(Reply::Null, Reply::Bulk))
     }
@@ -148,8 +186,15 @@ impl Backups {
 
     /// Releases the data of silent clients.
     pub(crate) fn end_silent(&mut self, now: Time) {
-        self.open.retain(|_, backup| backup.export.is_none() || now.since(backup.used) < SILENCE_MAX);
+        self.open.retain(|_, backup| backup.is_being_read || now.since(backup.used) < SILENCE_MAX);
     }
+}
+
+/// Tells the log and the client where the backup of a range is taken.
+fn announce(range: RangeId, Applied { position, stamp }: Applied) -> Progress {
+    tracing::info!("range {range}: a client takes a backup at entry {position}");
+    let numbers = [position.index.0, position.term.0, stamp.as_u64()];
+    Progress::Reply(Reply::Array(numbers.map(|number| Reply::Bulk(number.to_string().into())).into()))
 }
 
 /// A piece of a backup that is still to be read.

@@ -7,7 +7,7 @@ use dstore_raft::{NodeId, Time};
 use dstore_range::{Drafts, Range, ReadDone};
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::{Answer, Envelope, Step};
-use dstore_transaction::{Coordinator, Output as FromCoordinator};
+use dstore_transaction::{Coordinator, Drafted, Output as FromCoordinator};
 use dstore_wire::messages::TRANSACT;
 use dstore_wire::{Now, Outcome, Told};
 use prost::Message as _;
@@ -23,6 +23,8 @@ const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 pub(crate) enum ForGateway {
     Outcome(Outcome),
     Told(Told),
+    /// A point was just drafted for this connection. If it takes a backup, the data must be frozen now.
+    Point(u64),
 }
 
 /// See the [module](self).
@@ -111,7 +113,13 @@ impl Transactions {
                 Some(FromCoordinator::Draft(request)) => self.drafts.push(request),
                 Some(FromCoordinator::CancelDraft(connection)) => self.drafts.cancel(connection),
                 None => match self.drafts.poll(now, ranges.user_ranges(), |job| out.push_back(Output::Read(job)))? {
-                    Some((connection, drafted)) => self.coordinator.handle_drafted(now.mono, connection, drafted),
+                    Some((connection, drafted)) => {
+                        let is_point = matches!(&drafted, Drafted::Done(draft) if draft.is_point);
+                        self.coordinator.handle_drafted(now.mono, connection, drafted);
+                        if is_point {
+                            return Ok(Some(ForGateway::Point(connection)));
+                        }
+                    }
                     None => return Ok(None),
                 },
             }

@@ -25,7 +25,7 @@ use indicatif::HumanCount;
 use crate::console::say;
 use crate::private::keep_to_ourselves;
 use crate::progress::Line;
-use crate::restore::{Choice, Restoring, Source};
+use crate::restore::{Choice, Restored, Source};
 
 /// Bytes of the file that gather before they are written.
 const PIECE_BYTES: usize = 1 << 20;
@@ -111,12 +111,7 @@ impl Export {
             keys: 0,
             left_out: Vec::new(),
         };
-        let (mut last, mut state_ms) = (Stamp::ZERO, 0);
-        for range in &choice.manifest.ranges {
-            let mut restoring = Restoring::new(store, (&choice.manifest, range), &engine)?;
-            restoring.run(choice, &mut line)?;
-            (last, state_ms) = (last.max(restoring.last), state_ms.max(restoring.state_ms()));
-        }
+        let Restored { last, state_ms, .. } = choice.restore(store, &engine, &mut line)?;
         writing.write_functions()?;
         for db in 0..DATABASES {
             writing.write_database(db, last, &mut line)?;

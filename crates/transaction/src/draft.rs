@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{Message, ScriptCalls};
+use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
-use dstore_wire::{Batch, Charge, Done};
+use dstore_wire::{Batch, Charge, Done, Work};
 
 use crate::locks::Locks;
 use crate::messages::{Basis, Part, Room};
@@ -23,6 +24,11 @@ pub struct DraftRequest {
     pub date_ms: Option<u64>,
     /// What leaders refuse for lack of space.
     pub room: Room,
+}
+
+/// Whether a batch is `KV.BACKUP POINT`: a read of all keys, whose result is the log positions of the node's replicas.
+pub fn asks_for_point(batch: &Batch) -> bool {
+    matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
 }
 
 /// What became of a [`DraftRequest`].
@@ -49,6 +55,8 @@ pub struct Draft {
     pub parts: BTreeMap<RangeId, (Locks, Part)>,
     /// Whether it has read a key that a prepared transaction writes.
     pub has_met_locks: bool,
+    /// Whether it [is a point](asks_for_point). The node's data is as drafted until the node goes on.
+    pub is_point: bool,
     /// To publish once it is committed.
     pub messages: Vec<Message>,
     /// What its scripts have called.

@@ -6,9 +6,14 @@ use crate::error::StoreError;
 use crate::files::{Files, Listed};
 
 pub(super) const LOG: &str = "log";
+pub(super) const POINTS: &str = "points";
 
 pub(super) fn directory(cluster: &str, range: u64) -> String {
     format!("{LOG}/{cluster}/{range}")
+}
+
+pub(super) fn points_directory(cluster: &str) -> String {
+    format!("{POINTS}/{cluster}")
 }
 
 /// Where a file ends.

@@ -17,14 +17,26 @@ use crate::store::Store;
 /// A process that archives writes at least every few seconds. If it did not for so long, it has ended.
 const ABANDONED_AFTER_MS: u64 = 60 * 60_000;
 
-/// How far the log behind a backup goes.
-struct Reach<'a> {
-    end: End,
-    /// The file behind the first gap, and whether its writer has files before the gap too.
-    gap: Option<(&'a LogFile, bool)>,
+/// Whether this is the last file of a writer that has ended. Only its content tells where it ends.
+pub(super) fn is_abandoned(file: &LogFile) -> bool {
+    (file.end, file.next_after) == (None, None) && file.listed.changed_ms + ABANDONED_AFTER_MS < now_ms()
 }
 
-fn reach<'a>(files: &'a [LogFile], ends: &[End], index: u64) -> Reach<'a> {
+/// How far the log behind a backup goes.
+pub(super) struct Reach<'a> {
+    pub(super) end: End,
+    /// The file behind the first gap, and whether its writer has files before the gap too.
+    pub(super) gap: Option<(&'a LogFile, bool)>,
+}
+
+impl Reach<'_> {
+    /// The last entry, and a time behind which no point needs to be looked at.
+    pub(super) fn for_points(&self) -> End {
+        if self.gap.is_some() { self.end } else { End { covered_ms: u64::MAX, ..self.end } }
+    }
+}
+
+pub(super) fn reach<'a>(files: &'a [LogFile], ends: &[End], index: u64) -> Reach<'a> {
     let (mut end, mut writers) = (End { last: index, covered_ms: 0 }, HashSet::new());
     for (file, own) in files.iter().zip(ends).filter(|(_, own)| own.last >= index) {
         let has_earlier = !writers.insert(file.writer);
@@ -95,19 +107,30 @@ impl Store {
         let mut until = BTreeMap::new();
         for (directory, indexes) in indexes(backups) {
             let files = LogFile::list(self.files(), &directory)?;
-            let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| End { last, covered_ms: 0 })) {
-                Some(end) => Ok(end),
-                None => self.end_of(file, &self.fetch(file, FILE_BYTES_MAX)?),
-            };
-            let ends = files.iter().map(end).collect::<Result<Vec<_>, _>>()?;
+            let ends = self.ends_of(&files)?;
             for index in indexes {
-                until.insert((directory.clone(), index), reach(&files, &ends, index).end.covered_ms);
+                let reach = reach(&files, &ends, index);
+                until.insert((directory.clone(), index), (reach.end.covered_ms, reach.for_points()));
             }
         }
         let of = |backup: &Manifest| {
-            backup.ranges.iter().map(|range| until[&(directory(&backup.cluster, range.range), range.index)]).min()
+            let found = |range: &RangeBackup| until[&(directory(&backup.cluster, range.range), range.index)];
+            if backup.has_points() {
+                let ends = backup.ranges.iter().map(|range| (range.range, found(range).1)).collect();
+                return Ok(self.last_point_within(backup, &ends, u64::MAX)?.map_or(0, |point| point.at_ms));
+            }
+            Ok(backup.ranges.iter().map(|range| found(range).0).min().unwrap_or(0))
         };
-        Ok(backups.iter().map(|backup| of(backup).unwrap_or(0)).collect())
+        backups.iter().map(of).collect()
+    }
+
+    /// Where files end; by their names, if these tell.
+    pub(super) fn ends_of(&self, files: &[LogFile]) -> Result<Vec<End>, StoreError> {
+        let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| End { last, covered_ms: 0 })) {
+            Some(end) => Ok(end),
+            None => self.end_of(file, &self.fetch(file, FILE_BYTES_MAX)?),
+        };
+        files.iter().map(end).collect()
     }
 
     /// Reads all files of the archived logs, and checks that none is missing behind these backups. Returns their number.
@@ -130,7 +153,7 @@ impl Store {
             }
             count += files.len();
         }
-        Ok(count)
+        Ok(count + if backups.iter().any(Manifest::has_points) { self.verify_points()? } else { 0 })
     }
 
     /// Removes archived entries that no backup needs.
@@ -140,18 +163,15 @@ impl Store {
             // The log of a cluster without a backup is not needed.
             let index = indexes.remove(&directory).into_iter().flatten().min().unwrap_or(u64::MAX);
             for file in LogFile::list(self.files(), &directory)? {
-                // Only its content tells where the last file of a writer ends.
-                let is_abandoned = (file.end, file.next_after) == (None, None)
-                    && file.listed.changed_ms + ABANDONED_AFTER_MS < now_ms();
                 if file.is_spare(index)
-                    || is_abandoned && self.end_of(&file, &self.fetch(&file, FILE_BYTES_MAX)?)?.last < index
+                    || is_abandoned(&file) && self.end_of(&file, &self.fetch(&file, FILE_BYTES_MAX)?)?.last < index
                 {
                     self.check_claim()?;
                     self.files().remove(&file.listed.name)?;
                 }
             }
         }
-        Ok(())
+        self.thin_points(backups)
     }
 
     fn log_directories(&self) -> Result<Vec<String>, StoreError> {
@@ -163,12 +183,12 @@ impl Store {
         Ok(found)
     }
 
-    fn gap(&self, End { last, covered_ms }: End, next: &LogFile) -> StoreError {
+    pub(super) fn gap(&self, End { last, covered_ms }: End, next: &LogFile) -> StoreError {
         StoreError::NotArchived { last, covered_ms, after: next.after, path: self.files().shown(&next.listed.name) }
     }
 
     /// The content of a file. It was listed, so it must exist.
-    fn fetch(&self, file: &LogFile, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
+    pub(super) fn fetch(&self, file: &LogFile, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let (name, bytes) = (&file.listed.name, file.listed.bytes);
         let content = self.read_file(name, if file.end.is_some() { bytes.min(bytes_max) } else { bytes_max })?;
         if (content.len() as u64) < bytes {
@@ -177,7 +197,7 @@ impl Store {
         Ok(content)
     }
 
-    fn each_file<E: From<StoreError>>(
+    pub(super) fn each_file<E: From<StoreError>>(
         &self,
         files: &[LogFile],
         take: impl FnMut(&LogFile, Vec<u8>) -> Result<ControlFlow<()>, E>,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::file::{End, directory, name};
+use super::file::{End, directory, name, points_directory};
 use super::frame;
 use super::upload::{Stored, Uploads};
 use crate::error::{StoreError, at};
@@ -39,9 +39,18 @@ struct Batch {
 impl Archive {
     /// The archive of a range behind the entry `after`. Nothing is written yet.
     pub(crate) fn new(files: Arc<dyn Files>, cluster: &str, range: u64, after: u64) -> Archive {
+        Archive::in_directory(files, directory(cluster, range), after)
+    }
+
+    /// The archive of a cluster's points behind a time. Their times take the place of indexes.
+    pub(crate) fn of_points(files: Arc<dyn Files>, cluster: &str, after_ms: u64) -> Archive {
+        Archive::in_directory(files, points_directory(cluster), after_ms)
+    }
+
+    fn in_directory(files: Arc<dyn Files>, directory: String, after: u64) -> Archive {
         let batch = || Batch { frames: Vec::new(), due: Instant::now(), uploads: Uploads::start(files.clone()) };
         let (batch, end) = ((!files.can_grow()).then(batch), End { last: after, covered_ms: 0 });
-        Archive { files, directory: directory(cluster, range), writer: unique(), after, bytes: 0, end, batch }
+        Archive { files, directory, writer: unique(), after, bytes: 0, end, batch }
     }
 
     /// The last entry that was added.

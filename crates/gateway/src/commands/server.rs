@@ -48,7 +48,17 @@ pub(crate) fn debug_sleep(args: &[Bytes]) -> OrError<Duration> {
     Ok(Duration::try_from_secs_f64(seconds.clamp(0.0, 1e6)).unwrap_or_default())
 }
 
-/// KV.BACKUP: hands out the records of a range, for `dstore backup`. `None`: the reply follows from another thread.
+/// Who answers a KV.BACKUP.
+pub(crate) enum BackupAnswer {
+    Here(Reply),
+    Node,
+    Coordinator,
+}
+
+/// Older backup programs give up at the first words. Newer ones look for `several ranges`.
+const SEVERAL_RANGES: &str = "ERR unknown command for a cluster with several ranges: use a newer `dstore backup`";
+
+/// KV.BACKUP: hands out the records of a range, for `dstore backup`.
 ///
 /// ```text
 ///  KV.BACKUP RANGES                 the ranges: id and first key of each
@@ -57,23 +67,30 @@ pub(crate) fn debug_sleep(args: &[Bytes]) -> OrError<Duration> {
 ///  KV.BACKUP LOG range index        entries of the range's log that follow this one; null if there are none yet
 ///  KV.BACKUP END                    releases the data, like the end of the connection
 /// ```
-pub(crate) fn back_up(
-    session: &Session,
-    command: &Command,
-    map: &RangeMap,
-    out: &mut Outbox,
-) -> OrError<Option<Reply>> {
+///
+/// RANGES, BEGIN and LOG would tear transactions across ranges. A cluster with several ranges has these instead:
+///
+/// ```text
+///  KV.BACKUP POINT                  one moment of all ranges: its time in ms, then id, first key and log index of each
+///  KV.BACKUP OPEN                   a POINT of this connection also freezes the data
+///  KV.BACKUP READ range             NEXT hands out this one of the frozen ranges: index, term, stamp
+///  KV.BACKUP ENTRIES range index    as LOG
+/// ```
+pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out: &mut Outbox) -> OrError<BackupAnswer> {
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
     }
-    if map.ranges().len() > 1 {
-        return fail("ERR a backup needs a cluster with one range");
-    }
+    let is_cut = map.ranges().len() > 1;
     let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
     let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
+        (b"RANGES" | b"BEGIN" | b"LOG", _) if is_cut => return fail(SEVERAL_RANGES),
+        (b"POINT", []) if is_cut => return Ok(BackupAnswer::Coordinator),
+        (b"OPEN", []) if is_cut => BackupStep::Open,
+        (b"READ", [range]) if is_cut => BackupStep::Read(RangeId(number(range)?)),
+        (b"ENTRIES", [range, index]) if is_cut => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?)),
         (b"RANGES", []) => {
             let pairs = map.spans().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
-            return Ok(Some(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));
+            return Ok(BackupAnswer::Here(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));
         }
         (b"BEGIN", [range, stamp]) => BackupStep::Begin(RangeId(number(range)?), Stamp::from_u64(number(stamp)?)),
         (b"LOG", [range, index]) => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?)),
@@ -82,7 +99,7 @@ pub(crate) fn back_up(
         _ => return fail(SYNTAX),
     };
     out.push(Output::BackUp { session: session.id(), step });
-    Ok(None)
+    Ok(BackupAnswer::Node)
 }
 
 /// LOLWUT [VERSION version]

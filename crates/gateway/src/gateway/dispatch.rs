@@ -13,6 +13,7 @@ use prost::Message as _;
 use super::Gateway;
 use crate::auth::{audit, script_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, Query};
+use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
 use crate::commands::{client, config, connection, server};
 use crate::env::Env;
@@ -88,8 +89,9 @@ impl Gateway {
                 self.pubsub.unsubscribe(session, name, &args[1..], out)
             }
             CommandId::KvBackup => match server::back_up(session, command, self.router.map(), out)? {
-                None => self.sessions.block(id, Blocked::Backup, Time::FAR_FUTURE),
-                reply => return Ok(reply),
+                BackupAnswer::Here(reply) => return Ok(Some(reply)),
+                BackupAnswer::Node => self.sessions.block(id, Blocked::Backup, Time::FAR_FUTURE),
+                BackupAnswer::Coordinator => self.submit(env, id, Work::One(command.clone()), None, Expects::Reply),
             },
             CommandId::Debug => self.sessions.block(id, Blocked::Sleep, now + server::debug_sleep(args)?),
             CommandId::Shutdown => server::shutdown(session, args, out)?,

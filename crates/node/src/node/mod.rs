@@ -278,6 +278,7 @@ impl<E: Engine> Node<E> {
                 ForGateway::Outcome(Outcome { reply_to, batch, result, .. }) => {
                     self.deliver_outcome(now, reply_to, batch.first, result)
                 }
+                ForGateway::Point(connection) => self.backups.freeze(connection, &self.ranges),
                 ForGateway::Told(told) => self.gateway.hear_range(at!(self, now), told),
             }
         }

@@ -7,6 +7,7 @@
 
 mod evaluate;
 mod feeds;
+mod point;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_storage::{Caching, Engine};
-use dstore_transaction::{Draft, DraftRequest, Drafted};
+use dstore_transaction::{Draft, DraftRequest, Drafted, asks_for_point};
 use dstore_wire::{CLAIM_INTERVAL, COORDINATOR, Claim, Done, Now};
 
 use self::evaluate::Sources;
@@ -117,6 +118,9 @@ impl Drafts {
             let Some((sources, engine)) = Sources::of(now, ranges.clone(), &request, self.passed) else {
                 return Ok(Some((connection, Drafted::Unavailable)));
             };
+            if asks_for_point(&request.batch) {
+                return Ok(Some((connection, point::draft(ranges, sources.basis()))));
+            }
             if claim.is_some() {
                 let basis = sources.basis().clone();
                 spawn(self.job(request, claim, sources, engine));

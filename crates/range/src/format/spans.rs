@@ -33,20 +33,17 @@ pub fn decode_span(stored: &[u8]) -> Option<Range<Bytes>> {
 }
 
 /// The key spans of a user range that a backup holds: the data, without the records about replicas, nodes and connections, and without the
-/// changes kept for KV.WATCH.
-pub fn backup_spans_of(range: RangeId) -> Spans {
+/// changes kept for KV.WATCH. `span` is its [stored span](stored_span).
+pub fn backup_spans_of(range: RangeId, span: Option<&Range<Bytes>>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let level = local::level_key(range);
     let after_level = Bytes::from([&level[..], &[0]].concat());
-    let spans = vec![
-        local(local::expiry_span(range)),
-        local(local::count_span(range)),
-        level..after_level,
-        whole(tag::USER),
-        whole(tag::TRANSACTION),
-        whole(tag::LIBRARY),
-    ];
+    let mut spans = vec![local(local::expiry_span(range)), local(local::count_span(range)), level..after_level];
+    match span {
+        Some(span) => spans.push(span.clone()),
+        None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY].map(whole)),
+    }
     Spans::new(spans).expect("fields and tags ascend")
 }
 

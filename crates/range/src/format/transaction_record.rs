@@ -34,5 +34,3 @@ pub(crate) fn add_to_balance(range: RangeId, id: Id, parties: &[Party], view: &d
     let after = before.wrapping_add(dstore_transaction::balance_of(id, parties, range));
     Ok(WriteOp::Put { key, value: local::encode_count(after) })
 }
-
-

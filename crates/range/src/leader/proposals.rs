@@ -280,7 +280,8 @@ impl Proposals {
             super::planted::spoil(bug, replica.id(), stamp, &mut effects);
         }
         self.add_sizes(&mut effects, replica)?;
-        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id()); if bytes > self.entry_bytes_max {
+        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id());
+        if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
             return Ok(Some(false));
         }

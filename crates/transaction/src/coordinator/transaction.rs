@@ -24,7 +24,7 @@ use super::Context;
 use super::following::{Following, Next};
 use super::holding::{Awaits, Holding};
 use super::post::Output;
-use crate::draft::{Draft, DraftRequest, Drafted};
+use crate::draft::{Draft, DraftRequest, Drafted, asks_for_point};
 use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Wait, Why};
 use crate::status::OpenTransaction;
 
@@ -144,6 +144,7 @@ impl Transaction {
             (Phase::Validating { pending, .. }, _) => ("validating", pending.first().map(|party| party.range)),
             (Phase::Voting(id), _) => ("preparing", context.commits.awaited(*id)),
             (Phase::Blocked, _) => ("blocked", None),
+            (Phase::Following, _) => ("catching-up", None),
         };
         OpenTransaction {
             client: self.connection(),
@@ -471,6 +472,10 @@ impl Transaction {
             Phase::Backoff | Phase::Following => self.begin_attempt(context),
             Phase::Blocked if context.now >= self.blocking.until => self.begin_attempt(context),
             Phase::Holding(Awaits::Replica(_)) if self.holding.has_lagged_too_long() => {
+                // A point holds all keys, and a backup can use another node.
+                if asks_for_point(&self.request.batch) {
+                    return self.fail("TRYAGAIN this node does not have all data yet", context);
+                }
                 self.back_off(Obstacle::Replicas, context)
             }
             Phase::Holding(_) | Phase::Blocked => {

@@ -2,6 +2,10 @@
 //!
 //! The node begins as the founder of any new cluster does, only with data: its range starts at the founding position, which was never in a log.
 //! So nothing of the old cluster's log, members or ids is needed. Until everything is written, no node starts on the directory.
+//!
+//! Several ranges are replayed up to one [`Point`], and merged: the new cluster has one range.
+
+mod merge;
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -11,9 +15,9 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
-use dstore_backup::{Manifest, Place, RangeBackup, Store, StoreError, Use};
+use dstore_backup::{Manifest, Place, Point, RangeBackup, Store, StoreError, Use};
 use dstore_node::offline::begin_restored;
-use dstore_node::{Entry, EntryError, LEVEL, decode_level};
+use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level};
 use dstore_storage::date::{parse_time, time};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Spans;
@@ -21,6 +25,7 @@ use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
+use self::merge::{key_count, merge};
 use crate::console::say;
 use crate::data_dir::DataDir;
 use crate::debug::recover::write;
@@ -77,8 +82,54 @@ pub struct Choice {
     pub name: String,
     /// The backup.
     pub manifest: Manifest,
-    /// Log entries up to this time follow; none without any.
-    until_ms: Option<u64>,
+    replay: Replay,
+}
+
+/// The log entries that follow the backup.
+enum Replay {
+    Nothing,
+    /// With one range: those up to this time in milliseconds.
+    ToTime(u64),
+    ToPoint(Point),
+}
+
+/// What was restored.
+pub struct Restored {
+    /// The last stamp in the data.
+    pub last: Stamp,
+    /// The time of the state, in milliseconds since the Unix epoch.
+    pub state_ms: u64,
+    entries: u64,
+}
+
+impl Choice {
+    fn new(store: &Store, name: String, manifest: Manifest, until_ms: Option<u64>) -> anyhow::Result<Choice> {
+        let replay = match until_ms {
+            Some(ms) if manifest.has_points() => {
+                store.last_point(&manifest, ms)?.map_or(Replay::Nothing, Replay::ToPoint)
+            }
+            Some(ms) => Replay::ToTime(ms),
+            None => Replay::Nothing,
+        };
+        Ok(Choice { name, manifest, replay })
+    }
+
+    /// Writes the data into an empty engine, as that of one range.
+    ///
+    /// # Errors
+    ///
+    /// The backup is damaged, or the engine has failed.
+    pub fn restore(&self, store: &Store, engine: &RocksEngine, line: &mut Line) -> anyhow::Result<Restored> {
+        let (mut last, mut state_ms, mut entries) = (Stamp::ZERO, 0, 0);
+        for range in &self.manifest.ranges {
+            let mut restoring = Restoring::new(store, (&self.manifest, range), engine)?;
+            entries += restoring.run(&self.replay, line)?;
+            (last, state_ms) = (last.max(restoring.last), state_ms.max(restoring.state_ms));
+        }
+        let ranges = self.manifest.ranges.iter().map(|range| RangeId(range.range));
+        ranges.filter(|range| *range != USER_RANGE).try_for_each(|range| merge(engine, range))?;
+        Ok(Restored { last, state_ms, entries })
+    }
 }
 
 impl Restore {
@@ -95,13 +146,9 @@ impl Restore {
         dir.set_identity(Identity { node, membership: Membership::Restoring })?;
         let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
         let mut line = Line::new();
-        let (mut entries, mut keys, mut state_ms) = (0, 0, 0);
-        for range in &manifest.ranges {
-            let mut restoring = Restoring::new(&store, (manifest, range), &engine)?;
-            entries += restoring.run(&choice, &mut line)?;
-            (keys, state_ms) = (keys + restoring.keys()?, state_ms.max(restoring.state_ms()));
-            write(&engine, &begin_restored(restoring.range, node.0, restoring.last))?;
-        }
+        let Restored { last, state_ms, entries } = choice.restore(&store, &engine, &mut line)?;
+        let keys = (0..=u8::MAX).map(|db| key_count(&engine, USER_RANGE, db)).sum::<Result<u64, _>>()?;
+        write(&engine, &begin_restored(USER_RANGE, node.0, last))?;
         engine.flush()?;
         drop((engine, line));
         // Opening writes a manifest without the earlier states. No log would show that a truncated one has fallen back to them.
@@ -163,7 +210,7 @@ impl Source {
                 // A restored cluster may have taken a backup here: its data is older than the backup, and follows another history.
                 if manifest.state_ms() <= until_ms {
                     check_archived(store, &manifest, until_ms)?;
-                    return Ok(Choice { name, manifest, until_ms: Some(until_ms) });
+                    return Choice::new(store, name, manifest, Some(until_ms));
                 }
             }
             bail!("there is no backup in {shown} from before {} UTC", time(until_ms));
@@ -176,12 +223,17 @@ impl Source {
             _ => format!("there is no backup {beginning} in {shown}"),
         })?;
         let manifest = store.manifest(&name)?;
-        Ok(Choice { name, manifest, until_ms: self.at.is_none().then_some(u64::MAX) })
+        Choice::new(store, name, manifest, self.at.is_none().then_some(u64::MAX))
     }
 }
 
 /// Checks that the archived log goes on until a time, before anything is written.
 fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64) -> anyhow::Result<()> {
+    if manifest.has_points() {
+        let end_ms = store.archived_until(std::slice::from_ref(manifest))?[0].max(manifest.state_ms());
+        ensure!(end_ms >= until_ms, "{} UTC is not archived: the log ends at {} UTC", time(until_ms), time(end_ms));
+        return Ok(());
+    }
     for range in &manifest.ranges {
         let mut is_passed = false;
         let read = store.read_log::<Failure>((manifest, range), until_ms, |payload| {
@@ -204,7 +256,7 @@ fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64) -> anyhow::
 }
 
 /// A range that is being restored.
-pub struct Restoring<'a> {
+struct Restoring<'a> {
     store: &'a Store,
     backup: (&'a Manifest, &'a RangeBackup),
     engine: &'a RocksEngine,
@@ -212,17 +264,13 @@ pub struct Restoring<'a> {
     spans: Spans,
     level_key: Bytes,
     /// The last stamp in the data.
-    pub last: Stamp,
+    last: Stamp,
     state_ms: u64,
 }
 
 impl<'a> Restoring<'a> {
     /// Prepares to restore a range into an engine without data.
-    ///
-    /// # Errors
-    ///
-    /// The manifest is damaged.
-    pub fn new(
+    fn new(
         store: &'a Store,
         backup: (&'a Manifest, &'a RangeBackup),
         engine: &'a RocksEngine,
@@ -233,29 +281,8 @@ impl<'a> Restoring<'a> {
         Ok(Restoring { store, backup, engine, range, spans, level_key, last, state_ms: backup.0.state_ms() })
     }
 
-    /// The time of the restored state, in milliseconds since the Unix epoch.
-    pub fn state_ms(&self) -> u64 {
-        self.state_ms
-    }
-
-    /// The number of restored keys, in all databases.
-    fn keys(&self) -> Result<u64, EngineError> {
-        let count = |db| {
-            Ok(self
-                .engine
-                .get(&local::count_key(self.range, db))?
-                .and_then(|count| local::decode_count(&count))
-                .unwrap_or(0))
-        };
-        (0..=u8::MAX).map(count).sum()
-    }
-
     /// Writes the data. Returns the number of log entries that were replayed.
-    ///
-    /// # Errors
-    ///
-    /// The backup is damaged, or the engine has failed.
-    pub fn run(&mut self, choice: &Choice, line: &mut Line) -> anyhow::Result<u64> {
+    fn run(&mut self, replay: &Replay, line: &mut Line) -> anyhow::Result<u64> {
         let (mut written, all) = (0, self.backup.1.bytes);
         self.write_records(&mut |bytes| {
             written += bytes;
@@ -264,8 +291,12 @@ impl<'a> Restoring<'a> {
                 format!("{} of {} are written ({share} %)", HumanBytes(written), HumanBytes(all))
             });
         })?;
-        let Some(until_ms) = choice.until_ms else { return Ok(0) };
         let show = &mut |at: Stamp| line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
+        let until_ms = match replay {
+            Replay::Nothing => return Ok(0),
+            Replay::ToPoint(point) => return self.replay_to(point, show),
+            Replay::ToTime(until_ms) => *until_ms,
+        };
         let entries = self.replay(until_ms, show)?;
         // Files may have been removed since the log was checked.
         ensure!(
@@ -295,6 +326,43 @@ impl<'a> Restoring<'a> {
         Ok(stage.commit(&[])?)
     }
 
+    /// Writes the effects of a log entry on the data. Everything else is about the old cluster.
+    fn apply(&self, mut ops: Vec<WriteOp>) -> Result<(), Failure> {
+        ops.retain(|op| match op {
+            WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. } => {
+                self.spans.contain(key)
+            }
+        });
+        for op in &ops {
+            if let WriteOp::Put { key, value } = op {
+                self.check_level(key, value)?;
+            }
+        }
+        Ok(write(self.engine, &ops)?)
+    }
+
+    /// Applies the archived log entries up to a point. Returns their number.
+    fn replay_to(&mut self, point: &Point, show: &mut dyn FnMut(Stamp)) -> anyhow::Result<u64> {
+        let (mut entries, mut index, end) = (0, self.backup.1.index, point.indexes[&self.range.0]);
+        // The backup is a point too. If it is the later one, no range has changed data between it and `end`.
+        if index < end {
+            self.store.read_log::<Failure>(self.backup, u64::MAX, |payload| {
+                if !payload.is_empty() {
+                    let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
+                    self.apply(ops)?;
+                    (entries, self.last) = (entries + 1, last_stamp);
+                    show(stamp);
+                }
+                index += 1;
+                Ok(if index < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            })?;
+        }
+        // Files may have been removed since the point was chosen.
+        ensure!(index >= end, "the archived log of range {} ends at entry {index}, before entry {end}", self.range);
+        self.state_ms = self.state_ms.max(point.at_ms);
+        Ok(entries)
+    }
+
     /// Applies the archived log entries up to a time, as a node applies them. Returns their number.
     fn replay(&mut self, until_ms: u64, show: &mut dyn FnMut(Stamp)) -> Result<u64, Failure> {
         let (mut entries, mut last, mut seen_ms) = (0, self.last, self.state_ms);
@@ -302,23 +370,12 @@ impl<'a> Restoring<'a> {
             if payload.is_empty() {
                 return Ok(ControlFlow::Continue(()));
             }
-            let Entry { stamp, last_stamp, mut ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
+            let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
             seen_ms = seen_ms.max(stamp.ms());
             if stamp.ms() > until_ms {
                 return Ok(ControlFlow::Break(()));
             }
-            // Everything else is about the old cluster.
-            ops.retain(|op| match op {
-                WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. } => {
-                    self.spans.contain(key)
-                }
-            });
-            for op in &ops {
-                if let WriteOp::Put { key, value } = op {
-                    self.check_level(key, value)?;
-                }
-            }
-            write(self.engine, &ops)?;
+            self.apply(ops)?;
             (entries, last) = (entries + 1, last_stamp);
             show(stamp);
             Ok(ControlFlow::Continue(()))

@@ -1,0 +1,35 @@
+//! The draft of `KV.BACKUP POINT`: it counts as a read of all keys, and answers with the log positions of this node's replicas.
+//!
+//! Once the leaders have validated it, the ranges at these positions are one moment: none lacks an acknowledged write, and none has a
+//! prepared part that writes.
+
+use dstore_resp::Reply;
+use dstore_storage::Engine;
+use dstore_storage::layout::Stamp;
+use dstore_transaction::messages::{Basis, Part};
+use dstore_transaction::{Draft, Drafted, Locks};
+use dstore_wire::Done;
+
+use crate::range::Range;
+
+/// The reply is the time in milliseconds, and then id, first key and applied index of each range.
+pub(super) fn draft<'a, E: Engine + 'a>(ranges: impl Iterator<Item = &'a Range<E>>, basis: &Basis) -> Drafted {
+    let number = |number: u64| Reply::Bulk(number.to_string().into());
+    // Leaders check the date only of a draft with a deadline.
+    let basis = Basis { expires_at_ms: Some(u64::MAX), ..basis.clone() };
+    let mut draft = Box::new(Draft { is_point: true, ..Draft::default() });
+    let mut reply = vec![number(Stamp::from_u64(basis.stamp).ms())];
+    for (replica, _) in ranges.map(Range::for_drafts) {
+        let Some(ownership) = replica.state().ownership() else { return Drafted::Unavailable };
+        let (span, applied) = (ownership.span(), replica.state().applied());
+        let locks = Locks::shared(span.clone().into());
+        draft.has_met_locks |= ownership.locked().meets(&locks.reads);
+        let part =
+            Part { basis: basis.clone(), since: applied.stamp.as_u64(), locks: (&locks).into(), ..Part::default() };
+        draft.parts.insert(replica.id(), (locks, part));
+        let start = Reply::Bulk(span.start.clone());
+        reply.push(Reply::Array(vec![number(replica.id().0), start, number(applied.position.index.0)]));
+    }
+    draft.done = vec![Done::Reply(Reply::Array(reply))];
+    Drafted::Done(draft)
+}

@@ -1,0 +1,196 @@
+//! Backups of a cluster with several ranges, while clients move money between them. Whatever is restored or exported is one moment.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was restored is printed
+
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Child;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
+
+use dstore_e2e::{connect, refused};
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::process::{Dstore, Server, Signal, run, run_to_end, send, start_redis_like, until};
+use dstore_testkit::python::valkey_server;
+use dstore_testkit::requests::Random;
+use dstore_testkit::seed::seed;
+use redis::FromRedisValue;
+
+use crate::backup::{FILES, dstore, follow, next_millisecond};
+
+const CUTS: &str = "h,p,1/h";
+const ACCOUNTS: [&str; 9] = ["a", "b", "c", "i", "j", "k", "q", "r", "s"];
+const EXPIRING: [&str; 3] = ["a-ttl", "i-ttl", "q-ttl"];
+const CLIENTS: u64 = 6;
+const LIBRARY: &str = "#!lua name=bank\nredis.register_function('seven', function() return 7 end)";
+
+fn query<T: FromRedisValue>(address: SocketAddr, words: &[&str]) -> T {
+    redis::cmd(words[0]).arg(&words[1..]).query(&mut connect(address)).unwrap()
+}
+
+/// Clients that move money. Each counts its transfers in a key of its own.
+struct Bank {
+    done: Arc<AtomicU64>,
+    is_over: Arc<AtomicBool>,
+    clients: Vec<JoinHandle<()>>,
+}
+
+impl Bank {
+    fn open(cluster: &Cluster) -> Bank {
+        let address = cluster.address(0);
+        ACCOUNTS.iter().for_each(|account| query(address, &["SET", account, "100"]));
+        EXPIRING.iter().for_each(|key| query(address, &["SET", key, "", "EX", "5000"]));
+        redis::cmd("FUNCTION").arg("LOAD").arg(LIBRARY).exec(&mut connect(address)).unwrap();
+        query::<()>(address, &["ACL", "SETUSER", "teller", "on", ">secret", "~*", "+@all"]);
+        let (done, is_over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
+        let start = |client: u64| {
+            let (done, is_over, counter) = (done.clone(), is_over.clone(), format!("transfers:{client}"));
+            query::<()>(address, &["SET", &counter, "0"]);
+            let (mut connection, mut random) = (connect(cluster.address(client as usize % 3)), Random(seed() + client));
+            thread::spawn(move || {
+                while !is_over.load(Ordering::Relaxed) {
+                    let [from, to] = [(); 2].map(|()| ACCOUNTS[random.below(ACCOUNTS.len() as u64) as usize]);
+                    let (amount, mut block) = (random.below(1000), redis::pipe());
+                    block.atomic().decr(from, amount).incr(to, amount).incr(&counter, 1).exec(&mut connection).unwrap();
+                    done.fetch_add(1, Ordering::Relaxed);
+                }
+            })
+        };
+        Bank { clients: (0..CLIENTS).map(start).collect(), done, is_over }
+    }
+
+    /// The acknowledged transfers.
+    fn done(&self) -> u64 {
+        self.done.load(Ordering::Relaxed)
+    }
+
+    fn close(self) -> u64 {
+        self.is_over.store(true, Ordering::Relaxed);
+        self.clients.into_iter().for_each(|client| client.join().unwrap());
+        self.done.load(Ordering::Relaxed)
+    }
+}
+
+/// Checks a copy of the bank. Returns its number of transfers.
+fn audit(address: SocketAddr) -> u64 {
+    assert_eq!(ACCOUNTS.iter().map(|account| query::<i64>(address, &["GET", account])).sum::<i64>(), 900);
+    assert_eq!(query::<usize>(address, &["DBSIZE"]), ACCOUNTS.len() + EXPIRING.len() + CLIENTS as usize);
+    assert!(EXPIRING.iter().all(|key| (4000..=5000).contains(&query::<i64>(address, &["TTL", key]))));
+    assert_eq!(query::<u64>(address, &["FCALL", "seven", "0"]), 7);
+    (0..CLIENTS).map(|client| query::<u64>(address, &["GET", &format!("transfers:{client}")])).sum()
+}
+
+/// `dstore backup --follow`. It would wait for its cluster forever if a test failed.
+struct Following(Child);
+
+impl Following {
+    fn stop(mut self) {
+        send(Signal::TERM, self.0.id());
+        let said = std::io::read_to_string(self.0.stdout.take().unwrap()).unwrap();
+        println!("{said}");
+        assert!(self.0.wait().unwrap().success(), "{:?}", self.0.stderr.take().map(std::io::read_to_string));
+    }
+}
+
+impl Drop for Following {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn path(cluster: &Cluster, name: &str) -> String {
+    cluster.scratch().path().join(name).to_str().unwrap().to_owned()
+}
+
+fn restore(cluster: &Cluster, flags: &[&str]) -> Server {
+    let data = path(cluster, &format!("restored{}", flags.concat()));
+    println!("{}", run(dstore(&["restore", &path(cluster, "backups"), "--data-dir", &data]).args(flags), b""));
+    Dstore::on(Path::new(&data)).flags(&FILES).start(cluster.scratch()).unwrap()
+}
+
+/// Waits for a point that is later than now, and returns its time.
+fn next_point(cluster: &Cluster) -> String {
+    let now = next_millisecond(&mut connect(cluster.address(0)));
+    until("another point", || {
+        // An idle cluster gets few points.
+        query::<()>(cluster.address(0), &["EXPIRE", EXPIRING[0], "5000"]);
+        let listed = run(&mut dstore(&["backup", "list", &path(cluster, "backups")]), b"");
+        let last = listed.lines().next()?.split_once(" to ")?.1.strip_suffix(" UTC")?;
+        (*last > *now).then(|| last.to_owned())
+    })
+}
+
+#[test]
+fn money_adds_up_in_every_backup_and_at_every_restored_time() {
+    let mut cluster = Plan::new("backup-ranges").flags(&FILES).cuts(CUTS).start();
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    let script: String = query(address, &["SCRIPT", "LOAD", "return 8"]);
+    let bank = Bank::open(&cluster);
+    let following = Following(follow(&backups, &address.to_string()));
+    let mut states = Vec::new();
+    for flag in ["--to", "--to", "--at", "--to", "--at", "--to"] {
+        let before = bank.done();
+        let state = if flag == "--to" {
+            next_point(&cluster)
+        } else {
+            let said = run(&mut dstore(&["backup", &backups, "--connect", &address.to_string()]), b"");
+            said.lines().last().unwrap().split_once(": ").unwrap().0.to_owned()
+        };
+        states.push((flag, state, before..=bank.done() + CLIENTS));
+    }
+    let all = bank.close();
+    // A time between two points has nothing that was written after it.
+    next_point(&cluster);
+    states.push(("--to", next_millisecond(&mut connect(address)), all..=all));
+    query::<()>(address, &["FLUSHALL"]);
+    following.stop();
+    cluster.kill_all();
+
+    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    for (flag, state, expected) in &states {
+        let node = restore(&cluster, &[flag, state]);
+        let transfers = audit(node.address());
+        assert!(expected.contains(&transfers), "{flag} {state}: {transfers} transfers, not {expected:?}");
+        assert_eq!(query::<u64>(node.address(), &["EVALSHA", &script, "0"]), 8);
+        query::<()>(node.address(), &["AUTH", "teller", "secret"]);
+    }
+    assert_eq!(query::<u64>(restore(&cluster, &[]).address(), &["DBSIZE"]), 0);
+    let export = |time| dstore(&["export", &backups, &path(&cluster, "dump.rdb"), "--to", time]);
+    refused(&run_to_end(&mut export("2100-01-01 00:00:00"), b""), "is not archived: the log ends at");
+    run(&mut export(&states[1].1), b"");
+    let program = valkey_server(&Path::new(env!("CARGO_MANIFEST_DIR")).join("requirements.txt"));
+    let valkey = start_redis_like(&program, cluster.scratch(), cluster.scratch().path(), &[]);
+    assert!(states[1].2.contains(&audit(valkey.address())));
+}
+
+#[test]
+fn points_wait_for_a_quorum_and_restored_keys_still_expire() {
+    let mut cluster = Plan::new("backup-quorum").flags(&FILES).cuts(CUTS).start();
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    query::<()>(address, &["MSET", "b", "old", "r", "old"]);
+    // The dialogue of a program that knows only one range.
+    for words in [&["RANGES"][..], &["BEGIN", "1", "0"], &["LOG", "1", "1"]] {
+        let error = redis::cmd("KV.BACKUP").arg(words).exec(&mut connect(address)).unwrap_err();
+        assert!(error.to_string().contains("use a newer `dstore backup`"), "{error}");
+    }
+    let mut following = Following(follow(&backups, &address.to_string()));
+    (1..3).for_each(|node| cluster.kill(node));
+    let mut lines = BufReader::new(following.0.stdout.as_mut().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains("NOQUORUM")));
+    cluster.restart(1);
+    until("a quorum", || redis::cmd("FLUSHDB").exec(&mut connect(address)).ok());
+    query::<()>(address, &["MSET", "a", "1", "q", "2"]);
+    query::<()>(address, &["ACL", "SETUSER", "late", "on", ">secret"]);
+    EXPIRING.iter().for_each(|key| query(address, &["SET", key, "", "PX", "3000"]));
+    following.stop();
+
+    let node = restore(&cluster, &[]);
+    assert_eq!(
+        query::<Vec<Option<u64>>>(node.address(), &["MGET", "a", "b", "q", "r"]),
+        [Some(1), None, Some(2), None]
+    );
+    query::<()>(node.address(), &["AUTH", "late", "secret"]);
+    until("the sweep", || (query::<u64>(node.address(), &["DBSIZE"]) == 2).then_some(()));
+}
