@@ -18,6 +18,7 @@ mod requests;
 mod script;
 #[path = "../../kv/tests/suite/support.rs"]
 mod store;
+mod transactions;
 mod values;
 
 use std::cell::RefCell;
@@ -43,6 +44,9 @@ pub const TARGETS: &[Target] = &[
     Target { name: "handshake", run: |bytes| dstore_rpc::fuzz::handshake(Instant::now(), bytes), samples: choices },
     Target { name: "entries", run: data::entry, samples: data::entries },
     Target { name: "snapshots", run: data::snapshot, samples: data::snapshots },
+    Target { name: "steps", run: transactions::envelope, samples: transactions::envelopes },
+    Target { name: "transactions", run: transactions::record, samples: transactions::records },
+    Target { name: "spans", run: transactions::span, samples: transactions::spans },
     Target { name: "restore", run: values::restore, samples: values::payloads },
     Target { name: "files", run: values::file, samples: values::files },
     Target {

@@ -66,6 +66,21 @@ fn changed_snapshots_are_refused_or_installed_as_their_checksum_says() {
 }
 
 #[test]
+fn changed_steps_are_refused_or_leave_no_lock_behind() {
+    changed_samples("steps", 20_000);
+}
+
+#[test]
+fn changed_records_of_transactions_are_refused_or_can_be_stored_again() {
+    changed_samples("transactions", 20_000);
+}
+
+#[test]
+fn changed_spans_are_refused_or_encode_to_the_same_bytes() {
+    changed_samples("spans", 20_000);
+}
+
+#[test]
 fn changed_values_are_refused_or_can_be_dumped_again() {
     changed_samples("restore", 20_000);
 }

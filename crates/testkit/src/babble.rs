@@ -28,11 +28,13 @@ enum Field {
     Text,
     /// Any number of messages with these fields.
     Messages(&'static [(u64, Field)]),
+    /// One of these fields, with its own tag.
+    OneOf(&'static [(u64, Field)]),
     /// A command name and its arguments.
     Words,
 }
 
-use Field::{Fixed32, Fixed64, Kind, Messages, Number, Text, Words};
+use Field::{Fixed32, Fixed64, Kind, Messages, Number, OneOf, Text, Words};
 
 const NODE: &[(u64, Field)] = &[(1, Fixed64), (2, Number), (3, Text), (4, Text), (5, Text), (6, Kind(2)), (7, Text)];
 
@@ -80,6 +82,54 @@ const METHODS: &[(u32, &[(u64, Field)])] = &[
     (32, &[(1, Text), (2, Number)]),
 ];
 
+/// The message with the steps of transactions across ranges, and their answers.
+const TRANSACT: u32 = 22;
+
+const SUBJECT: &[(u64, Field)] =
+    &[(1, Kind(5)), (2, Messages(&[(1, Kind(4)), (2, Kind(3)), (3, Number)])), (3, Number)];
+
+const KEYS: &[(u64, Field)] = &[(1, Text), (2, Text), (2, Text)];
+
+const LOCKS: &[(u64, Field)] = &[(1, Messages(KEYS)), (2, Messages(KEYS))];
+
+const PART: &[(u64, Field)] = &[
+    (1, Messages(&[(1, Number), (2, Number), (3, Number), (5, Kind(2)), (6, Kind(1)), (7, Kind(2))])),
+    (2, Number),
+    (3, Messages(LOCKS)),
+    (4, Messages(&[(1, Text), (2, Text), (3, Text)])),
+    (5, Messages(WATCHED)),
+    (6, Number),
+    (7, Messages(&[(1, Kind(5)), (2, Kind(4))])),
+    (8, Number),
+];
+
+const ACTIONS: &[(u64, Field)] = &[
+    (8, Messages(PART)),
+    (9, Messages(PART)),
+    (10, Messages(&[])),
+    (11, Kind(2)),
+    (12, Messages(&[])),
+    (13, Messages(LOCKS)),
+    (14, Messages(&[(1, Messages(PART)), (2, Text), (3, Kind(8)), (4, Number)])),
+    (15, Messages(&[])),
+    (16, Messages(&[])),
+];
+
+const VERDICTS: &[(u64, Field)] = &[
+    (8, Messages(&[(1, Messages(WATCHED))])),
+    (9, Messages(&[(8, Messages(&[])), (9, Messages(&[])), (10, Messages(&[(1, Kind(2))])), (11, Messages(&[]))])),
+    (10, Messages(&[(1, Number), (2, Number)])),
+    (11, Messages(&[])),
+    (12, Messages(&[])),
+    (13, Messages(&[])),
+    (14, Messages(&[])),
+];
+
+const ENVELOPE: &[(u64, Field)] = &[
+    (1, Messages(&[(1, Messages(SUBJECT)), (2, Kind(4)), (0, OneOf(ACTIONS))])),
+    (2, Messages(&[(1, Messages(SUBJECT)), (0, OneOf(VERDICTS))])),
+];
+
 const COMMANDS: [&str; 12] = [
     "SET a b",
     "GET a",
@@ -110,7 +160,7 @@ impl Way {
     /// How this method is invoked.
     pub fn of(method: u32) -> Way {
         match method {
-            0..16 => Way::Message,
+            0..16 | TRANSACT => Way::Message,
             16..32 => Way::Call,
             _ => Way::Stream,
         }
@@ -123,6 +173,8 @@ pub struct Babble {
     random: Random,
     heard: VecDeque<(u32, Bytes)>,
     numbers: VecDeque<u64>,
+    /// It invents steps of transactions only after it has heard one: a cluster with one range ignores them.
+    knows_transactions: bool,
     /// Whether strings and stored values stay intact in copies, as from a sender that gets only numbers wrong.
     pub spares_texts: bool,
 }
@@ -130,11 +182,18 @@ pub struct Babble {
 impl Babble {
     /// Creates a generator. Its messages depend only on the seed and the messages it has heard.
     pub fn new(seed: u64) -> Babble {
-        Babble { random: Random(seed), heard: VecDeque::new(), numbers: VecDeque::new(), spares_texts: false }
+        Babble {
+            random: Random(seed),
+            heard: VecDeque::new(),
+            numbers: VecDeque::new(),
+            knows_transactions: false,
+            spares_texts: false,
+        }
     }
 
     /// Remembers a message of a real node.
     pub fn hear(&mut self, method: u32, body: &Bytes) {
+        self.knows_transactions |= method == TRANSACT;
         if self.heard.len() == HEARD_MAX {
             self.heard.pop_front();
         }
@@ -154,7 +213,11 @@ impl Babble {
         if !self.heard.is_empty() && !self.random.one_in(3) {
             return self.say_again();
         }
-        let (method, fields) = METHODS[self.random.below(METHODS.len() as u64) as usize];
+        let (method, fields) = if self.knows_transactions && self.random.one_in(3) {
+            (TRANSACT, ENVELOPE)
+        } else {
+            METHODS[self.random.below(METHODS.len() as u64) as usize]
+        };
         let mut out = BytesMut::new();
         self.invent(fields, 0, &mut out);
         (method, out.freeze())
@@ -215,6 +278,10 @@ impl Babble {
                 Fixed32 => put(out, *tag, &Value::Fixed(self.number().to_le_bytes()[..4].to_vec())),
                 Fixed64 => put(out, *tag, &Value::Fixed(self.number().to_le_bytes().to_vec())),
                 Text => put(out, *tag, &Value::Bytes(self.text())),
+                OneOf(fields) => {
+                    let at = self.random.below(fields.len() as u64) as usize;
+                    self.invent(&fields[at..=at], 0, out);
+                }
                 Words => {
                     for word in self.random.pick(&COMMANDS).split(' ') {
                         put(out, *tag, &Value::Bytes(Bytes::from_static(word.as_bytes())));

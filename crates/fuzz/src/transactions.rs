@@ -1,0 +1,100 @@
+//! Transactions across ranges: their messages, their records, and the spans of ranges.
+
+use bytes::Bytes;
+use dstore_kv::Change;
+use dstore_range::{decode_span, encode_span, is_prepared, library_span, spans_of};
+use dstore_storage::RangeId;
+use dstore_storage::layout::key;
+use dstore_transaction::messages::{
+    Action, Answer, Envelope, Id, Part, Party, Record, Step, Verdict, Wait, WireChange, WireLocks,
+};
+use dstore_transaction::{KeySet, LockOwner, LockTable, Locks};
+use prost::Message as _;
+
+/// Decodes a message, and the locks and changes of its steps.
+pub(crate) fn envelope(body: &[u8]) {
+    let Ok(envelope) = Envelope::decode(body) else { return };
+    assert_eq!(Envelope::decode(&envelope.encode_to_vec()[..]).unwrap(), envelope);
+    for action in envelope.steps.into_iter().filter_map(|step| step.action) {
+        match action {
+            Action::Validate(part) | Action::Prepare(part) => check_part(&part),
+            Action::Wait(wait) => check_part(&wait.part),
+            Action::Hold(locks) => check_locks(&locks),
+            _ => {}
+        }
+    }
+}
+
+pub(crate) fn envelopes() -> Vec<Vec<u8>> {
+    let actions = [
+        Action::Validate(part().into()),
+        Action::Prepare(part().into()),
+        Action::Hold(part().locks.into()),
+        Action::Wait(Wait { part: part(), keys: vec![key::encode(0, b"k")], ..Wait::default() }.into()),
+        Action::Finish(true),
+    ];
+    let envelope = |action| Envelope {
+        steps: vec![Step { term: 2, action: Some(action), ..Step::default() }],
+        answers: vec![Answer { verdict: Some(Verdict::YES), ..Answer::default() }],
+    };
+    actions.map(|action| envelope(action).encode_to_vec()).into()
+}
+
+/// Decodes the record of a transaction, as a new leader does.
+pub(crate) fn record(stored: &[u8]) {
+    let Ok(record) = Record::decode(stored) else { return assert!(!is_prepared(stored)) };
+    assert_eq!(is_prepared(&record.encode_to_vec()), !record.is_committed);
+    check_part(&record.part);
+}
+
+pub(crate) fn records() -> Vec<Vec<u8>> {
+    [false, true].map(|is_committed| Record { part: part(), is_committed }.encode_to_vec()).into()
+}
+
+/// Decodes a span. One that is accepted has one encoding, and a snapshot can hold it.
+pub(crate) fn span(stored: &[u8]) {
+    let Some(span) = decode_span(stored) else { return };
+    assert_eq!(encode_span(&span), stored);
+    spans_of(RangeId(3), Some(&span));
+    assert_eq!(KeySet::everything().within(&span), span.into());
+}
+
+pub(crate) fn spans() -> Vec<Vec<u8>> {
+    let (users, cut) = (key::user_span(), Bytes::from(key::encode_prefix(0, b"h")));
+    [users.start.into()..cut.clone(), cut..users.end.into(), library_span()]
+        .map(|span| encode_span(&span).to_vec())
+        .into()
+}
+
+fn check_part(part: &Part) {
+    check_locks(&part.locks);
+    for change in part.changes.iter().filter_map(WireChange::to_change) {
+        let mut keys = KeySet::default();
+        keys.add_change(&change);
+        assert_eq!(keys.is_changed_by(&change), !keys.is_empty());
+        assert_eq!(WireChange::from(change.clone()).to_change(), Some(change));
+    }
+}
+
+fn check_locks(wire: &WireLocks) {
+    let (locks, mut table, owner) = (Locks::from(wire), LockTable::default(), LockOwner::Prepared(Id::default()));
+    assert_eq!(Locks::from(&WireLocks::from(&locks)), locks);
+    assert_eq!(locks.reads.meets(&locks.writes), locks.writes.meets(&locks.reads));
+    table.lock(owner, locks.clone());
+    assert_eq!(table.conflicts_with(&locks), !locks.writes.is_empty());
+    table.release(owner);
+    assert!(!table.conflicts_with(&locks));
+}
+
+fn part() -> Part {
+    let head = key::encode(0, b"k");
+    let changes = [
+        Change::Emptied { db: Some(1) },
+        Change::Sub { key: [&head[..], b"member"].concat().into(), record: Some("value".into()) },
+        Change::Key { key: head, record: None, was: None },
+    ];
+    let mut locks = Locks::shared((key::encode(0, b"a")..key::encode(0, b"j")).into());
+    changes.iter().for_each(|change| locks.writes.add_change(change));
+    let parties = vec![Party { range: 1, term: 2 }, Party { range: 3, term: 2 }];
+    Part { locks: (&locks).into(), changes: changes.map(WireChange::from).into(), parties, ..Part::default() }
+}
