@@ -34,6 +34,7 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
         Action::Finish(true),
     ];
     let envelope = |action| Envelope {
+        stamp: 0,
         steps: vec![Step { term: 2, action: Some(action), ..Step::default() }],
         answers: vec![Answer { verdict: Some(Verdict::YES), ..Answer::default() }],
     };

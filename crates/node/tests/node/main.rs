@@ -22,5 +22,6 @@ mod order;
 mod passwords;
 mod range_operations;
 mod sweeps;
+mod transactions;
 mod users;
 mod waiting;

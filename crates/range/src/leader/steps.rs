@@ -377,7 +377,13 @@ impl Leader {
     }
 
     fn grant(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Verdict {
-        let changed_at = self.proposals.shard().1.changed_at(&locks.reads, replica.state().applied().stamp);
+        let changed_at = if locks.writes.covers(&KeySet::everything()) {
+            // A change of the library that is left in doubt locks all ranges. Its coordinator waits for a new entry, which proves a quorum.
+            self.proposals.keep_time(now, replica);
+            self.proposals.stamp(now, replica)
+        } else {
+            self.proposals.shard().1.changed_at(&locks.reads, replica.state().applied().stamp)
+        };
         self.locks.lock(LockOwner::Hold(subject.id), locks);
         self.holds.set(now.mono, subject, HoldState::Granted(changed_at));
         Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: replica.next_stamp(now).ms() })

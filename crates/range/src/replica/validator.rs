@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn stamps_grow_along_the_log_and_stay_below_the_year_2248() {
-        let mut validator = Validator::new(USER_RANGE);
+        let mut validator = Validator::new(USER_RANGE, None);
         let applied = Applied { position: Position::new(5, 2), stamp: Stamp::from_u64(100) };
         assert!(!validator.accepts(applied, &append(5, &[(&[], 100)])), "behind what is applied");
         assert!(!validator.accepts(applied, &append(5, &[(&[], 101), (&[], 101)])));

@@ -21,7 +21,7 @@ use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level};
 use dstore_storage::date::{parse_time, time};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Spans;
-use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
+use dstore_storage::{Engine, EngineError, RangeId, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 

@@ -70,6 +70,9 @@ pub(crate) struct Cluster {
     /// The link whose messages are held back, and those messages.
     delayed_link: Option<(u64, u64)>,
     delayed: Vec<Output>,
+    /// Chooses messages by sender, receiver, method and body. They go to `withheld` instead.
+    pub(crate) withholds: fn(u64, u64, u32, &[u8]) -> bool,
+    pub(crate) withheld: Vec<Bytes>,
     /// Hears what nodes say to each other.
     pub(crate) babble: Babble,
     cuts: Vec<Bytes>,
@@ -98,6 +101,8 @@ impl Cluster {
             pass: Bytes::from_static(b"sixteen or more random bytes"),
             delayed_link: None,
             delayed: Vec::new(),
+            withholds: |_, _, _, _| false,
+            withheld: Vec::new(),
             babble: Babble::new(1),
             cuts: cuts
                 .iter()
@@ -325,6 +330,7 @@ impl Cluster {
                 self.sync(id);
             }
             Output::Send { to, .. } if self.delayed_link == Some((id, to.0)) => self.delayed.push(output),
+            Output::Send { to, method, body } if (self.withholds)(id, to.0, method, &body) => self.withheld.push(body),
             Output::Send { to, method, body } => {
                 self.babble.hear(method, &body);
                 let (there, from) = (self.now_at(to.0), self.identity(id));

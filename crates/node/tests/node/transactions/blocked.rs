@@ -1,0 +1,128 @@
+//! Clients that wait for keys of several ranges.
+
+use super::*;
+
+#[test]
+fn clients_of_one_range_and_of_two_are_served_in_the_order_of_arrival() {
+    let cluster = &mut cut_cluster();
+    for waits in [["BLPOP a z 0", "BLPOP z 0", "BLPOP z z k 0"], ["BLPOP z 0", "BLPOP a z 0", "BLPOP z 0"]] {
+        for (node, line) in [2, 3, 2].into_iter().zip(waits) {
+            begin(cluster, node, line);
+        }
+        cluster.pass(10 * ELECTION_TIMEOUT);
+        assert_eq!(run(cluster, 1, "RPUSH z 1 2 3"), ":3");
+        assert_eq!(replies(cluster, 2, 2), ["*2 $1 z $1 1", "*2 $1 z $1 3"]);
+        assert_eq!(replies(cluster, 3, 1), ["*2 $1 z $1 2"]);
+        assert_nothing_is_left(cluster);
+    }
+}
+
+#[test]
+fn a_client_takes_one_element_when_both_its_keys_get_one() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, "BLPOP a z 0");
+    run(cluster, 2, "MULTI; RPUSH a 1; RPUSH z 2; EXEC");
+    assert_eq!(replies(cluster, 3, 1), ["*2 $1 a $1 1"]);
+    assert_eq!(run(cluster, 2, "LPOP z"), "$1 2");
+}
+
+#[test]
+fn a_wait_ends_at_its_timeout_and_not_for_a_key_of_another_type() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, "BLPOP a z 1");
+    run(cluster, 1, "SET z text");
+    cluster.pass(90);
+    assert!(cluster.take_replies(3).is_empty());
+    cluster.pass(10);
+    assert_eq!(cluster.take_replies(3), ["*-1"]);
+}
+
+#[test]
+fn client_unblock_ends_a_wait() {
+    let cluster = &mut cut_cluster();
+    for (how, expected) in [("TIMEOUT", "*-1"), ("ERROR", "-UNBLOCKED")] {
+        begin(cluster, 3, "CLIENT ID; BLPOP a z 0");
+        let id = replies(cluster, 3, 1).remove(0);
+        begin(cluster, 3, &format!("CLIENT UNBLOCK {} {how}", &id[1..]));
+        let mut both = replies(cluster, 3, 2);
+        both.sort();
+        assert!(both[0].starts_with(expected) && both[1] == ":1", "{both:?}");
+    }
+}
+
+#[test]
+fn a_client_that_has_disconnected_takes_nothing_and_delays_nobody() {
+    let cluster = &mut cut_cluster();
+    let client = begin(cluster, 3, "BLPOP a z 0");
+    begin(cluster, 2, "BLPOP z 0");
+    cluster.machine(3).node.disconnect(client);
+    cluster.pass(2);
+    run(cluster, 1, "RPUSH z 1");
+    assert_eq!(cluster.take_replies(2), ["*2 $1 z $1 1"]);
+}
+
+#[test]
+fn an_element_that_is_offered_to_a_dead_node_goes_to_the_next_client() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, "BLPOP a z 0");
+    begin(cluster, 2, "BLPOP z 0");
+    cluster.machine(3).away = true;
+    run(cluster, 1, "RPUSH z 1");
+    cluster.pass(2 * ELECTION_TIMEOUT);
+    assert_eq!(cluster.take_replies(2), ["*2 $1 z $1 1"]);
+}
+
+#[test]
+fn a_wait_outlasts_a_change_of_leader() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, "BZPOPMIN a z 0");
+    lead_at(cluster, 2);
+    run(cluster, 1, "ZADD z 1 m");
+    assert_eq!(replies(cluster, 3, 1), ["*3 $1 z $1 m $1 1"]);
+}
+
+#[test]
+fn blmove_into_another_range_wakes_the_client_that_waits_there() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, "BLMOVE z a LEFT LEFT 0");
+    begin(cluster, 2, "BLPOP a 0");
+    run(cluster, 1, "RPUSH z 1");
+    assert_eq!(replies(cluster, 3, 1), ["$1 1"]);
+    assert_eq!(replies(cluster, 2, 1), ["*2 $1 a $1 1"]);
+    assert_eq!(run(cluster, 1, "DBSIZE"), ":0");
+}
+
+#[test]
+fn blmove_keeps_its_turn_when_its_destination_in_a_later_range_changes() {
+    blmove_keeps_its_turn("a", "z");
+}
+
+fn blmove_keeps_its_turn(source: &str, destination: &str) {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, &format!("BLMOVE {source} {destination} LEFT LEFT 2"));
+    begin(cluster, 2, &format!("BLPOP {source} 2"));
+    withhold_steps(cluster);
+    run(cluster, 1, &format!("RPUSH {source} 1"));
+    cluster.pass(8);
+    run(cluster, 1, &format!("RPUSH {destination} other"));
+    let steps = take_steps(cluster);
+    heal(cluster);
+    deliver(cluster, 1, &steps);
+    assert_eq!(replies(cluster, 3, 1), ["$1 1"]);
+}
+
+#[test]
+fn all_readers_of_two_streams_get_a_new_entry() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, "XADD a 1-1 f old; XADD z 1-1 f old; XGROUP CREATE a g $; XGROUP CREATE z g $");
+    for line in [
+        "XREAD BLOCK 0 STREAMS a z $ $",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS a z > >",
+        "XREAD BLOCK 0 STREAMS k z 0 1-1",
+    ] {
+        begin(cluster, 3, line);
+        cluster.pass(30);
+    }
+    run(cluster, 1, "XADD z 2-1 f new");
+    assert_eq!(replies(cluster, 3, 3), ["*1 *2 $1 z *1 *2 $3 2-1 *2 $1 f $3 new"; 3]);
+}

@@ -1,0 +1,122 @@
+//! Transactions across ranges. The keys `a`, `k` and `z` lie in the ranges 1, 3 and 4. At first, node 1 leads all ranges.
+
+mod blocked;
+mod commands;
+mod failures;
+mod protocol;
+
+use dstore_node::{Administer, HandOver, LIBRARY_RANGE, RangeStatus, SessionId, is_prepared};
+use dstore_storage::layout::local;
+use dstore_storage::{Direction, RangeId, Reader};
+use dstore_transaction::messages::{Action, Envelope, Step};
+use dstore_wire::messages::TRANSACT;
+use prost::Message as _;
+
+use crate::driver::cluster::Cluster;
+
+const RANGES: [RangeId; 4] = [RangeId(1), LIBRARY_RANGE, RangeId(3), RangeId(4)];
+
+/// In steps of the cluster's clock.
+const ELECTION_TIMEOUT: u64 = 70;
+
+fn cut_cluster() -> Cluster {
+    let mut cluster = Cluster::cut_at(&["h", "p"], &[(1, "one:1"), (2, "two:1"), (3, "three:1")]);
+    (1..=3).for_each(|node| cluster.back(node));
+    cluster.pass(400);
+    lead_at(&mut cluster, 1);
+    cluster
+}
+
+fn lead_at(cluster: &mut Cluster, to: u64) {
+    let hand_over = Administer { hand_over: Some(HandOver { to, names: Vec::new() }), ..Administer::default() };
+    for node in (1..=3).filter(|node| *node != to) {
+        cluster.administer(node, &hand_over);
+    }
+    cluster.pass(10);
+    assert_eq!(RANGES.map(|range| cluster.leader(range)), [Some(to); 4]);
+}
+
+fn status(cluster: &Cluster, node: u64, range: RangeId) -> RangeStatus {
+    cluster.machines[&node].node.status().unwrap().ranges.into_iter().find(|status| status.range == range).unwrap()
+}
+
+/// A new client sends requests, which "; " separates, as a pipeline.
+fn begin(cluster: &mut Cluster, node: u64, lines: &str) -> SessionId {
+    let client = cluster.connect(node);
+    lines.split("; ").for_each(|line| cluster.send(node, client, line));
+    cluster.settle();
+    cluster.pass(2);
+    client
+}
+
+/// Waits for so many replies of a node.
+#[track_caller]
+fn replies(cluster: &mut Cluster, node: u64, count: usize) -> Vec<String> {
+    let mut all = Vec::new();
+    for _ in 0..1500 {
+        all.extend(cluster.take_replies(node));
+        if all.len() >= count {
+            return all;
+        }
+        cluster.pass(1);
+    }
+    panic!("only {} of {count} replies: {all:?}", all.len());
+}
+
+/// The reply to the last of these requests of a new client.
+#[track_caller]
+fn run(cluster: &mut Cluster, node: u64, lines: &str) -> String {
+    begin(cluster, node, lines);
+    let count = lines.split("; ").count();
+    replies(cluster, node, count)[count - 1..].join(" | ")
+}
+
+/// How many prepared and how many committed parts a node stores.
+fn records(cluster: &Cluster, node: u64) -> (usize, usize) {
+    let (machine, mut counts) = (&cluster.machines[&node], (0, 0));
+    machine.node.write_back_all().unwrap();
+    for span in RANGES.map(local::transaction_span) {
+        let mut cursor = machine.engine.scan(&span.start..&span.end, Direction::Forward).unwrap();
+        while let Some((_, stored)) = cursor.entry() {
+            if is_prepared(stored) {
+                counts.0 += 1
+            } else {
+                counts.1 += 1
+            }
+            cursor.advance().unwrap();
+        }
+    }
+    counts
+}
+
+fn assert_nothing_is_left(cluster: &mut Cluster) {
+    cluster.until("no record is left, and the replicas agree", |cluster| {
+        records(cluster, 1) == (0, 0) && RANGES.iter().all(|range| cluster.differing(*range).is_empty())
+    });
+}
+
+/// From now on, the steps of node 3 arrive only by [`deliver`].
+fn withhold_steps(cluster: &mut Cluster) {
+    cluster.withholds = |from, _, method, _| (from, method) == (3, TRANSACT);
+}
+
+fn take_steps(cluster: &mut Cluster) -> Vec<Step> {
+    cluster.withheld.drain(..).flat_map(|body| Envelope::decode(body).unwrap().steps).collect()
+}
+
+/// Delivers steps of node 3. Prepares get the current date: no rule may rely on a clock to refuse a late one.
+fn deliver(cluster: &mut Cluster, to: u64, steps: &[Step]) {
+    let mut steps = steps.to_vec();
+    for step in &mut steps {
+        if let Some(Action::Prepare(part)) = &mut step.action {
+            part.basis.date_ms = cluster.now.wall_ms();
+        }
+    }
+    cluster.say(3, to, (TRANSACT, Envelope { steps, ..Envelope::default() }.encode_to_vec().into()));
+    cluster.pass(2);
+}
+
+/// New messages arrive again. The withheld ones are lost.
+fn heal(cluster: &mut Cluster) {
+    cluster.withholds = |_, _, _, _| false;
+}

@@ -1,0 +1,143 @@
+//! The rules of atomic commit, each with an order of messages that needs it. Node 3 coordinates.
+
+use super::*;
+
+/// Makes a test of each scenario. With the feature `planted`, the scenario must also fail with each of its bugs.
+macro_rules! scenarios {
+    ($($name:ident: $($bug:ident),+;)*) => {
+        mod rules {
+            $(#[test]
+            fn $name() {
+                super::$name(&mut super::cut_cluster());
+                #[cfg(feature = "planted")]
+                for bug in [$(dstore_node::Planted::$bug),+] {
+                    let mut cluster = super::cut_cluster();
+                    cluster.machines.values_mut().for_each(|machine| machine.node.plant(bug));
+                    let scenario = std::panic::AssertUnwindSafe(|| super::$name(&mut cluster));
+                    assert!(std::panic::catch_unwind(scenario).is_err(), "{bug:?} goes unnoticed");
+                }
+            })*
+        }
+    };
+}
+
+scenarios! {
+    a_prepare_is_refused_after_a_probe_has_said_no: PrepareBehindFence, CommitAtFirstYes;
+    a_range_votes_only_when_its_part_is_durable: VoteBeforeCommit;
+    a_coordinator_that_missed_the_votes_does_not_commit_twice: ForgetAtFinish, ForgetBeforeCoordinator, NotLeaderCountsAsNo;
+    an_acknowledged_write_is_read_although_its_finish_is_lost: ReadPastPrepared, ValidatePastPrepared, RecoveryAborts;
+    a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader: SkipReadLocks, ForgetPrepared;
+    a_new_leader_refuses_a_draft_from_before_its_history: HistoryFromZero;
+    a_draft_is_not_trusted_after_its_hold_has_ended: TrustEndedHold;
+}
+
+/// Begins to increment `a` and `z`. Returns the two Prepares, which have not arrived.
+fn increment(cluster: &mut Cluster) -> Vec<Step> {
+    withhold_steps(cluster);
+    begin(cluster, 3, "MULTI; INCR a; INCR z; EXEC");
+    assert_eq!(cluster.take_replies(3), ["+OK", "+QUEUED", "+QUEUED"]);
+    take_steps(cluster)
+}
+
+#[track_caller]
+fn assert_ends_with(cluster: &mut Cluster, a: u8, z: u8) {
+    heal(cluster);
+    assert_eq!(replies(cluster, 3, 1), [format!("*2 :{a} :{z}")]);
+    assert_eq!(run(cluster, 2, "MGET a z"), format!("*2 $1 {a} $1 {z}"));
+    assert_nothing_is_left(cluster);
+}
+
+fn a_prepare_is_refused_after_a_probe_has_said_no(cluster: &mut Cluster) {
+    let prepares = increment(cluster);
+    deliver(cluster, 1, &prepares[..1]);
+    cluster.until("recovery aborts the first part", |cluster| records(cluster, 1) == (0, 0));
+    deliver(cluster, 1, &prepares[1..]);
+    assert_ends_with(cluster, 1, 1);
+}
+
+fn a_range_votes_only_when_its_part_is_durable(cluster: &mut Cluster) {
+    let prepares = increment(cluster);
+    cluster.machines.values_mut().for_each(|machine| machine.disk_stands_still = true);
+    deliver(cluster, 1, &prepares);
+    assert!(cluster.take_replies(3).is_empty());
+    cluster.machines.values_mut().for_each(|machine| machine.disk_stands_still = false);
+    assert_ends_with(cluster, 1, 1);
+}
+
+fn a_coordinator_that_missed_the_votes_does_not_commit_twice(cluster: &mut Cluster) {
+    let prepares = increment(cluster);
+    cluster.withholds = |from, _, method, _| from != 2 && method == TRANSACT;
+    deliver(cluster, 1, &prepares);
+    cluster.pass(3 * ELECTION_TIMEOUT);
+    // The only answers so far come from a node that does not lead.
+    deliver(cluster, 2, &prepares);
+    assert_ends_with(cluster, 1, 1);
+}
+
+fn an_acknowledged_write_is_read_although_its_finish_is_lost(cluster: &mut Cluster) {
+    let prepares = increment(cluster);
+    // Node 2 drafts without seeing the locks.
+    cluster.delay(1, 2);
+    deliver(cluster, 1, &prepares);
+    assert_eq!(replies(cluster, 3, 1), ["*2 :1 :1"]);
+    begin(cluster, 2, "MGET a z");
+    cluster.end_delay();
+    assert_eq!(run(cluster, 1, "GET a"), "$1 1");
+    assert_eq!(replies(cluster, 2, 1), ["*2 $1 1 $1 1"]);
+}
+
+fn a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader(cluster: &mut Cluster) {
+    run(cluster, 1, "SET a 1");
+    cluster.pass(10);
+    withhold_steps(cluster);
+    begin(cluster, 3, "COPY a z");
+    let prepares = take_steps(cluster);
+    deliver(cluster, 1, &prepares[..1]);
+    begin(cluster, 1, "INCR a");
+    lead_at(cluster, 2);
+    assert_eq!(run(cluster, 2, "GET a"), "$1 1");
+    cluster.pass(ELECTION_TIMEOUT / 2);
+    assert!(cluster.take_replies(1).is_empty());
+    assert_eq!(replies(cluster, 1, 1), [":2"]);
+}
+
+fn a_new_leader_refuses_a_draft_from_before_its_history(cluster: &mut Cluster) {
+    let mut prepares = increment(cluster);
+    run(cluster, 1, "SET a 5");
+    lead_at(cluster, 2);
+    // As from a coordinator that knows the new terms, but has not applied the SET.
+    let term = |range| status(cluster, 2, RangeId(range)).term;
+    for step in &mut prepares {
+        step.term = term(step.subject.range);
+        if let Some(Action::Prepare(part)) = &mut step.action {
+            part.parties.iter_mut().for_each(|party| party.term = term(party.range));
+        }
+    }
+    deliver(cluster, 2, &prepares);
+    assert_ends_with(cluster, 6, 1);
+}
+
+fn a_draft_is_not_trusted_after_its_hold_has_ended(cluster: &mut Cluster) {
+    let mut steps = increment(cluster);
+    run(cluster, 1, "SET a 3");
+    let is_under_holds = |step: &Step| matches!(&step.action, Some(Action::Prepare(part)) if part.hold != 0);
+    let has_drafted_again = (0..50).any(|_| {
+        deliver(cluster, 1, &steps);
+        steps = take_steps(cluster);
+        steps.iter().any(is_under_holds)
+    });
+    assert!(has_drafted_again);
+    assert_eq!(run(cluster, 1, "SET a 5"), "+OK", "once the hold has expired");
+    deliver(cluster, 1, &steps);
+    assert_ends_with(cluster, 6, 1);
+}
+
+#[test]
+fn a_repeated_prepare_changes_nothing_before_or_after_its_record_is_forgotten() {
+    let cluster = &mut cut_cluster();
+    let prepares = increment(cluster);
+    deliver(cluster, 1, &[&prepares[..], &prepares].concat());
+    assert_ends_with(cluster, 1, 1);
+    deliver(cluster, 1, &prepares);
+    assert_eq!(records(cluster, 1), (0, 0));
+}
