@@ -12,7 +12,7 @@ use dstore_transaction::{HoldState, KeySet};
 use dstore_wire::Now;
 
 use super::Leader;
-use super::steps::Send;
+use super::steps::Response;
 use crate::eval::view::IoMode;
 use crate::format::feeds::{LocalFeeds, span_of};
 use crate::replica::Replica;
@@ -58,7 +58,7 @@ impl Leader {
         now: Now,
         prefix: &Bytes,
         replica: &mut Replica<impl Engine>,
-    ) -> Result<Send, ViewError> {
+    ) -> Result<Response, ViewError> {
         let date_ms = replica.date_ms(now);
         if let Some(feed) =
             self.feed(prefix, replica)?.filter(|feed| date_ms.saturating_sub(feed.asked_ms) > FEED_RENEWAL_MS)
@@ -66,7 +66,7 @@ impl Leader {
             self.put_feed(now, prefix, feed, replica);
         }
         let end = Verdict::Granted(Grant { changed_at: self.proposals.last_version(), date_ms });
-        Ok(if replica.is_latest(now, self.proposals.term()) { Send::Now(end) } else { Send::AfterCommit(end) })
+        Ok(if replica.is_latest(now, self.proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
     }
 
     /// Puts a reader among the blocked clients, unless the feed has news for it.
@@ -77,21 +77,21 @@ impl Leader {
         FeedWait { prefix, cursor }: &FeedWait,
         replica: &Replica<impl Engine>,
         scheduler: &mut Scheduler,
-    ) -> Result<Send, ViewError> {
+    ) -> Result<Response, ViewError> {
         let feeds = LocalFeeds { view: &self.proposals.view(IoMode::Blocking, replica), range: replica.id() };
-        let Some(feed) = feeds.feed(prefix)? else { return Ok(Send::Now(Verdict::CONFLICT)) };
+        let Some(feed) = feeds.feed(prefix)? else { return Ok(Response::Now(Verdict::CONFLICT)) };
         let mut has_news = false;
         feeds.changes(feed.id, cursor.saturating_add(1)..u64::MAX, &mut |_, _| {
             has_news = true;
             ControlFlow::Break(())
         })?;
         if has_news {
-            return Ok(Send::Now(Verdict::CONFLICT));
+            return Ok(Response::Now(Verdict::CONFLICT));
         }
         let token = scheduler.next_token();
         self.blocked.block_remote((now.mono, token), vec![key::named_like(prefix)], subject, FEED_KIND);
         self.holds.set(now.mono, subject, HoldState::Blocked(token));
-        Ok(Send::Nothing)
+        Ok(Response::Nothing)
     }
 
     fn feed(&self, prefix: &[u8], replica: &Replica<impl Engine>) -> Result<Option<Feed>, ViewError> {

@@ -48,13 +48,13 @@ const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
 const TIMEOUT_MS_MAX: u64 = 600_000;
 
 /// An answer, and when it may be sent.
-pub(super) enum Send {
+pub(super) enum Response {
     Nothing,
     Now(Verdict),
     AfterCommit(Verdict),
 }
 
-const CONFLICT: Send = Send::Now(Verdict::CONFLICT);
+const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
 
 /// The answer to a step for which this node is not the leader.
 pub(crate) fn not_leader(to: u64, subject: Subject) -> Output {
@@ -80,12 +80,12 @@ impl Leader {
             executor.note_used(now, &part.locks.reads.keys);
         }
         let send = match action {
-            _ if term > self.proposals.term().0 => Send::Now(Verdict::NotLeader(())),
+            _ if term > self.proposals.term().0 => Response::Now(Verdict::NotLeader(())),
             Action::Probe(()) => {
                 if !planted!(replica, PrepareBehindFence) {
                     self.participant.raise_fence(id);
                 }
-                Send::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
+                Response::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
             }
             Action::Finish(commits) => {
                 self.proposals.set_writer(Some(Origin {
@@ -96,16 +96,16 @@ impl Leader {
                 self.finish(now, id, commits, replica)?;
                 self.proposals.set_writer(None);
                 self.wake_blocked(now, replica, executor, scheduler)?;
-                Send::AfterCommit(Verdict::Finished(()))
+                Response::AfterCommit(Verdict::Finished(()))
             }
             Action::Forget(()) => {
                 if self.participant.take(id, true).is_some() {
                     self.proposals.make_room_for_cleanup(replica);
                     self.store(now, id, None, replica);
                 }
-                Send::AfterCommit(Verdict::Forgotten(()))
+                Response::AfterCommit(Verdict::Forgotten(()))
             }
-            _ if term < self.proposals.term().0 || from != id.node => Send::Now(Verdict::NotLeader(())),
+            _ if term < self.proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => self.validate(now, id, &part, replica)?,
             Action::Prepare(part) => self.prepare(now, id, Part { feed_version: 0, ..*part }, replica, executor)?,
             Action::Hold(locks) if self.holds.accepts(id) => self.hold(now, subject, Locks::from(&*locks), replica),
@@ -116,20 +116,20 @@ impl Leader {
             Action::FeedEnd(prefix) => self.feed_end(now, &prefix, replica)?,
             Action::Pass(stamp) => {
                 self.proposals.catch_up(now, stamp, replica);
-                Send::Nothing
+                Response::Nothing
             }
             Action::Hold(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
-                Send::Now(self.renew(now, id, replica))
+                Response::Now(self.renew(now, id, replica))
             }
             Action::Release(()) => {
                 self.end_hold(id);
-                Send::Nothing
+                Response::Nothing
             }
         };
         match send {
-            Send::Nothing => {}
-            Send::Now(verdict) => scheduler.push(answer(from, subject, verdict)),
-            Send::AfterCommit(verdict) => {
+            Response::Nothing => {}
+            Response::Now(verdict) => scheduler.push(answer(from, subject, verdict)),
+            Response::AfterCommit(verdict) => {
                 self.proposals.keep_time(now, replica);
                 let answer = Box::new(Answer { subject, verdict: Some(verdict) });
                 self.participant.answer_at(self.proposals.stamp(now, replica), from, answer);
@@ -182,7 +182,7 @@ impl Leader {
         now: Now,
         part: &Part,
         replica: &Replica<impl Engine>,
-    ) -> Result<Result<Versions, Send>, ViewError> {
+    ) -> Result<Result<Versions, Response>, ViewError> {
         let mut keys = Vec::new();
         for watched @ WatchedKey { db, name, version } in &part.watched {
             let current = match self
@@ -194,7 +194,7 @@ impl Leader {
             if version.is_none() {
                 keys.push(WatchedKey { version: current, ..watched.clone() });
             } else if *version != current {
-                return Ok(Err(Send::AfterCommit(Why::WatchedKeyChanged(()).into())));
+                return Ok(Err(Response::AfterCommit(Why::WatchedKeyChanged(()).into())));
             }
         }
         Ok(Ok(Versions { keys }))
@@ -206,7 +206,7 @@ impl Leader {
         id: Id,
         part: &Part,
         replica: &mut Replica<impl Engine>,
-    ) -> Result<Send, ViewError> {
+    ) -> Result<Response, ViewError> {
         let checked = self.check_reads(now, id, part, &(&part.locks.reads).into(), replica);
         let versions = match self.check_watched(now, part, replica)? {
             Ok(versions) => versions,
@@ -220,9 +220,9 @@ impl Leader {
         if part.basis.needs_time {
             self.proposals.pass(now, Stamp::from_u64(part.basis.stamp), replica);
         } else if replica.is_latest(now, self.proposals.term()) {
-            return Ok(Send::Now(Verdict::Yes(versions)));
+            return Ok(Response::Now(Verdict::Yes(versions)));
         }
-        Ok(Send::AfterCommit(Verdict::Yes(versions)))
+        Ok(Response::AfterCommit(Verdict::Yes(versions)))
     }
 
     fn prepare(
@@ -232,9 +232,9 @@ impl Leader {
         part: Part,
         replica: &mut Replica<impl Engine>,
         executor: &Executor,
-    ) -> Result<Send, ViewError> {
+    ) -> Result<Response, ViewError> {
         if self.participant.has(id) {
-            return Ok(Send::AfterCommit(Verdict::YES));
+            return Ok(Response::AfterCommit(Verdict::YES));
         }
         let (is_first, mut locks) = (self.participant.raise_fence(id), Locks::of(&part));
         let checked = self.check_reads(now, id, &part, &locks.reads, replica);
@@ -253,10 +253,10 @@ impl Leader {
         }
         let room = part.basis.room.join(&Room::of(&executor.settings().state));
         if room != part.basis.room && !part.changes.is_empty() {
-            return Ok(Send::Now(Why::NoRoom(room).into()));
+            return Ok(Response::Now(Why::NoRoom(room).into()));
         }
         if versions::is_overtaken(&part, &self.proposals) {
-            return Ok(Send::Now(Why::Overtaken(()).into()));
+            return Ok(Response::Now(Why::Overtaken(()).into()));
         }
         self.keep_feeds(now, &part, replica)?;
         let Some((effect_bytes, feed_records)) = self.effect_bytes(&part, &locks.writes, replica)? else {
@@ -272,7 +272,7 @@ impl Leader {
         };
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
-            return Ok(Send::Now(Why::TooLarge(()).into()));
+            return Ok(Response::Now(Why::TooLarge(()).into()));
         }
         if self.proposals.open_bytes() + bytes > SHARED_BYTES_MAX.min(bytes_max) {
             self.proposals.seal(replica);
@@ -283,7 +283,11 @@ impl Leader {
         self.locks.lock(LockOwner::Prepared(id), locks);
         versions::assign(now, &mut record.part, feed_records, &mut self.proposals, replica);
         self.store(now, id, Some(record), replica);
-        Ok(if planted!(replica, VoteBeforeCommit) { Send::Now(Verdict::YES) } else { Send::AfterCommit(Verdict::YES) })
+        Ok(if planted!(replica, VoteBeforeCommit) {
+            Response::Now(Verdict::YES)
+        } else {
+            Response::AfterCommit(Verdict::YES)
+        })
     }
 
     /// An upper bound for the bytes that Finish will log for the changes of a part, and for its records in feeds.
@@ -365,14 +369,14 @@ impl Leader {
         self.participant.insert(now.mono, id, record);
     }
 
-    fn hold(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Send {
+    fn hold(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Response {
         if let Some(in_doubt) = self.participant.in_doubt(&locks, &self.locks) {
-            Send::Now(Why::InDoubt(in_doubt).into())
+            Response::Now(Why::InDoubt(in_doubt).into())
         } else if self.locks.conflicts_with(&locks) || self.holds.are_awaited(&locks) {
             self.holds.set(now.mono, subject, HoldState::Queued(locks));
-            Send::Nothing
+            Response::Nothing
         } else {
-            Send::Now(self.grant(now, subject, locks, replica))
+            Response::Now(self.grant(now, subject, locks, replica))
         }
     }
 
@@ -434,7 +438,7 @@ impl Leader {
         wait: Wait,
         replica: &Replica<impl Engine>,
         scheduler: &mut Scheduler,
-    ) -> Send {
+    ) -> Response {
         let reads = KeySet::from(&wait.part.locks.reads);
         if self.check_reads(now, subject.id, &wait.part, &reads, replica).is_none()
             || !wait.keys.iter().all(|key| reads.has(key))
@@ -445,7 +449,7 @@ impl Leader {
         let token = scheduler.next_token();
         self.blocked.block_remote((arrived, token), wait.keys, subject, wait.kind);
         self.holds.set(now.mono, subject, HoldState::Blocked(token));
-        Send::Nothing
+        Response::Nothing
     }
 
     /// It is such a client's turn: holds its keys that have data, so that the clients behind it wait.
