@@ -36,16 +36,10 @@ impl Bug {
             Bug::Core(CoreBug::SkipFences | CoreBug::SkipReadLocks | CoreBug::ReadPastPrepared) => &[],
             Bug::Core(CoreBug::CursorPassesSlowRange) => &[Kind::Slow, Kind::HandOver],
             // A harmless fault, so that messages of transactions are lost too.
-            Bug::Core(
-                CoreBug::PrepareBehindFence
-                | CoreBug::ForgetAtFinish
-                | CoreBug::ForgetBeforeCoordinator
-                | CoreBug::TrustEndedHold,
-            ) => &[Kind::Flush],
-            Bug::Core(CoreBug::ForgetPrepared | CoreBug::NotLeaderCountsAsNo) => &[Kind::HandOver, Kind::Crash],
-            Bug::Core(CoreBug::HistoryFromZero | CoreBug::ValidatePastPrepared) => {
-                &[Kind::HandOver, Kind::Partition, Kind::Busy, Kind::Slow]
+            Bug::Core(CoreBug::PrepareBehindFence | CoreBug::ForgetAtFinish | CoreBug::TrustEndedHold) => {
+                &[Kind::Flush]
             }
+            Bug::Core(CoreBug::ForgetPrepared) => &[Kind::HandOver, Kind::Crash],
             _ => return,
         };
         temper.weights = KINDS.map(|kind| kinds.contains(&kind).into());
