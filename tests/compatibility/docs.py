@@ -1,6 +1,8 @@
 """Finds subcommands, flags, settings, metrics and make targets that a page names, but that do not exist."""
 
+import os
 import re
+from unittest import mock
 
 import interface
 
@@ -90,8 +92,16 @@ MISTAKES = [(2, "--data-folder"), (2, "clients_most"), (2, "dstore cluster state
 MISTAKES += [(4, "dstore restore --follow"), (9, "port")]
 
 
+def with_cuts(program):
+    """Some fields and metrics exist only with several ranges."""
+    admin = f"{HOST}:13424"
+    with mock.patch.dict(os.environ, DSTORE_TEST_CUTS="m"):
+        client = program.node("cuts", f"--listen 127.0.0.1:0 --admin-listen {admin}").connect()
+    return {*interface.reply_fields(client), *interface.routes(admin)}
+
+
 def check(program, root):
-    names = Names(interface.offered(program, lambda *_: True, HOST), root)
+    names = Names(interface.offered(program, lambda *_: True, HOST) | with_cuts(program), root)
     assert list(names.unknown(EXAMPLE)) == MISTAKES, list(names.unknown(EXAMPLE))
     complaints = []
     for path in sorted([*root.glob("*.md"), *root.glob("docs/**/*.md")]):
