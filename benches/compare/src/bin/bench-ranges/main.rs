@@ -92,7 +92,7 @@ impl Player for Clients {
 fn start(ranges: usize) -> anyhow::Result<Cluster> {
     let cuts = Vec::from_iter((1..ranges).map(|range| key(range * KEYS / ranges))).join(",");
     let cluster = Plan::new("bench-ranges").cuts(&cuts).start();
-    let has_all = || ranges == 1 || cluster.stderr(0).contains(&format!("range {}", ranges + 1));
+    let has_all = || ranges == 1 || cluster.info(0, "raft", "raft_ranges") == Some((ranges + 1).to_string());
     call(&cluster, &["DBSIZE".to_owned()])?;
     ensure!(has_all(), "the program ignores the cuts: build it with `--features cuts`");
     Ok(cluster)
