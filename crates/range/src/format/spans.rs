@@ -33,7 +33,7 @@ pub fn decode_span(stored: &[u8]) -> Option<Range<Bytes>> {
 }
 
 /// The key spans of a user range that a backup holds: the data, without the records about replicas, nodes and connections, and without the
-/// changes kept for KV.WATCH. `span` is its [stored span](stored_span).
+/// changes kept for KV.WATCH. `span` is its [stored span](crate::stored_span).
 pub fn backup_spans_of(range: RangeId, span: Option<&Range<Bytes>>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
