@@ -86,3 +86,11 @@ fn the_same_seed_gives_the_same_run_and_another_gives_another() {
 fn a_refusal_that_nobody_hears_is_no_gap_in_the_order_of_a_connection() {
     assert_good(391_713_001, "", &run(options(391_713_001, epoch())));
 }
+
+/// A watched key has expired by the coordinator's clock, and not yet by its leader's.
+#[test]
+fn exec_fails_if_its_draft_finds_a_watched_key_expired() {
+    let mut options = options(932_861_742, epoch());
+    options.narrow.cuts = Some(true);
+    assert_good(options.seed, "--cuts always", &run(options));
+}

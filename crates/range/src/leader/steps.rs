@@ -168,6 +168,10 @@ impl Leader {
             && basis.library_version == ownership.library_version()
             && KeySet::from(ownership.span().clone()).covers(reads)
             && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
+        if is_current && basis.needs_time && !part.watched.is_empty() {
+            // A watched key that has expired for the draft must count as changed, though this clock is behind.
+            self.proposals.pass(now, Stamp::from_u64(basis.stamp), replica);
+        }
         is_current.then_some(held_at.is_some())
     }
 
