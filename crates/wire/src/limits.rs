@@ -67,6 +67,10 @@ pub struct NodeLimits {
     pub voters_max: usize,
     /// Interval between comparisons of the replicas.
     pub check_interval: Duration,
+    /// Whether a cluster that this node founds may be cut into ranges without further consent.
+    pub allows_sharding: bool,
+    /// Records of the expiry index, of requests and of feeds that a split or a merge moves in one entry.
+    pub moved_records_max: usize,
 }
 
 impl Default for NodeLimits {
@@ -99,6 +103,8 @@ impl Default for NodeLimits {
             disk_stall: Duration::from_millis(300),
             voters_max: 3,
             check_interval: Duration::from_secs(86_400),
+            allows_sharding: true,
+            moved_records_max: 1_000,
         }
     }
 }

@@ -114,6 +114,9 @@ pub struct Administer {
     /// Let a node join that does not know the cluster's secret.
     #[prost(message, optional, tag = "5")]
     pub invite: Option<Invite>,
+    /// Split or merge ranges, or allow that.
+    #[prost(message, optional, tag = "6")]
+    pub reshape: Option<crate::plan::Reshape>,
 }
 
 impl Administer {
@@ -300,6 +303,9 @@ pub struct Administered {
     /// For a node that joined by an invitation: the cluster's secrets.
     #[prost(bytes = "bytes", repeated, tag = "10")]
     pub secrets: Vec<bytes::Bytes>,
+    /// For a split or a merge in progress: the number of its plan; 0 while it waits for another plan.
+    #[prost(uint64, tag = "11")]
+    pub plan: u64,
 }
 
 /// A replica's checksum at the entry of a check.
