@@ -7,13 +7,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dstore_node::{Applied, NodeError, all_ranges, applied, ranges_in};
+use dstore_node::{Applied, LIBRARY_RANGE, NodeError, all_ranges, applied, ranges_in};
 use dstore_storage::{Engine, Log, LogError, LogIndex, LogOp, RangeId, Reader, SegmentLog};
 
 /// Interval between checks of the progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum time between log lines about the progress; a shorter replay is not logged.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The first entry of a new range.
+const FIRST_INDEX: LogIndex = LogIndex(2);
+
+/// So many splits cause a flush, however little is written.
+const SPLITS_PER_FLUSH: usize = 32;
 
 /// The log that all ranges of the node share, and how far the engine's files are behind it.
 pub(crate) struct NodeLog {
@@ -42,6 +48,10 @@ impl NodeLog {
         for op in &ops {
             if let LogOp::Append { entries, .. } = op {
                 self.unflushed_bytes += entries.iter().map(|entry| entry.payload.len()).sum::<usize>();
+                // A child's first entry. Only flushes delete the logs of ranges that are gone.
+                if entries.first().is_some_and(|entry| entry.index == FIRST_INDEX) && op.range() > LIBRARY_RANGE {
+                    self.unflushed_bytes += self.unflushed_bytes_max / SPLITS_PER_FLUSH;
+                }
             }
         }
         self.log.submit(ops, Box::new(done))

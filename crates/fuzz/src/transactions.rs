@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_kv::Change;
-use dstore_range::{decode_span, encode_span, is_prepared, library_span, spans_of};
+use dstore_range::{Shape, is_prepared, library_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::{
@@ -52,18 +52,18 @@ pub(crate) fn records() -> Vec<Vec<u8>> {
     [false, true].map(|is_committed| Record { part: part(), is_committed }.encode_to_vec()).into()
 }
 
-/// Decodes a span. One that is accepted has one encoding, and a snapshot can hold it.
+/// Decodes a shape. One that is accepted can be stored again, and a snapshot can hold it.
 pub(crate) fn span(stored: &[u8]) {
-    let Some(span) = decode_span(stored) else { return };
-    assert_eq!(encode_span(&span), stored);
-    spans_of(RangeId(3), Some(&span));
-    assert_eq!(KeySet::everything().within(&span), span.into());
+    let Some(shape) = Shape::decode(stored) else { return };
+    assert_eq!(Shape::decode(&shape.encode()).as_ref(), Some(&shape));
+    spans_of(RangeId(3), Some(&shape));
+    assert_eq!(KeySet::everything().within(&shape.span), shape.span.into());
 }
 
 pub(crate) fn spans() -> Vec<Vec<u8>> {
     let (users, cut) = (key::user_span(), Bytes::from(key::encode_prefix(0, b"h")));
     [users.start.into()..cut.clone(), cut..users.end.into(), library_span()]
-        .map(|span| encode_span(&span).to_vec())
+        .map(|span| Shape::first(span).encode().to_vec())
         .into()
 }
 

@@ -106,8 +106,8 @@ impl Backups {
                 None => refuse(NOT_BEGUN),
             },
             BackupStep::Log(range, after) => {
-                let Some(replica) = user_range(range) else { return missing(range) };
-                let last = replica.applied().position.index;
+                let applied = user_range(range).map(|replica| replica.applied().position.index);
+                let Some(last) = applied.or_else(|| ranges.retired_log_end(range)) else { return missing(range) };
                 let read =
                     BackupRead { session, source: Source::Log(ranges.resources().log.clone(), range, after..last) };
                 Ok(if last <= after { Progress::Reply(Reply::Null) } else { Progress::Read(read) })

@@ -17,6 +17,7 @@
 //! | `ranges`, `group_commit` | the replicas, what they share, which of them have work; when entries are sealed |
 //! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
 //! | `cluster::placement`, `cluster::planner` | whom a range adds, promotes or removes |
+//! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
 //! | `backups`, `answers` | frozen data and large answers, until they are fetched |
@@ -35,6 +36,7 @@ macro_rules! mark {
 mod answers;
 mod backups;
 mod cluster;
+mod directory;
 mod group_commit;
 mod host;
 #[cfg(feature = "marks")]
@@ -53,8 +55,8 @@ pub use cluster::membership::{Announced, Member};
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, ServerInfo, Viewer};
 pub use dstore_range::{
-    Applied, CheckStatus, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, NodeError, ReadDone, Reading,
-    SYSTEM_RANGE, decode_level, is_prepared, spans_of, stored_span,
+    Applied, CheckStatus, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, NodeError, Phase, ReadDone, Reading,
+    SYSTEM_RANGE, Shape, decode_level, is_prepared, spans_of, stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
@@ -65,6 +67,7 @@ pub use dstore_wire::messages::{
 pub use dstore_wire::overview::{
     KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, RangeOverview, SAMPLE_S, Sample, SlowCommand,
 };
+pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};

@@ -3,6 +3,11 @@
 pub use dstore_raft::marks::take;
 
 dstore_raft::list_marks! {
+    ChildCreated => "a node applies a split, and creates the child",
+    RangeAbsorbed => "a node applies a merge, and removes the right range",
+    SealLearned => "a node learns from the left range that the right one's seal is committed",
+    SplitReplayed => "a crash has undone a split whose child has a log",
+    SnapshotRefusedOverlap => "a snapshot is refused, since another replica has its keys",
     SnapshotRefusedBusy => "a snapshot is refused while another is let in",
     SnapshotRefusedFull => "a snapshot is refused for want of room",
     ClockStrays => "a node's clock strays from those of most voters",

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_raft::{Configuration, EntryKind};
-use dstore_range::{Applied, Entry, LIBRARY_RANGE, NodeError, SYSTEM_RANGE, library_span};
+use dstore_raft::{Configuration, EntryId, EntryKind};
+use dstore_range::{Applied, Entry, LIBRARY_RANGE, NodeError, SYSTEM_RANGE, Shape, library_span};
 use dstore_storage::layout::{local, system, tag};
 use dstore_storage::{Direction, EngineError, Log, LogIndex, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
-use dstore_wire::messages::{Descriptor, NodeRecord};
+use dstore_wire::messages::NodeRecord;
 use prost::Message;
 
 /// Bytes of entries per read.
@@ -40,6 +40,15 @@ pub fn first_ranges(cuts: &[Bytes]) -> Vec<(RangeId, Option<Range<Bytes>>)> {
 /// The data cannot be read.
 pub fn ranges_in(data: &dyn Reader) -> Result<BTreeSet<RangeId>, EngineError> {
     let mut ranges = BTreeSet::from(BOOTSTRAP_RANGES);
+    for range in ranges_with_records(data)? {
+        ranges.extend(data.get(&Applied::key(range))?.map(|_| range));
+    }
+    Ok(ranges)
+}
+
+/// The ranges with any local record: also those that are only an annex, or have left a marker.
+pub(crate) fn ranges_with_records(data: &dyn Reader) -> Result<BTreeSet<RangeId>, EngineError> {
+    let mut ranges = BTreeSet::new();
     let mut next = vec![tag::RANGE_LOCAL];
     let end = [tag::RANGE_LOCAL + 1];
     loop {
@@ -101,10 +110,45 @@ pub(crate) fn members(data: &dyn Reader, range: RangeId) -> Result<Option<Config
     stored.map(|stored| Configuration::decode(&stored).map_err(|_| NodeError::Members { range })).transpose()
 }
 
-/// The user ranges by their first keys.
-pub(crate) fn range_starts(data: &dyn Reader) -> Result<BTreeMap<Bytes, RangeId>, EngineError> {
-    let descriptors = scan(data, system::descriptors_span(), usize::MAX, |_, value| Descriptor::decode(value).ok())?;
-    Ok(descriptors.into_iter().map(|descriptor| (descriptor.start, RangeId(descriptor.range))).collect())
+/// The children that have a log but no data, since a crash has undone their split. Each with its parent and the entry of that split, which is
+/// committed: a child gets its log after that.
+pub(crate) fn unborn(data: &dyn Reader, log: &dyn Log) -> Result<BTreeMap<RangeId, (RangeId, EntryId)>, NodeError> {
+    let (mut missing, mut unborn) = (BTreeSet::new(), BTreeMap::new());
+    for range in log.ranges().into_iter().filter(|range| !BOOTSTRAP_RANGES.contains(range)) {
+        let has_begun = log.status(range).is_some_and(|status| status.begin.index > LogIndex(0));
+        if has_begun && data.get(&Applied::key(range))?.is_none() && data.get(&local::retired_key(range))?.is_none() {
+            missing.insert(range);
+        }
+    }
+    for parent in log.ranges().into_iter().filter(|_| !missing.is_empty()) {
+        visit_logged(log, parent, applied(data, parent)?.position.index, |at, entry| {
+            let child = entry.ops.last().and_then(Shape::written_by).and_then(|shape| shape.child());
+            unborn.extend(child.filter(|(child, _)| missing.contains(child)).map(|(child, _)| (child, (parent, at))));
+        })?;
+    }
+    Ok(unborn)
+}
+
+/// Visits the entries with effects behind `applied`. Skips those that this version cannot decode: applying them will report the error.
+fn visit_logged(
+    log: &dyn Log,
+    range: RangeId,
+    applied: LogIndex,
+    mut visit: impl FnMut(EntryId, Entry),
+) -> Result<(), NodeError> {
+    let Some(status) = log.status(range) else { return Ok(()) };
+    let mut next = applied.next().max(status.begin.index.next());
+    while next <= status.last.index {
+        let entries = log.entries(range, next, status.last.index.next(), READ_BYTES).map_err(NodeError::Log)?;
+        let Some(last) = entries.last() else { break };
+        next = last.index.next();
+        for stored in entries.iter().filter(|entry| kind_of(entry.kind.into()) == Some(EntryKind::Normal)) {
+            Entry::decode(&stored.payload)
+                .into_iter()
+                .for_each(|entry| visit(EntryId::new(stored.term, stored.index), entry));
+        }
+    }
+    Ok(())
 }
 
 /// The records of all nodes, including removed ones.
@@ -119,17 +163,9 @@ pub(crate) fn nodes(data: &dyn Reader) -> Result<Vec<NodeRecord>, EngineError> {
 /// used to connect, and for nothing else. That is safe even if the entry is lost: the node reported the address itself.
 pub(crate) fn logged_nodes(log: &dyn Log, applied: LogIndex) -> Result<Vec<NodeRecord>, NodeError> {
     let mut records = Vec::new();
-    let Some(status) = log.status(SYSTEM_RANGE) else { return Ok(records) };
-    let mut next = applied.next().max(status.begin.index.next());
-    while next <= status.last.index {
-        let entries = log.entries(SYSTEM_RANGE, next, status.last.index.next(), READ_BYTES).map_err(NodeError::Log)?;
-        let Some(last) = entries.last() else { break };
-        next = last.index.next();
-        let normal = entries.iter().filter(|entry| kind_of(entry.kind.into()) == Some(EntryKind::Normal));
-        // Skips entries that this version cannot decode: applying them will report the error.
-        let ops = normal.filter_map(|entry| Entry::decode(&entry.payload).ok()).flat_map(|entry| entry.ops);
-        records.extend(ops.filter_map(|op| node_written_by(&op)).filter(|record| !record.is_removed()));
-    }
+    visit_logged(log, SYSTEM_RANGE, applied, |_, entry| {
+        records.extend(entry.ops.iter().filter_map(node_written_by).filter(|record| !record.is_removed()));
+    })?;
     Ok(records)
 }
 

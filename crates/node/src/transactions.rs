@@ -68,6 +68,7 @@ impl Transactions {
         ranges: &mut Ranges<impl Engine>,
     ) -> Result<(), NodeError> {
         self.answers.extend(envelope.answers);
+        // Only a coordinator's own node answers for a range that is gone.
         envelope.steps.into_iter().try_for_each(|step| take_step(now, from, step, ranges))
     }
 
@@ -108,6 +109,9 @@ impl Transactions {
             match self.coordinator.poll_output() {
                 Some(FromCoordinator::Outcome(outcome)) => return Ok(Some(ForGateway::Outcome(outcome))),
                 Some(FromCoordinator::Tell(told)) => return Ok(Some(ForGateway::Told(told))),
+                Some(FromCoordinator::Step(_, step)) if ranges.is_gone(RangeId(step.subject.range)) => {
+                    self.coordinator.handle_answer(now.mono, step.answer_of_gone_range())
+                }
                 Some(FromCoordinator::Step(to, step)) if to == self.me => take_step(now, to, step, ranges)?,
                 Some(FromCoordinator::Step(to, step)) => self.envelope(to, step.encoded_len(), out).steps.push(step),
                 Some(FromCoordinator::Draft(request)) => self.drafts.push(request),

@@ -10,6 +10,7 @@ use dstore_wire::Done;
 use crate::error::NodeError;
 use crate::eval::read_set::ReadSet;
 use crate::eval::staged::Staged;
+use crate::replica::division::Tally;
 
 /// Names a job, a waiting batch, or both if the batch waits for the job. Tokens of a range increase.
 pub(crate) type Token = u64;
@@ -41,6 +42,8 @@ pub(crate) enum Read {
     Written(Box<Written>),
     /// The size of the data in bytes.
     Size(u64),
+    /// The keys of a range's future child.
+    Tally(Box<Tally>),
     /// The log entries from this index on, or the error.
     Entries(LogIndex, Result<Vec<Entry>, LogError>),
 }

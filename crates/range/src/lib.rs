@@ -14,7 +14,7 @@
 //! |---|---|
 //! | `drafts` | [`Drafts`]: evaluates the work of transactions over all ranges of the node |
 //! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
-//! | `leader` | the state of one term: open entry, overlay, locks, blocked clients, long writes, sweeps, eviction |
+//! | `leader` | the state of one term: open entry, overlay, locks, blocked clients, long writes, sweeps, eviction, splits and merges |
 //! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
 //! | `replica` | what every member does: Raft, log writes, applying, snapshots, retention |
 //! | `scheduler` | the table of waiting batches |
@@ -48,13 +48,11 @@ mod scheduler;
 
 pub use drafts::Drafts;
 pub use error::{HandOverError, NodeError};
-pub use eval::ownership::stored_span;
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
-pub use format::level::{LEVEL, ORDERED_MESSAGES, decode_level, encode_level};
-pub use format::spans::{
-    LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, decode_span, encode_span, library_span, spans_of,
-};
+pub use format::level::{LEVEL, ORDERED_MESSAGES, SHARDING, decode_level, encode_level};
+pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape, stored_shape, stored_span};
+pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, library_span, spans_of};
 pub use format::transaction_record::is_prepared;
 pub use job::{ReadDone, Reading};
 pub use leader::check::CheckStatus;
@@ -64,6 +62,7 @@ pub use pool::data_size::{ClusterSize, DataSize};
 pub use range::Range;
 pub use replica::RangeCounts;
 pub use replica::applied::Applied;
+pub use replica::boundary::retirement;
 pub use replica::commits::Uncommitted;
 pub use replica::date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use replica::log::{check_log_continues, entry_id, position};

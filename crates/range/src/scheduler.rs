@@ -205,6 +205,14 @@ impl Scheduler {
         }
     }
 
+    /// The range is gone: returns all batches.
+    pub(crate) fn cancel_all(&mut self) {
+        self.cancellable.clear();
+        for waiter in std::mem::take(&mut self.waiting).into_iter().flat_map(BTreeMap::into_values) {
+            self.refuse(waiter.task, Refused::NotLeader);
+        }
+    }
+
     /// Sends the results of a batch.
     pub(crate) fn finish(&mut self, mut task: Task, done: Vec<Done>) {
         if let Some(calls) = task.script_calls.take() {

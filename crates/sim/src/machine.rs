@@ -513,7 +513,7 @@ impl Machine {
     /// The records of a range that are equal on all replicas at the same applied index, and that index.
     pub fn replica(&self, range: RangeId, span: Option<&Range<Bytes>>) -> Replica {
         let mut records = Vec::new();
-        for span in &spans_of(range, span) {
+        for span in &spans_of(range, span.cloned().map(dstore_node::Shape::first).as_ref()) {
             records.extend(self.records(&span.start[..]..&span.end[..]));
         }
         Replica { applied: self.applied(range), records }

@@ -31,6 +31,8 @@ struct Hold {
     subject: Subject,
     state: HoldState,
     renewed_at: Time,
+    /// Whether it was renewed after its grant.
+    is_lasting: bool,
 }
 
 /// The holds of one leader.
@@ -55,8 +57,10 @@ impl Holds {
             self.queued.add(locks);
             self.queue.push_back(subject.id);
         }
-        self.all.entry(subject.id).or_insert(Hold { subject, state: HoldState::Blocked(0), renewed_at: now }).state =
-            state;
+        self.all
+            .entry(subject.id)
+            .or_insert(Hold { subject, state: HoldState::Blocked(0), renewed_at: now, is_lasting: false })
+            .state = state;
     }
 
     /// The state of a hold.
@@ -66,7 +70,14 @@ impl Holds {
 
     /// Its coordinator still needs a hold.
     pub fn renew(&mut self, now: Time, id: Id) {
-        self.all.entry(id).and_modify(|hold| hold.renewed_at = now);
+        self.all
+            .entry(id)
+            .and_modify(|hold| (hold.renewed_at, hold.is_lasting) = (now, matches!(hold.state, HoldState::Granted(_))));
+    }
+
+    /// Whether a draft that takes long has a hold.
+    pub fn has_lasting(&self) -> bool {
+        self.all.values().any(|hold| hold.is_lasting)
     }
 
     /// Whether these locks would pass a hold that waits for them.

@@ -390,6 +390,19 @@ impl fmt::Display for Id {
     }
 }
 
+impl Step {
+    /// What a range would answer that was merged away. It had no record of any transaction then.
+    pub fn answer_of_gone_range(&self) -> Answer {
+        let verdict = match self.action {
+            Some(Action::Probe(())) => Verdict::CONFLICT,
+            Some(Action::Finish(_)) => Verdict::Finished(()),
+            Some(Action::Forget(())) => Verdict::Forgotten(()),
+            _ => Verdict::NotLeader(()),
+        };
+        Answer { subject: self.subject, verdict: Some(verdict) }
+    }
+}
+
 impl Basis {
     /// The version behind those that the draft has used.
     pub fn end(&self) -> u64 {

@@ -44,6 +44,9 @@ pub struct Execute {
     /// If the key space is cut: the highest stamp that the gateway knows. Writes get higher versions.
     #[prost(uint64, tag = "10")]
     pub stamp: u64,
+    /// If the key space is cut: a leader of a lower generation may lack request records, and refuses the batch.
+    #[prost(uint64, tag = "11")]
+    pub generation: u64,
 }
 
 /// The leader's answer: results or a refusal.

@@ -243,7 +243,7 @@ pub struct SnapshotOpening {
     /// Identifies the snapshot; its chunks have the same id.
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    /// The record of the range's span, if it has one.
+    /// The record of the range's shape, if it has one.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub span: Option<bytes::Bytes>,
 }
@@ -257,6 +257,12 @@ pub struct Greeted {
     /// All nodes that the answering node knows.
     #[prost(message, repeated, tag = "2")]
     pub nodes: Vec<NodeRecord>,
+    /// A range with a lower id is gone for good, unless it is one of `ranges`.
+    #[prost(uint64, tag = "3")]
+    pub horizon: u64,
+    /// The ranges that the answering node knows.
+    #[prost(uint64, repeated, tag = "4")]
+    pub ranges: Vec<u64>,
 }
 
 /// Asks a node to hand over its leadership of every range.
@@ -459,7 +465,7 @@ pub struct Descriptor {
     /// The nodes with a replica.
     #[prost(fixed64, repeated, tag = "4")]
     pub replicas: Vec<u64>,
-    /// Incremented with every change.
+    /// The number of the plan that last changed its keys; 1 at first.
     #[prost(uint64, tag = "5")]
     pub generation: u64,
 }

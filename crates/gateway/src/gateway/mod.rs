@@ -242,8 +242,8 @@ impl Gateway {
     }
 
     /// Sets the ranges with user keys, each by its first data key.
-    pub fn set_ranges(&mut self, spans: BTreeMap<Bytes, RangeId>) {
-        self.router.set_spans(spans);
+    pub fn set_ranges(&mut self, now: Now, spans: BTreeMap<Bytes, RangeId>) {
+        self.router.set_spans(now.mono, spans);
     }
 
     /// If the key space is cut: a range has committed this stamp. Tell it before the outcomes that depend on it.

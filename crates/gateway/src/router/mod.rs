@@ -112,8 +112,8 @@ impl Router {
         let (node, incarnation, timeout) = (identity.node.0, identity.incarnation.0, limits.request_timeout);
         let mut router =
             Router { node, incarnation, timeout, follower_reads: limits.follower_reads, ..Router::default() };
-        router.set_spans(spans);
-        router.map.set_route(COORDINATOR, Route { leader: Some((node, Term(0))), is_served_here: true });
+        router.map.set_spans(spans);
+        router.map.set_route(COORDINATOR, Route { leader: Some((node, Term(0))), is_served_here: true, generation: 0 });
         router
     }
 
@@ -139,7 +139,7 @@ impl Router {
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
         let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
-        let Route { leader, is_served_here } = self.map.route(part.range);
+        let Route { leader, is_served_here, generation } = self.map.route(part.range);
         let may_follow = self.follower_reads && !part.needs_leader && leader.is_some();
         if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
             part.place = Place::Here;
@@ -159,6 +159,7 @@ impl Router {
             connection: id.client(),
             fetches: true,
             stamp: self.stamp,
+            generation,
             ..Execute::default()
         };
         execute.set_batch(now, &part.batch);
@@ -263,9 +264,20 @@ impl Router {
         }
     }
 
-    /// Sets the ranges with user keys, each by its first data key.
-    pub(crate) fn set_spans(&mut self, spans: BTreeMap<Bytes, RangeId>) {
-        self.map.set_spans(spans);
+    /// Sets the ranges with user keys, each by its first data key. The parts of a range that is gone go to the one that has its request records.
+    pub(crate) fn set_spans(&mut self, now: Time, spans: BTreeMap<Bytes, RangeId>) {
+        let heirs = self.map.set_spans(spans);
+        for (id, part) in parts(&mut self.queues) {
+            let Some(heir) = heirs.get(&part.range) else { continue };
+            part.range = *heir;
+            if let Place::Sent { token, .. } = part.place {
+                mark!(BatchRerouted);
+                self.calls.remove(&token);
+                part.maybe_executed |= part.batch.writes();
+                self.retries.hold(id, part);
+            }
+        }
+        self.retry_held(now);
     }
 
     /// Sets the route to a range, and resends the parts that went to an earlier leader. Returns the previous route.
@@ -314,6 +326,8 @@ impl Router {
         held.sort_unstable();
         held.dedup();
         held.retain(|id| self.part(*id).is_some_and(|part| part.place == Place::Held));
+        // Blocked clients get their places again before others can write to their keys.
+        held.sort_by_key(|id| self.blocking_command(*id).is_none());
         self.retries.due.extend(held);
     }
 
@@ -555,7 +569,7 @@ mod tests {
     fn routed(line: &'static str, has_leader: bool) -> (Router, SessionId, Outbox) {
         let mut router = Router { timeout: Duration::from_secs(1), ..Router::default() };
         let (id, mut out, item) = (SessionId::new(0, 1), Outbox::default(), queue::tests::item(line));
-        router.set_spans([(Bytes::new(), RangeId(1))].into());
+        router.set_spans(Time::default(), [(Bytes::new(), RangeId(1))].into());
         let leader = has_leader.then_some((9, dstore_storage::Term(1)));
         router.set_route(NOW, RangeId(1), Route { leader, is_served_here: false });
         router.submit(id, item.clone(), None, item.work.bytes());
@@ -578,7 +592,11 @@ mod tests {
     #[test]
     fn a_write_goes_to_the_next_leader_with_its_number_and_its_record() {
         let (mut router, id, mut out) = routed("DEL a", true);
-        router.set_route(NOW, RangeId(1), Route { leader: Some((0, dstore_storage::Term(2))), is_served_here: true });
+        router.set_route(
+            NOW,
+            RangeId(1),
+            Route { leader: Some((0, dstore_storage::Term(2))), is_served_here: true, generation: 0 },
+        );
         assert_eq!(router.pop_retry(), Some(id));
         let (_, request) = router.route(NOW, id, &mut out).unwrap();
         assert_eq!((request.batch.first, request.is_remembered), (1, true));

@@ -33,6 +33,8 @@ pub struct Route {
     pub leader: Option<(u64, Term)>,
     /// Whether this node leads the range and executes commands.
     pub is_served_here: bool,
+    /// The highest known generation of the range; 0 if the key space is not cut.
+    pub generation: u64,
 }
 
 /// Which range has which keys, and which node leads it. This may be outdated: a node refuses requests for a range that it
@@ -46,9 +48,15 @@ pub(crate) struct RangeMap {
 }
 
 impl RangeMap {
-    pub(super) fn set_spans(&mut self, spans: BTreeMap<Bytes, RangeId>) {
+    /// Returns the ranges that are gone, each with the one that has its first key now.
+    pub(super) fn set_spans(&mut self, spans: BTreeMap<Bytes, RangeId>) -> BTreeMap<RangeId, RangeId> {
         assert!(spans.contains_key(&Bytes::new()), "some range has the first key");
+        let heir =
+            |(start, range): (&Bytes, &RangeId)| Some((*range, *spans.range::<Bytes, _>(..=start).next_back()?.1));
+        let heirs: BTreeMap<_, _> = self.spans().filter_map(heir).filter(|(range, heir)| range != heir).collect();
+        self.routes.retain(|range, _| !heirs.contains_key(range));
         (self.starts, self.ranges) = spans.into_iter().unzip();
+        heirs
     }
 
     /// Returns the previous route.
@@ -248,8 +256,10 @@ impl Queue {
         let Some(part) = self.part.take() else { return };
         let (item, rest) = part.batch.items.split_first().expect("a batch has an item");
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
+        // After a split, the map names another range.
+        let range = Some(map.range_of(&item.work)).filter(|range| *range != part.range).unwrap_or(COORDINATOR);
         self.part = Some(Part {
-            range: if part.range == COORDINATOR { map.range_of(&item.work) } else { COORDINATOR },
+            range,
             batch: Arc::new(Batch { first: part.batch.first, items: vec![item.clone()] }),
             place: Place::Held,
             deadline: part.deadline.max(now + timeout),

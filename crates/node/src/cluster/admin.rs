@@ -34,17 +34,17 @@ impl<T: Into<NodeError>> From<T> for Failure {
     }
 }
 
-type Answer = Result<Administered, Failure>;
+pub(super) type Answer = Result<Administered, Failure>;
 
 pub(super) fn refuse<T>(why: impl Into<String>) -> Result<T, Failure> {
     Err(Failure::Refused(why.into()))
 }
 
-fn done(text: impl Into<String>) -> Administered {
+pub(super) fn done(text: impl Into<String>) -> Administered {
     Administered { done: text.into(), ..Administered::default() }
 }
 
-fn pending(text: impl Into<String>) -> Administered {
+pub(super) fn pending(text: impl Into<String>) -> Administered {
     Administered { pending: true, ..done(text) }
 }
 
@@ -53,7 +53,7 @@ fn error(error: impl Into<String>, peer_address: &str) -> Administered {
     Administered { error: error.into(), peer_address: peer_address.to_owned(), ..Administered::default() }
 }
 
-fn served<E: Engine>(range: RangeId, ranges: &mut Ranges<E>) -> Result<&mut Range<E>, Failure> {
+pub(super) fn served<E: Engine>(range: RangeId, ranges: &mut Ranges<E>) -> Result<&mut Range<E>, Failure> {
     ranges.served_mut(range).ok_or(Failure::NotServed(range))
 }
 
@@ -76,6 +76,9 @@ impl Controller {
             Administer { remove: Some(wanted), .. } => remove(now, wanted, &mut self.membership, ranges, out),
             Administer { check: Some(wanted), .. } => check(now, wanted, ranges),
             Administer { invite: Some(wanted), .. } => invite(now, wanted, &self.invitations, ranges),
+            Administer { reshape: Some(wanted), .. } => {
+                super::plans::administer(now, wanted, (self.level, self.registry()), ranges)
+            }
             _ => refuse("this version does not know what is asked"),
         };
         answer.or_else(|failure| match failure {

@@ -8,11 +8,12 @@ mod level;
 pub(crate) mod membership;
 mod placement;
 mod planner;
+mod plans;
 pub(crate) mod snapshots;
 #[cfg(test)]
 mod testing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,7 @@ use self::membership::{Membership, Registry};
 use self::placement::Placement;
 use self::snapshots::SnapshotQueue;
 use crate::NodeError;
+use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE};
 use crate::output::{Outbox, Output};
 use crate::ranges::Ranges;
@@ -54,6 +56,8 @@ pub(crate) struct Controller {
     founders: Vec<NodeId>,
     /// The last entry of the system range that the parts have read.
     refreshed_at: Option<LogIndex>,
+    /// The same for the descriptors and the plan, which are read earlier in a turn.
+    described_at: Option<LogIndex>,
 }
 
 impl Controller {
@@ -203,12 +207,26 @@ impl Controller {
         Ok(())
     }
 
-    /// Takes in what the turn has applied. Returns the user ranges by their first keys, if the system range has changed.
-    pub(crate) fn end_turn(
-        &mut self,
-        ranges: &mut Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) -> Result<Option<BTreeMap<Bytes, RangeId>>, NodeError> {
+    /// Reads the descriptors and the plan again, if the system range has changed. True if so.
+    #[inline]
+    pub(crate) fn refresh_ranges(&mut self, ranges: &mut Ranges<impl Engine>) -> Result<bool, NodeError> {
+        let system = ranges.get(SYSTEM_RANGE).filter(|system| !system.is_being_replaced());
+        let applied = system.map(|system| system.applied().position.index);
+        let is_new = applied.is_some() && std::mem::replace(&mut self.described_at, applied) != applied;
+        if is_new {
+            ranges.set_described(Described::read(ranges.engine())?);
+        }
+        Ok(is_new)
+    }
+
+    /// Takes the steps of the running split or merge that are due at this node.
+    #[inline]
+    pub(crate) fn follow_plan(&self, now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+        ranges.described().running().cloned().map_or(Ok(()), |plan| plans::advance(now, &plan, ranges))
+    }
+
+    /// Takes in what the turn has applied.
+    pub(crate) fn end_turn(&mut self, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) -> Result<(), NodeError> {
         for replica in ranges.iter_mut() {
             if let Some((before, after)) = replica.take_members_news() {
                 event_log::log_members(replica.id(), &before, &after, self.registry());
@@ -216,21 +234,18 @@ impl Controller {
         }
         let applied = ranges.get(SYSTEM_RANGE).map(|replica| replica.applied().position.index);
         if self.refreshed_at == applied {
-            return Ok(None);
+            return Ok(());
         }
         self.refreshed_at = applied;
         self.membership.refresh(ranges, out)?;
         self.level = level::read(ranges.engine(), !self.founders.is_empty())?;
         out.extend(self.invitations.refresh(ranges.engine())?);
-        let starts = metadata::range_starts(ranges.engine())?;
-        ranges.set_described(starts.values().copied().collect());
         self.membership.sync_peers(ranges, out);
-        // A copy without an owner for the first key is incomplete: ignore it.
-        Ok(Some(starts).filter(|starts| starts.contains_key(&Bytes::new())))
+        Ok(())
     }
 }
 
-/// Writes the first records of a cluster, if the system range lacks them: the descriptors, the level and the pass.
+/// Writes the first records of a cluster, if the system range lacks them: the descriptors, the consent to sharding, the level and the pass.
 fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
     let mut descriptors = Vec::new();
     for replica in ranges.user_ranges() {
@@ -244,6 +259,8 @@ fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<
             ..Descriptor::default()
         });
     }
+    let allows_sharding = ranges.resources().limits.allows_sharding || descriptors.len() > 1;
+    let consent = allows_sharding.then(|| plans::consent(ranges.ids().into_iter()));
     let Some(leader) = ranges.served_mut(SYSTEM_RANGE) else { return Ok(()) };
     if leader.get(&system::descriptor_key(USER_RANGE))?.is_none() {
         for mut descriptor in descriptors {
@@ -251,6 +268,7 @@ fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<
             leader.put(now, metadata::put(system::descriptor_key(RangeId(descriptor.range)), &descriptor));
         }
         leader.put(now, encode_level(system::level_key(), LEVEL));
+        consent.into_iter().for_each(|op| leader.put(now, op));
     }
     if leader.get(&system::pass_key())?.is_none() {
         leader.put(now, WriteOp::Put { key: system::pass_key(), value: pass });

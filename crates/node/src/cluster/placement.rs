@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{Range, SYSTEM_RANGE};
+use dstore_range::SYSTEM_RANGE;
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Position, RangeId, WriteOp};
 use dstore_wire::messages::NodeRecord;
@@ -86,7 +86,11 @@ impl Placement {
         let removed = records.iter().filter(|record| record.is_removed());
         // Nodes leave the system range last: the leader of a range must be able to read the node records.
         for record in removed.clone().filter(|record| range == SYSTEM_RANGE && ranges.has_member(range, record.node)) {
-            if membership.ranges_to_leave(record.node, ranges.user_ranges().map(Range::id), ranges, out)? > 0 {
+            // A running split gives the node a vote in one more range.
+            let others = BTreeSet::from_iter(ranges.known().copied().filter(|other| *other != SYSTEM_RANGE));
+            if membership.ranges_to_leave(record.node, others, ranges, out)? > 0
+                || ranges.described().running().is_some()
+            {
                 target.kept.push(NodeId(record.node));
             }
         }

@@ -17,12 +17,11 @@
 //! 3. A node sends one snapshot at a time, and a range receives one at a time.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
-use dstore_range::{Applied, decode_span, encode_span, entry_id, spans_of};
+use dstore_range::{Applied, Shape, entry_id, spans_of};
 use dstore_rpc::{Code, Execution, Status};
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::{Export, Install, Spans};
@@ -48,7 +47,7 @@ pub(crate) struct SnapshotQueue {
     waiting: VecDeque<(RangeId, NodeId)>,
     /// The range and the receiver of the snapshot that is being sent. Its id is `last_id`.
     sending: Option<(RangeId, NodeId)>,
-    /// Its data and the range's span, until the driver takes them.
+    /// Its data and the range's shape, until the driver takes them.
     export: Option<(Export, Option<Bytes>)>,
     last_id: u64,
     /// Earliest time of the next attempt.
@@ -108,11 +107,11 @@ impl SnapshotQueue {
             return Ok(());
         }
         self.last_id += 1;
-        let span = ranges.get(range).and_then(|replica| replica.span().cloned());
+        let Some(shape) = ranges.get(range).map(|replica| replica.shape().cloned()) else { return Ok(()) };
         let export = Export::begin(
             ranges.engine(),
             self.last_id,
-            spans(range, span.as_ref(), planted!(ranges, RequestsStayBehind)),
+            spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind)),
         );
         let mut applied = metadata::applied(export.reader(), range)?;
         if planted!(ranges, SnapshotAtFlushed) {
@@ -122,7 +121,7 @@ impl SnapshotQueue {
         let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
         if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
             tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
-            (self.sending, self.export) = (Some((range, to)), Some((export, span.as_ref().map(encode_span))));
+            (self.sending, self.export) = (Some((range, to)), Some((export, shape.as_ref().map(Shape::encode))));
         }
         Ok(())
     }
@@ -158,7 +157,7 @@ impl SnapshotQueue {
 pub(crate) struct IncomingSnapshot {
     id: u64,
     range: RangeId,
-    span: Option<Range<Bytes>>,
+    shape: Option<Shape>,
     meta: SnapshotMeta,
     message: Message,
 }
@@ -166,26 +165,27 @@ pub(crate) struct IncomingSnapshot {
 impl IncomingSnapshot {
     pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
         let SnapshotOpening { raft, id, span } = SnapshotOpening::decode(body.clone()).ok()?;
-        let span = match span {
-            Some(stored) => Some(decode_span(&stored)?),
+        let shape = match span {
+            Some(stored) => Some(Shape::decode(&stored)?),
             None => None,
         };
         let raft = RaftBody::decode(raft).ok()?;
         let (range, message) = (RangeId(raft.range), raft.message(from, to)?);
         let Body::Snapshot(meta) = &message.body else { return None };
-        Some(IncomingSnapshot { id, range, span, meta: SnapshotMeta::clone(meta), message })
+        Some(IncomingSnapshot { id, range, shape, meta: SnapshotMeta::clone(meta), message })
     }
 
     /// Prepares to store the chunks, or refuses them.
     pub(crate) fn accept(self, space: Space, ranges: &mut Ranges<impl Engine>) -> Result<(RangeId, Install), Status> {
         let refuse = |code, message: String| Status::new(code, Execution::NotExecuted, message);
-        let (range, spans) = (self.range, spans(self.range, self.span.as_ref(), planted!(ranges, RequestsStayBehind)));
+        let (range, spans) = (self.range, spans(self.range, self.shape.as_ref(), planted!(ranges, RequestsStayBehind)));
+        if let Some(why) = ranges.objection_to_snapshot(range, self.shape.as_ref()) {
+            return Err(refuse(Code::Overloaded, why));
+        }
         let Some(replica) = ranges.get_mut(range) else {
             return Err(refuse(Code::InvalidRequest, format!("there is no range {range} here")));
         };
-        if replica.applied().position.index.0 > 0 && replica.span() != self.span.as_ref() {
-            return Err(refuse(Code::InvalidRequest, format!("range {range} has other keys here")));
-        }
+
         if replica.is_being_replaced() {
             mark!(SnapshotRefusedBusy);
             return Err(refuse(Code::Overloaded, format!("range {range} is being replaced by a snapshot already")));
@@ -199,19 +199,22 @@ impl IncomingSnapshot {
         Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
     }
 
-    /// Gives the complete snapshot to its range.
+    /// Gives the complete snapshot to its range, unless the replicas have changed meanwhile so that it no longer fits.
     pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
-        if let Some(replica) = ranges.get_mut(self.range) {
-            replica.handle_snapshot(now, &self.meta, self.message, install);
+        if ranges.objection_to_snapshot(self.range, self.shape.as_ref()).is_none()
+            && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_being_replaced())
+        {
+            replica.handle_snapshot(now, (&self.meta, self.shape.as_ref()), self.message, install);
+            ranges.expect_install(self.range, self.shape);
         }
     }
 }
 
 /// The spans in a range's snapshot. Only a planted bug omits the request records.
-fn spans(range: RangeId, span: Option<&Range<Bytes>>, omits_requests: bool) -> Spans {
+fn spans(range: RangeId, shape: Option<&Shape>, omits_requests: bool) -> Spans {
     if omits_requests {
         let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));
-        let spans = spans_of(range, span);
+        let spans = spans_of(range, shape);
         let [before, behind] = requests;
         let around = spans.iter().flat_map(|span| {
             let halves = [span.start.clone()..before.clone(), behind.clone()..span.end.clone()];
@@ -219,7 +222,7 @@ fn spans(range: RangeId, span: Option<&Range<Bytes>>, omits_requests: bool) -> S
         });
         return Spans::new(around.collect()).expect("they ascend");
     }
-    spans_of(range, span)
+    spans_of(range, shape)
 }
 
 #[cfg(test)]

@@ -27,10 +27,10 @@ use bytes::Bytes;
 use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, Notice, Route, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE};
+use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE, Shape};
 use dstore_rpc::{Identity, PublicKey};
 use dstore_storage::{Engine, Log, RangeId};
-use dstore_wire::messages::NodeRecord;
+use dstore_wire::messages::{Descriptor, NodeRecord};
 use dstore_wire::{
     COORDINATOR, Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId,
 };
@@ -40,6 +40,7 @@ use crate::answers::Answers;
 use crate::backups::{Backups, Progress};
 use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
+use crate::directory::Directory;
 use crate::host::{Host, Process};
 use crate::metadata::USER_RANGE;
 use crate::output::{Caller, Outbox, Output};
@@ -95,6 +96,7 @@ pub struct Node<E> {
     ranges: Ranges<E>,
     transactions: Transactions,
     cluster: Controller,
+    directory: Directory,
     backups: Backups,
     answers: Answers,
     process: Process,
@@ -145,6 +147,7 @@ impl<E: Engine> Node<E> {
             answers: Answers::new(identity, &limits, replies.clone()),
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,
+            directory: Directory::default(),
             backups: Backups::default(),
             process: Process::new(parts.host, now),
             outputs,
@@ -176,6 +179,7 @@ impl<E: Engine> Node<E> {
                 self.drain_range(now, range);
                 self.update_route(now, range);
             }
+            self.follow_ranges(now)?;
             self.transactions.take_answers(now.mono);
             self.drain_transactions(now)?;
             let has_more = self.gateway.end_turn(at!(self, now));
@@ -191,9 +195,7 @@ impl<E: Engine> Node<E> {
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));
         }
-        if let Some(starts) = self.cluster.end_turn(&mut self.ranges, &mut self.outputs)? {
-            self.gateway.set_ranges(starts);
-        }
+        self.cluster.end_turn(&mut self.ranges, &mut self.outputs)?;
         if self.cluster.membership.is_leaving() {
             self.gateway.send_away();
             self.drain_gateway(now);
@@ -293,12 +295,36 @@ impl<E: Engine> Node<E> {
 
     /// Tells gateway and coordinator which node leads a range.
     fn update_route(&mut self, now: Now, range: RangeId) {
-        if let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
-            let leader = replica.leader().map(|(leader, term)| (leader.0, term));
-            let is_served_here = replica.serving().is_some();
-            self.gateway.set_route(now, range, Route { leader, is_served_here });
-            self.transactions.note_replica(now.mono, replica);
+        let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE) else {
+            return self.transactions.coordinator.remove_replica(now.mono, range);
+        };
+        let (leader, mut route) = (replica.leader().map(|(leader, term)| (leader.0, term)), Route::default());
+        if let Some(Shape { span, generation, .. }) = replica.shape() {
+            self.directory.learn(range, (&span.start, &span.end), *generation);
         }
+        // The one range of a cluster without cuts has no generation.
+        if self.ranges.described().ranges.len() > 1 || replica.shape().is_some() {
+            route.generation = self.directory.generation(range);
+        }
+        let is_served_here = replica.serving().is_some() && replica.generation() >= route.generation;
+        self.gateway.set_route(now, range, Route { leader, is_served_here, ..route });
+        self.transactions.note_replica(now.mono, replica);
+    }
+
+    /// Takes in splits and merges that the turn has applied, and goes on with the running plan.
+    #[inline]
+    fn follow_ranges(&mut self, now: Now) -> Result<(), NodeError> {
+        if self.cluster.refresh_ranges(&mut self.ranges)? {
+            for (range, Descriptor { start, end, generation, .. }) in &self.ranges.described().ranges {
+                self.directory.learn(*range, (start, end), *generation);
+            }
+        }
+        if let Some(starts) = self.directory.take_changed() {
+            // The generations first: a batch must not reach a range that lacks the records of one that it has absorbed.
+            starts.values().for_each(|range| self.update_route(now, *range));
+            self.gateway.set_ranges(now, starts);
+        }
+        self.cluster.follow_plan(now, &mut self.ranges)
     }
 
     /// Carries out the gateway's outputs.
@@ -386,6 +412,7 @@ impl<E: Engine> Node<E> {
         if now.mono >= self.next_tick {
             self.next_tick = now.mono + TICK_INTERVAL;
             self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
+            self.ranges.remove_leftovers()?;
             self.backups.end_silent(now.mono);
             self.ranges.engine().tick();
             self.gateway.tick(now);

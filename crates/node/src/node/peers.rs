@@ -110,10 +110,7 @@ impl<E: Engine> Node<E> {
                 return Ok(());
             }
         }
-        if let Some(replica) = self.ranges.get_or_create(now, range)? {
-            replica.handle_message(now, message);
-        }
-        Ok(())
+        self.ranges.handle_message(now, range, message)
     }
 
     /// A gateway names the slow batches that it waits for. The answer names those that are in progress.
@@ -183,7 +180,7 @@ impl<E: Engine> Node<E> {
     /// Executes a batch for another node's gateway.
     fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
         let range = RangeId(execute.range);
-        let Execute { term, epoch, incarnation, connection, fetches, stamp, .. } = execute;
+        let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, .. } = execute;
         let is_congested = self.is_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
         let has_left = self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(range, from.node.0);
@@ -191,7 +188,7 @@ impl<E: Engine> Node<E> {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
             Refused::Stale
-        } else if let Some(replica) = self.ranges.get_mut(range) {
+        } else if let Some(replica) = self.ranges.get_mut(range).filter(|replica| replica.generation() >= generation) {
             if let Some(batch) = execute.batch(now.mono) {
                 if stamp > 0 && batch.writes() {
                     replica.pass_stamp(now, stamp);

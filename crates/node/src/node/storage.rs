@@ -15,9 +15,7 @@ use crate::output::Output;
 impl<E: Engine> Node<E> {
     /// The writes of a range up to `ticket` are durable.
     pub fn handle_durable(&mut self, now: Now, range: RangeId, ticket: u64) {
-        if let Some(replica) = self.ranges.get_mut(range) {
-            replica.handle_durable(now.mono, ticket);
-        }
+        self.ranges.handle_durable(now, range, ticket);
     }
 
     /// The engine was flushed: after a power loss each range has at least these entries. Cuts the log up to where no member needs it.
@@ -26,6 +24,10 @@ impl<E: Engine> Node<E> {
             if let Some(replica) = self.ranges.get_mut(*range) {
                 replica.handle_flushed(now.mono, *index);
             }
+        }
+        match self.ranges.delete_retired_logs() {
+            Ok(deleted) => deleted.into_iter().for_each(|range| self.drain_range(now, range)),
+            Err(error) => self.process.fail(error),
         }
     }
 

@@ -82,6 +82,10 @@ impl RangeState {
 pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
     let founded = position(Restored::bootstrap(Configuration::default()).applied);
     for range in all_ranges(data, log)? {
+        // The log of a removed replica is not needed, however much of it is left.
+        if data.get(&local::retired_key(range))?.is_some() {
+            continue;
+        }
         let applied = RangeState::read(data, range)?.applied.position;
         // A founder writes its first state again if that was never flushed.
         check_log_continues(log, range, if applied == Position::default() { founded } else { applied })?;

@@ -109,6 +109,12 @@ impl<S: LogStorage> Raft<S> {
         self.evict();
     }
 
+    /// The driver knows from elsewhere that this entry is committed. So a group can be applied that has no leader any more. True if the
+    /// commit index has advanced: the log has the entry, and this node is no leader, which counts for itself.
+    pub fn learn_commit(&mut self, entry: crate::EntryId) -> bool {
+        self.role != Role::Leader && self.term_at(entry.index) == Some(entry.term) && self.log.commit_to(entry.index)
+    }
+
     /// Changes [`Config::log_cache_bytes_max`](crate::Config::log_cache_bytes_max), so that several groups can divide one budget.
     pub fn set_log_cache_bytes_max(&mut self, bytes_max: u64) {
         self.config.log_cache_bytes_max = bytes_max;

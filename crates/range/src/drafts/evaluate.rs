@@ -205,7 +205,7 @@ impl Sources {
         };
         for change in changes {
             if let Some(prefix) = feeds::kept_by(&change) {
-                let covered = spans().zip(&mut shares).filter(|(span, _)| feeds::covers(&prefix, span));
+                let covered = spans().zip(&mut shares).filter(|(span, _)| crate::format::feeds::covers(&prefix, span));
                 covered.for_each(|(_, (_, part))| part.feeds.push(prefix.clone()));
                 continue;
             }

@@ -14,7 +14,7 @@ use dstore_transaction::FeedRead;
 use dstore_wire::Work;
 
 use super::evaluate::{Source, Sources};
-use crate::format::feeds::{LocalFeeds, span_of};
+use crate::format::feeds::{LocalFeeds, covers, span_of};
 
 /// The merge reads so many changes of a range at a time, or fewer with so many bytes.
 const AHEAD_MAX: usize = 64;
@@ -47,13 +47,15 @@ impl Input {
             let (versions, mut bytes) = (std::mem::take(&mut self.unread), 0);
             LocalFeeds { view, range: self.range }.changes(self.id, versions.clone(), &mut |key, record| {
                 let Some(version) = feed::version_of(key) else { return ControlFlow::Continue(()) };
+                let is_full = self.ahead.len() >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX;
+                // After a merge, one range has changes with equal versions.
+                if is_full && self.ahead.back().is_some_and(|(last, _)| *last < version) {
+                    self.unread = version..versions.end;
+                    return ControlFlow::Break(());
+                }
                 self.ahead.push_back((version, Bytes::copy_from_slice(record)));
                 bytes += record.len();
-                if self.ahead.len() < AHEAD_MAX && bytes < AHEAD_BYTES_MAX {
-                    return ControlFlow::Continue(());
-                }
-                self.unread = version + 1..versions.end;
-                ControlFlow::Break(())
+                ControlFlow::Continue(())
             })?;
         }
         Ok(self.ahead.front().map(|(version, _)| *version))
@@ -126,14 +128,20 @@ impl<'a> MergedFeeds<'a> {
         let end = if self.cursor.is_some() { self.complete_to(&prefix) + 1 } else { u64::MAX };
         let input = |(range, Feed { id, .. })| Input { range, id, ahead: VecDeque::new(), unread: first..end };
         let mut inputs: Vec<Input> = self.shares(&prefix)?.into_iter().flatten().map(input).collect();
+        for range in self.covered(&prefix).filter_map(|source| source.ownership.shape().inherited()) {
+            inputs.extend(LocalFeeds { view: self.data, range }.feed(&prefix)?.map(|feed| input((range, feed))));
+        }
         loop {
             let mut version = u64::MAX;
             for input in &mut inputs {
                 version = version.min(input.peek(self.data)?.unwrap_or(u64::MAX));
             }
-            let mut equal: Vec<_> =
-                inputs.iter_mut().filter_map(|input| input.ahead.pop_front_if(|(at, _)| *at == version)).collect();
-            // Every range has the same record of a flush.
+            let mut equal = Vec::new();
+            for input in &mut inputs {
+                equal.extend(std::iter::from_fn(|| input.ahead.pop_front_if(|(at, _)| *at == version)));
+            }
+            // Every range has the same record of a flush, and a parent keeps the changes that its child has copied.
+            equal.sort_unstable();
             equal.dedup();
             let mut numbered = equal.iter().zip((0..equal.len() as u32).rev());
             let flow = numbered.try_for_each(|((_, record), more)| visit(&feed::merged_key(id, version, more), record));
@@ -174,11 +182,6 @@ impl View for MergedFeeds<'_> {
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         self.data.key_count(db)
     }
-}
-
-/// Whether a span has keys with a data prefix.
-pub(super) fn covers(prefix: &Bytes, span: &Range<Bytes>) -> bool {
-    *prefix < span.end && (span.start <= *prefix || span.start.starts_with(prefix))
 }
 
 /// The data prefix whose feed a change begins or prolongs.

@@ -18,7 +18,7 @@ use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
 use self::refusals::{REPLIES_TOO_LARGE, changes_too_large, nothing_done};
-use crate::pool::absent_keys::{AbsentKeys, UNKNOWN_VERSION};
+use crate::pool::absent_keys::{AbsentKeys, UNKNOWN_VERSION, is_absent};
 
 /// Larger replies are encoded on the thread that built them: it would take too long on the loop.
 const UNENCODED_BYTES_MAX: usize = 64 << 10;
@@ -211,8 +211,8 @@ impl<'a> Evaluator<'a> {
         };
         let by_clock = Versions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
         for Watched { db, key, version } in watched {
-            let current = versions.of(*db, key)?;
-            if current != by_clock.of(*db, key)? {
+            let current = versions.since(*db, key, *version)?;
+            if current != by_clock.since(*db, key, *version)? {
                 return Ok(None);
             }
             if current != *version || current == UNKNOWN_VERSION {
@@ -256,6 +256,13 @@ impl Versions<'_> {
             0 => self.absent.map_or(UNKNOWN_VERSION, |absent| absent.version(&key::encode(db, name), self.seen)),
             version => version,
         })
+    }
+
+    /// The same for a key that had this version at WATCH. It is that version if the key is unchanged.
+    pub(crate) fn since(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
+        let current = self.of(db, name)?;
+        let has_stayed = |absent: &AbsentKeys| absent.has_stayed(&key::encode_buf(db, name), watched);
+        Ok(if is_absent(current) && self.absent.is_some_and(has_stayed) { watched } else { current })
     }
 
     /// The result of a WATCH.

@@ -16,30 +16,20 @@ use dstore_transaction::{KeyBag, KeySet};
 use prost::Message as _;
 
 use crate::error::NodeError;
-use crate::format::spans::{LIBRARY_RANGE, decode_span};
+use crate::format::shape::{Shape, stored_shape};
+use crate::format::spans::LIBRARY_RANGE;
 use crate::format::transaction_record;
 
 /// The span of a range, and the keys in it that prepared transactions write. The state machine has one as of the applied
 /// state, the leader another in log order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ownership {
-    span: Range<Bytes>,
+    shape: Shape,
     library_version: u64,
     prepared: BTreeMap<Id, KeySet>,
     locked: KeyBag,
     /// The first version in feeds of each prepared part that changes watched keys.
     feed_versions: BTreeMap<Id, u64>,
-}
-
-/// The data keys that a range owns; none if the key space is not cut.
-///
-/// # Errors
-///
-/// The record cannot be read.
-pub fn stored_span(data: &dyn Reader, range: RangeId) -> Result<Option<Range<Bytes>>, NodeError> {
-    data.get(&local::span_key(range))?
-        .map(|stored| decode_span(&stored).ok_or(NodeError::Ownership { range }))
-        .transpose()
 }
 
 /// All transaction records of a range.
@@ -70,15 +60,23 @@ pub(crate) fn is_of_script(key: &[u8]) -> bool {
 impl Ownership {
     /// That of the applied state; none if the key space is not cut.
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
-        let Some(span) = stored_span(data, range)? else { return Ok(None) };
+        let Some(shape) = stored_shape(data, range)? else { return Ok(None) };
         let library_version = library_version(data.get(&local::library_version_key(range))?.as_deref());
-        let mut ownership = Ownership { span, library_version, ..Ownership::default() };
+        let mut ownership = Ownership { shape, library_version, ..Ownership::default() };
         stored_transactions(range, data)?.into_iter().for_each(|(id, record)| ownership.set(id, Some(record)));
         Ok(Some(ownership))
     }
 
     pub(crate) fn span(&self) -> &Range<Bytes> {
-        &self.span
+        &self.shape.span
+    }
+
+    pub(crate) fn shape(&self) -> &Shape {
+        &self.shape
+    }
+
+    pub(crate) fn set_shape(&mut self, shape: Shape) {
+        self.shape = shape;
     }
 
     pub(crate) fn library_version(&self) -> u64 {
@@ -121,11 +119,11 @@ impl Ownership {
     }
 
     pub(crate) fn has(&self, data_key: &[u8]) -> bool {
-        self.span.start[..] <= *data_key && *data_key < self.span.end[..]
+        self.shape.span.start[..] <= *data_key && *data_key < self.shape.span.end[..]
     }
 
     fn has_span(&self, start: &[u8], end: &[u8]) -> bool {
-        self.span.start[..] <= *start && *end <= self.span.end[..]
+        self.shape.span.start[..] <= *start && *end <= self.shape.span.end[..]
     }
 
     /// Fails unless the range may make these changes without a transaction.
@@ -166,7 +164,7 @@ impl Ownership {
         if span.is_empty() || span.start.first() == Some(&tag::RANGE_LOCAL) {
             return all.scan(span, direction, visit);
         }
-        let own = span.start.max(&self.span.start[..])..span.end.min(&self.span.end[..]);
+        let own = span.start.max(&self.shape.span.start[..])..span.end.min(&self.shape.span.end[..]);
         let begins_here = if direction == Direction::Forward { own.start == span.start } else { own.end == span.end };
         if own.is_empty() || !begins_here {
             return Err(ViewError::NotHere);

@@ -1,12 +1,20 @@
 //! The records of KV.WATCH when the key space is cut. Each range stores the feeds of its own keys, as range-local records.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{Direction, View, ViewError, Visitor};
 use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{RangeId, WriteOp};
+
+use super::spans::UNSHARDED;
+
+/// The key under which a range stores a record of [`feed`].
+pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
+    if range == UNSHARDED { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
+}
 
 /// Shows the feeds of one range under the keys of [`feed`].
 pub(crate) struct LocalFeeds<'a> {
@@ -20,6 +28,16 @@ impl LocalFeeds<'_> {
         Ok(self.get(&feed::feed_key(prefix))?.and_then(|record| Feed::decode(&record)))
     }
 
+    /// All feeds, by their data prefixes.
+    pub(crate) fn all(&self) -> Result<BTreeMap<Bytes, Feed>, ViewError> {
+        let (span, mut all) = (feed::feeds(), BTreeMap::new());
+        self.scan(&span.start..&span.end, Direction::Forward, &mut |key, record| {
+            all.extend(Feed::decode(record).map(|feed| (Bytes::copy_from_slice(feed::prefix_of(key)), feed)));
+            ControlFlow::Continue(())
+        })?;
+        Ok(all)
+    }
+
     /// Visits the changes of a feed that have these versions.
     pub(crate) fn changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if versions.is_empty() {
@@ -31,11 +49,11 @@ impl LocalFeeds<'_> {
 
 impl View for LocalFeeds<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        self.view.get(&local::feed_key(self.range, key))
+        self.view.get(&stored_key(self.range, key))
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        let (start, end) = (local::feed_key(self.range, span.start), local::feed_key(self.range, span.end));
+        let (start, end) = (stored_key(self.range, span.start), stored_key(self.range, span.end));
         let added = start.len() - span.start.len();
         self.view.scan(&start..&end, direction, &mut |key, record| visit(&key[added..], record))
     }
@@ -68,4 +86,9 @@ pub(crate) fn sweep(
 /// The data keys that begin with a data prefix.
 pub(crate) fn span_of(prefix: &Bytes) -> Range<Bytes> {
     prefix.clone()..key::prefix_successor(prefix).map_or_else(|| prefix.clone(), Bytes::from)
+}
+
+/// Whether a span has keys with a data prefix.
+pub(crate) fn covers(prefix: &Bytes, span: &Range<Bytes>) -> bool {
+    *prefix < span.end && (span.start <= *prefix || span.start.starts_with(prefix))
 }

@@ -6,6 +6,7 @@
 //! level 3    users
 //! level 4    members of sorted sets that are counted late
 //! level 5    SCAN cursors of 53 bits; the record of replicas that differ
+//! level 6    several ranges: shapes, plans and transactions
 //! ```
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 5;
+pub const LEVEL: u32 = 6;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -36,6 +37,9 @@ const SHORT_CURSORS: u32 = 5;
 
 /// The level that adds the record of replicas that differ.
 pub(crate) const SUSPECTS: u32 = 5;
+
+/// The level that adds splits, merges and transactions across ranges. They also need the operator's consent.
+pub const SHARDING: u32 = 6;
 
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {

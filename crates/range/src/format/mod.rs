@@ -4,6 +4,7 @@ pub(crate) mod entry;
 pub(crate) mod feeds;
 pub(crate) mod level;
 pub(crate) mod request_record;
+pub(crate) mod shape;
 pub(crate) mod spans;
 pub(crate) mod stored_size;
 pub(crate) mod transaction_record;

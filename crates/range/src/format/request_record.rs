@@ -101,6 +101,16 @@ impl Record {
         }
     }
 
+    /// Of two records of one connection, the later one has the greater progress.
+    pub(crate) fn progress(&self) -> (u64, usize) {
+        (self.first, self.done.len())
+    }
+
+    /// Whether it has the piece of work with this number.
+    pub(crate) fn has(&self, number: u64) -> bool {
+        number.checked_sub(self.first).is_some_and(|at| at < self.done.len() as u64)
+    }
+
     /// Whether the record is from a later batch than the one that begins at `first`. That one was answered long ago.
     pub(crate) fn is_later_than(&self, first: u64) -> bool {
         self.first > first

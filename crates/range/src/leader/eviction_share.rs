@@ -136,7 +136,8 @@ impl<'a> Candidates<'a> {
     }
 
     fn is_locked(&self, data_key: &[u8]) -> bool {
-        let is_locked = key::is_users(data_key) && self.locks.has(data_key);
+        // Just after a split, the expiry index still names keys of the child.
+        let is_locked = key::is_users(data_key) && (self.locks.has(data_key) || *data_key >= *self.owner.span.end);
         self.has_met_locks.update(|has_met| has_met || is_locked);
         is_locked
     }

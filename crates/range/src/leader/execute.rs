@@ -26,6 +26,7 @@ use crate::eval::{Tried, Versions, done_of};
 use crate::executor::{Executor, prefetch};
 use crate::format::request_record;
 use crate::format::request_record::{Record, Remembered};
+use crate::format::shape::Shape;
 use crate::job::Token;
 use crate::pool::absent_keys::is_absent;
 use crate::replica::Replica;
@@ -119,8 +120,12 @@ impl Leader {
     /// The request record of the batch's connection.
     fn recall(&self, task: &Task, replica: &Replica<impl Engine>) -> Result<Option<Record>, NodeError> {
         let Some(origin) = task.remembered().filter(|_| !planted!(replica, ForgetRequests)) else { return Ok(None) };
-        let stored = self.proposals.view(task.io(), replica).get(&request_record::key(replica.id(), origin))?;
-        stored.map(|stored| Record::decode(stored).ok_or(NodeError::RequestRecord { range: replica.id() })).transpose()
+        let read = |range| {
+            let stored = self.proposals.view(task.io(), replica).get(&request_record::key(range, origin))?;
+            stored.map(|stored| Record::decode(stored).ok_or(NodeError::RequestRecord { range })).transpose()
+        };
+        let Some(annex) = replica.state().shape().and_then(Shape::inherited) else { return read(replica.id()) };
+        Ok([read(replica.id())?, read(annex)?].into_iter().flatten().max_by_key(Record::progress))
     }
 
     /// Runs the pieces of a batch, as many as one turn allows.
@@ -174,7 +179,8 @@ impl Leader {
                 },
             }
             bytes += run.done.last().map_or(0, Done::bytes);
-            if executor.ends_batch(bytes) {
+            // The gateway routes the rest anew, perhaps to a range without the record.
+            if executor.ends_batch(bytes) && !record.is_some_and(|record| record.has(first + at as u64 + 1)) {
                 break;
             }
         }
@@ -313,7 +319,7 @@ impl Leader {
             if let Change::Key { key, record, was } = change
                 && record.is_some() != was.as_ref().is_some_and(|was| !was.expired_at(stamp.ms()))
             {
-                self.absent.note(key);
+                self.absent.note(key, record.as_deref());
             }
             // A deleted key matters too: clients may wait for a consumer group of that stream.
             if !self.blocked.is_empty() {
@@ -333,7 +339,8 @@ impl Leader {
         let stamp = self.proposals.stamp(now, replica);
         let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { stamp };
         let view = &self.proposals.view(io, replica).within(self.proposals.ownership());
-        read(Versions { view, absent: Some(&self.absent), at, seen: Stamp::from_u64(u64::MAX), meter })
+        let seen = view.ownership.map_or(Stamp::from_u64(u64::MAX), |_| self.proposals.before_next_version(replica));
+        read(Versions { view, absent: Some(&self.absent), at, seen, meter })
     }
 
     /// Whether all watched keys still have their versions.
@@ -345,7 +352,7 @@ impl Leader {
         replica: &Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         for Watched { db, key, version } in watched {
-            let current = self.with_versions(now, reading, replica, |versions| versions.of(*db, key))?;
+            let current = self.with_versions(now, reading, replica, |versions| versions.since(*db, key, *version))?;
             if current != *version {
                 mark!(WatchedKeyChanged);
                 if is_absent(current) {

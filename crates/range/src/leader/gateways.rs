@@ -15,6 +15,7 @@ use super::proposals::Proposals;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::request_record;
+use crate::format::shape::Shape;
 use crate::replica::Replica;
 use crate::scheduler::{Life, Resume, Task};
 
@@ -96,8 +97,10 @@ pub(crate) fn forget_connections(
     replica: &mut Replica<impl Engine>,
 ) -> Result<(), NodeError> {
     proposals.make_room_for_cleanup(replica);
-    for origin in origins {
-        let key = request_record::key(replica.id(), origin);
+    let ranges = [Some(replica.id()), replica.state().shape().and_then(Shape::inherited)];
+    for key in
+        origins.flat_map(|origin| ranges.into_iter().flatten().map(move |range| request_record::key(range, origin)))
+    {
         if proposals.view(IoMode::Blocking, replica).get(&key)?.is_some() {
             mark!(ForgottenConnections);
             proposals.put(now, WriteOp::Delete { key }, replica);

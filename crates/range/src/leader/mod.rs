@@ -16,6 +16,7 @@ mod participant;
 #[cfg(feature = "planted")]
 mod planted;
 pub(crate) mod proposals;
+pub(crate) mod reshape;
 pub(crate) mod results;
 pub(crate) mod steps;
 mod sweep;
@@ -37,6 +38,7 @@ use self::gateways::Gateways;
 use self::long_writes::{LongWrites, Step};
 use self::participant::Participant;
 use self::proposals::Proposals;
+use self::reshape::{Around, Reshaper};
 use self::results::Unresolved;
 use self::sweep::Sweeper;
 use crate::error::NodeError;
@@ -60,6 +62,7 @@ pub(crate) struct Leader {
     gateways: Gateways,
     sweeper: Sweeper,
     eviction: Eviction,
+    reshaper: Reshaper,
     /// The last comparison of replicas.
     check: Option<CheckStatus>,
     /// The system range logs too little to count.
@@ -93,12 +96,13 @@ impl Leader {
             locks,
             holds: Holds::default(),
             participant,
-            absent: AbsentKeys::new(pool.key_turnover.clone(), term),
+            absent: AbsentKeys::new(pool.key_turnover.clone(), term).with(replica.state().creations().cloned()),
             blocked: BlockedClients::default(),
             long_writes: LongWrites::default(),
             gateways: Gateways::default(),
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
+            reshaper: Reshaper::new(now, replica),
             check: None,
             _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.take_share()),
         })
@@ -110,9 +114,9 @@ impl Leader {
         self.proposals.into_results().abandon(unresolved, scheduler);
     }
 
-    /// Whether it may execute commands: not during a transfer of leadership, nor once consensus knows that the term is over.
+    /// Whether it may execute commands: not during a transfer of leadership or the pause of a split or merge, nor once consensus knows that the term is over.
     pub(crate) fn serves(&self, replica: &Replica<impl Engine>) -> bool {
-        replica.leads_in(self.proposals.term())
+        replica.leads_in(self.proposals.term()) && !self.reshaper.is_paused()
     }
 
     pub(crate) fn proposals(&self) -> &Proposals {
@@ -230,14 +234,18 @@ impl Leader {
             let step = self.long_writes.poll(&mut self.proposals, replica);
             self.step_long_write(now, step, replica, executor, scheduler)?;
         }
+        if self.reshaper.is_busy() {
+            self.reshape(&mut Around { now, replica, executor, scheduler })?;
+        }
         // Reads that were confirmed meanwhile may have written: the next turn must not use their stamp.
         self.proposals.keep_open();
         Ok(self.locks.has_released() || self.can_wake(replica, executor))
     }
 
-    /// Whether blocked clients wait for the budget of the next turn.
-    pub(crate) fn waits_for_turn(&self, executor: &Executor) -> bool {
-        self.blocked.has_ready_keys() && executor.pool().turn.is_spent_on_waking()
+    /// Whether blocked clients wait for the budget of the next turn, or a split or merge goes on in it.
+    pub(crate) fn waits_for_turn(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
+        let wakes = self.blocked.has_ready_keys() && executor.pool().turn.is_spent_on_waking();
+        (wakes && self.serves(replica)) || (self.reshaper.is_busy() && self.reshaper.has_more())
     }
 
     pub(crate) fn waits_for_memory(&self) -> bool {
@@ -341,6 +349,7 @@ impl Leader {
         self.blocked.prefetches().ended(token);
         self.eviction.prefetches().ended(token);
         self.sweeper.prefetch_ended(token);
+        self.reshaper.prefetch_ended(token);
         if let Read::Size(bytes) = read
             && let Some(size) = self.eviction.size()
         {

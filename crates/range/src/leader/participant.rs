@@ -51,6 +51,16 @@ impl Participant {
         Ok(())
     }
 
+    /// Takes over the votes of this term, when the leader starts anew within it.
+    pub(super) fn keep_fences(&mut self, before: Participant) {
+        self.fences = before.fences;
+    }
+
+    /// Whether the range has no record of any transaction.
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
     pub(super) fn has(&self, id: Id) -> bool {
         self.records.contains_key(&id)
     }

@@ -216,7 +216,20 @@ impl Proposals {
         }
     }
 
-    /// The same for a stamp from another range, unless the log has reached it.
+    /// Opens an entry whose first stamp is above `stamp`. There must be no open entry.
+    pub(super) fn begin_above(&mut self, now: Now, stamp: Stamp, replica: &Replica<impl Engine>) {
+        assert!(!self.has_open(), "the open entry was sealed");
+        let used = replica.state().last_stamp().max(stamp);
+        self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.date_ms(now))));
+    }
+
+    /// A stamp that the log has or will have, and that the next version is above.
+    pub(super) fn before_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
+        let open = self.open.as_ref().filter(|open| open.matters());
+        open.map_or(replica.state().last_stamp(), |open| Stamp::from_u64(open.next_version - 1))
+    }
+
+    /// [`Proposals::pass`] for a stamp from another range, unless the log has reached it.
     pub(crate) fn catch_up(&mut self, now: Now, stamp: u64, replica: &Replica<impl Engine>) {
         if replica.state().last_stamp().as_u64() < stamp && stamp < STAMP_MAX {
             self.pass(now, Stamp::from_u64(stamp), replica);

@@ -91,6 +91,11 @@ impl PendingResults {
 pub(crate) struct Unresolved(Vec<(Position, Pending)>);
 
 impl Unresolved {
+    /// The log will never decide them.
+    pub(crate) fn give_up(&mut self, scheduler: &mut Scheduler) {
+        self.0.drain(..).for_each(|(_, result)| scheduler.refuse(result.task, Refused::Lost));
+    }
+
     /// Decides them by the log. A committed entry stays in the log forever. An entry is certainly lost once an entry of a *later term*
     /// is committed at or before its index, since terms never decrease along a log. Until then the result is unknown.
     pub(crate) fn resolve(&mut self, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {

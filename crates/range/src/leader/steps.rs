@@ -189,12 +189,15 @@ impl Leader {
     ) -> Result<Result<Versions, Response>, ViewError> {
         let mut keys = Vec::new();
         for watched @ WatchedKey { db, name, version } in &part.watched {
-            let current = match self
-                .with_versions(now, (IoMode::Blocking, &unmetered()), replica, |all| all.of(*db as u8, name))
-            {
-                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT)),
-                current => Some(current?),
-            };
+            let current =
+                match self.with_versions(now, (IoMode::Blocking, &unmetered()), replica, |all| match version {
+                    Some(version) => all.since(*db as u8, name, *version),
+                    // The answer does not wait for the open entry. The key is unchanged since the draft.
+                    None => crate::eval::Versions { seen: Stamp::from_u64(part.since), ..all }.of(*db as u8, name),
+                }) {
+                    Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT)),
+                    current => Some(current?),
+                };
             if version.is_none() {
                 keys.push(WatchedKey { version: current, ..watched.clone() });
             } else if *version != current {
@@ -251,6 +254,7 @@ impl Leader {
             || !part.parties.contains(&own)
             || !is_its_turn
             || self.locks.conflicts_with(&locks)
+            || self.reshaper.refuses(&locks)
             || self.has_expired(now, &part.basis, replica)
         {
             return Ok(CONFLICT);

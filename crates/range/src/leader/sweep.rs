@@ -98,7 +98,12 @@ impl Sweeper {
         let (from_ms, io, records_max) = (self.from_ms, self.prefetches.io(), records_max(&settings.limits));
         let mut resume_ms = from_ms;
         for records in [records_max, 1] {
-            let view = Unlocked { view: &proposals.view(io, replica), locks, skipped_ms: Cell::new(u64::MAX) };
+            let view = Unlocked {
+                view: &proposals.view(io, replica),
+                locks,
+                end: &replica.state().owner().span.end,
+                skipped_ms: Cell::new(u64::MAX),
+            };
             let sweep = match dstore_kv::sweep(&view, replica.state().owner(), stamp, from_ms, records) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
@@ -171,6 +176,8 @@ impl Sweeper {
 struct Unlocked<'a> {
     view: &'a dyn View,
     locks: &'a LockTable,
+    /// The end of the range's keys. Just after a split, the index still names later ones.
+    end: &'a [u8],
     /// The first deadline that was left out.
     skipped_ms: Cell<u64>,
 }
@@ -183,7 +190,7 @@ impl View for Unlocked<'_> {
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut skipped = 0;
         self.view.scan(span, direction, &mut |key, value| match local::decode_expiry(key) {
-            Some((deadline_ms, data_key)) if self.locks.has(data_key) => {
+            Some((deadline_ms, data_key)) if self.locks.has(data_key) || data_key >= self.end => {
                 mark!(SweepPassesLock);
                 self.skipped_ms.update(|ms| ms.min(deadline_ms));
                 skipped += 1;

@@ -9,6 +9,8 @@
 //!
 //! Changes are counted when they are logged, but WATCH may see the applied state, which is older. If a key was created or deleted in between,
 //! its version there is the count before that, which no later state has.
+//!
+//! If the key space is cut, keys change their leader too often for that. Then [`Creations`] takes the place of the count.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,9 +18,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use dstore_storage::Term;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Head, Stamp};
 
 use super::KeyTable;
+use crate::replica::creations::Creations;
 
 /// Marks these values. Real versions are stamps, which never reach this bit.
 const ABSENT: u64 = 1 << 63;
@@ -49,11 +52,17 @@ pub(crate) struct AbsentKeys {
     base: u64,
     /// The entries that may not be applied yet, each with the count before it.
     logged: VecDeque<(Stamp, u64)>,
+    creations: Option<Arc<Creations>>,
 }
 
 impl AbsentKeys {
     pub(crate) fn new(turnover: Arc<KeyTurnover>, term: Term) -> AbsentKeys {
-        AbsentKeys { base: turnover.count.load(Relaxed), turnover, term, logged: VecDeque::new() }
+        AbsentKeys { base: turnover.count.load(Relaxed), turnover, term, logged: VecDeque::new(), creations: None }
+    }
+
+    /// The same for a range with a span.
+    pub(crate) fn with(self, creations: Option<Arc<Creations>>) -> AbsentKeys {
+        AbsentKeys { creations, ..self }
     }
 
     fn count(&self) -> u64 {
@@ -70,8 +79,14 @@ impl AbsentKeys {
         }
     }
 
-    /// Records that a command has created or deleted a key.
-    pub(crate) fn note(&mut self, data_key: &[u8]) {
+    /// Records that a command has created a key with this head, or deleted it.
+    pub(crate) fn note(&mut self, data_key: &[u8], record: Option<&[u8]>) {
+        if let Some(creations) = &self.creations {
+            // A transaction or a long write has its versions long before its entry.
+            let entry = self.logged.back().map_or(0, |(stamp, _)| stamp.as_u64());
+            let head = record.and_then(|record| Head::decode(record).ok());
+            return head.into_iter().for_each(|head| creations.note(data_key, head.version.max(entry)));
+        }
         let count = self.count() + 1;
         self.turnover.count.store(count, Relaxed);
         self.turnover.last.slot(data_key).store(count, Relaxed);
@@ -80,11 +95,20 @@ impl AbsentKeys {
     /// A copy for another thread that reads the applied state. It takes all later changes as not applied.
     pub(crate) fn freeze(&self) -> AbsentKeys {
         let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.count())]).collect();
-        AbsentKeys { turnover: self.turnover.clone(), logged, ..*self }
+        AbsentKeys { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }
+    }
+
+    /// Whether a key that is absent now has been so ever since it had this version, although it has another now.
+    pub(crate) fn has_stayed(&self, data_key: &[u8], version: u64) -> bool {
+        is_absent(version)
+            && self.creations.as_ref().is_some_and(|all| all.has_none_behind(data_key, version & !ABSENT))
     }
 
     /// The version of a key that is absent in the state after the entry with the stamp `seen`.
     pub(crate) fn version(&self, data_key: &[u8], seen: Stamp) -> u64 {
+        if self.creations.is_some() {
+            return ABSENT | seen.as_u64();
+        }
         let last = self.turnover.last.slot(data_key).load(Relaxed);
         let before = self.logged.iter().find(|(stamp, _)| *stamp > seen).map_or(last, |(_, count)| *count);
         ABSENT | (self.term.0 << COUNT_BITS).wrapping_add(last.min(before).saturating_sub(self.base))
@@ -105,11 +129,11 @@ mod tests {
         let mut absent = AbsentKeys::new(Arc::default(), Term(3));
         let before = (absent.version(b"a", now()), absent.version(b"b", now()));
         assert!(is_absent(before.0));
-        absent.note(b"a");
+        absent.note(b"a", None);
         assert_ne!(absent.version(b"a", now()), before.0);
         assert_eq!(absent.version(b"b", now()), before.1);
         let first = absent.version(b"a", now());
-        absent.note(b"a");
+        absent.note(b"a", None);
         assert_ne!(absent.version(b"a", now()), first);
         let next = AbsentKeys::new(absent.turnover.clone(), Term(4));
         assert_eq!(absent.version(b"b", now()), before.1);
@@ -121,11 +145,11 @@ mod tests {
         let mut absent = AbsentKeys::new(Arc::default(), Term(3));
         let [first, second, third] = [1, 2, 3].map(Stamp::from_ms);
         absent.begin(first, Stamp::ZERO);
-        absent.note(b"a");
+        absent.note(b"a", None);
         absent.begin(second, Stamp::ZERO);
-        absent.note(b"b");
+        absent.note(b"b", None);
         absent.begin(second, Stamp::ZERO);
-        absent.note(b"a");
+        absent.note(b"a", None);
         assert_ne!(absent.version(b"a", first), absent.version(b"a", second));
         assert_ne!(absent.version(b"b", first), absent.version(b"b", second));
         assert_eq!(absent.version(b"c", first), absent.version(b"c", second));
@@ -138,7 +162,7 @@ mod tests {
     fn a_frozen_copy_never_gives_the_version_of_a_later_change() {
         let mut absent = AbsentKeys::new(Arc::default(), Term(3));
         let frozen = absent.freeze();
-        absent.note(b"a");
+        absent.note(b"a", None);
         assert_ne!(frozen.version(b"a", Stamp::ZERO), absent.version(b"a", now()));
     }
 }

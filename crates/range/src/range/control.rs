@@ -22,6 +22,7 @@ use crate::eval::view::IoMode;
 use crate::executor::hot_keys::key_figure;
 use crate::format::level;
 use crate::format::level::{decode_level, encode_level};
+use crate::format::shape::Shape;
 use crate::leader::Leader;
 use crate::leader::check::CheckStatus;
 use crate::pool::data_size::DataSize;
@@ -161,6 +162,11 @@ impl<E: Engine> Range<E> {
         self.replica.is_being_replaced()
     }
 
+    /// Whether consensus has accepted that snapshot.
+    pub fn is_installing(&self) -> bool {
+        self.replica.is_installing()
+    }
+
     /// Another replica wants to send the snapshot `id` of these keys. Its chunks go into the returned `Install`, off the loop.
     ///
     /// # Errors
@@ -173,8 +179,14 @@ impl<E: Engine> Range<E> {
     }
 
     /// A snapshot has arrived completely: `install` holds its data, `message` is the consensus message that announced it.
-    pub fn handle_snapshot(&mut self, now: Time, meta: &SnapshotMeta, message: Message, install: Install) {
-        self.replica.handle_snapshot(now, meta, message, install);
+    pub fn handle_snapshot(
+        &mut self,
+        now: Time,
+        said: (&SnapshotMeta, Option<&Shape>),
+        message: Message,
+        install: Install,
+    ) {
+        self.replica.handle_snapshot(now, said, message, install);
     }
 
     /// The snapshot has replaced the data.

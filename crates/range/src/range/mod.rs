@@ -1,10 +1,11 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
-//! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, and `control.rs` what the
-//! node asks and sets besides.
+//! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, `reshape.rs` splits and merges,
+//! and `control.rs` what the node asks and sets besides.
 
 mod control;
 mod requests;
+mod reshape;
 
 use dstore_raft::{Leadership, Ready, Role, Time};
 use dstore_storage::{Engine, Term};
@@ -167,7 +168,7 @@ impl<E: Engine> Range<E> {
     /// Whether work for clients waits for the next turn.
     pub fn waits_for_turn(&self) -> bool {
         !self.scheduler.waiting(Reason::NextTurn).is_empty()
-            || self.serving_leader().is_some_and(|leader| leader.waits_for_turn(&self.executor))
+            || self.leader.as_ref().is_some_and(|leader| leader.waits_for_turn(&self.replica, &self.executor))
     }
 
     /// The writes that are not committed yet. None unless this node serves.

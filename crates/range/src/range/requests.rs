@@ -93,12 +93,12 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Whether this node has the users and settings that the range's commands need.
+    /// Whether commands may run: the range is not sealed, and this node has the users and settings that they need.
     #[inline]
-    fn has_library(&mut self) -> Result<bool, NodeError> {
+    fn may_run(&mut self) -> Result<bool, NodeError> {
         let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
         let latest = self.leader.as_ref().and_then(|leader| leader.proposals().ownership()).unwrap_or(applied);
-        self.executor.load_library(latest.library_version(), &self.replica)
+        Ok(!applied.shape().is_sealed() && self.executor.load_library(latest.library_version(), &self.replica)?)
     }
 
     fn admit(&mut self, term: u64, node: u64, life: Life) -> Result<(), Refused> {
@@ -128,7 +128,7 @@ impl<E: Engine> Range<E> {
 
     /// Answers a batch from the applied state, which was the latest after the batch arrived.
     fn read(&mut self, now: Now, mut task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
-        if !self.has_library()? {
+        if !self.may_run()? {
             self.scheduler.refuse(task, Refused::Busy);
             return Ok(());
         }
@@ -187,7 +187,7 @@ impl<E: Engine> Range<E> {
 
     /// Executes a batch in log order. The result is sent when its entry is applied.
     fn write(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
-        if !self.has_library()? {
+        if !self.may_run()? {
             self.scheduler.refuse(task, Refused::Busy);
             return Ok(());
         }
@@ -299,6 +299,7 @@ impl<E: Engine> Range<E> {
             Read::Elsewhere if scheduler.waiting(Reason::LongRead).contains_key(&token) => {
                 long_reads.cancel(token, Refused::Elsewhere, scheduler)
             }
+            Read::Tally(tally) => replica.state_mut().division().into_iter().for_each(|own| own.counted(token, &tally)),
             Read::Draft(_) => unreachable!("drafts belong to no range"),
             Read::Elsewhere | Read::Nothing | Read::Prefetched(_) | Read::Written(_) | Read::Size(_) => {
                 if let Some(leader) = leader {

@@ -81,6 +81,10 @@ impl LogWrites {
         self.waiting.front().filter(|_| self.held.is_none()).map(|write| write.since)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// The payload of the largest write.
     pub(crate) fn largest_bytes(&self) -> usize {
         self.waiting.iter().map(|write| write.bytes).max().unwrap_or(0)

@@ -9,8 +9,11 @@
 //! A replica knows no client and evaluates no command.
 
 pub(crate) mod applied;
+pub(crate) mod boundary;
 pub(crate) mod commits;
+pub(crate) mod creations;
 pub(crate) mod date;
+pub(crate) mod division;
 pub(crate) mod log;
 mod log_writes;
 mod members;
@@ -114,7 +117,7 @@ impl<E: Engine> Replica<E> {
         }
         let state = StateMachine::new(range, engine.clone(), applied, raft.last().index)?;
         Ok(Replica {
-            validator: Validator::new(range, state.span()),
+            validator: Validator::new(range),
             state,
             raft,
             writes: LogWrites::default(),

@@ -18,6 +18,7 @@ use super::applied::Applied;
 use super::log_writes::AfterWrite;
 use super::{Replica, validator};
 use crate::error::NodeError;
+use crate::format::shape::Shape;
 use crate::output::Output;
 
 /// The state of an incoming snapshot.
@@ -43,13 +44,23 @@ impl<E: Engine> Replica<E> {
         !matches!(self.installation, Installation::None)
     }
 
+    pub(crate) fn is_installing(&self) -> bool {
+        matches!(self.installation, Installation::Running)
+    }
+
     /// A snapshot has arrived completely: `install` holds its data, `message` is the consensus message that announced it.
-    pub(crate) fn handle_snapshot(&mut self, now: Time, meta: &SnapshotMeta, message: Message, install: Install) {
+    pub(crate) fn handle_snapshot(
+        &mut self,
+        now: Time,
+        (meta, shape): (&SnapshotMeta, Option<&Shape>),
+        message: Message,
+        install: Install,
+    ) {
         if self.is_being_replaced() {
             return;
         }
         let range = self.id();
-        if !validator::is_as_said(&install, range, meta) {
+        if !validator::is_as_said(&install, range, meta, shape) {
             let from = message.from.0;
             tracing::error!(
                 "range {range}: the snapshot of node {from:016x} is refused: its content does not match its description"
@@ -96,7 +107,6 @@ impl<E: Engine> Replica<E> {
         if !planted!(self, KeepReplica) {
             self.state.restart(applied)?;
         }
-        self.validator.set_span(self.state.span());
         mark!(SnapshotInstalled);
         self.members.note(self.raft.configuration().clone(), true);
         self.installation = Installation::None;

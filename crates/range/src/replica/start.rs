@@ -13,7 +13,7 @@ use dstore_wire::NodeLimits;
 use super::applied::Applied;
 use super::log::{check_log_continues, position};
 use crate::error::NodeError;
-use crate::format::spans::encode_span;
+use crate::format::shape::Shape;
 use crate::pool::NodePool;
 
 /// The parts that a range is opened with.
@@ -55,7 +55,7 @@ pub(super) fn restore<E: Engine>(
             WriteOp::Put { key: local::members_key(range), value: encoded.clone() },
             WriteOp::Put { key: Applied::key(range), value: applied.encode() },
         ];
-        records.extend(span.map(|span| WriteOp::Put { key: local::span_key(range), value: encode_span(span) }));
+        records.extend(span.map(|span| Shape::first(span.clone()).put(range)));
         engine.write(&records)?;
         members = Some(encoded);
     }

@@ -4,7 +4,7 @@
 //! at a time, in one batch with their position.
 //!
 //! Invariants: `applied <= committed <= last`. `logged` holds the entries from `applied + 1` to `last`, in order without gaps.
-//! Stamps increase along the log.
+//! Stamps increase along the log. An entry with a new shape is applied alone; if it moves the boundary, only when the node says so.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -18,6 +18,9 @@ use dstore_storage::snapshot::Checksum;
 use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, WriteOp};
 
 use super::applied::Applied;
+use super::boundary;
+use super::creations::Creations;
+use super::division::Division;
 use super::size::{Size, growth};
 use super::tracking::Tracking;
 use crate::error::NodeError;
@@ -25,6 +28,7 @@ use crate::eval::overlay::Overlay;
 use crate::eval::ownership::Ownership;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
+use crate::format::shape::Shape;
 use crate::format::spans::spans_of;
 use crate::format::stored_size::StoredSize;
 
@@ -43,6 +47,13 @@ pub(crate) struct StateMachine<E> {
     has_new_ownership: bool,
     /// Zero if the key space is not cut.
     stored_size: StoredSize,
+    /// None if the key space is not cut.
+    creations: Option<Arc<Creations>>,
+    /// Set while this node's leader prepares a split.
+    division: Option<Box<Division>>,
+    /// The shape in the next entry, while that waits for the node; and whether it may be applied now.
+    boundary: Option<Box<Shape>>,
+    is_boundary_open: bool,
     engine: Cached<E>,
     logged: VecDeque<Logged>,
     /// Bytes of operations in `logged`.
@@ -81,6 +92,8 @@ struct Run {
     applied: Applied,
     /// Set if the last of them is the entry of this check.
     check: Option<u64>,
+    /// Set if it is one entry, which stores this shape.
+    shape: Option<Box<Shape>>,
 }
 
 impl<E: Engine> StateMachine<E> {
@@ -91,14 +104,15 @@ impl<E: Engine> StateMachine<E> {
         applied: Applied,
         replays_until: LogIndex,
     ) -> Result<Self, NodeError> {
-        let ownership = Ownership::read(range, &engine)?.map(Arc::new);
-        let owner = ownership.as_ref().map(|ownership| Owner { range, span: ownership.span().clone() });
-        let read_size = |_| StoredSize::read(range, &OverlayView::frozen(range, &engine));
-        Ok(StateMachine {
-            stored_size: ownership.as_ref().map(read_size).transpose()?.unwrap_or_default(),
-            owner: owner.unwrap_or_else(|| Owner::of_everything(range)),
-            has_new_ownership: ownership.is_some(),
-            ownership,
+        let mut state = StateMachine {
+            stored_size: StoredSize::default(),
+            owner: Owner::of_everything(range),
+            has_new_ownership: false,
+            ownership: None,
+            creations: None,
+            division: None,
+            boundary: None,
+            is_boundary_open: false,
             engine,
             logged: VecDeque::new(),
             logged_bytes: 0,
@@ -109,7 +123,19 @@ impl<E: Engine> StateMachine<E> {
             frozen: None,
             tracking: Tracking::default(),
             has_new_settings: true,
-        })
+        };
+        state.read_ownership()?;
+        Ok(state)
+    }
+
+    /// Reads what a range with a span keeps in memory, if it has one.
+    fn read_ownership(&mut self) -> Result<(), NodeError> {
+        let Some(ownership) = Ownership::read(self.range(), &self.engine)? else { return Ok(()) };
+        self.stored_size = StoredSize::read(self.range(), &OverlayView::frozen(self.range(), &self.engine))?;
+        self.creations = Some(Arc::new(Creations::new(self.applied.stamp)));
+        (self.owner.span, self.has_new_ownership) = (ownership.span().clone(), true);
+        self.ownership = Some(Arc::new(ownership));
+        Ok(())
     }
 
     /// A snapshot has replaced the data, which is now at `applied`.
@@ -138,6 +164,38 @@ impl<E: Engine> StateMachine<E> {
         self.ownership.as_deref().map(Ownership::span)
     }
 
+    #[inline]
+    pub(crate) fn shape(&self) -> Option<&Shape> {
+        self.ownership.as_deref().map(Ownership::shape)
+    }
+
+    pub(crate) fn creations(&self) -> Option<&Arc<Creations>> {
+        self.creations.as_ref()
+    }
+
+    pub(crate) fn begin_division(&mut self, division: Division) {
+        self.division = Some(Box::new(division));
+    }
+
+    pub(crate) fn division(&mut self) -> Option<&mut Division> {
+        self.division.as_deref_mut()
+    }
+
+    pub(crate) fn end_division(&mut self) {
+        self.division = None;
+    }
+
+    /// The shape in the next committed entry, if that moves the boundary.
+    #[inline]
+    pub(crate) fn boundary(&self) -> Option<&Shape> {
+        self.boundary.as_deref()
+    }
+
+    /// Sets whether one such entry may be applied.
+    pub(crate) fn open_boundary(&mut self, is_open: bool) {
+        self.is_boundary_open = is_open;
+    }
+
     pub(crate) fn stored_size(&self) -> &StoredSize {
         &self.stored_size
     }
@@ -158,7 +216,7 @@ impl<E: Engine> StateMachine<E> {
 
     /// Whether committed entries wait because the engine was busy.
     pub(crate) fn is_behind(&self) -> bool {
-        self.applied.position.index < self.committed
+        self.applied.position.index < self.committed && (self.boundary.is_none() || self.is_boundary_open)
     }
 
     pub(crate) fn engine(&self) -> &Cached<E> {
@@ -241,6 +299,7 @@ impl<E: Engine> StateMachine<E> {
             mark!(StepDownDropsEntries);
         }
         self.tracking.forget_writers();
+        self.division = None;
         self.logged.retain(|logged| logged.position.index <= self.committed);
         self.last_stamp = self.logged.back().map_or(self.applied.stamp, |logged| logged.last_stamp);
         self.logged_bytes = self.logged.iter().map(|logged| logged.bytes).sum();
@@ -255,10 +314,20 @@ impl<E: Engine> StateMachine<E> {
     ) -> Result<(), NodeError> {
         while self.is_behind() {
             let run = self.next_run();
+            let mut besides = Vec::new();
+            if let Some(shape) = run.shape.as_ref().filter(|shape| Some(&shape.span) != self.span()) {
+                self.boundary = Some(shape.clone());
+                if !std::mem::take(&mut self.is_boundary_open) {
+                    return Ok(());
+                }
+                besides = boundary::ops(self.range(), shape, run.applied.stamp, &self.engine)?;
+            }
+            let ops = || self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
+            let divided = self.division.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
             let entries = self.logged.iter().take(if self.tracking.is_on() { run.entries } else { 0 });
             let touched: Vec<_> = entries.map(|logged| self.tracking.of(logged.position.index, &logged.ops)).collect();
             let grown_bytes = if size.is_some() && !run.removes_ranges { self.growth_of(&run)? } else { 0 };
-            match self.apply_run(&run, overlay.as_deref_mut()) {
+            match self.apply_run(&run, besides, overlay.as_deref_mut()) {
                 Ok(()) => {}
                 Err(EngineError::Busy(_)) => {
                     mark!(EngineBusy);
@@ -272,26 +341,53 @@ impl<E: Engine> StateMachine<E> {
                 Some(size) if !run.removes_ranges => size.grown_bytes += grown_bytes,
                 size => *size = None,
             }
+            if let Some((division, changes)) = self.division.as_mut().zip(divided) {
+                division.applied(changes);
+                self.division.take_if(|_| run.removes_ranges);
+            }
+            if let Some(shape) = run.shape {
+                self.take_shape(*shape)?;
+            }
             self.has_new_settings |= run.changes_settings;
             touched.into_iter().for_each(|touched| self.tracking.add(touched));
             self.tracking.applied(run.applied.position.index);
             if let Some(check) = run.check {
                 mark!(CheckOfReplicas);
-                let checksum = Checksum::begin(&self.engine, spans_of(self.range(), self.span()));
+                let checksum = Checksum::begin(&self.engine, spans_of(self.range(), self.shape()));
                 self.frozen = Some((check, run.applied.position, checksum));
             }
         }
         Ok(())
     }
 
+    /// The entry with this shape is applied.
+    fn take_shape(&mut self, shape: Shape) -> Result<(), NodeError> {
+        self.boundary = None;
+        let Some(ownership) = &mut self.ownership else { return self.read_ownership() };
+        (self.owner.span, self.has_new_ownership) = (shape.span.clone(), true);
+        Arc::make_mut(ownership).set_shape(shape);
+        Ok(())
+    }
+
     /// The next committed entries to apply together.
     fn next_run(&self) -> Run {
         let (entries, ops, bytes, removes_ranges, changes_settings) = (0, 0, 0, false, false);
-        let mut run = Run { entries, ops, bytes, removes_ranges, changes_settings, applied: self.applied, check: None };
+        let mut run = Run {
+            entries,
+            ops,
+            bytes,
+            removes_ranges,
+            changes_settings,
+            applied: self.applied,
+            check: None,
+            shape: None,
+        };
         for logged in self.logged.iter().take_while(|logged| logged.position.index <= self.committed) {
-            if run.entries > 0 && run.ops + logged.ops.len() > APPLY_OPS_MAX {
+            let shape = logged.ops.last().and_then(Shape::written_by).map(Box::new);
+            if run.entries > 0 && (run.ops + logged.ops.len() > APPLY_OPS_MAX || shape.is_some()) {
                 break;
             }
+            run.shape = shape;
             run.entries += 1;
             run.ops += logged.ops.len();
             run.bytes += logged.bytes;
@@ -306,19 +402,26 @@ impl<E: Engine> StateMachine<E> {
             }
             run.applied = Applied { position: logged.position, stamp: logged.last_stamp };
             run.check = logged.check(self.range()).filter(|_| logged.position.index > self.replays_until);
-            if run.check.is_some() {
+            if run.check.is_some() || run.shape.is_some() {
                 break;
             }
         }
         run
     }
 
-    /// Applies a run completely, or returns an error and applies nothing.
-    fn apply_run(&mut self, run: &Run, mut overlay: Option<&mut Overlay>) -> Result<(), EngineError> {
+    /// Applies a run completely, with some operations `besides`; or returns an error and applies nothing.
+    fn apply_run(
+        &mut self,
+        run: &Run,
+        besides: Vec<WriteOp>,
+        mut overlay: Option<&mut Overlay>,
+    ) -> Result<(), EngineError> {
         let engine = &self.engine;
         let mut leave_overlay = |logged: Logged| {
             if let Some(overlay) = &mut overlay {
                 overlay.applied(logged.position.index, &logged.ops);
+            } else if let Some(creations) = &self.creations {
+                creations.note_entry(&logged.ops, logged.last_stamp);
             }
             if let Some(ownership) = &mut self.ownership {
                 logged.ops.iter().for_each(|op| self.stored_size.note(op));
@@ -330,17 +433,17 @@ impl<E: Engine> StateMachine<E> {
             logged.ops
         };
         let applied = WriteOp::Put { key: Applied::key(self.owner.range), value: run.applied.encode() };
-        if !run.removes_ranges && engine.make_room(run.ops + 1, run.bytes)? {
+        if !run.removes_ranges && engine.make_room(run.ops + besides.len() + 1, run.bytes)? {
             if run.ops > 1 {
                 let ops = self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
                 engine.preload_replaced(ops.filter_map(WriteOp::key));
             }
             let ops = self.logged.drain(..run.entries).flat_map(leave_overlay);
-            engine.buffer(ops.chain(std::iter::once(applied)));
+            engine.buffer(ops.chain(besides).chain(std::iter::once(applied)));
             return Ok(());
         }
         let ops = self.logged.iter().take(run.entries).flat_map(|logged| logged.ops.iter().cloned());
-        engine.write(&ops.chain(std::iter::once(applied)).collect::<Vec<_>>())?;
+        engine.write(&ops.chain(std::iter::once(applied)).chain(besides).collect::<Vec<_>>())?;
         self.logged.drain(..run.entries).for_each(|logged| drop(leave_overlay(logged)));
         Ok(())
     }

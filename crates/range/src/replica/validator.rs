@@ -1,8 +1,6 @@
 //! [`Validator`]: validates entries from a leader, and the data of a snapshot, before consensus accepts them. So the code
 //! that applies them may assert that they are valid.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 use dstore_raft::{Body, Configuration, EntryId, EntryKind, Message, SnapshotMeta};
 use dstore_storage::RangeId;
@@ -12,7 +10,8 @@ use dstore_storage::snapshot::{Install, Spans};
 use super::applied::Applied;
 use super::log::position;
 use crate::format::entry::{EntryError, Look};
-use crate::format::spans::spans_of;
+use crate::format::shape::Shape;
+use crate::format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, spans_of};
 use crate::format::{entry, transaction_record};
 
 /// No clock shows the year 2248. A later stamp would leave no room for further stamps.
@@ -22,8 +21,9 @@ pub(crate) const STAMP_MAX: u64 = u64::MAX / 2;
 #[derive(Debug)]
 pub(crate) struct Validator {
     range: RangeId,
+    /// All keys that it may ever own: entries arrive before the splits and merges ahead of them are applied.
     spans: Spans,
-    /// Records that no entry writes: the applied state, the members and the span.
+    /// Records that no entry writes: the applied state, the members; and the shape, except as its last operation.
     reserved: [Bytes; 3],
     /// The last accepted entry, and the highest stamp up to it.
     known: Option<(EntryId, Stamp)>,
@@ -52,14 +52,9 @@ pub(crate) enum Refusal {
 }
 
 impl Validator {
-    pub(crate) fn new(range: RangeId, span: Option<&Range<Bytes>>) -> Validator {
+    pub(crate) fn new(range: RangeId) -> Validator {
         let reserved = [local::applied_key(range), local::members_key(range), local::span_key(range)];
-        Validator { range, spans: spans_of(range, span), reserved, known: None, refused: None }
-    }
-
-    /// A snapshot has brought this span.
-    pub(crate) fn set_span(&mut self, span: Option<&Range<Bytes>>) {
-        self.spans = spans_of(self.range, span);
+        Validator { range, spans: spans_of(range, None), reserved, known: None, refused: None }
     }
 
     /// Whether the entries of a message can be applied once they are committed, when the state is now at `applied`. To
@@ -93,9 +88,17 @@ impl Validator {
 
     /// Validates an entry whose predecessor has the last stamp `before`. Returns its own last stamp.
     fn look(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, Refusal> {
-        let mut wrong = None;
+        let (mut wrong, mut has_shape) = (None, false);
         let (stamp, last) = entry::walk(payload, |number, look| {
-            wrong = wrong.take().or_else(|| self.judge(look).err().map(|refusal| refusal(number)));
+            let judged = match look {
+                _ if has_shape => Err(Refusal::Key as fn(u32) -> Refusal),
+                Look::Put { key, value } if self.reserved[2] == key && self.range != SYSTEM_RANGE => {
+                    has_shape = true;
+                    Shape::decode(value).map(drop).ok_or(Refusal::Record as _)
+                }
+                look => self.judge(look),
+            };
+            wrong = wrong.take().or_else(|| judged.err().map(|refusal| refusal(number)));
         })?;
         match wrong {
             Some(refusal) => Err(refusal),
@@ -108,7 +111,8 @@ impl Validator {
     fn judge(&self, look: Look<'_>) -> Result<(), fn(u32) -> Refusal> {
         let changed = match look {
             Look::Put { key, .. } | Look::Delete { key } => {
-                self.spans.contain(key) && !self.reserved.iter().any(|reserved| reserved == key)
+                let is_of_annex = || self.range != SYSTEM_RANGE && local::annex_of(key) > Some(LIBRARY_RANGE);
+                (self.spans.contain(key) || is_of_annex()) && !self.reserved.iter().any(|reserved| reserved == key)
             }
             Look::DeleteRange { start, end } => {
                 start <= end
@@ -134,15 +138,16 @@ impl Validator {
 
 /// Asks a snapshot's install to keep the records that are checked against its opening.
 pub(crate) fn watch(install: &mut Install, range: RangeId) {
-    install.watch(vec![local::applied_key(range), local::members_key(range)]);
+    install.watch(vec![local::applied_key(range), local::members_key(range), local::span_key(range)]);
 }
 
-/// Whether a snapshot's data has the position and members that its opening states.
-pub(crate) fn is_as_said(install: &Install, range: RangeId, said: &SnapshotMeta) -> bool {
+/// Whether a snapshot's data has the position, members and shape that its opening states.
+pub(crate) fn is_as_said(install: &Install, range: RangeId, said: &SnapshotMeta, shape: Option<&Shape>) -> bool {
     let applied = Applied::decode(install.watched(&local::applied_key(range)).map(|stored| &stored[..])).ok();
     let members = install.watched(&local::members_key(range)).and_then(|stored| Configuration::decode(stored).ok());
     applied.is_some_and(|applied| applied.position == position(said.last))
         && members.as_ref() == Some(&said.configuration)
+        && install.watched(&local::span_key(range)) == shape.map(Shape::encode).as_ref()
 }
 
 #[cfg(test)]
@@ -193,7 +198,7 @@ mod tests {
             delete(&db.start, &db.end),
         ];
         let accepts = |op: &WriteOp| {
-            Validator::new(range, None).accepts(Applied::default(), &append(5, &[(std::slice::from_ref(op), 9)]))
+            Validator::new(range).accepts(Applied::default(), &append(5, &[(std::slice::from_ref(op), 9)]))
         };
         good.iter().for_each(|op| assert!(accepts(op), "{op:?}"));
         let bad = [
@@ -213,7 +218,7 @@ mod tests {
 
     #[test]
     fn stamps_grow_along_the_log_and_stay_below_the_year_2248() {
-        let mut validator = Validator::new(USER_RANGE, None);
+        let mut validator = Validator::new(USER_RANGE);
         let applied = Applied { position: Position::new(5, 2), stamp: Stamp::from_u64(100) };
         assert!(!validator.accepts(applied, &append(5, &[(&[], 100)])), "behind what is applied");
         assert!(!validator.accepts(applied, &append(5, &[(&[], 101), (&[], 101)])));

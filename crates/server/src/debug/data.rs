@@ -176,7 +176,7 @@ fn print_counts(page: &mut Page, view: &RocksView) -> anyhow::Result<()> {
 /// entry; and of the keys alone, which do not change with entries that change no key.
 fn print_checksums(page: &mut Page, view: &RocksView) -> anyhow::Result<()> {
     for range in ranges_in(view)? {
-        let sum = sum(view, spans_of(range, dstore_node::stored_span(view, range)?.as_ref()))?;
+        let sum = sum(view, spans_of(range, dstore_node::stored_shape(view, range)?.as_ref()))?;
         let applied = RangeState::read(view, range)?.applied.position;
         writeln!(page, "checksum     range {range} at {applied}: {sum}")?;
     }

@@ -24,6 +24,11 @@ pub fn feeds() -> Range<[u8; 2]> {
     [tag::FEED, 0]..[tag::FEED, 1]
 }
 
+/// The key span of all changes.
+pub fn changes() -> Range<[u8; 2]> {
+    [tag::FEED, 1]..[tag::FEED, 2]
+}
+
 /// The prefix of a feed, in the form of a data key.
 pub fn prefix_of(feed_key: &[u8]) -> &[u8] {
     feed_key.get(2..).unwrap_or_default()
@@ -46,6 +51,17 @@ pub fn version_of(change_key: &[u8]) -> Option<u64> {
 /// The feed of a change.
 pub fn id_of(change_key: &[u8]) -> Option<u64> {
     change_key.get(2..)?.first_chunk().copied().map(u64::from_be_bytes)
+}
+
+/// The feed and the version of a change; none for other keys.
+pub fn change_of(key: &[u8]) -> Option<(u64, u64)> {
+    id_of(key).zip(version_of(key)).filter(|_| key.starts_with(&changes().start))
+}
+
+/// The key of a change that came from another range, which may have used the same versions. It ends with the kind and the key in `record`.
+pub fn inherited_key(feed: u64, version: u64, record: &[u8]) -> Bytes {
+    let value_bytes = decode_change(record).map_or(0, |(_, _, value)| value.len());
+    [&change_key(feed, version)[..], &record[..record.len() - value_bytes]].concat().into()
 }
 
 /// The key of a change in the merged feeds of several ranges, where `more` changes with the same version follow. It is never stored.

@@ -12,13 +12,14 @@
 //!                                                   empty
 //! field 0x08                                        which forms of records the range may hold (the node's format)
 //! field 0x09                                        the nodes whose replicas were found to differ (u64 each)
-//! field 0x0a                                        the data keys that the range owns (the node's format); absent is all
+//! field 0x0a                                        the range's shape: its data keys (the node's format); absent is all
 //! field 0x0b                                        the version of scripts, functions, users and settings (u64); absent is 0
 //! field 0x0c | node | incarnation | number          the range's part of a transaction (the node's format); all three u64
 //! field 0x0d                                        eviction has found no key; the value is empty
 //! field 0x0d | db (u8)                              size of a database in a range with a span (u64); absent is 0
 //! field 0x0e | key of a feed or of a change         KV.WATCH for the range's keys, if it has a span
 //! field 0x10                                        the range's balance of committed transactions (u64); absent is 0
+//! field 0x11                                        the replica is removed: the index of its seal (u64), or empty
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -49,6 +50,7 @@ const FIELD_TRANSACTION: u8 = 0x0c;
 const FIELD_SIZE: u8 = 0x0d;
 const FIELD_FEED: u8 = 0x0e;
 const FIELD_BALANCE: u8 = 0x10;
+const FIELD_RETIRED: u8 = 0x11;
 
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
@@ -97,6 +99,35 @@ pub fn span_key(range: RangeId) -> Bytes {
     Bytes::from(prefix(range, FIELD_SPAN))
 }
 
+/// Whether this is a [`span_key`].
+#[inline]
+pub fn is_span(key: &[u8]) -> bool {
+    key.len() == PREFIX_BYTES && key[0] == tag::RANGE_LOCAL && key[PREFIX_BYTES - 1] == FIELD_SPAN
+}
+
+/// The key of the marker that a removed replica leaves.
+pub fn retired_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_RETIRED))
+}
+
+/// The fields whose records follow their keys in a split or a merge, in order: expiry index, request records and feeds.
+const ANNEX_FIELDS: [u8; 3] = [FIELD_EXPIRY, FIELD_REQUEST, FIELD_FEED];
+
+/// The key spans of a range that another may own during a split or a merge, as its *annex*.
+pub fn annex_spans(range: RangeId) -> [Range<Vec<u8>>; 3] {
+    ANNEX_FIELDS.map(|field| prefix(range, field)..prefix(range, field + 1))
+}
+
+/// The range in whose [`annex_spans`] a key lies.
+pub fn annex_of(key: &[u8]) -> Option<RangeId> {
+    range_of(key).filter(|_| key.get(PREFIX_BYTES - 1).is_some_and(|field| ANNEX_FIELDS.contains(field)))
+}
+
+/// The key that a range-local record has in another range.
+pub fn moved_to(range: RangeId, key: &[u8]) -> Bytes {
+    join(&[&[tag::RANGE_LOCAL], &range.0.to_be_bytes(), key.get(PREFIX_BYTES - 1..).unwrap_or_default()])
+}
+
 /// The key of the version of scripts, functions, users and settings that the range's commands need.
 pub fn library_version_key(range: RangeId) -> Bytes {
     Bytes::from(prefix(range, FIELD_LIBRARY_VERSION))
@@ -129,6 +160,12 @@ pub fn decode_transaction(key: &[u8]) -> Option<[u64; 3]> {
 /// The key under which a range with a span stores a record of [`feed`](super::feed).
 pub fn feed_key(range: RangeId, key: &[u8]) -> Bytes {
     join(&[&prefix(range, FIELD_FEED), key])
+}
+
+/// The key that a [`feed_key`] was made from; none for other keys.
+pub fn decode_feed(key: &[u8]) -> Option<&[u8]> {
+    let ([tag::RANGE_LOCAL, .., FIELD_FEED], inner) = key.split_at_checked(PREFIX_BYTES)? else { return None };
+    Some(inner)
 }
 
 /// The key that records the removal of a node.

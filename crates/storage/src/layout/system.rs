@@ -6,6 +6,7 @@
 //! table 0x03 | 0 (u64)                              the members' pass: random bytes
 //! table 0x04 | 0 (u64)                              the cluster's level (u32)
 //! table 0x05 | first 8 bytes of its token (u64)     an invitation (the node's format)
+//! table 0x06 | 0 (u64)                              the latest split or merge (the node's format)
 //! ```
 
 use std::ops::Range;
@@ -20,6 +21,7 @@ const TABLE_RANGE: u8 = 0x02;
 const TABLE_PASS: u8 = 0x03;
 const TABLE_LEVEL: u8 = 0x04;
 const TABLE_INVITATION: u8 = 0x05;
+const TABLE_PLAN: u8 = 0x06;
 
 fn key(table: u8, id: u64) -> Bytes {
     let mut out = Vec::with_capacity(10);
@@ -73,6 +75,11 @@ pub fn pass_key() -> Bytes {
 /// The key of the cluster's level.
 pub fn level_key() -> Bytes {
     key(TABLE_LEVEL, 0)
+}
+
+/// The key of the plan for the latest split or merge.
+pub fn plan_key() -> Bytes {
+    key(TABLE_PLAN, 0)
 }
 
 /// The key of the invitation whose token begins with this number.

@@ -56,6 +56,15 @@ impl Holding {
         subject.id == self.id && self.asked.contains_key(&RangeId(subject.range))
     }
 
+    /// A range has other keys now. If it matters here, the next draft must show anew which holds it needs. True if so.
+    pub(super) fn forget_if_about(&mut self, range: RangeId) -> bool {
+        let is_about = self.wanted.contains_key(&range) || self.asked.contains_key(&range);
+        if is_about {
+            (self.wanted, self.growths) = Default::default();
+        }
+        is_about
+    }
+
     /// Whether the wanted holds include all keys of a draft.
     pub(super) fn covers(&self, draft: &Draft) -> bool {
         draft.parts.iter().all(|(range, (locks, _))| {

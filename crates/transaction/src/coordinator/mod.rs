@@ -89,14 +89,29 @@ impl Coordinator {
         applied: Stamp,
     ) {
         let replica = self.context.post.replicas.entry(range).or_default();
-        if replica.span != *span {
+        let (has_applied, is_reshaped) = (replica.applied != applied, replica.span != *span);
+        (replica.leader, replica.applied) = (leader, applied);
+        if is_reshaped {
             replica.span = span.clone();
+            self.handle_reshaped(now, range);
         }
-        replica.leader = leader;
-        if std::mem::replace(&mut replica.applied, applied) != applied {
+        if has_applied {
             for connection in self.catching_up.clone() {
                 self.with(now, connection, Transaction::handle_applied);
             }
+        }
+    }
+
+    /// This node has no replica of a range any more.
+    pub fn remove_replica(&mut self, now: Time, range: RangeId) {
+        if self.context.post.replicas.remove(&range).is_some() {
+            self.handle_reshaped(now, range);
+        }
+    }
+
+    fn handle_reshaped(&mut self, now: Time, range: RangeId) {
+        for connection in Vec::from_iter(self.transactions.keys().copied()) {
+            self.with(now, connection, |transaction, context| transaction.handle_reshaped(range, context));
         }
     }
 

@@ -60,11 +60,10 @@ impl Post {
         self.replicas.get(&range).map_or(Stamp::ZERO, |replica| replica.applied)
     }
 
-    /// Sends a step to the current leader, if there is one.
+    /// Sends a step to the current leader. Without one it goes to this node, which may know that the range is gone.
     pub(super) fn send(&mut self, Party { range, term }: Party, (id, connection): (Id, u64), action: Action) {
-        if let Some((leader, _)) = self.replicas.get(&RangeId(range)).and_then(|replica| replica.leader) {
-            let step = Step { subject: Subject { range, id, connection }, term, action: Some(action) };
-            self.outputs.push_back(Output::Step(leader, step));
-        }
+        let leader = self.replicas.get(&RangeId(range)).and_then(|replica| replica.leader);
+        let step = Step { subject: Subject { range, id, connection }, term, action: Some(action) };
+        self.outputs.push_back(Output::Step(leader.map_or(self.last_id.node, |(leader, _)| leader), step));
     }
 }

@@ -130,6 +130,23 @@ impl Transaction {
         if matches!(self.phase, Phase::Following) { self.follow(context) } else { self.advance_holds(context) }
     }
 
+    /// A range has split or merged. Its leader has dropped all holds and waits, and finds no earlier draft current.
+    pub(super) fn handle_reshaped(&mut self, range: RangeId, context: &mut Context) {
+        let had_holds = self.holding.forget_if_about(range);
+        // Its goal may be that of a parent, which lacks the later changes of the child.
+        self.following = Following::default();
+        let begins_anew = match &self.phase {
+            Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
+            Phase::Following => true,
+            Phase::Validating { pending, .. } => pending.iter().any(|party| party.range == range.0),
+            Phase::Holding(_) | Phase::Drafting | Phase::Blocked => had_holds,
+        };
+        if begins_anew {
+            self.conflicts = 0;
+            self.begin_attempt(context);
+        }
+    }
+
     pub(super) fn status(&self, context: &Context) -> OpenTransaction {
         let (phase, range) = match (&self.phase, &self.obstacle) {
             (Phase::Backoff, Obstacle::Range(range)) => ("backoff", Some(*range)),

@@ -260,7 +260,8 @@ impl Membership {
         for range in ranges.ids() {
             left.extend(self.is_removal_applied(record.node, range, ranges)?.then_some(range.0));
         }
-        Ok((Greeted { left, nodes: self.registry.all().cloned().collect() }, is_admitted))
+        let (nodes, horizon) = (self.registry.all().cloned().collect(), ranges.described().horizon());
+        Ok((Greeted { left, nodes, horizon, ranges: ranges.known().map(|range| range.0).collect() }, is_admitted))
     }
 
     /// Takes in the answer to a greeting: the peer's node records, and the ranges that the node in question has left.
@@ -273,7 +274,9 @@ impl Membership {
     ) {
         let (Some(about), Ok(greeted)) = (self.greetings.remove(&call), GREET.decode_reply(result)) else { return };
         greeted.nodes.iter().filter(|record| record.is_sound()).for_each(|record| self.registry.update(record));
-        let left = greeted.left.into_iter().map(RangeId);
+        // A node that has left a range never sees it absorb its neighbour.
+        let is_gone = |range: &u64| *range < greeted.horizon && !greeted.ranges.contains(range);
+        let left = ranges.known().map(|range| range.0).filter(is_gone).chain(greeted.left.iter().copied()).map(RangeId);
         if about == ranges.me().0 {
             self.left.extend(left);
         } else {

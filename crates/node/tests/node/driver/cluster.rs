@@ -153,7 +153,7 @@ impl Cluster {
             peer_address: address.to_owned(),
             pass: self.pass.clone(),
             cuts: self.cuts.clone(),
-            limits: NodeLimits { write_buffer_records_max: 5, ..limits() },
+            limits: NodeLimits { write_buffer_records_max: 5, moved_records_max: 3, ..limits() },
             facts: ServerInfo { client_address: format!("client{id}:1"), ..ServerInfo::default() },
             host: Box::new(Nowhere),
             seed: 100 * id + incarnation,
@@ -343,15 +343,15 @@ impl Cluster {
             Output::SendSnapshot { to, transfer, body, mut export } => {
                 let there = self.now_at(to.0);
                 let result = match self.reach(id, to.0) {
-                    Some(machine) => {
-                        let (_, mut install) = machine.node.offer_snapshot(NodeId(id), &body).unwrap();
-                        while let Some(chunk) = export.next_chunk().unwrap() {
-                            install.add(&chunk).unwrap();
-                        }
-                        machine.node.handle_snapshot(there, NodeId(id), &body, install);
-                        machine.snapshots_received += 1;
-                        Ok(())
-                    }
+                    Some(machine) => machine.node.offer_snapshot(NodeId(id), &body).map_err(|why| why.to_string()).map(
+                        |(_, mut install)| {
+                            while let Some(chunk) = export.next_chunk().unwrap() {
+                                install.add(&chunk).unwrap();
+                            }
+                            machine.node.handle_snapshot(there, NodeId(id), &body, install);
+                            machine.snapshots_received += 1;
+                        },
+                    ),
                     None => Err("out of reach".to_owned()),
                 };
                 let machine = self.machine(id);
@@ -528,6 +528,54 @@ impl Cluster {
         self.have(&Administer { remove: Some(Remove { node, force, ..Remove::default() }), ..Administer::default() })
     }
 
+    /// Makes a cut at a key of database 0.
+    pub(crate) fn split(&mut self, name: &str) -> Administered {
+        self.reshape(dstore_node::ReshapeKind::Split, name)
+    }
+
+    /// Removes it.
+    pub(crate) fn merge(&mut self, name: &str) -> Administered {
+        self.reshape(dstore_node::ReshapeKind::Merge, name)
+    }
+
+    pub(crate) fn reshape(&mut self, kind: dstore_node::ReshapeKind, name: &str) -> Administered {
+        let mut plan = 0;
+        for _ in 0..6000 {
+            match self.ask_to_reshape(kind, name, plan) {
+                Some(answer) if !answer.pending => return answer,
+                Some(answer) => plan = answer.plan,
+                None => {}
+            }
+            self.pass(1);
+        }
+        panic!("not in a minute: {kind:?} at {name}");
+    }
+
+    /// Asks once, if the system range has a leader.
+    pub(crate) fn ask_to_reshape(
+        &mut self,
+        kind: dstore_node::ReshapeKind,
+        name: &str,
+        plan: u64,
+    ) -> Option<Administered> {
+        let cut = dstore_storage::layout::key::encode_prefix(0, name.as_bytes()).into();
+        let reshape = Some(dstore_node::Reshape { kind: kind.into(), cut, plan });
+        Some(self.administer(self.leader(SYSTEM_RANGE)?, &Administer { reshape, ..Administer::default() }))
+    }
+
+    /// The node's engine is flushed, and the node hears of it.
+    pub(crate) fn flush_all(&mut self, id: u64) {
+        let (now, machine) = (self.now_at(id), self.machine(id));
+        machine.node.write_back_all().unwrap();
+        machine.engine.flush().unwrap();
+        let index = |range| dstore_node::applied(&*machine.engine, range).unwrap().position.index;
+        let persisted = Vec::from_iter(
+            dstore_node::ranges_in(&*machine.engine).unwrap().into_iter().map(|range| (range, index(range))),
+        );
+        machine.node.handle_flushed(now, &persisted);
+        self.settle();
+    }
+
     /// A bit of the user data of a node flips, and nobody notices.
     pub(crate) fn damage(&mut self, id: u64) {
         self.machines[&id].node.write_back_all().unwrap();
@@ -626,7 +674,7 @@ impl Cluster {
     pub(crate) fn differing(&self, range: RangeId) -> BTreeSet<u64> {
         let sum = |machine: &Machine| {
             let spans =
-                dstore_node::spans_of(range, dstore_node::stored_span(&*machine.engine, range).unwrap().as_ref());
+                dstore_node::spans_of(range, dstore_node::stored_shape(&*machine.engine, range).unwrap().as_ref());
             machine.node.write_back_all().unwrap();
             dstore_storage::snapshot::checksum(&*machine.engine, &spans).unwrap()
         };

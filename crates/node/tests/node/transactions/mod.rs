@@ -4,6 +4,7 @@ mod blocked;
 mod commands;
 mod failures;
 mod protocol;
+mod reshape;
 
 use dstore_node::{Administer, HandOver, LIBRARY_RANGE, RangeStatus, SessionId, is_prepared};
 use dstore_storage::layout::local;

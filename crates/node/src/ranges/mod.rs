@@ -1,5 +1,7 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
+mod lifecycle;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +16,12 @@ use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
 use dstore_wire::{NodeLimits, Now};
 
+use self::lifecycle::Lifecycle;
 use crate::group_commit::GroupCommit;
-use crate::metadata::{USER_RANGE, all_ranges, first_ranges};
+use crate::metadata::USER_RANGE;
 
 /// Delay before a write that a busy engine refused is retried.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
-
-/// More ranges than any node has: a peer that asks for more is faulty.
-const RANGES_MAX: usize = 100_000;
 
 /// See the [module](self).
 pub(crate) struct Ranges<E> {
@@ -35,8 +35,9 @@ pub(crate) struct Ranges<E> {
     writing: Vec<RangeId>,
     group_commit: GroupCommit,
     resources: Resources<E>,
-    /// The ranges with a descriptor in this node's copy of the system range.
-    described: BTreeSet<RangeId>,
+    lifecycle: Lifecycle,
+    /// Replicas that splits, merges and snapshots have changed, created or removed in this turn.
+    reshaped: Vec<RangeId>,
     /// Whether clients of this node need to know which keys change, to invalidate their caches.
     reports_changes: bool,
     /// When a batch that the busy engine refused is next submitted.
@@ -128,7 +129,6 @@ impl<E: Engine> Ranges<E> {
         founders: &[NodeId],
         cuts: &[Bytes],
     ) -> Result<Ranges<E>, NodeError> {
-        let mut ids = all_ranges(&resources.engine, &*resources.log)?;
         let limits = &resources.limits;
         let mut ranges = Ranges {
             all: BTreeMap::new(),
@@ -138,20 +138,15 @@ impl<E: Engine> Ranges<E> {
             writing: Vec::new(),
             group_commit: GroupCommit::new(limits.group_commit_max),
             resources,
-            described: BTreeSet::new(),
+            lifecycle: Lifecycle::default(),
+            reshaped: Vec::new(),
             reports_changes: false,
             next_write_back: now.mono,
             #[cfg(feature = "planted")]
             planted: None,
         };
-        for (id, span) in first_ranges(if founders.is_empty() { &[] } else { cuts }) {
-            // A cluster that was founded without cuts keeps its one range.
-            if ranges.get(USER_RANGE).is_none_or(|first| first.span().is_some()) {
-                ids.remove(&id);
-                ranges.add(now, id, founders, span)?;
-            }
-        }
-        ids.into_iter().try_for_each(|id| ranges.add(now, id, &[], None))?;
+        ranges.open_all(now, founders, cuts)?;
+        ranges.replay_splits();
         Ok(ranges)
     }
 
@@ -186,22 +181,33 @@ impl<E: Engine> Ranges<E> {
         Ok(())
     }
 
-    /// The range that a peer's message is for. A range that is described but missing here is created empty; its leader will send it everything.
-    pub(crate) fn get_or_create(&mut self, now: Now, id: RangeId) -> Result<Option<&mut Range<E>>, NodeError> {
-        if !self.all.contains_key(&id) && self.described.contains(&id) && self.all.len() < RANGES_MAX {
-            tracing::info!("range {id}: this node now holds a replica");
-            self.add(now, id, &[], None)?;
-        }
-        Ok(self.get_mut(id))
-    }
-
-    pub(crate) fn set_described(&mut self, described: BTreeSet<RangeId>) {
-        self.described = described;
+    /// Takes a replica out of all tables.
+    fn remove(&mut self, id: RangeId) -> Option<Range<E>> {
+        let Place { range, deadline, load, size, .. } = self.all.remove(&id)?;
+        self.summary.deadlines.remove(&(deadline, id));
+        self.summary.load.replace(load, Load::default());
+        self.summary.behind.remove(&id);
+        self.touched.retain(|touched| *touched != id);
+        self.reshaped.push(id);
+        self.update_size(size, DataSize::default());
+        Some(range)
     }
 
     /// Every range that this node knows of, with or without a replica. Some come twice.
     pub(crate) fn known(&self) -> impl Iterator<Item = &RangeId> {
-        self.all.keys().chain(&self.described)
+        self.all.keys().chain(self.described().ranges.keys()).filter(|id| !self.is_gone(**id))
+    }
+
+    /// Calls a range, and visits it at the end of the turn if the call says that it has work.
+    pub(crate) fn touch_if(
+        &mut self,
+        id: RangeId,
+        call: impl FnOnce(&mut Range<E>) -> Result<bool, NodeError>,
+    ) -> Result<(), NodeError> {
+        if self.all.get_mut(&id).map_or(Ok(false), |place| call(&mut place.range))? {
+            self.get_mut(id);
+        }
+        Ok(())
     }
 
     pub(crate) fn resources(&self) -> &Resources<E> {
@@ -316,7 +322,7 @@ impl<E: Engine> Ranges<E> {
 
     /// A range's next output. After its last one, the range's load and deadline are taken in.
     pub(crate) fn poll_output(&mut self, id: RangeId) -> Option<Output> {
-        let place = self.all.get_mut(&id)?;
+        let Some(place) = self.all.get_mut(&id) else { return self.poll_last_output(id) };
         let output = place.range.poll_output();
         if output.is_none() {
             self.summary.update(id, place);
@@ -326,6 +332,13 @@ impl<E: Engine> Ranges<E> {
             }
         }
         output
+    }
+
+    /// The same for a replica that is removed.
+    #[cold]
+    fn poll_last_output(&mut self, id: RangeId) -> Option<Output> {
+        let at = self.lifecycle.outputs.iter().position(|(range, _)| *range == id)?;
+        self.lifecycle.outputs.remove(at).map(|(_, output)| output)
     }
 
     /// Tells the ranges their total size, after the turn of one of them. That may also have changed `maxmemory`.
@@ -352,7 +365,7 @@ impl<E: Engine> Ranges<E> {
         !self.touched.is_empty()
     }
 
-    /// Ends the turn of each range with new input since the last call. Returns these ranges in order.
+    /// Ends the turn of each range with new input since the last call. Returns these ranges in order, then those that were reshaped.
     pub(crate) fn end_turn(&mut self, now: Now) -> Result<Vec<RangeId>, NodeError> {
         let seals = self.decide_to_seal(now.mono);
         let mut visited = std::mem::take(&mut self.touched);
@@ -369,8 +382,15 @@ impl<E: Engine> Ranges<E> {
             if place.range.waits_for_turn() {
                 self.put_off.insert(*id);
             }
+            if place.range.boundary().is_some() {
+                self.lifecycle.at_boundary.insert(*id);
+            }
         }
         self.writing.extend(&visited);
+        if self.is_reshaping() {
+            self.reshape(now)?;
+            visited.append(&mut self.reshaped);
+        }
         Ok(visited)
     }
 
@@ -401,7 +421,7 @@ impl<E: Engine> Ranges<E> {
         }
         let first = self.summary.deadlines.first().map(|(deadline, _)| *deadline);
         let write_back = Some(self.next_write_back).filter(|at| *at > now);
-        let apply = self.is_behind().then(|| now + BUSY_RETRY);
+        let apply = (self.is_behind() || self.is_reshaping()).then(|| now + BUSY_RETRY);
         let deadlines = first.into_iter().chain(self.group_commit.deadline()).chain(write_back).chain(apply);
         deadlines.min().map_or(Duration::MAX, |deadline| deadline.since(now))
     }

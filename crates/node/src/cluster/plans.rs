@@ -1,0 +1,138 @@
+//! Splits and merges, one [`Plan`] at a time: the leader of the system range begins and ends them, and the leaders of the ranges carry them out.
+//!
+//! All state is in the replicas of this node. See `docs/internals/ranges.md`.
+
+use bytes::Bytes;
+use dstore_range::{LIBRARY_RANGE, SHARDING, SYSTEM_RANGE, library_span};
+use dstore_storage::layout::{key, system, tag};
+use dstore_storage::{Engine, RangeId, WriteOp};
+use dstore_wire::messages::{Administered, Descriptor};
+use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
+use dstore_wire::{DATABASES, Now};
+
+use super::admin::{Answer, done, pending, refuse, served};
+use super::membership::Registry;
+use crate::NodeError;
+use crate::directory::Described;
+use crate::metadata::{self, USER_RANGE};
+use crate::ranges::Ranges;
+
+/// Each range sends its own heartbeats, and each transaction looks at all ranges.
+const RANGES_MAX: usize = 512;
+
+const NEEDS_CONSENT: &str =
+    "this cluster keeps one range until its operator allows more: dstore cluster enable-sharding";
+const DECLINED: &str =
+    "the ranges are not merged: a node is down or lags, or work on their keys does not end; try again";
+
+/// The record that allows sharding in a cluster with these ranges.
+pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
+    let number = ranges.fold(LIBRARY_RANGE, RangeId::max).0;
+    metadata::put(system::plan_key(), &Plan { number, ..Plan::default() })
+}
+
+/// Handles an operator's request, on the leader of the system range.
+pub(super) fn administer(
+    now: Now,
+    wanted: &Reshape,
+    (level, registry): (u32, &Registry),
+    ranges: &mut Ranges<impl Engine>,
+) -> Answer {
+    let logged: Option<Plan> = metadata::decode(served(SYSTEM_RANGE, ranges)?.get(&system::plan_key())?);
+    let (described, Ok(kind)) = (Described::read(ranges.engine())?, ReshapeKind::try_from(wanted.kind)) else {
+        return refuse("this version does not know what is asked");
+    };
+    let last = match (&described.plan, kind) {
+        (Some(_), ReshapeKind::Allow) => return Ok(done("sharding is on")),
+        (Some(last), _) => last,
+        (None, _) if logged.is_some() || described.ranges.is_empty() => return Ok(pending("")),
+        (None, _) if level < SHARDING => return refuse("not all nodes run a version that can split ranges"),
+        (None, ReshapeKind::Allow) => {
+            served(SYSTEM_RANGE, ranges)?.put(now, consent(described.ranges.keys().copied()));
+            return Ok(pending(""));
+        }
+        (None, _) => return refuse(NEEDS_CONSENT),
+    };
+    if !is_cut(&wanted.cut, ranges.resources().limits.commands.key_bytes_max) {
+        return refuse("a range cannot begin there: the key is too long, or the database does not exist");
+    }
+    let begins_range = |range: &Descriptor| range.start == wanted.cut;
+    let (exists, is_first) = (described.ranges.values().any(begins_range), wanted.cut == key::db_span(0).start);
+    let is_waiting = last.is_running || logged.as_ref() != Some(last);
+    let has_begun = (1..=last.number).contains(&wanted.plan);
+    match kind {
+        _ if is_waiting => Ok(Administered { plan: wanted.plan, ..pending("") }),
+        ReshapeKind::Split if exists || is_first => Ok(done("a range begins at that key")),
+        ReshapeKind::Split if described.ranges.len() > RANGES_MAX => {
+            refuse(format!("the cluster has {RANGES_MAX} ranges, which is the maximum"))
+        }
+        ReshapeKind::Merge if has_begun && exists => refuse(DECLINED),
+        ReshapeKind::Merge if has_begun => Ok(done("the ranges are merged")),
+        ReshapeKind::Merge if !exists => refuse("no range begins at that key, except perhaps the first"),
+        // A node that leaves must know all ranges that it votes in.
+        _ if registry.all().any(|node| node.is_removed() && ranges.has_member(SYSTEM_RANGE, node.node)) => {
+            refuse("a node is being removed; try again when it has left")
+        }
+        _ => {
+            let Some(plan) = plan_for(kind, &wanted.cut, last.number + 1, &described) else { return Ok(pending("")) };
+            served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::plan_key(), &plan));
+            Ok(Administered { plan: plan.number, ..pending("") })
+        }
+    }
+}
+
+/// Whether a range may begin at these bytes: they are the prefix of a key.
+fn is_cut(cut: &[u8], key_bytes_max: usize) -> bool {
+    let head = key::named_like(cut);
+    let is_sound =
+        |name: key::UserKey<'_>| name.sub.is_empty() && name.db < DATABASES && name.key.len() <= key_bytes_max;
+    key::is_users(cut) && cut.len() >= 2 && key::decode(&head).is_ok_and(is_sound)
+}
+
+/// The next plan on the way to making or removing a cut.
+fn plan_for(kind: ReshapeKind, cut: &Bytes, number: u64, described: &Described) -> Option<Plan> {
+    let owner = described.owner_of(cut)?.range;
+    let (cut, left, right) = if !described.ranges.contains_key(&LIBRARY_RANGE) {
+        (library_span().start, USER_RANGE.0, LIBRARY_RANGE.0)
+    } else if kind == ReshapeKind::Split {
+        (cut.clone(), owner, number)
+    } else {
+        (cut.clone(), described.ranges.values().find(|left| left.end == cut)?.range, owner)
+    };
+    Some(Plan { number, kind: kind.into(), cut, left, right, is_running: true })
+}
+
+/// Takes the steps of the running plan that are due at this node.
+pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+    for id in [plan.left, plan.right].map(RangeId) {
+        ranges.touch_if(id, |replica| replica.follow_plan(now, plan))?;
+    }
+    let Some(leader) = ranges.get(SYSTEM_RANGE).filter(|system| system.serving().is_some()) else { return Ok(()) };
+    let Some(ops) = result_of(plan, ranges) else { return Ok(()) };
+    if metadata::decode(leader.get(&system::plan_key())?).as_ref() == Some(plan)
+        && let Some(leader) = ranges.get_mut(SYSTEM_RANGE)
+    {
+        let ended = metadata::put(system::plan_key(), &Plan { is_running: false, ..plan.clone() });
+        ops.into_iter().chain([ended]).for_each(|op| leader.put(now, op));
+    }
+    Ok(())
+}
+
+/// The changes to the descriptors, once this node's replicas show how a plan has ended.
+fn result_of(plan: &Plan, ranges: &Ranges<impl Engine>) -> Option<Vec<WriteOp>> {
+    let (left, right, described) = (RangeId(plan.left), RangeId(plan.right), &ranges.described().ranges);
+    let after = |id| ranges.get(id)?.shape().filter(|shape| shape.generation >= plan.number);
+    if plan.kind() == ReshapeKind::Merge && after(right).is_some() {
+        return Some(Vec::new());
+    }
+    let (shape, before) = (after(left)?, described.get(&left)?);
+    let put = |range: Descriptor| metadata::put(system::descriptor_key(RangeId(range.range)), &range);
+    let left = Descriptor { end: shape.span.end.clone(), generation: plan.number, ..before.clone() };
+    if plan.kind() == ReshapeKind::Merge {
+        // If the left range has declined, the right one must see that first.
+        return (left.end > plan.cut).then(|| vec![put(left), WriteOp::Delete { key: system::descriptor_key(right) }]);
+    }
+    let end = if plan.cut[..] == [tag::LIBRARY] { library_span().end } else { before.end.clone() };
+    let child = Descriptor { range: right.0, start: plan.cut.clone(), end, ..left.clone() };
+    Some(vec![put(left), put(child)])
+}

@@ -1,0 +1,152 @@
+//! Which range has which keys: [`Described`] is what the system range says, and [`Directory`] the newest that this node has seen anywhere.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_storage::layout::{system, tag};
+use dstore_storage::{EngineError, RangeId, Reader};
+use dstore_wire::messages::Descriptor;
+use dstore_wire::plan::Plan;
+use prost::Message as _;
+
+use crate::metadata::{self, USER_RANGE};
+
+/// The ranges and the plan in a copy of the system range.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Described {
+    pub(crate) ranges: BTreeMap<RangeId, Descriptor>,
+    /// None until sharding is allowed.
+    pub(crate) plan: Option<Plan>,
+}
+
+impl Described {
+    pub(crate) fn read(data: &dyn Reader) -> Result<Described, EngineError> {
+        let all =
+            metadata::scan(data, system::descriptors_span(), usize::MAX, |_, value| Descriptor::decode(value).ok())?;
+        let ranges = all.into_iter().map(|descriptor| (RangeId(descriptor.range), descriptor)).collect();
+        Ok(Described { ranges, plan: metadata::decode(data.get(&system::plan_key())?) })
+    }
+
+    /// A range's first data key; empty for the first range.
+    pub(crate) fn start_of(&self, id: RangeId) -> Option<&Bytes> {
+        self.ranges.get(&id).map(|descriptor| &descriptor.start)
+    }
+
+    /// The range that has a data key.
+    pub(crate) fn owner_of(&self, data_key: &[u8]) -> Option<&Descriptor> {
+        self.ranges.values().filter(|range| range.start <= data_key).max_by_key(|range| &range.start)
+    }
+
+    /// The plan in progress.
+    #[inline]
+    pub(crate) fn running(&self) -> Option<&Plan> {
+        self.plan.as_ref().filter(|plan| plan.is_running)
+    }
+
+    /// Every range with a lower id is described, or gone for good.
+    pub(crate) fn horizon(&self) -> u64 {
+        self.plan.as_ref().map_or(0, |plan| plan.number.saturating_add((!plan.is_running).into()))
+    }
+
+    /// Whether a range was merged away. The first ranges never are.
+    pub(crate) fn is_gone(&self, id: RangeId) -> bool {
+        (dstore_range::LIBRARY_RANGE.0 + 1..self.horizon()).contains(&id.0) && !self.ranges.contains_key(&id)
+    }
+}
+
+/// The newest known owner of each key, from descriptors and from this node's replicas. Either may lag.
+///
+/// A range leaves it only when a later one has its first key. That one has its request records, so the gateway may resend batches there.
+/// Keys without a known owner count for the range before them, which refuses them.
+#[derive(Debug)]
+pub(crate) struct Directory {
+    /// By the first data key, which is empty for the first range.
+    owners: BTreeMap<Bytes, Owner>,
+    generations: BTreeMap<RangeId, u64>,
+    has_changed: bool,
+}
+
+#[derive(Debug)]
+struct Owner {
+    range: RangeId,
+    /// Empty if it has all later keys.
+    end: Bytes,
+}
+
+impl Default for Directory {
+    fn default() -> Directory {
+        let owners = [(Bytes::new(), Owner { range: USER_RANGE, end: Bytes::new() })].into();
+        Directory { owners, generations: [(USER_RANGE, 0)].into(), has_changed: false }
+    }
+}
+
+impl Directory {
+    /// The highest known generation of a range; 0 if it has none.
+    #[inline]
+    pub(crate) fn generation(&self, range: RangeId) -> u64 {
+        self.generations.get(&range).copied().unwrap_or(0)
+    }
+
+    /// Takes in that a range had these keys in this generation.
+    pub(crate) fn learn(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
+        if self.generation(range) >= generation {
+            return;
+        }
+        let start = if start[..] == [tag::USER] { Bytes::new() } else { start.clone() };
+        let is_below = |key: &Bytes, end: &Bytes| end.is_empty() || key < end;
+        let overlapped = self.owners.iter().filter(|(from, old)| is_below(from, end) && is_below(&start, &old.end));
+        let overlapped: Vec<(Bytes, RangeId)> = overlapped.map(|(from, old)| (from.clone(), old.range)).collect();
+        if overlapped.iter().any(|(_, old)| self.generation(*old) >= generation) {
+            return;
+        }
+        for (from, old) in overlapped.into_iter().filter(|(from, _)| *from >= start) {
+            self.owners.remove(&from);
+            self.generations.remove(&old);
+        }
+        self.owners.insert(start, Owner { range, end: end.clone() });
+        self.generations.insert(range, generation);
+        self.has_changed = true;
+    }
+
+    /// The ranges by their first keys, if they have changed since the last call.
+    #[inline]
+    pub(crate) fn take_changed(&mut self) -> Option<BTreeMap<Bytes, RangeId>> {
+        let starts = || self.owners.iter().map(|(start, owner)| (start.clone(), owner.range)).collect();
+        std::mem::take(&mut self.has_changed).then(starts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The directory after it has learned of these ranges, each with its keys and generation.
+    fn after(news: &[(u64, &'static str, &'static str, u64)]) -> String {
+        let mut directory = Directory::default();
+        for (range, start, end, generation) in news {
+            directory.learn(RangeId(*range), (&Bytes::from(*start), &Bytes::from(*end)), *generation);
+        }
+        let starts = directory.take_changed().unwrap();
+        starts.iter().map(|(start, range)| format!("{}{range} ", start.escape_ascii())).collect()
+    }
+
+    #[test]
+    fn a_child_is_known_before_or_after_its_parent_has_shrunk() {
+        assert_eq!(after(&[(1, "", "z", 3), (4, "m", "z", 4), (1, "", "m", 4)]), "1 m4 ");
+        assert_eq!(after(&[(1, "", "z", 3), (1, "", "m", 4), (4, "m", "z", 4)]), "1 m4 ");
+    }
+
+    #[test]
+    fn old_news_bring_no_range_back_and_take_none_away() {
+        assert_eq!(after(&[(1, "", "z", 5), (4, "m", "z", 4)]), "1 ");
+        assert_eq!(after(&[(4, "m", "z", 4), (1, "", "z", 3)]), "1 m4 ");
+    }
+
+    #[test]
+    fn a_range_leaves_only_when_a_later_one_has_its_first_key() {
+        let split = [(1, "", "m", 4), (4, "m", "z", 4)];
+        assert_eq!(after(&[split[0], split[1], (1, "", "z", 5)]), "1 ");
+        assert_eq!(after(&[split[0], split[1], (6, "p", "z", 6)]), "1 m4 p6 ");
+        assert_eq!(after(&[split[0], split[1], (6, "m", "z", 6)]), "1 m6 ");
+    }
+}

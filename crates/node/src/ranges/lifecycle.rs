@@ -1,0 +1,394 @@
+//! [`Lifecycle`]: creates and removes this node's replicas as ranges split and merge. `docs/internals/ranges.md` gives the reasons.
+//!
+//! ```text
+//!  a parent's entry ──────────────────> replica ── absorbed, or overlapped by a snapshot ──> marker ── durable ──> log deleted ──> nothing
+//!  a message ──> empty ── a snapshot ──────┘
+//! ```
+//!
+//! Invariants:
+//!
+//! 1. Replicas with data never overlap.
+//! 2. If a replica's log has an entry that absorbs a range, this node has that range up to its seal, or has passed the entry.
+//! 3. A replica that has a log never begins again without it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use dstore_raft::{Body, EntryId, Message};
+use dstore_range::{LIBRARY_RANGE, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, retirement, stored_shape};
+use dstore_storage::layout::{local, tag};
+use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, WriteOp};
+use dstore_wire::Now;
+
+use super::{Place, Ranges};
+use crate::directory::Described;
+use crate::metadata::{self, USER_RANGE, all_ranges, first_ranges};
+
+/// More ranges than any node has: a peer that asks for more is faulty.
+const RANGES_MAX: usize = 100_000;
+
+/// Messages that are kept for ranges which are about to be created: the votes of a few children.
+const EARLY_MESSAGES_MAX: usize = 16;
+
+/// The log of a removed replica stays for so many flushes, so that a backup can archive its end.
+const RETIRED_FLUSHES: u8 = 2;
+
+/// Leftover records of one removed replica that are deleted in a second.
+const LEFTOVERS_MAX: usize = 10_000;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Lifecycle {
+    described: Described,
+    /// Replicas whose next entry moves their boundary.
+    pub(super) at_boundary: BTreeSet<RangeId>,
+    /// Children that have a log but no data: a crash has undone their split. Each with its parent and that entry.
+    unborn: BTreeMap<RangeId, (RangeId, EntryId)>,
+    /// The shapes in the snapshots that have arrived and are not installed yet.
+    incoming: BTreeMap<RangeId, Option<Shape>>,
+    /// Replicas that such a snapshot replaces. They are closed; their markers are written after the install.
+    doomed: BTreeSet<RangeId>,
+    /// Removed replicas that still have a log, and the flushes since their markers became durable.
+    retired: BTreeMap<RangeId, u8>,
+    /// Whether the engine may have records of ranges that are gone.
+    has_leftovers: bool,
+    early: VecDeque<(RangeId, Message)>,
+    /// The last outputs of removed replicas.
+    pub(super) outputs: VecDeque<(RangeId, Output)>,
+}
+
+/// The shape of a replica with data. The only range of a cluster without cuts has all keys.
+fn extent(shape: Option<&Shape>) -> Shape {
+    let all = || Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::FEED + 1]);
+    shape.cloned().unwrap_or_else(|| Shape { span: all(), ..Shape::default() })
+}
+
+impl<E: Engine> Ranges<E> {
+    /// Opens the replicas that engine or log have. `founders` are the first voters of a new cluster.
+    pub(super) fn open_all(
+        &mut self,
+        now: Now,
+        founders: &[dstore_raft::NodeId],
+        cuts: &[Bytes],
+    ) -> Result<(), NodeError> {
+        let (engine, log) = (self.engine().clone(), self.resources.log.clone());
+        let mut ids = all_ranges(&engine, &*log)?;
+        let is_new = metadata::applied(&engine, USER_RANGE)?.position.index == LogIndex(0);
+        let mut first = first_ranges(if founders.is_empty() || !is_new { &[] } else { cuts });
+        // Last, so that all others exist if it does.
+        first.sort_by_key(|(id, _)| *id == USER_RANGE);
+        for (id, span) in first {
+            ids.remove(&id);
+            self.add(now, id, founders, span)?;
+        }
+        self.lifecycle.unborn = metadata::unborn(&engine, &*log)?;
+        let mut shapes = Vec::new();
+        for id in ids.iter().chain([&USER_RANGE]) {
+            shapes.extend(stored_shape(&engine, *id)?.map(|shape| (*id, shape)));
+        }
+        // A crash has come between the install of a snapshot and the markers.
+        let is_replaced =
+            |old: &Shape| shapes.iter().any(|(_, new)| new.overlaps(old) && new.generation > old.generation);
+        self.lifecycle.doomed = shapes.iter().filter(|(_, shape)| is_replaced(shape)).map(|(id, _)| *id).collect();
+        for id in ids {
+            if engine.get(&local::retired_key(id))?.is_some() {
+                self.lifecycle.retired.insert(id, 0);
+            } else if !self.lifecycle.unborn.contains_key(&id) && !self.lifecycle.doomed.contains(&id) {
+                self.add(now, id, &[], None)?;
+            }
+        }
+        self.lifecycle.has_leftovers = true;
+        Ok(())
+    }
+
+    /// Passes on a message of consensus. A range that is described but missing here is created empty; its leader will send it everything.
+    pub(crate) fn handle_message(&mut self, now: Now, id: RangeId, message: Message) -> Result<(), NodeError> {
+        if let Some(replica) = self.get_mut(id) {
+            replica.handle_message(now, message);
+        } else if self.needs_empty_replica(id)? {
+            tracing::info!("range {id}: this node now holds a replica");
+            self.add(now, id, &[], None)?;
+            self.handle_message(now, id, message)?;
+        } else if !matches!(message.body, Body::Append { .. }) && !self.is_gone(id) {
+            self.lifecycle.early.drain(..(self.lifecycle.early.len() + 1).saturating_sub(EARLY_MESSAGES_MAX));
+            self.lifecycle.early.push_back((id, message));
+        }
+        Ok(())
+    }
+
+    /// Not while a replica here has its first key: that one will create it, or shrink.
+    fn needs_empty_replica(&self, id: RangeId) -> Result<bool, NodeError> {
+        let Lifecycle { described, unborn, doomed, .. } = &self.lifecycle;
+        let Some(start) = described.start_of(id) else { return Ok(false) };
+        let has_start = |replica: &Range<E>| {
+            let span = extent(replica.shape()).span;
+            replica.has_data() && span.start < start && *start < span.end
+        };
+        Ok(self.all.len() < RANGES_MAX
+            && !unborn.contains_key(&id)
+            && !doomed.contains(&id)
+            && !self.user_ranges().any(has_start)
+            && self.engine().get(&local::retired_key(id))?.is_none())
+    }
+
+    /// Takes in this node's copy of the system range.
+    pub(crate) fn set_described(&mut self, described: Described) {
+        self.lifecycle.described = described;
+    }
+
+    pub(crate) fn described(&self) -> &Described {
+        &self.lifecycle.described
+    }
+
+    /// Whether a range was merged away, as far as this node knows.
+    pub(crate) fn is_gone(&self, id: RangeId) -> bool {
+        self.lifecycle.described.is_gone(id)
+    }
+
+    /// The last entry that matters of a range that was merged away, if this node still has its log.
+    pub(crate) fn retired_log_end(&self, id: RangeId) -> Option<LogIndex> {
+        let marker =
+            self.engine().get(&local::retired_key(id)).ok()?.filter(|_| self.lifecycle.retired.contains_key(&id));
+        local::decode_count(&marker?).map(LogIndex)
+    }
+
+    /// Whether a split, a merge or a snapshot waits for the engine, or for another replica.
+    #[inline]
+    pub(super) fn is_reshaping(&self) -> bool {
+        let Lifecycle { at_boundary, incoming, doomed, .. } = &self.lifecycle;
+        !at_boundary.is_empty() || !incoming.is_empty() || !doomed.is_empty()
+    }
+
+    /// After the turns of the ranges: removes what snapshots replace, and applies the entries that move a boundary.
+    pub(super) fn reshape(&mut self, now: Now) -> Result<(), NodeError> {
+        for (id, shape) in std::mem::take(&mut self.lifecycle.incoming) {
+            if self.get(id).is_some_and(Range::is_installing) {
+                for overlapped in self.overlapped_by(id, shape.as_ref()) {
+                    tracing::info!("range {overlapped}: a snapshot of range {id} has its keys; the replica is removed");
+                    self.close(overlapped);
+                    self.lifecycle.doomed.insert(overlapped);
+                }
+            }
+            if self.get(id).is_some_and(Range::is_being_replaced) {
+                self.lifecycle.incoming.insert(id, shape);
+            }
+        }
+        if !self.lifecycle.incoming.is_empty() {
+            return Ok(());
+        }
+        while let Some(&id) = self.lifecycle.doomed.first() {
+            if !write(self.engine(), retirement(id, None, self.engine())?)? {
+                return Ok(());
+            }
+            self.lifecycle.doomed.remove(&id);
+            self.lifecycle.retired.insert(id, 0);
+        }
+        for id in self.lifecycle.at_boundary.clone() {
+            let shape = self.get(id).and_then(Range::boundary).cloned();
+            if shape.map_or(Ok(true), |shape| self.cross_boundary(now, id, &shape))? {
+                self.lifecycle.at_boundary.remove(&id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the entry with this shape, if the node is ready for it. An entry that does not fit the replicas is never applied.
+    fn cross_boundary(&mut self, now: Now, id: RangeId, shape: &Shape) -> Result<bool, NodeError> {
+        let replica = &self.all[&id].range;
+        let (before, is_cut) = (extent(replica.shape()), replica.shape().is_some());
+        if shape.span.start != before.span.start || shape.generation <= before.generation {
+            Ok(false)
+        } else if let Some((child, first)) = shape.child() {
+            let fits = if child == LIBRARY_RANGE { !is_cut } else { is_cut && first.span.end == before.span.end };
+            let is_free = self.get(child).is_none_or(|empty| !empty.has_data() && !empty.is_writing());
+            if fits && is_free && replica.is_boundary_durable() { self.split(now, id, child) } else { Ok(false) }
+        } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
+            let (right, seal) = (RangeId(absorbed.range), EntryId::from(absorbed.seal));
+            let Some(Place { range: replica, .. }) = self.all.get_mut(&right) else { return Ok(false) };
+            if replica.applied().position.index < seal.index {
+                if replica.learn_commit(seal) {
+                    mark!(SealLearned);
+                    self.get_mut(right);
+                }
+                return Ok(false);
+            }
+            let is_beside =
+                |right: &Shape| right.is_sealed() && right.span == (before.span.end..shape.span.end.clone());
+            if replica.shape().is_some_and(is_beside) { self.merge(id, right) } else { Ok(false) }
+        } else {
+            Ok(false)
+        }
+    }
+
+    fn split(&mut self, now: Now, parent: RangeId, child: RangeId) -> Result<bool, NodeError> {
+        if !self.all.get_mut(&parent).map_or(Ok(false), |place| place.range.cross_boundary())? {
+            return Ok(false);
+        }
+        mark!(ChildCreated);
+        tracing::info!("range {parent}: split; range {child} has its upper keys");
+        self.get_mut(parent);
+        // An empty replica has nothing that a gateway waits for.
+        self.remove(child);
+        self.lifecycle.unborn.remove(&child);
+        self.add(now, child, &[], None)?;
+        let mut place = self.all.remove(&child).expect("it was added");
+        place.range.succeed(now.mono, &self.all[&parent].range);
+        self.all.insert(child, place);
+        for (id, message) in std::mem::take(&mut self.lifecycle.early) {
+            self.handle_message(now, id, message)?;
+        }
+        self.reshaped.extend([parent, child]);
+        self.replay_splits();
+        Ok(true)
+    }
+
+    fn merge(&mut self, left: RangeId, right: RangeId) -> Result<bool, NodeError> {
+        let mut place = self.all.remove(&left).expect("it is at a boundary");
+        let has_crossed = place.range.cross_boundary()?;
+        if has_crossed {
+            place.range.absorb(&self.all[&right].range);
+        }
+        self.all.insert(left, place);
+        if has_crossed {
+            mark!(RangeAbsorbed);
+            tracing::info!("range {left}: merged with range {right}");
+            self.get_mut(left);
+            self.reshaped.push(left);
+            self.close(right);
+            self.lifecycle.retired.insert(right, 0);
+        }
+        Ok(has_crossed)
+    }
+
+    /// Tells the parents of unborn children that their splits are committed.
+    pub(super) fn replay_splits(&mut self) {
+        for (parent, entry) in Vec::from_iter(self.lifecycle.unborn.values().copied()) {
+            if self.get_mut(parent).is_some_and(|replica| replica.learn_commit(entry)) {
+                mark!(SplitReplayed);
+            }
+        }
+    }
+
+    /// The other replicas with data that have keys of this shape.
+    fn overlapped_by(&self, id: RangeId, shape: Option<&Shape>) -> Vec<RangeId> {
+        let others = self.user_ranges().filter(|other| id != SYSTEM_RANGE && other.id() != id && other.has_data());
+        others.filter(|other| extent(other.shape()).overlaps(&extent(shape))).map(Range::id).collect()
+    }
+
+    /// Why a snapshot with this shape cannot be installed now, if so.
+    pub(crate) fn objection_to_snapshot(&self, id: RangeId, shape: Option<&Shape>) -> Option<String> {
+        let (Lifecycle { unborn, incoming, doomed, .. }, new) = (&self.lifecycle, extent(shape));
+        let own = self.get(id).filter(|own| own.has_data());
+        if id == SYSTEM_RANGE {
+            return shape.map(|_| "the system range has no span".to_owned());
+        } else if (shape.is_none() && id != USER_RANGE)
+            || own.is_some_and(|own| extent(own.shape()).span.start != new.span.start)
+        {
+            return Some(format!("range {id} has other keys here"));
+        } else if !unborn.is_empty() || !doomed.is_empty() {
+            return Some("this node is completing a split or a merge".to_owned());
+        }
+        let is_ahead =
+            |(other, shape): &(&RangeId, &Option<Shape>)| **other != id && extent(shape.as_ref()).overlaps(&new);
+        let shape_of = |other: &RangeId| extent(self.all[other].range.shape());
+        // A range's id is the generation that its left neighbour got at its split.
+        let has_old_neighbour = || {
+            let mut shapes = self.user_ranges().filter_map(Range::shape);
+            shapes.any(|left| left.span.end == new.span.start && left.generation < id.0)
+        };
+        let is_needed = |other: &RangeId| {
+            let old = shape_of(other);
+            old.generation >= new.generation
+                || old.span.start < new.span.start
+                || (old.span.start == new.span.start && has_old_neighbour())
+                || incoming.contains_key(other)
+        };
+        let other = incoming.iter().find(is_ahead).map(|(other, _)| *other);
+        let other = other.or_else(|| self.overlapped_by(id, shape).into_iter().find(is_needed))?;
+        mark!(SnapshotRefusedOverlap);
+        Some(format!("range {other} has some of its keys here"))
+    }
+
+    /// A snapshot without an objection goes to its replica.
+    pub(crate) fn expect_install(&mut self, id: RangeId, shape: Option<Shape>) {
+        if id != SYSTEM_RANGE {
+            self.lifecycle.incoming.insert(id, shape);
+            self.lifecycle.has_leftovers = true;
+        }
+    }
+
+    /// Takes a replica out of service.
+    fn close(&mut self, id: RangeId) {
+        if let Some(replica) = self.remove(id) {
+            self.lifecycle.outputs.extend(replica.close().map(|output| (id, output)));
+        }
+    }
+
+    /// The engine was flushed: deletes the logs of replicas whose markers have been durable for long enough. Returns their ranges.
+    pub(crate) fn delete_retired_logs(&mut self) -> Result<Vec<RangeId>, NodeError> {
+        let mut deleted = Vec::new();
+        for (&range, flushes) in &mut self.lifecycle.retired {
+            if *flushes <= RETIRED_FLUSHES && self.resources.engine.get_persisted(&local::retired_key(range))?.is_some()
+            {
+                *flushes += 1;
+                deleted.extend((*flushes > RETIRED_FLUSHES).then_some(range));
+            }
+        }
+        let delete = |range| (range, Output::Write { ticket: u64::MAX, ops: vec![LogOp::RemoveRange { range }] });
+        self.lifecycle.outputs.extend(deleted.iter().copied().map(delete));
+        Ok(deleted)
+    }
+
+    /// The writes of a range up to `ticket` are durable.
+    pub(crate) fn handle_durable(&mut self, now: Now, id: RangeId, ticket: u64) {
+        if ticket == u64::MAX {
+            self.lifecycle.retired.remove(&id);
+            self.lifecycle.has_leftovers = true;
+        } else if let Some(replica) = self.get_mut(id) {
+            replica.handle_durable(now.mono, ticket);
+        }
+    }
+
+    /// Once a second: removes empty replicas of ranges that are gone, and the records that removed replicas have left.
+    pub(crate) fn remove_leftovers(&mut self) -> Result<(), NodeError> {
+        if self.is_reshaping() {
+            return Ok(());
+        }
+        let empty = self.user_ranges().filter(|replica| !replica.has_data() && self.is_gone(replica.id()));
+        for id in Vec::from_iter(empty.map(Range::id)) {
+            self.close(id);
+            self.lifecycle.doomed.insert(id);
+        }
+        if !std::mem::take(&mut self.lifecycle.has_leftovers) {
+            return Ok(());
+        }
+        let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
+        for id in metadata::ranges_with_records(self.engine())? {
+            let Lifecycle { unborn, doomed, .. } = &self.lifecycle;
+            let is_in_use = self.all.contains_key(&id) || unborn.contains_key(&id) || doomed.contains(&id);
+            if is_in_use || self.lifecycle.retired.contains_key(&id) {
+                continue;
+            }
+            self.lifecycle.has_leftovers = true;
+            if self.is_gone(id) && !annexes.contains(&id) {
+                // The marker is the last of them.
+                let delete = |key: &[u8], _: &[u8]| Some(WriteOp::Delete { key: Bytes::copy_from_slice(key) });
+                write(self.engine(), metadata::scan(self.engine(), local::span(id), LEFTOVERS_MAX, delete)?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes records of this node that no log has. False if the engine is busy.
+fn write(engine: &dstore_cache::Cached<impl Engine>, ops: Vec<WriteOp>) -> Result<bool, EngineError> {
+    let written = match engine.make_room(ops.len(), 0) {
+        Ok(true) => {
+            engine.buffer(ops.into_iter());
+            Ok(())
+        }
+        Ok(false) => engine.write(&ops),
+        Err(error) => Err(error),
+    };
+    if matches!(written, Err(EngineError::Busy(_))) { Ok(false) } else { written.map(|()| true) }
+}

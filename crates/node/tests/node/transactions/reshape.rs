@@ -1,0 +1,235 @@
+//! Splits and merges while clients work.
+
+use dstore_node::{ReshapeKind, SYSTEM_RANGE, USER_RANGE, ranges_in, stored_shape};
+use dstore_storage::Log;
+use dstore_storage::layout::key;
+
+use super::*;
+
+/// The ranges of user keys at a node, in order: id, first key and number of keys.
+fn layout(cluster: &Cluster, node: u64) -> Vec<(u64, String, u64)> {
+    let machine = &cluster.machines[&node];
+    machine.node.write_back_all().unwrap();
+    let data = &*machine.engine;
+    let mut all = Vec::new();
+    for range in ranges_in(data).unwrap().into_iter().filter(|range| ![SYSTEM_RANGE, LIBRARY_RANGE].contains(range)) {
+        let start = stored_shape(data, range).unwrap().unwrap_or_default().span.start;
+        let keys =
+            data.get(&local::count_key(range, 0)).unwrap().map_or(0, |count| local::decode_count(&count).unwrap());
+        all.push((range.0, start.get(2..).unwrap_or_default().escape_ascii().to_string(), keys));
+    }
+    all.sort_by(|a, b| a.1.cmp(&b.1));
+    all
+}
+
+/// Waits until all nodes have these ranges, none is in a phase, and the replicas are equal.
+#[track_caller]
+fn assert_layout(cluster: &mut Cluster, expected: &[(&str, u64)]) {
+    let is_at_rest = |cluster: &Cluster, node: &u64| {
+        let (all, data) = (layout(cluster, *node), &*cluster.machines[node].engine);
+        let is_idle = |range| stored_shape(data, range).unwrap().is_some_and(|shape| shape.phase.is_none());
+        all.iter().map(|(_, start, keys)| (&start[..], *keys)).eq(expected.iter().copied())
+            && all.iter().all(|(range, ..)| is_idle(RangeId(*range)) && cluster.differing(RangeId(*range)).is_empty())
+    };
+    for _ in 0..3000 {
+        if cluster.machines.keys().all(|node| is_at_rest(cluster, node)) {
+            return;
+        }
+        cluster.pass(1);
+    }
+    panic!("{:?}", Vec::from_iter(cluster.machines.keys().map(|node| layout(cluster, *node))));
+}
+
+/// The keys that a range's expiry index names at node 1.
+fn indexed(cluster: &Cluster, range: u64) -> Vec<String> {
+    let (span, mut names) = (local::expiry_span(RangeId(range)), Vec::new());
+    let mut cursor = cluster.machines[&1].engine.scan(&span.start..&span.end, Direction::Forward).unwrap();
+    while let Some((record, _)) = cursor.entry() {
+        names.push(key::decode(local::decode_expiry(record).unwrap().1).unwrap().key.escape_ascii().to_string());
+        cursor.advance().unwrap();
+    }
+    names
+}
+
+#[track_caller]
+fn split(cluster: &mut Cluster, name: &str) {
+    assert_eq!(cluster.split(name).error, "");
+}
+
+#[track_caller]
+fn merge(cluster: &mut Cluster, name: &str) {
+    assert_eq!(cluster.merge(name).error, "");
+}
+
+#[test]
+fn the_first_split_keeps_keys_deadlines_scripts_and_users() {
+    let mut cluster = Cluster::of_three();
+    run(&mut cluster, 2, "SET a 1 EX 100; SET b 2; SET x 3 EX 200; RPUSH y 4; ACL SETUSER app on nopass ~* +@all");
+    let sha = run(&mut cluster, 2, "SCRIPT LOAD return(redis.call('get','x'))");
+    split(&mut cluster, "m");
+    assert_layout(&mut cluster, &[("", 2), ("m", 2)]);
+    assert_eq!((indexed(&cluster, 1), indexed(&cluster, 4)), (vec!["a".to_owned()], vec!["x".to_owned()]));
+    let sha = sha.trim_matches(|c: char| !c.is_ascii_hexdigit());
+    let expected = run(&mut cluster, 1, "GET x");
+    assert_eq!(run(&mut cluster, 3, &format!("AUTH app any; EVALSHA {} 0", &sha[sha.len() - 40..])), expected);
+
+    merge(&mut cluster, "m");
+    assert_layout(&mut cluster, &[("", 4)]);
+    assert_eq!(indexed(&cluster, 1), ["a", "x"]);
+    assert_eq!(indexed(&cluster, 4), [""; 0]);
+    cluster.pass(21_000);
+    assert_layout(&mut cluster, &[("", 2)]);
+}
+
+#[test]
+fn a_node_alone_splits_and_merges() {
+    let mut cluster = Cluster::of_one();
+    cluster.until("the node leads", |cluster| cluster.leader(USER_RANGE).is_some());
+    run(&mut cluster, 1, "MSET a 1 k 2 z 3");
+    ["p", "h"].into_iter().for_each(|name| split(&mut cluster, name));
+    assert_layout(&mut cluster, &[("", 1), ("h", 1), ("p", 1)]);
+    ["h", "p"].into_iter().for_each(|name| merge(&mut cluster, name));
+    assert_layout(&mut cluster, &[("", 3)]);
+}
+
+#[test]
+fn requests_that_cannot_be_carried_out_say_why() {
+    let mut cluster = cut_cluster();
+    assert_eq!(cluster.split("h").done, "a range begins at that key");
+    assert!(cluster.merge("i").error.starts_with("no range begins"));
+    assert!(cluster.merge("").error.starts_with("no range begins"));
+    assert!(cluster.split(&"k".repeat(1 << 20)).error.contains("too long"));
+    assert_layout(&mut cluster, &[("", 0), ("h", 0), ("p", 0)]);
+}
+
+#[test]
+fn a_split_needs_a_quorum_and_a_merge_all_nodes() {
+    let mut cluster = cut_cluster();
+    run(&mut cluster, 1, "MSET a 1 k 2 m 3 z 4");
+    cluster.machine(3).away = true;
+    split(&mut cluster, "l");
+    assert!(cluster.merge("p").error.contains("not merged"));
+    assert_eq!(run(&mut cluster, 2, "INCR z"), ":5");
+    cluster.back(3);
+    assert_layout(&mut cluster, &[("", 1), ("h", 1), ("l", 1), ("p", 1)]);
+    merge(&mut cluster, "p");
+    assert_layout(&mut cluster, &[("", 1), ("h", 1), ("l", 2)]);
+}
+
+#[test]
+fn a_node_that_has_missed_splits_gets_parent_and_children_by_snapshot() {
+    let mut cluster = cut_cluster();
+    cluster.machine(3).away = true;
+    ["l", "j"].into_iter().for_each(|name| split(&mut cluster, name));
+    cluster.pass(1100);
+    for _ in 0..4 {
+        run(&mut cluster, 1, "INCR i; INCR k; INCR m");
+        (1..=2).for_each(|node| cluster.flush_all(node));
+        cluster.pass(150);
+    }
+    cluster.back(3);
+    assert_layout(&mut cluster, &[("", 0), ("h", 1), ("j", 1), ("l", 1), ("p", 0)]);
+    assert!(cluster.machine(3).snapshots_received >= 3);
+}
+
+#[test]
+fn a_crash_that_undoes_splits_and_merges_in_the_data_is_replayed_from_the_logs() {
+    for seed in 0..8 {
+        let mut cluster = cut_cluster();
+        (1..=3).for_each(|node| cluster.flush_all(node));
+        for (cut, removed) in [("l", "p"), ("x", "l"), ("c", "h")] {
+            split(&mut cluster, cut);
+            run(&mut cluster, 2, "INCR a; INCR d; INCR m; INCR z");
+            merge(&mut cluster, removed);
+        }
+        for (node, address) in [(1, "one:1"), (2, "two:1"), (3, "three:1")] {
+            cluster.lose_power(node, address, false, seed * 3 + node);
+        }
+        (1..=3).for_each(|node| cluster.back(node));
+        assert_layout(&mut cluster, &[("", 1), ("c", 2), ("x", 1)]);
+        for name in ["a", "d", "m", "z"] {
+            assert_eq!(run(&mut cluster, 3, &format!("INCR {name}")), ":4", "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn nothing_is_left_of_a_range_that_was_merged_away() {
+    let mut cluster = cut_cluster();
+    run(&mut cluster, 2, "SET z 1 EX 1000");
+    merge(&mut cluster, "p");
+    assert_layout(&mut cluster, &[("", 0), ("h", 1)]);
+    (0..3).for_each(|_| cluster.flush_all(1));
+    cluster.pass(200);
+    let (machine, span) = (cluster.machine(1), local::span(RangeId(4)));
+    machine.node.write_back_all().unwrap();
+    assert_eq!(machine.log.status(RangeId(4)), None);
+    assert_eq!(machine.engine.scan(&span.start..&span.end, Direction::Forward).unwrap().entry(), None);
+}
+
+#[test]
+fn blocked_clients_keep_their_order() {
+    let mut cluster = cut_cluster();
+    begin(&mut cluster, 3, "BLPOP m 0");
+    begin(&mut cluster, 2, "BLPOP m 0");
+    split(&mut cluster, "l");
+    merge(&mut cluster, "h");
+    merge(&mut cluster, "l");
+    cluster.pass(50);
+    run(&mut cluster, 1, "RPUSH m first second");
+    assert!(replies(&mut cluster, 3, 1)[0].contains("first"));
+    assert!(replies(&mut cluster, 2, 1)[0].contains("second"));
+}
+
+#[test]
+fn exec_fails_only_if_a_watched_absent_key_has_existed_meanwhile() {
+    for (between, fails) in [("SET other 1", false), ("SET m 1; DEL m", true), ("SET m 1; FLUSHALL", true)] {
+        let mut cluster = cut_cluster();
+        let client = cluster.connect(3);
+        assert_eq!(cluster.request(3, client, "WATCH m"), "+OK");
+        split(&mut cluster, "l");
+        run(&mut cluster, 2, between);
+        merge(&mut cluster, "h");
+        merge(&mut cluster, "l");
+        cluster.administer(
+            1,
+            &Administer { hand_over: Some(HandOver { to: 2, names: Vec::new() }), ..Administer::default() },
+        );
+        cluster.pass(10);
+        cluster.request(3, client, "MULTI");
+        cluster.request(3, client, "INCR n");
+        assert_eq!(cluster.request(3, client, "EXEC").contains(":1"), !fails, "{between}");
+    }
+}
+
+#[test]
+fn a_feed_has_each_change_once_across_the_first_split_and_a_merge() {
+    let mut cluster = Cluster::of_three();
+    let begun = run(&mut cluster, 2, "KV.WATCH k");
+    let from = begun.split(|c: char| !c.is_ascii_digit()).max_by_key(|digits| digits.len()).unwrap().to_owned();
+    let mut written = Vec::new();
+    for (round, kind) in [ReshapeKind::Split, ReshapeKind::Merge].into_iter().cycle().take(5).enumerate() {
+        for name in ["ka", "kz", "kb", "ky"] {
+            written.push(format!("value-{round}-{name}"));
+            run(&mut cluster, 2, &format!("SET {name} {}", written.last().unwrap()));
+        }
+        assert_eq!(cluster.reshape(kind, "km").error, "");
+        let reply = run(&mut cluster, 3, &format!("KV.WATCH k FROM {from}"));
+        let values = Vec::from_iter(reply.match_indices("value-").map(|(at, _)| &reply[at..at + 10]));
+        assert_eq!(values, written, "round {round}");
+    }
+}
+
+#[test]
+fn a_split_waits_for_a_prepared_part_with_keys_of_the_child() {
+    let mut cluster = cut_cluster();
+    withhold_steps(&mut cluster);
+    begin(&mut cluster, 3, "MSET a 1 m 2");
+    let prepares = take_steps(&mut cluster);
+    deliver(&mut cluster, 1, &prepares);
+    cluster.ask_to_reshape(ReshapeKind::Split, "l", 0);
+    cluster.pass(10);
+    assert_eq!(layout(&cluster, 1).len(), 3);
+    heal(&mut cluster);
+    assert_layout(&mut cluster, &[("", 1), ("h", 0), ("l", 1), ("p", 0)]);
+}

@@ -1,0 +1,90 @@
+//! The operations of the entries that move a boundary, besides the new shape: counts, sizes and feeds.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_kv::{View, ViewError};
+use dstore_storage::layout::feed::{self, Feed};
+use dstore_storage::layout::local;
+use dstore_storage::{RangeId, WriteOp};
+use dstore_wire::DATABASES;
+
+use crate::format::feeds::{LocalFeeds, covers};
+use crate::format::spans::UNSHARDED;
+use crate::replica::division::Tally;
+
+/// The only range begins to store its size, and its feeds among its own records.
+pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+    let mut ops = Vec::new();
+    for (db, bytes) in (0..).zip(all.bytes) {
+        ops.extend(added(local::size_key(range, db), bytes, view)?);
+    }
+    let feeds = LocalFeeds { view, range: UNSHARDED }.all()?;
+    ops.extend(feeds.into_iter().map(|(prefix, feed)| put_feed(range, &prefix, feed)));
+    Ok(ops)
+}
+
+/// A range loses the keys of its child.
+pub(super) fn of_split(range: RangeId, child: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+    let mut ops = Vec::new();
+    for (db, (keys, bytes)) in (0..).zip(child.keys.into_iter().zip(child.bytes)) {
+        ops.extend(added(local::count_key(range, db), keys.wrapping_neg(), view)?);
+        ops.extend(added(local::size_key(range, db), bytes.wrapping_neg(), view)?);
+    }
+    Ok(ops)
+}
+
+/// A range gains the keys of its right neighbour. `versions` are those of this entry: one for each of the right's feeds, and one more.
+pub(super) fn of_merge(
+    (left, left_span): (RangeId, &Range<Bytes>),
+    (right, right_span): (RangeId, &Range<Bytes>),
+    mut versions: Range<u64>,
+    view: &dyn View,
+) -> Result<Vec<WriteOp>, ViewError> {
+    let mut ops = Vec::new();
+    let numbers = (0..DATABASES).flat_map(|db| [local::count_key(right, db), local::size_key(right, db)]);
+    for key in numbers.chain([local::balance_key(right)]) {
+        ops.extend(added(local::moved_to(left, &key), number(&key, view)?, view)?);
+    }
+    if let Some(theirs) = view.get(&local::suspects_key(right))? {
+        let ours = view.get(&local::suspects_key(left))?.unwrap_or_default();
+        let nodes: BTreeSet<&[u8]> = ours.chunks(size_of::<u64>()).chain(theirs.chunks(size_of::<u64>())).collect();
+        ops.push(WriteOp::Put { key: local::suspects_key(left), value: Vec::from_iter(nodes).concat().into() });
+    }
+    let (ours, theirs) = (LocalFeeds { view, range: left }.all()?, LocalFeeds { view, range: right }.all()?);
+    let prefixes: BTreeSet<&Bytes> = ours.keys().chain(theirs.keys()).collect();
+    let first = versions.start;
+    for prefix in prefixes.into_iter().filter(|prefix| covers(prefix, right_span)) {
+        // A feed has all changes only as far as each range with such keys has kept them.
+        let merged = match (ours.get(prefix), theirs.get(prefix), covers(prefix, left_span)) {
+            (Some(ours), Some(theirs), is_shared) => Feed {
+                from: if is_shared { ours.from.max(theirs.from) } else { theirs.from },
+                asked_ms: ours.asked_ms.max(theirs.asked_ms),
+                ..*ours
+            },
+            (Some(ours), None, _) => Feed { from: first, ..*ours },
+            (None, Some(theirs), false) => Feed { id: versions.next().expect("each has a version"), ..*theirs },
+            (None, Some(_), true) | (None, None, _) => continue,
+        };
+        ops.push(put_feed(left, prefix, merged));
+    }
+    Ok(ops)
+}
+
+fn number(key: &[u8], view: &dyn View) -> Result<u64, ViewError> {
+    Ok(view.get(key)?.and_then(|stored| local::decode_count(&stored)).unwrap_or(0))
+}
+
+/// Adds to a stored number, modulo 2^64.
+fn added(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, ViewError> {
+    Ok(match number(&key, view)?.wrapping_add(more) {
+        _ if more == 0 => None,
+        0 => Some(WriteOp::Delete { key }),
+        sum => Some(WriteOp::Put { key, value: local::encode_count(sum) }),
+    })
+}
+
+fn put_feed(range: RangeId, prefix: &[u8], feed: Feed) -> WriteOp {
+    WriteOp::Put { key: local::feed_key(range, &feed::feed_key(prefix)), value: feed.encode() }
+}

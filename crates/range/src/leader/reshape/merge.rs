@@ -1,0 +1,165 @@
+//! The leaders of the two ranges of a merge. Each reads the other's shape from its own node's replica.
+//!
+//! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may do that until it is ready,
+//! and the left one from then on. So they never decide differently.
+
+use dstore_raft::{ProgressState, Time};
+use dstore_storage::{Engine, LogIndex, Position, RangeId};
+use dstore_wire::plan::Plan;
+
+use super::{Around, Job, Leader, entries};
+use crate::error::NodeError;
+use crate::eval::view::IoMode;
+use crate::format::feeds::LocalFeeds;
+use crate::format::shape::{Absorbed, Phase, Seal, Sealed, Shape, stored_shape};
+use crate::replica::applied::Applied;
+
+/// The right range waits for long work, and for members that lag, for so many election timeouts.
+const WAITS_FOR: u32 = 3;
+
+/// How far the right range is.
+#[derive(Debug)]
+pub(super) enum Sealing {
+    /// It waits for a good moment.
+    Waiting { plan: u64, until: Time },
+    /// It refuses transactions, until it has no record of one.
+    Draining { plan: u64, until: Time },
+    /// It is sealed at this entry, and has waited since this time for all members to have that.
+    Sealed(Time, Position),
+}
+
+impl Leader {
+    /// Begins to seal the range once both ranges are idle; and opens it again if the left one has declined.
+    pub(super) fn follow_merge_as_right(
+        &mut self,
+        plan: &Plan,
+        at: &mut Around<'_, impl Engine>,
+    ) -> Result<bool, NodeError> {
+        let left = stored_shape(at.replica.state().engine(), RangeId(plan.left))?;
+        let Some(left) = left.filter(|left| left.span.end == at.shape().span.start) else { return Ok(false) };
+        self.reshaper.job = match self.reshaper.job {
+            None if left.phase.is_none() && left.generation < plan.number => {
+                let until = at.now.mono + WAITS_FOR * at.election_timeout();
+                Some(Job::Seal(Sealing::Waiting { plan: plan.number, until }))
+            }
+            Some(Job::Seal(Sealing::Sealed(..))) if left.generation == plan.number => self.decline(plan.number, at),
+            _ => return Ok(false),
+        };
+        Ok(true)
+    }
+
+    pub(super) fn step_sealing(&mut self, sealing: Sealing, at: &mut Around<'_, impl Engine>) -> Option<Job> {
+        let (now, timeout, shape) = (at.now.mono, at.election_timeout(), at.shape());
+        let is_good_moment = |leader: &Leader| !leader.has_long_work() && have_all(LogIndex(1), at);
+        match (sealing, &shape.phase) {
+            (Sealing::Waiting { plan, .. } | Sealing::Draining { plan, .. }, _)
+                if self.participant.is_empty() && is_good_moment(self) =>
+            {
+                self.pause(at);
+                self.log_shape(
+                    &Shape { phase: Some(Phase::Sealed(Sealed { plan, ..Sealed::default() })), ..shape },
+                    at,
+                );
+                Some(Job::Resume)
+            }
+            (Sealing::Waiting { plan, .. }, _) if is_good_moment(self) => {
+                Some(Job::Seal(Sealing::Draining { plan, until: now + timeout * 3 / 4 }))
+            }
+            (Sealing::Waiting { plan, until } | Sealing::Draining { plan, until }, _) if until <= now => {
+                self.decline(plan, at)
+            }
+            (sealing @ Sealing::Sealed(since, Position { index, term }), Some(Phase::Sealed(sealed)))
+                if sealed.seal.is_none() =>
+            {
+                if have_all(index, at) {
+                    let members = at.replica.raft().configuration().members().iter().map(|node| node.0).collect();
+                    let ready =
+                        Sealed { plan: sealed.plan, seal: Some(Seal { index: index.0, term: term.0 }), members };
+                    self.log_shape(&Shape { phase: Some(Phase::Sealed(ready)), ..shape }, at);
+                } else if since + timeout / 2 <= now {
+                    return self.decline(sealed.plan, at);
+                }
+                Some(Job::Seal(sealing))
+            }
+            (sealing, _) => Some(Job::Seal(sealing)),
+        }
+    }
+
+    /// Ends a merge without effect. Returns the next job.
+    fn decline(&mut self, plan: u64, at: &mut Around<'_, impl Engine>) -> Option<Job> {
+        tracing::info!(
+            "range {}: a merge is declined, since a node lags or work on the keys does not end",
+            at.replica.id()
+        );
+        self.proposals.seal(at.replica);
+        self.log_shape(&Shape { generation: plan, phase: None, ..at.shape() }, at);
+        self.reshaper.is_paused.then_some(Job::Resume)
+    }
+
+    /// Absorbs the right range once that is ready, if each member here has its seal; else declines.
+    pub(super) fn follow_merge_as_left(
+        &mut self,
+        plan: &Plan,
+        at: &mut Around<'_, impl Engine>,
+    ) -> Result<bool, NodeError> {
+        let (right, now) = (RangeId(plan.right), at.now.mono);
+        let Some(Shape {
+            span, phase: Some(Phase::Sealed(Sealed { plan: number, seal: Some(seal), members })), ..
+        }) = stored_shape(at.replica.state().engine(), right)?
+        else {
+            return Ok(false);
+        };
+        let until = match self.reshaper.job {
+            _ if number != plan.number || span.start != at.shape().span.end => return Ok(false),
+            None => now + at.election_timeout() / 4,
+            Some(Job::Absorb(until)) => until,
+            Some(_) => return Ok(false),
+        };
+        let have_seal = at.replica.raft().configuration().members().iter().all(|node| members.contains(&node.0));
+        // A member without data could still get a snapshot from before the merge, when it has no right range any more.
+        self.reshaper.job = if have_seal && have_all(LogIndex(1), at) && !self.has_long_work() {
+            self.pause(at);
+            self.log_merge(plan.number, Absorbed { range: plan.right, seal }, &Shape { span, ..Shape::default() }, at)?;
+            Some(Job::Resume)
+        } else if have_seal && now < until {
+            self.reshaper.job = Some(Job::Absorb(until));
+            return Ok(false);
+        } else {
+            self.decline(plan.number, at)
+        };
+        Ok(true)
+    }
+
+    /// Logs the entry that merges. Its stamp is above all that the right range has used.
+    fn log_merge(
+        &mut self,
+        plan: u64,
+        absorbed: Absorbed,
+        right: &Shape,
+        at: &mut Around<'_, impl Engine>,
+    ) -> Result<(), NodeError> {
+        let (id, left) = (RangeId(absorbed.range), at.shape());
+        let applied =
+            Applied::decode(dstore_storage::Reader::get(at.replica.state().engine(), &Applied::key(id))?.as_deref())?;
+        self.proposals.begin_above(at.now, applied.stamp, at.replica);
+        let feeds = LocalFeeds { view: &at.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
+        let first = self.proposals.reserve(at.now, feeds + 1, at.replica);
+        let view = self.proposals.view(IoMode::Blocking, at.replica);
+        let ops = entries::of_merge((at.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
+        ops.into_iter().for_each(|op| self.proposals.put(at.now, op, at.replica));
+        let span = left.span.start..right.span.end.clone();
+        self.log_shape(&Shape { span, generation: plan, phase: Some(Phase::Absorbed(absorbed)) }, at);
+        Ok(())
+    }
+}
+
+/// Whether the members do not change, and all of them follow the log and have it durably up to `index`.
+fn have_all(index: LogIndex, at: &Around<'_, impl Engine>) -> bool {
+    let status = at.replica.raft().status();
+    let follows = |peer: &dstore_raft::PeerStatus| {
+        peer.state == ProgressState::Replicate && at.now.mono.since(peer.heard_at) < at.election_timeout() / 2
+    };
+    !status.configuration.is_joint()
+        && status.durable >= index
+        && status.peers.iter().all(|peer| follows(peer) && peer.matched >= index)
+}

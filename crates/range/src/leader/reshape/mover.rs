@@ -1,0 +1,162 @@
+//! [`Mover`]: walks over the records that follow their keys in a split or a merge, one portion for each log entry.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_kv::{View, ViewError};
+use dstore_storage::layout::feed::{self, What};
+use dstore_storage::layout::{key, local};
+use dstore_storage::{Direction, RangeId, WriteOp};
+
+use crate::format::feeds::{LocalFeeds, stored_key};
+use crate::format::request_record::Record;
+use crate::format::spans::UNSHARDED;
+
+/// A portion ends at this size.
+const PORTION_BYTES_MAX: usize = 256 << 10;
+
+/// What is done with each record.
+#[derive(Clone, Debug)]
+enum Purpose {
+    /// The annex gets copies of the records of the keys from `cut` on, and loses all others.
+    Copy { child: RangeId, cut: Bytes },
+    /// The expiry index loses the keys from `end` on.
+    Trim { end: Bytes },
+    /// The records of the annex become the range's own.
+    Inherit { annex: RangeId },
+}
+
+/// See the [module](self).
+#[derive(Clone, Debug)]
+pub(super) struct Mover {
+    range: RangeId,
+    purpose: Purpose,
+    /// What is left to walk over, in order.
+    left: VecDeque<Range<Vec<u8>>>,
+}
+
+/// The data prefix of each feed, by its id.
+type Prefixes = BTreeMap<u64, Bytes>;
+
+impl Mover {
+    /// An earlier attempt may have left copies, so the annex is looked at first.
+    pub(super) fn copy(range: RangeId, child: RangeId, cut: Bytes) -> Mover {
+        let left = [child, range].into_iter().flat_map(local::annex_spans).collect();
+        Mover { range, purpose: Purpose::Copy { child, cut }, left }
+    }
+
+    pub(super) fn trim(range: RangeId, end: Bytes) -> Mover {
+        Mover { range, purpose: Purpose::Trim { end }, left: [local::expiry_span(range)].into() }
+    }
+
+    /// The changes of a feed come before the feed, whose record names them.
+    pub(super) fn inherit(range: RangeId, annex: RangeId) -> Mover {
+        let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
+        let own = (annex != UNSHARDED).then(|| [local::request_span(annex), local::expiry_span(annex)]);
+        let left = own.into_iter().flatten().chain([feed::changes(), feed::feeds()].map(stored)).collect();
+        Mover { range, purpose: Purpose::Inherit { annex }, left }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.left.is_empty()
+    }
+
+    /// The operations for the next records. After an error, the same ones are next again.
+    pub(super) fn portion(&mut self, view: &dyn View, records_max: usize) -> Result<Vec<WriteOp>, ViewError> {
+        let (mut left, mut records, mut bytes) = (self.left.clone(), Vec::new(), 0);
+        while let Some(span) = left.pop_front() {
+            let mut next = None;
+            view.scan(&span.start..&span.end, Direction::Forward, &mut |key, value| {
+                if records.len() >= records_max.max(1) || bytes >= PORTION_BYTES_MAX {
+                    next = Some(key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                bytes += key.len() + value.len();
+                records.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+                ControlFlow::Continue(())
+            })?;
+            if let Some(next) = next {
+                left.push_front(next..span.end);
+                break;
+            }
+        }
+        let (prefixes, mut ops) = (self.prefixes(view)?, Vec::new());
+        for (key, value) in records {
+            match &self.purpose {
+                Purpose::Copy { .. } if local::range_of(&key) == Some(self.range) => {
+                    ops.extend(self.copy_of(&key, Some(value), &prefixes))
+                }
+                Purpose::Copy { .. } if view.get(&local::moved_to(self.range, &key))?.is_some() => {}
+                Purpose::Trim { end } if local::decode_expiry(&key).is_some_and(|(_, named)| *named < **end) => {}
+                Purpose::Copy { .. } | Purpose::Trim { .. } => ops.push(WriteOp::Delete { key }),
+                Purpose::Inherit { .. } => {
+                    ops.extend(self.inherited(&key, value, &prefixes, view)?);
+                    ops.push(WriteOp::Delete { key });
+                }
+            }
+        }
+        self.left = left;
+        Ok(ops)
+    }
+
+    /// The operations that bring the copies of these records up to date.
+    pub(super) fn copy_again(&self, changed: &BTreeSet<Bytes>, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
+        let (prefixes, mut ops) = (self.prefixes(view)?, Vec::new());
+        for key in changed {
+            ops.extend(self.copy_of(key, view.get(key)?, &prefixes));
+        }
+        Ok(ops)
+    }
+
+    /// The feeds whose changes it reads.
+    fn prefixes(&self, view: &dyn View) -> Result<Prefixes, ViewError> {
+        let range = if let Purpose::Inherit { annex } = self.purpose { annex } else { self.range };
+        Ok(LocalFeeds { view, range }.all()?.into_iter().map(|(prefix, feed)| (feed.id, prefix)).collect())
+    }
+
+    /// Writes or deletes the child's copy of a record, if the child needs that.
+    fn copy_of(&self, own: &[u8], value: Option<Bytes>, prefixes: &Prefixes) -> Option<WriteOp> {
+        let Purpose::Copy { child, cut } = &self.purpose else { return None };
+        if local::decode_expiry(own).is_some_and(|(_, named)| *named < **cut) {
+            return None;
+        }
+        let key = local::moved_to(*child, own);
+        let Some(value) = value else { return Some(WriteOp::Delete { key }) };
+        if let Some((id, _)) = local::decode_feed(own).and_then(feed::change_of) {
+            let (db, (what, name, _)) = (*prefixes.get(&id)?.get(1)?, feed::decode_change(&value)?);
+            if what != What::Emptied && key::encode(db, name) < cut {
+                return None;
+            }
+        }
+        Some(WriteOp::Put { key, value })
+    }
+
+    /// Writes the range's own copy of a record of the annex, unless it has that or a better one.
+    fn inherited(
+        &self,
+        key: &[u8],
+        value: Bytes,
+        prefixes: &Prefixes,
+        view: &dyn View,
+    ) -> Result<Option<WriteOp>, ViewError> {
+        if local::decode_expiry(key).is_some() {
+            return Ok(Some(WriteOp::Put { key: local::moved_to(self.range, key), value }));
+        } else if local::is_request(key) {
+            let (key, progress) = (local::moved_to(self.range, key), |stored| Some(Record::decode(stored)?.progress()));
+            let is_later = progress(value.clone()) > view.get(&key)?.and_then(progress);
+            return Ok(is_later.then_some(WriteOp::Put { key, value }));
+        }
+        // The entry that began this has written the feeds themselves.
+        let Some((id, version)) = feed::change_of(local::decode_feed(key).unwrap_or(key)) else { return Ok(None) };
+        let own = LocalFeeds { view, range: self.range };
+        let Some(feed) = prefixes.get(&id).map(|prefix| own.feed(prefix)).transpose()?.flatten() else {
+            return Ok(None);
+        };
+        if own.get(&feed::change_key(feed.id, version))?.as_ref() == Some(&value) {
+            return Ok(None);
+        }
+        let key = feed::inherited_key(feed.id, version, &value);
+        Ok(Some(WriteOp::Put { key: local::feed_key(self.range, &key), value }))
+    }
+}

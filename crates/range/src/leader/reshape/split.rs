@@ -1,0 +1,142 @@
+//! The leader of a range that is split. The first split of a cluster gives away the library, which has no records to copy.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::Caching;
+use dstore_storage::layout::key;
+use dstore_storage::{Engine, RangeId};
+use dstore_transaction::{KeySet, Locks};
+use dstore_wire::plan::Plan;
+
+use super::mover::Mover;
+use super::{Around, Job, Leader, entries};
+use crate::error::NodeError;
+use crate::eval::view::IoMode;
+use crate::format::shape::{Divided, Phase, Shape};
+use crate::format::spans::LIBRARY_RANGE;
+use crate::job::Read;
+use crate::replica::division::{Division, Tally};
+
+/// A split until its entry is logged.
+#[derive(Debug)]
+pub(super) struct Split {
+    plan: u64,
+    child: RangeId,
+    /// The user keys that are counted: those of the child, or all if that is the library.
+    counted: Range<Bytes>,
+    mover: Option<Mover>,
+    /// Until this time, transactions on the child's keys are refused, so that those in progress can end.
+    drains_until: Option<Time>,
+    /// If they did not, the next attempt waits until this time.
+    rests_until: Time,
+}
+
+impl Split {
+    pub(super) fn refuses(&self, locks: &Locks) -> bool {
+        self.drains_until.is_some() && self.locks().conflict_with(locks)
+    }
+
+    fn locks(&self) -> Locks {
+        Locks { reads: KeySet::default(), writes: self.counted.clone().into() }
+    }
+}
+
+impl Leader {
+    /// Begins the split of a plan, unless the range is busy with the last one. True if it has.
+    pub(super) fn begin_split(&mut self, plan: &Plan, at: &mut Around<'_, impl Engine>) -> bool {
+        let (child, all) = (RangeId(plan.right), key::user_span());
+        let counted = match at.replica.state().shape() {
+            _ if self.reshaper.job.is_some() => return false,
+            None if child == LIBRARY_RANGE => all.start.into()..all.end.into(),
+            Some(shape) if plan.right == plan.number && shape.span.start < plan.cut && plan.cut < shape.span.end => {
+                let dividing = Shape { phase: Some(Phase::Dividing(plan.right)), ..shape.clone() };
+                if shape.phase.is_none() {
+                    self.proposals.seal(at.replica);
+                    self.log_shape(&dividing, at);
+                }
+                plan.cut.clone()..dividing.span.end
+            }
+            _ => return false,
+        };
+        let split =
+            Split { plan: plan.number, child, counted, mover: None, drains_until: None, rests_until: at.now.mono };
+        at.replica.state_mut().end_division();
+        self.reshaper.job = Some(Job::Split(Box::new(split)));
+        true
+    }
+
+    pub(super) fn step_split(
+        &mut self,
+        mut split: Box<Split>,
+        at: &mut Around<'_, impl Engine>,
+    ) -> Result<Job, NodeError> {
+        let Some(division) = at.replica.state_mut().division() else {
+            // A flush ends a division: what it has counted and copied is gone.
+            begin_division(&mut split, at);
+            self.reshaper.has_more = true;
+            return Ok(Job::Split(split));
+        };
+        let (changed, tally) = (std::mem::take(division.changed()), division.tally().cloned());
+        if let Some(mover) = &mut split.mover {
+            if !changed.is_empty() {
+                let ops = mover.copy_again(&changed, &self.proposals.view(IoMode::Blocking, at.replica))?;
+                self.log_moved(ops, at);
+            }
+            if !mover.is_done() {
+                self.move_portion(mover, at)?;
+                return Ok(Job::Split(split));
+            }
+        }
+        match tally {
+            // The child's members are those of this entry, so no change of them may be under way.
+            Some(tally) if self.reshaper.is_paused && !at.replica.raft().configuration().is_joint() => {
+                self.log_split(&split, &tally, at)?;
+                return Ok(Job::Resume);
+            }
+            Some(_) if !self.reshaper.is_paused => self.drain_for_split(&mut split, at),
+            Some(_) | None => {}
+        }
+        Ok(Job::Split(split))
+    }
+
+    /// Pauses as soon as no prepared transaction has keys of the child.
+    fn drain_for_split(&mut self, split: &mut Split, at: &mut Around<'_, impl Engine>) {
+        let (now, timeout) = (at.now.mono, at.election_timeout());
+        let is_changing = at.replica.raft().configuration().is_joint();
+        if now < split.rests_until || self.has_long_work() || is_changing {
+            split.drains_until = None;
+        } else if !self.participant.prepared().any(|prepared| split.locks().conflict_with(&Locks::of(prepared.part))) {
+            self.pause(at);
+        } else if *split.drains_until.get_or_insert(now + timeout / 4) <= now {
+            (split.drains_until, split.rests_until) = (None, now + timeout);
+        }
+    }
+
+    /// Logs the entry that splits. Everything that the leader has served is applied, counted and copied.
+    fn log_split(&mut self, split: &Split, tally: &Tally, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
+        let (range, view) = (at.replica.id(), self.proposals.view(IoMode::Blocking, at.replica));
+        let (ops, span, phase) = if split.child == LIBRARY_RANGE {
+            (entries::of_sharding(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))
+        } else {
+            let Range { start: cut, end } = split.counted.clone();
+            let child = Divided { child: split.child.0, end, keys: tally.keys.into(), bytes: tally.bytes.into() };
+            (entries::of_split(range, tally, &view)?, at.shape().span.start..cut, Phase::Divided(child))
+        };
+        ops.into_iter().for_each(|op| self.proposals.put(at.now, op, at.replica));
+        self.log_shape(&Shape { span, generation: split.plan, phase: Some(phase) }, at);
+        Ok(())
+    }
+}
+
+/// Begins to count and to copy, from the applied state on.
+fn begin_division(split: &mut Split, at: &mut Around<'_, impl Engine>) {
+    let (range, token) = (at.replica.id(), at.scheduler.next_token());
+    let data = at.replica.state().engine().freeze(Caching::Pass);
+    let (division, count) = Division::begin((range, token), split.counted.clone(), data);
+    at.replica.state_mut().begin_division(division);
+    at.scheduler.spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(Box::new(tally)))));
+    split.mover = (split.child != LIBRARY_RANGE).then(|| Mover::copy(range, split.child, split.counted.start.clone()));
+    split.drains_until = None;
+}

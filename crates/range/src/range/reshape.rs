@@ -1,0 +1,107 @@
+//! What a node asks of a range when it splits or merges. The leader's steps are in `leader/reshape`.
+
+use dstore_raft::{EntryId, Time};
+use dstore_storage::{Engine, LogIndex};
+use dstore_wire::Now;
+use dstore_wire::plan::Plan;
+
+use super::Range;
+use crate::error::NodeError;
+use crate::format::shape::Shape;
+use crate::leader::reshape::Around;
+use crate::output::Output;
+
+impl<E: Engine> Range<E> {
+    /// The applied shape; none if the key space is not cut.
+    pub fn shape(&self) -> Option<&Shape> {
+        self.replica.state().shape()
+    }
+
+    /// The generation of that shape, or 0.
+    #[inline]
+    pub fn generation(&self) -> u64 {
+        self.shape().map_or(0, |shape| shape.generation)
+    }
+
+    /// Whether the replica has data. Otherwise it waits for a snapshot.
+    pub fn has_data(&self) -> bool {
+        self.applied().position.index > LogIndex(0)
+    }
+
+    /// Whether log writes are in progress.
+    pub fn is_writing(&self) -> bool {
+        !self.replica.writes().is_empty()
+    }
+
+    /// On the leader of one of a plan's ranges: takes the next step that depends on the plan or on the other range. True if there was one.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn follow_plan(&mut self, now: Now, plan: &Plan) -> Result<bool, NodeError> {
+        let Range { replica, leader: Some(leader), executor, scheduler, .. } = self else { return Ok(false) };
+        leader.follow_plan(plan, &mut Around { now, replica, executor, scheduler })
+    }
+
+    /// The shape in the next committed entry, if that moves the boundary. It is applied only by [`Range::cross_boundary`].
+    #[inline]
+    pub fn boundary(&self) -> Option<&Shape> {
+        self.replica.state().boundary()
+    }
+
+    /// Whether that entry is in this node's log for good.
+    pub fn is_boundary_durable(&self) -> bool {
+        self.replica.raft().durable_index() > self.applied().position.index
+    }
+
+    /// Applies that entry, together with the first records of a child or the removal of an absorbed range. False if the engine is busy.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn cross_boundary(&mut self) -> Result<bool, NodeError> {
+        let before = self.applied().position.index;
+        self.replica.state_mut().open_boundary(true);
+        self.apply()?;
+        self.replica.state_mut().open_boundary(false);
+        Ok(self.applied().position.index > before)
+    }
+
+    /// Another range's log proves that this entry is committed. True if that is news.
+    pub fn learn_commit(&mut self, entry: EntryId) -> bool {
+        self.replica.raft_mut().learn_commit(entry)
+    }
+
+    /// A new child takes over what its parent knows in memory. If the parent leads here, so will the child.
+    pub fn succeed(&mut self, now: Time, parent: &Range<E>) {
+        self.set_verdict(parent.verdict().clone());
+        if let Some((own, known)) = self.replica.state().creations().zip(parent.replica.state().creations()) {
+            own.copy(known);
+        }
+        if parent.leads() {
+            self.stand_first(now);
+        }
+    }
+
+    /// The same for a range that has absorbed another.
+    pub fn absorb(&mut self, right: &Range<E>) {
+        if let Some((own, known)) = self.replica.state().creations().zip(right.replica.state().creations()) {
+            own.join(known);
+        }
+    }
+
+    /// Ends a replica whose range is gone. Returns what is left for the gateways: results, and the batches that waited here.
+    pub fn close(mut self) -> impl Iterator<Item = Output> {
+        if let Some(mut leader) = self.leader.take() {
+            leader.proposals_mut().release(&self.replica, &mut self.scheduler);
+            leader.step_down(&mut self.unresolved, &mut self.scheduler);
+        }
+        self.unresolved.resolve(&self.replica, &mut self.scheduler);
+        self.unresolved.give_up(&mut self.scheduler);
+        self.scheduler.cancel_all();
+        if let Some(touched) = self.replica.state_mut().tracking().take() {
+            self.scheduler.tell(dstore_wire::Told::Changed(touched));
+        }
+        std::iter::from_fn(move || self.poll_output()).filter(|output| !matches!(output, Output::Event(_)))
+    }
+}

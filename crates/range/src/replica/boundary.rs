@@ -1,0 +1,61 @@
+//! What a replica writes besides an entry that moves its boundary: the first records of a child, or the removal of the range that it
+//! absorbs. They are in the entry's batch, so the engine never has replicas that overlap.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_raft::{Configuration, Restored};
+use dstore_storage::layout::{Stamp, local};
+use dstore_storage::{Direction, EngineError, LogIndex, RangeId, Reader, WriteOp};
+
+use super::applied::Applied;
+use super::log::position;
+use crate::format::shape::{Phase, Shape};
+
+/// The operations that go with the entry that gives a range this shape. `stamp` is that entry's last.
+pub(super) fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
+    if let Some(Phase::Absorbed(absorbed)) = shape.phase {
+        return retirement(RangeId(absorbed.range), Some(LogIndex(absorbed.seal.index)), data);
+    }
+    let Some((child, first)) = shape.child() else { return Ok(Vec::new()) };
+    let applied = Applied { position: position(Restored::bootstrap(Configuration::default()).applied), stamp };
+    let mut ops = vec![first.put(child), WriteOp::Put { key: Applied::key(child), value: applied.encode() }];
+    let mut inherit = |key: &[u8], value| ops.push(WriteOp::Put { key: local::moved_to(child, key), value });
+    for key in [local::members_key, local::level_key, local::suspects_key, local::library_version_key] {
+        data.get(&key(range))?.into_iter().for_each(|value| inherit(&key(range), value));
+    }
+    keys_in(local::removed_span(range), data)?.iter().for_each(|key| inherit(key, Bytes::new()));
+    if let Some(Phase::Divided(divided)) = &shape.phase {
+        let keys = (0..=u8::MAX).map(|db| local::count_key(child, db)).zip(&divided.keys);
+        let bytes = (0..=u8::MAX).map(|db| local::size_key(child, db)).zip(&divided.bytes);
+        let numbers = keys.chain(bytes).filter(|(_, number)| **number > 0);
+        ops.extend(numbers.map(|(key, number)| WriteOp::Put { key, value: local::encode_count(*number) }));
+    }
+    Ok(ops)
+}
+
+/// Replaces a replica's own records by a marker, except those that may be another range's annex. `seal` is the entry that it has applied
+/// last, if that is known to be its seal.
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn retirement(range: RangeId, seal: Option<LogIndex>, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
+    let (Range { mut start, end }, mut ops) = (local::span(range), Vec::new());
+    for skipped in local::annex_spans(range).into_iter().chain([end.clone()..end]) {
+        let keys = keys_in(std::mem::replace(&mut start, skipped.end)..skipped.start, data)?;
+        ops.extend(keys.into_iter().map(|key| WriteOp::Delete { key }));
+    }
+    let value = seal.map(|seal| local::encode_count(seal.0)).unwrap_or_default();
+    ops.push(WriteOp::Put { key: local::retired_key(range), value });
+    Ok(ops)
+}
+
+fn keys_in(span: Range<Vec<u8>>, data: &dyn Reader) -> Result<Vec<Bytes>, EngineError> {
+    let (mut cursor, mut keys) = (data.scan(&span.start..&span.end, Direction::Forward)?, Vec::new());
+    while let Some((key, _)) = cursor.entry() {
+        keys.push(Bytes::copy_from_slice(key));
+        cursor.advance()?;
+    }
+    Ok(keys)
+}
