@@ -6,7 +6,7 @@ use dstore_range::{Shape, is_prepared, library_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::{
-    Action, Answer, Envelope, Id, Part, Party, Record, Step, Verdict, Wait, WireChange, WireLocks,
+    Action, Answer, Envelope, Id, Part, Party, Portion, Record, Step, Verdict, Wait, WireChange, WireLocks,
 };
 use dstore_transaction::{KeySet, LockOwner, LockTable, Locks};
 use prost::Message as _;
@@ -19,6 +19,8 @@ pub(crate) fn envelope(body: &[u8]) {
         match action {
             Action::Validate(part) | Action::Prepare(part) => check_part(&part),
             Action::Wait(wait) => check_part(&wait.part),
+            Action::Stage(portion) => check_part(&Part { changes: portion.changes, ..Part::default() }),
+            Action::KeepTurn(keys) => check_locks(&WireLocks { reads: *keys, ..WireLocks::default() }),
             Action::Hold(locks) => check_locks(&locks),
             _ => {}
         }
@@ -32,6 +34,8 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
         Action::Hold(part().locks.into()),
         Action::Wait(Wait { part: part(), keys: vec![key::encode(0, b"k")], ..Wait::default() }.into()),
         Action::Finish(true),
+        Action::Stage(Portion { number: 1, changes: part().changes, ..Portion::default() }.into()),
+        Action::KeepTurn(part().locks.writes.into()),
     ];
     let envelope = |action| Envelope {
         stamp: 0,

@@ -61,10 +61,14 @@ pub struct ClusterNode {
 pub struct Replication {
     /// Number of replicas besides the leader that certainly have every acknowledged write.
     pub majority: u64,
-    /// The last entry of this node's log.
+    /// The last entry of the leader's log, if `matched` is known.
     pub last: u64,
-    /// On the leader: the last durable log entry of each other member.
+    /// The last durable log entry of each member besides the leader, if this node leads or was told.
     pub matched: Option<Vec<u64>>,
+    /// If it was told: the number of its [question](crate::Output::AskForFollowers).
+    pub answers: Option<u64>,
+    /// Later questions have higher numbers.
+    pub last_question: u64,
 }
 
 /// Figures about clients for INFO and MEMORY.

@@ -76,6 +76,8 @@ pub enum Output {
     Limits(Box<Limits>),
     /// Turn reports of changed keys on or off: call [`Gateway::hear_range`](crate::Gateway::hear_range) for them.
     ReportChanges(bool),
+    /// With several ranges: ask the leaders on other nodes for their [`Replication`](crate::Replication).
+    AskForFollowers,
     /// Reset the counters.
     ResetStats,
 }

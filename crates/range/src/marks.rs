@@ -19,6 +19,7 @@ dstore_raft::list_marks! {
     ReadWaitsForLock => "a read waits for a prepared transaction",
     PreparedInherited => "a new leader finds a prepared transaction",
     DraftElsewhere => "another thread evaluates the draft of a transaction",
+    PortionStaged => "a part of what a transaction has created is logged before its Prepare",
     ColdSweep => "what is to be swept is not in memory",
     ColdLine => "what a blocked client needs whose key was written is not in memory",
     ColdBatchHandedBack => "leadership is lost while a batch waits for the disk",

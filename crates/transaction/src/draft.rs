@@ -1,6 +1,6 @@
 //! [`Draft`]: the result of a batch over this node's replicas. It may be stale, so it counts only once the leaders have confirmed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use dstore_storage::layout::Stamp;
 use dstore_wire::{Batch, Charge, Done, Work};
 
 use crate::locks::Locks;
-use crate::messages::{Basis, Part, Room};
+use crate::messages::{Basis, Part, Room, WireChange};
 
 /// Asks the node for a draft.
 #[derive(Clone, Debug)]
@@ -67,6 +67,17 @@ pub struct Draft {
     pub feed: Option<FeedRead>,
     /// Whether it flushes databases that are empty. No range tells clients to drop their caches then.
     pub flushes_nothing: bool,
+    /// Set if it creates more than its parts should carry.
+    pub staged: Option<Staged>,
+}
+
+/// The records of the large collections and strings that a draft creates.
+#[derive(Debug, Default)]
+pub struct Staged {
+    /// One for each log entry, range by range. None if the draft was made without holds.
+    pub portions: VecDeque<(RangeId, Vec<WireChange>)>,
+    /// Counts it among the node's long drafts until it is dropped. This bounds their memory.
+    pub slot: Arc<()>,
 }
 
 /// What a `KV.WATCH ... FROM` has read.

@@ -24,6 +24,8 @@ pub enum HoldState {
     Blocked(u64),
     /// It has its locks. Its keys have not changed behind this stamp.
     Granted(Stamp),
+    /// It keeps a woken client's turn: see [`LockOwner::Turn`].
+    Turn,
 }
 
 #[derive(Debug)]
@@ -33,6 +35,8 @@ struct Hold {
     renewed_at: Time,
     /// Whether it was renewed after its grant.
     is_lasting: bool,
+    /// The portions that were staged under it.
+    portions: u64,
 }
 
 /// The holds of one leader.
@@ -57,10 +61,8 @@ impl Holds {
             self.queued.add(locks);
             self.queue.push_back(subject.id);
         }
-        self.all
-            .entry(subject.id)
-            .or_insert(Hold { subject, state: HoldState::Blocked(0), renewed_at: now, is_lasting: false })
-            .state = state;
+        let new = Hold { subject, state: HoldState::Blocked(0), renewed_at: now, is_lasting: false, portions: 0 };
+        self.all.entry(subject.id).or_insert(new).state = state;
     }
 
     /// The state of a hold.
@@ -80,6 +82,16 @@ impl Holds {
         self.all.values().any(|hold| hold.is_lasting)
     }
 
+    /// The number of portions that were staged under a hold; 0 once it has ended.
+    pub fn portions(&self, id: Id) -> u64 {
+        self.all.get(&id).map_or(0, |hold| hold.portions)
+    }
+
+    /// Counts one more, and renews the hold.
+    pub fn count_portion(&mut self, now: Time, id: Id) {
+        self.all.entry(id).and_modify(|hold| (hold.portions, hold.renewed_at) = (hold.portions + 1, now));
+    }
+
     /// Whether these locks would pass a hold that waits for them.
     pub fn are_awaited(&self, locks: &Locks) -> bool {
         self.queued.conflicts_with(locks)
@@ -88,7 +100,7 @@ impl Holds {
     /// Ends a hold and releases its locks.
     pub fn end(&mut self, id: Id, table: &mut LockTable) -> Option<HoldState> {
         let state = self.all.remove(&id)?.state;
-        table.release(LockOwner::Hold(id));
+        table.release(if matches!(state, HoldState::Turn) { LockOwner::Turn(id) } else { LockOwner::Hold(id) });
         if let HoldState::Queued(locks) = &state {
             self.queued.remove(locks);
             self.queue.retain(|queued| *queued != id);

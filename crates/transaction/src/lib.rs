@@ -31,7 +31,7 @@ mod status;
 
 pub use balance::balance_of;
 pub use coordinator::{Coordinator, Output, TransactionCounts};
-pub use draft::{Draft, DraftRequest, Drafted, FeedRead, asks_for_point};
+pub use draft::{Draft, DraftRequest, Drafted, FeedRead, Staged, asks_for_point};
 pub use history::History;
 pub use holds::{HoldState, Holds};
 pub use key_set::{KeyBag, KeySet};

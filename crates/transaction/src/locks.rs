@@ -84,13 +84,18 @@ pub enum LockOwner {
     Hold(Id),
     /// A prepared transaction. Only these locks are in the log too.
     Prepared(Id),
+    /// A woken client whose transaction may need several attempts. Plain commands and blocked clients wait for it. Holds do not, so it
+    /// can wait for holds in any range without a deadlock.
+    Turn(Id),
 }
 
 /// The locks in the memory of a range's leader, in log order.
 #[derive(Debug, Default)]
 pub struct LockTable {
     owners: BTreeMap<LockOwner, Locks>,
+    /// Those of all owners but turns.
     all: LockBag,
+    turns: LockBag,
     has_released: bool,
 }
 
@@ -108,11 +113,11 @@ impl LockTable {
     /// Adds to an owner's locks, without looking for conflicts.
     pub fn lock(&mut self, owner: LockOwner, mut locks: Locks) {
         if let Some(before) = self.owners.remove(&owner) {
-            self.all.remove(&before);
+            self.bag(owner).remove(&before);
             locks.join(&before);
         }
         if locks != Locks::default() {
-            self.all.add(&locks);
+            self.bag(owner).add(&locks);
             self.owners.insert(owner, locks);
         }
     }
@@ -120,9 +125,18 @@ impl LockTable {
     /// Releases all locks of an owner.
     pub fn release(&mut self, owner: LockOwner) {
         if let Some(locks) = self.owners.remove(&owner) {
-            self.all.remove(&locks);
+            self.bag(owner).remove(&locks);
             self.has_released = true;
         }
+    }
+
+    fn bag(&mut self, owner: LockOwner) -> &mut LockBag {
+        if matches!(owner, LockOwner::Turn(_)) { &mut self.turns } else { &mut self.all }
+    }
+
+    /// Whether these locks would take a woken client's turn.
+    pub fn takes_turn(&self, locks: &Locks) -> bool {
+        self.turns.conflicts_with(locks)
     }
 
     /// Whether these locks cannot be granted now.
@@ -132,7 +146,7 @@ impl LockTable {
 
     /// Whether the key that a record belongs to is locked.
     pub fn has(&self, data_key: &[u8]) -> bool {
-        self.all.reads.has(data_key) || self.all.writes.has(data_key)
+        self.all.reads.has(data_key) || self.all.writes.has(data_key) || self.turns.reads.has(data_key)
     }
 
     /// Whether the locks of others forbid `writer` to make these changes.

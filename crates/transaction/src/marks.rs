@@ -9,6 +9,8 @@ dstore_raft::list_marks! {
     TransactionInDoubt => "a transaction needs keys that another has left in doubt",
     TransactionWoken => "a client that waits for keys of several ranges is offered one",
     TransactionFrozen => "a long read ends its holds before it is evaluated",
+    TransactionBusy => "a congested leader refuses a step",
+    TurnKept => "a woken client keeps its turn while it needs other ranges",
     HoldQueued => "a hold waits for locks",
     HoldExpired => "a hold ends because its coordinator is silent",
 }

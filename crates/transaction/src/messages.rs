@@ -60,7 +60,7 @@ pub struct Step {
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// What to do; none if this version does not know it.
-    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26")]
+    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 34")]
     pub action: Option<Action>,
 }
 
@@ -103,6 +103,15 @@ pub enum Action {
     /// Wait until a feed has news. It is renewed and released like a Wait. Answer: No.
     #[prost(message, tag = "26")]
     FeedWait(Box<FeedWait>),
+    /// Log records of new generations, under the hold with this id. Answer: Staged or No.
+    #[prost(message, tag = "32")]
+    Stage(Box<Portion>),
+    /// Keep a woken client's turn at these keys: only holds may pass it. It is renewed and released like a hold. No answer.
+    #[prost(message, tag = "33")]
+    KeepTurn(Box<WireKeys>),
+    /// Tell how far the followers are. Answer: Followers.
+    #[prost(message, tag = "34")]
+    Followers(()),
 }
 
 /// The answer to a step.
@@ -112,7 +121,7 @@ pub struct Answer {
     #[prost(message, required, tag = "1")]
     pub subject: Subject,
     /// None if this version does not know it.
-    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 33")]
     pub verdict: Option<Verdict>,
 }
 
@@ -140,6 +149,12 @@ pub enum Verdict {
     /// This node does not serve that term. This is no vote.
     #[prost(message, tag = "14")]
     NotLeader(()),
+    /// So many portions of the hold are committed.
+    #[prost(uint64, tag = "32")]
+    Staged(u64),
+    /// The state of the range's replication.
+    #[prost(message, tag = "33")]
+    Followers(Followers),
 }
 
 /// The share of one range in a draft.
@@ -175,6 +190,40 @@ pub struct Part {
     /// In a record: the first version of its changes in feeds; 0 if none is watched.
     #[prost(uint64, tag = "15")]
     pub feed_version: u64,
+    /// The number of portions that its hold has staged. They have all records of the generations that its changes begin.
+    #[prost(uint64, tag = "32")]
+    pub portions: u64,
+}
+
+/// Records of a large collection or string that a draft creates. Nobody sees them until its Finish writes the head.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Portion {
+    /// That of the part.
+    #[prost(message, required, tag = "1")]
+    pub basis: Basis,
+    /// That of the part.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
+    /// The number of portions before it in this range.
+    #[prost(uint64, tag = "3")]
+    pub number: u64,
+    /// Whether any range has logged a portion of the draft.
+    #[prost(bool, tag = "4")]
+    pub has_begun: bool,
+    /// The records.
+    #[prost(message, repeated, tag = "5")]
+    pub changes: Vec<WireChange>,
+}
+
+/// How far the followers of a range are.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Followers {
+    /// The last entry of the leader's log.
+    #[prost(uint64, tag = "1")]
+    pub last: u64,
+    /// The last durable entry of each other member.
+    #[prost(uint64, repeated, tag = "2")]
+    pub matched: Vec<u64>,
 }
 
 /// The assumptions of a draft.
@@ -210,6 +259,9 @@ pub struct Basis {
     /// Whether its commands are a pipeline, which can also go one by one.
     #[prost(bool, tag = "15")]
     pub is_pipeline: bool,
+    /// Whether some of its records are logged in portions, before the Prepare.
+    #[prost(bool, tag = "32")]
+    pub is_staged: bool,
 }
 
 /// A range that takes part in a transaction.
@@ -299,7 +351,7 @@ pub struct WatchedKey {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Refusal {
     /// None for a conflict: a key has changed or is locked, or a hold has ended.
-    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15")]
+    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 32")]
     pub why: Option<Why>,
 }
 
@@ -321,6 +373,9 @@ pub enum Why {
     /// The draft must keep its versions, but the range has given out later ones.
     #[prost(message, tag = "15")]
     Overtaken(()),
+    /// The node that leads this range has too many bytes in flight. A Hold or a Stage may be sent again.
+    #[prost(uint64, tag = "32")]
+    Busy(u64),
 }
 
 /// A prepared transaction whose outcome is overdue.

@@ -8,6 +8,7 @@ use dstore_wire::{Command, Done, Now, Refused, SessionId, Work};
 use super::Gateway;
 use crate::auth::{Refusal, audit, unpack_change};
 use crate::env::Env;
+use crate::output::Output;
 use crate::pubsub::ACK_TIMEOUT;
 use crate::reply::{WRONG_OUTCOME, error_text};
 use crate::router::Finished;
@@ -192,6 +193,9 @@ impl Gateway {
     /// The reply to a WAIT if it is over. Else the session is blocked, and looked at again soon.
     pub(super) fn poll_wait(&mut self, env: Env<'_>, id: SessionId, mut wait: Box<Wait>) -> Option<Reply> {
         let polled = wait.poll(env, self.router.map().ranges(), self.sessions.get(id)?.replies_owed() == 0);
+        if polled.is_err() && self.router.map().ranges().len() > 1 {
+            self.out.push(Output::AskForFollowers);
+        }
         polled.map_err(|again| self.sessions.block(id, Blocked::Wait(wait), again)).ok()
     }
 

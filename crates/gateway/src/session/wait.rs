@@ -1,5 +1,6 @@
 //! [`Wait`]: WAIT and WAITAOF, which block a session until enough replicas have its writes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,8 +21,10 @@ pub(crate) struct Wait {
     command: CommandId,
     replicas: u64,
     until: Time,
-    /// The last log entry of each range when everything before the WAIT was answered.
-    target: Option<Vec<(RangeId, u64)>>,
+    /// Set when everything before the WAIT is answered: the last question to leaders until then.
+    since: Option<u64>,
+    /// The last log entry of each range, as first known after that.
+    targets: BTreeMap<RangeId, u64>,
     /// Set by CLIENT UNBLOCK: whether the reply is an error.
     interrupted: Option<bool>,
 }
@@ -39,7 +42,7 @@ impl Wait {
         };
         let timeout = milliseconds(&args[args.len() - 1])?;
         let until = if timeout.is_zero() { Time::FAR_FUTURE } else { now + timeout };
-        Ok(Wait { command, replicas, until, target: None, interrupted: None })
+        Ok(Wait { command, replicas, until, since: None, targets: BTreeMap::new(), interrupted: None })
     }
 
     /// False if it was interrupted before.
@@ -54,20 +57,25 @@ impl Wait {
         if let Some(with_error) = self.interrupted {
             return Ok(if with_error { Reply::error(UNBLOCKED) } else { self.reply(env, ranges, 0) });
         }
-        if is_first && self.target.is_none() {
-            self.target = Some(ranges.iter().map(|range| (*range, env.node.replication(*range).last)).collect());
+        if is_first && self.since.is_none() {
+            self.since = Some(ranges.first().map_or(0, |range| env.node.replication(*range).last_question));
         }
-        let reached = self.target.iter().flatten().map(|(range, index)| {
-            let Replication { majority, matched, .. } = env.node.replication(*range);
-            majority.max(matched.iter().flatten().filter(|matched| *matched >= index).count() as u64)
-        });
-        let reached = reached.min().unwrap_or(0);
-        // A node that does not lead cannot learn of more than a majority.
-        let leads = ranges.iter().all(|range| env.node.replication(*range).matched.is_some());
-        if self.until <= env.now.mono || (self.target.is_some() && (reached >= self.replicas || !leads)) {
+        let reached = ranges.iter().map(|range| self.reached(*range, env.node.replication(*range))).min().unwrap_or(0);
+        // With one range, a node that does not lead cannot learn of more than a majority.
+        let learns = ranges.len() > 1 || ranges.iter().all(|range| env.node.replication(*range).matched.is_some());
+        if self.until <= env.now.mono || (self.since.is_some() && (reached >= self.replicas || !learns)) {
             return Ok(self.reply(env, ranges, reached));
         }
         Err((env.now.mono + WAIT_INTERVAL).min(self.until))
+    }
+
+    /// The replicas of a range that are known to have everything before the WAIT.
+    fn reached(&mut self, range: RangeId, Replication { majority, last, matched, answers, .. }: Replication) -> u64 {
+        let is_recent = self.since.is_some_and(|since| answers.is_none_or(|question| question > since));
+        let Some(matched) = matched.filter(|_| is_recent) else { return majority };
+        // A new leader's log may be shorter.
+        let target = *self.targets.entry(range).and_modify(|target| *target = last.min(*target)).or_insert(last);
+        majority.max(matched.iter().filter(|matched| **matched >= target).count() as u64)
     }
 
     /// An acknowledged write is on the disks of a majority, at least. WAITAOF counts one of these as the local one, and

@@ -359,6 +359,10 @@ impl<E: Engine> Node<E> {
                     self.ranges.report_changes(wanted);
                     continue;
                 }
+                FromGateway::AskForFollowers => {
+                    self.transactions.coordinator.ask_for_followers(now.mono);
+                    continue;
+                }
                 FromGateway::ResetStats => {
                     self.ranges.iter_mut().for_each(dstore_range::Range::count_anew);
                     continue;

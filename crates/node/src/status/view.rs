@@ -73,10 +73,13 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         let Some(replica) = self.ranges.get(range) else { return Replication::default() };
         let serves = replica.serving().is_some();
         let matched = || replica.status().peers.iter().map(|peer| peer.matched.0).collect();
+        let told = self.coordinator.followers(range).filter(|_| !serves);
         Replication {
             majority: replica.members().voters().len() as u64 / 2,
-            last: replica.last_index().0,
-            matched: serves.then(matched),
+            last: told.map_or(replica.last_index().0, |(_, followers)| followers.last),
+            matched: serves.then(matched).or_else(|| told.map(|(_, followers)| followers.matched.clone())),
+            answers: told.map(|(question, _)| *question),
+            last_question: self.coordinator.last_question(),
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
-use dstore_kv::{Change, Cursors, Meter, Mode, Outcome, View, ViewError, Visitor};
+use dstore_kv::{Change, Changes, Cursors, Meter, Mode, Outcome, View, ViewError, Visitor};
 use dstore_resp::Reply;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key, tag};
@@ -17,6 +17,7 @@ use dstore_wire::{Batch, DATABASES, Done, NodeLimits, Now, Work};
 use prost::Message as _;
 
 use super::feeds::{self, MergedFeeds};
+use super::staging;
 use crate::eval::ownership::{Ownership, is_of_script};
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
@@ -36,6 +37,7 @@ pub(super) struct Sources {
     pub(super) all: Vec<Source>,
     settings: Arc<Settings>,
     basis: Basis,
+    pub(super) has_holds: bool,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
 }
@@ -74,6 +76,7 @@ impl Sources {
             all,
             settings,
             basis,
+            has_holds: request.date_ms.is_some(),
             #[cfg(feature = "planted")]
             planted: replica.planted,
         };
@@ -108,17 +111,15 @@ impl Sources {
         );
         let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
-        let Outcome { reply, changes, versions_used, needs_time, messages } = match is_single {
-            true => self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?,
-            false => evaluator.block(
-                &Vec::from_iter(batch.items.iter().flat_map(|item| item.work.commands()).cloned()),
-                &view,
-                mode,
-            )?,
+        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) = if is_single {
+            self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?
+        } else {
+            let commands = Vec::from_iter(batch.items.iter().flat_map(|item| item.work.commands()).cloned());
+            self.without_staged(evaluator.block(&commands, &view, mode)?)
         };
         let done = match reply {
             reply if is_single => vec![done_of(&first.work, encoded_for(first, reply))],
-            Reply::Array(replies) => replies.into_iter().map(Done::Reply).collect(),
+            Reply::Array(replies) if staged.is_empty() => replies.into_iter().map(Done::Reply).collect(),
             _ => return Ok(Drafted::TooMany),
         };
         let (read, changes_library) = (view.finish(), changes.iter().any(needs_library_version));
@@ -129,18 +130,20 @@ impl Sources {
             needs_time: needs_time || !data.spans().is_empty(),
             shows_versions: meter.shown_version() >= self.basis.stamp,
             is_pipeline: !is_single,
+            is_staged: !staged.is_empty(),
             changes_library,
             ..self.basis.clone()
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter().fold(calls, without_returned));
         let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
-        let draft = Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ..Draft::default() });
+        let mut draft = Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ..Draft::default() });
         if draft.feed.is_some() {
             return Ok(Drafted::Done(draft));
         }
         let mut reads = read.into_keys();
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
-        let shares = self.share(&reads, changes, &first.work).expect("the sources have all keys and the library");
+        let mut shares = self.share(&reads, changes, &first.work).expect("the sources have all keys and the library");
+        draft.staged = basis.is_staged.then(|| self.stage(staged, &mut shares));
         Ok(self.with_parts(draft, shares, &basis, all.needs_library.get()))
     }
 
@@ -182,27 +185,36 @@ impl Sources {
         outcome: Result<Outcome, ViewError>,
         work: &Work,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<Outcome, ViewError> {
+    ) -> Result<(Outcome, Changes), ViewError> {
+        let outcome = outcome.map(|outcome| self.without_staged(outcome));
         let why = match &outcome {
             Err(ViewError::TooMuch) if is_last_try() => why_too_long(work),
-            Ok(outcome)
+            Ok((outcome, _))
                 if outcome.changes.iter().map(Change::bytes_len).sum::<usize>() > self.limits().entry_bytes_max =>
             {
                 CHANGES_TOO_LARGE
             }
             _ => return outcome,
         };
-        Ok(Outcome::unchanged(nothing_done(why)))
+        Ok((Outcome::unchanged(nothing_done(why)), Changes::new()))
+    }
+
+    /// Separates the records that must be staged.
+    fn without_staged(&self, mut outcome: Outcome) -> (Outcome, Changes) {
+        let staged = staging::take_from(&mut outcome.changes, Stamp::from_u64(self.basis.stamp), self.limits());
+        (outcome, staged)
+    }
+
+    /// The place of the source that has a record.
+    pub(super) fn owner(&self, data_key: &[u8]) -> Option<usize> {
+        let at = self.all.partition_point(|source| source.ownership.span().end[..] <= *data_key);
+        self.all.get(at)?.ownership.has(data_key).then_some(at)
     }
 
     /// The keys, changes and watched keys of each source. None if no range owns a change.
     fn share(&self, reads: &KeySet, changes: Vec<Change>, work: &Work) -> Option<Vec<(Locks, Part)>> {
         let spans = || self.all.iter().map(|source| source.ownership.span());
         let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
-        let owner = |data_key: &[u8]| {
-            let at = self.all.partition_point(|source| source.ownership.span().end[..] <= *data_key);
-            self.all.get(at)?.ownership.has(data_key).then_some(at)
-        };
         for change in changes {
             if let Some(prefix) = feeds::kept_by(&change) {
                 let covered = spans().zip(&mut shares).filter(|(span, _)| crate::format::feeds::covers(&prefix, span));
@@ -210,7 +222,7 @@ impl Sources {
                 continue;
             }
             if let Change::Key { key, .. } | Change::Sub { key, .. } = &change {
-                let (locks, part) = &mut shares[owner(key)?];
+                let (locks, part) = &mut shares[self.owner(key)?];
                 locks.writes.add(key);
                 part.changes.push(change.into());
                 continue;
@@ -230,7 +242,7 @@ impl Sources {
             Work::Block { watched, .. } => watched.iter().map(|key| (key.db, &key.key, Some(key.version))).collect(),
         };
         for (db, name, version) in watched {
-            shares[owner(&key::encode_buf(db, name))?].1.watched.push(WatchedKey {
+            shares[self.owner(&key::encode_buf(db, name))?].1.watched.push(WatchedKey {
                 db: db.into(),
                 name: name.clone(),
                 version,

@@ -8,6 +8,7 @@
 mod evaluate;
 mod feeds;
 mod point;
+mod staging;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -53,6 +54,8 @@ pub struct Drafts {
     /// They wait for a thread, or for memory.
     long: VecDeque<(DraftRequest, Claim)>,
     jobs: BTreeMap<Token, Job>,
+    /// Each draft whose portions are being staged has a clone, and counts as a long one.
+    staging: Arc<()>,
     last_token: Token,
     /// The stamps of drafts are above this one.
     passed: u64,
@@ -61,8 +64,8 @@ pub struct Drafts {
 impl Drafts {
     /// Creates the one of a node. The seed must differ at every start.
     pub fn new(pool: NodePool, seed: u64) -> Drafts {
-        let (new, throttled, long, jobs) = Default::default();
-        Drafts { pool, cursors: Cursors::new(seed), new, throttled, long, jobs, last_token: 0, passed: 0 }
+        let (new, throttled, long, jobs, staging) = Default::default();
+        Drafts { pool, cursors: Cursors::new(seed), new, throttled, long, jobs, staging, last_token: 0, passed: 0 }
     }
 
     /// Later drafts get versions above this stamp, which this node's replicas may not have reached.
@@ -151,7 +154,8 @@ impl Drafts {
         if let Some(request) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
             return Some((request, None));
         }
-        if self.long.is_empty() || self.jobs.values().filter(|job| job.claim.is_some()).count() >= LONG_MAX {
+        let running = || self.jobs.values().filter(|job| job.claim.is_some()).count();
+        if self.long.is_empty() || running() + Arc::strong_count(&self.staging) > LONG_MAX {
             return None;
         }
         let at = self.long.iter().position(|(_, claim)| claim.try_grant())?;
@@ -165,9 +169,12 @@ impl Drafts {
         claim: Option<Claim>,
         drafted: Option<Drafted>,
     ) -> Option<(u64, Drafted)> {
-        let fits = |drafted: &Drafted| claim.is_some() || self.pool.replies.admits(|| bytes_of(drafted));
+        let fits = |drafted: &Drafted| {
+            claim.is_some() || (!has_portions(drafted) && self.pool.replies.admits(|| bytes_of(drafted)))
+        };
         match drafted.filter(fits) {
             Some(Drafted::Done(mut draft)) => {
+                draft.staged.iter_mut().for_each(|staged| staged.slot = self.staging.clone());
                 let bytes = draft_bytes(&draft);
                 draft.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
                 Some((request.connection, Drafted::Done(draft)))
@@ -223,6 +230,10 @@ impl Drafts {
         cursors.into_iter().for_each(|cursors| self.cursors.join(cursors));
         Ok(self.admit(job.request, job.claim, drafted))
     }
+}
+
+fn has_portions(drafted: &Drafted) -> bool {
+    matches!(drafted, Drafted::Done(draft) if draft.staged.as_ref().is_some_and(|staged| !staged.portions.is_empty()))
 }
 
 fn bytes_of(drafted: &Drafted) -> usize {

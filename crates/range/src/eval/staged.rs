@@ -20,10 +20,12 @@ use dstore_storage::{RangeId, WriteOp};
 /// Maximum bytes of a portion, unless it is a single record.
 const PORTION_BYTES_MAX: usize = 4 << 20;
 
+type Records = std::iter::Peekable<std::vec::IntoIter<Change>>;
+
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Staged {
-    left: std::iter::Peekable<std::vec::IntoIter<Change>>,
+    left: Records,
     records_max: usize,
     /// What names each generation in the expiry index, and whether a head will name it. If not, it stays an orphan.
     generations: BTreeMap<Bytes, bool>,
@@ -32,11 +34,30 @@ pub(crate) struct Staged {
 }
 
 /// The name of the generation that a record belongs to, if that began at `stamp` or later.
-fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
+pub(crate) fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
     let head = key::head(key).ok()?;
     let (generation, rest) = Generation::decode(&key[head.len()..])?;
     (generation.number >= stamp.as_u64()).then(|| &key[..key.len() - rest.len()])
+}
+
+/// The bytes of a portion under this limit of entries.
+pub(crate) fn portion_bytes_max(entry_bytes_max: usize) -> usize {
+    PORTION_BYTES_MAX.min(entry_bytes_max / 2)
+}
+
+/// Takes the records for one entry; `None` if none are left.
+pub(crate) fn next_portion(left: &mut Records, records_max: usize, entry_bytes_max: usize) -> Option<Changes> {
+    left.peek()?;
+    let (mut portion, mut bytes) = (Changes::new(), 0);
+    let bytes_max = portion_bytes_max(entry_bytes_max);
+    while portion.len() < records_max.max(1)
+        && let Some(change) = left.next_if(|next| portion.is_empty() || bytes + next.bytes_len() <= bytes_max)
+    {
+        bytes += change.bytes_len();
+        portion.push(change);
+    }
+    Some(portion)
 }
 
 impl Staged {
@@ -71,16 +92,7 @@ impl Staged {
 
     /// The next portion; `None` if all have been logged.
     pub(crate) fn next_portion(&mut self, entry_bytes_max: usize) -> Option<Changes> {
-        self.left.peek()?;
-        let (mut portion, mut bytes) = (Changes::new(), 0);
-        let bytes_max = PORTION_BYTES_MAX.min(entry_bytes_max / 2);
-        while portion.len() < self.records_max.max(1)
-            && let Some(change) = self.left.next_if(|next| portion.is_empty() || bytes + next.bytes_len() <= bytes_max)
-        {
-            bytes += change.bytes_len();
-            portion.push(change);
-        }
-        Some(portion)
+        next_portion(&mut self.left, self.records_max, entry_bytes_max)
     }
 
     /// Whether a portion was logged already.

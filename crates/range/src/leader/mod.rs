@@ -15,6 +15,7 @@ pub(crate) mod long_writes;
 mod participant;
 #[cfg(feature = "planted")]
 mod planted;
+mod portions;
 pub(crate) mod proposals;
 pub(crate) mod reshape;
 pub(crate) mod results;

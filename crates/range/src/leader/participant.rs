@@ -70,6 +70,11 @@ impl Participant {
         self.records.insert(id, (record, overdue_at));
     }
 
+    /// Puts a record back that could not be finished. It is in doubt.
+    pub(super) fn put_back(&mut self, now: Time, id: Id, record: Record) {
+        self.records.insert(id, (record, now));
+    }
+
     /// Removes a record if it is in this state.
     pub(super) fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
         self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;

@@ -4,20 +4,19 @@
 //!
 //! 1. A Yes, and an answer to Probe, Finish or Forget, is sent only after an entry that was proposed later is committed. For a Validate,
 //!    the lease will do.
-//! 2. Prepare never waits, and Finish is never refused.
+//! 2. Prepare never waits. Finish, Probe and Forget are never refused for load.
 //! 3. Nothing changes a key that a hold or a prepared part has locked, except that part's Finish.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use dstore_kv::{Change, Outcome, View, ViewError};
+use dstore_kv::{Change, View, ViewError};
 use dstore_raft::Time;
-use dstore_resp::Reply;
-use dstore_storage::layout::{Head, Kind, Stamp, key, local};
+use dstore_storage::layout::{Head, Kind, Stamp, key};
 use dstore_storage::{Engine, WriteOp};
 use dstore_transaction::messages::{
-    Action, Answer, Basis, Grant, Id, Part, Party, Record, Room, Step, Subject, Verdict, Versions, Wait, WatchedKey,
-    Why, WireChange,
+    Action, Answer, Basis, Followers, Grant, Id, Part, Party, Record, Step, Subject, Verdict, Versions, Wait,
+    WatchedKey, Why, WireKeys,
 };
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
 use dstore_wire::{Now, Origin, planted};
@@ -27,6 +26,7 @@ use super::Leader;
 use super::blocked::Found;
 use super::execute::{SHARED_BYTES_MAX, Served};
 use super::feeds::FEED_KIND;
+use super::portions::{adoptions, lacks_room};
 use super::versions::{self, FeedVersions};
 use crate::eval::unmetered;
 use crate::eval::view::IoMode;
@@ -54,7 +54,7 @@ pub(super) enum Response {
     AfterCommit(Verdict),
 }
 
-const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
+pub(super) const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
 
 /// The answer to a step for which this node is not the leader.
 pub(crate) fn not_leader(to: u64, subject: Subject) -> Output {
@@ -63,6 +63,11 @@ pub(crate) fn not_leader(to: u64, subject: Subject) -> Output {
 
 fn answer(to: u64, subject: Subject, verdict: Verdict) -> Output {
     Output::Answer(to, Box::new(Answer { subject, verdict: Some(verdict) }))
+}
+
+fn followers(replica: &Replica<impl Engine>) -> Followers {
+    let matched = replica.raft().status().peers.iter().map(|peer| peer.matched.0).collect();
+    Followers { last: replica.raft().last().index.0, matched }
 }
 
 impl Leader {
@@ -88,15 +93,12 @@ impl Leader {
                 Response::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
             }
             Action::Finish(commits) => {
-                self.proposals.set_writer(Some(Origin {
-                    node: id.node,
-                    incarnation: id.incarnation,
-                    connection: subject.connection,
-                }));
-                self.finish(now, id, commits, replica)?;
+                let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
+                self.proposals.set_writer(Some(writer));
+                let response = self.finish(now, id, commits, replica, executor)?;
                 self.proposals.set_writer(None);
                 self.wake_blocked(now, replica, executor, scheduler)?;
-                Response::AfterCommit(Verdict::Finished(()))
+                response
             }
             Action::Forget(()) => {
                 if self.participant.take(id, true).is_some() {
@@ -108,6 +110,9 @@ impl Leader {
             _ if term < self.proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => self.validate(now, id, &part, replica)?,
             Action::Prepare(part) => self.prepare(now, id, Part { feed_version: 0, ..*part }, replica, executor)?,
+            Action::Stage(portion) => self.stage(now, id, &portion, replica, executor)?,
+            Action::KeepTurn(keys) => self.keep_turn(now, subject, &keys),
+            Action::Followers(()) => Response::Now(Verdict::Followers(followers(replica))),
             Action::Hold(locks) if self.holds.accepts(id) => self.hold(now, subject, Locks::from(&*locks), replica),
             Action::Wait(wait) if self.holds.accepts(id) => self.wait(now, subject, *wait, replica, scheduler),
             Action::FeedWait(wait) if self.holds.accepts(id) => {
@@ -126,7 +131,31 @@ impl Leader {
                 Response::Nothing
             }
         };
-        match send {
+        self.respond(now, (from, subject), send, replica, scheduler);
+        Ok(())
+    }
+
+    /// The node is congested. Returns the refusal of a step that would add to that, or lead to such a step.
+    pub(crate) fn refuse_for_load(&mut self, from: u64, step: &Step) -> Option<Output> {
+        let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
+        let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
+            // It was admitted with its hold, if it has one. The fence makes the No final.
+            Action::Prepare(part) => part.hold == 0 && !part.changes.is_empty() && self.participant.raise_fence(id),
+            Action::Hold(locks) => locks.writes != WireKeys::default() && self.holds.accepts(id),
+            action => matches!(action, Action::Stage(_)),
+        };
+        is_refused.then(|| answer(from, subject, Why::Busy(range).into()))
+    }
+
+    fn respond(
+        &mut self,
+        now: Now,
+        (from, subject): (u64, Subject),
+        response: Response,
+        replica: &Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) {
+        match response {
             Response::Nothing => {}
             Response::Now(verdict) => scheduler.push(answer(from, subject, verdict)),
             Response::AfterCommit(verdict) => {
@@ -135,7 +164,6 @@ impl Leader {
                 self.participant.answer_at(self.proposals.stamp(now, replica), from, answer);
             }
         }
-        Ok(())
     }
 
     /// Ends the hold of a part. None unless its draft would read the same now; else whether it had the hold.
@@ -244,11 +272,13 @@ impl Leader {
             return Ok(Response::AfterCommit(Verdict::YES));
         }
         let (is_first, mut locks) = (self.participant.raise_fence(id), Locks::of(&part));
-        let checked = self.check_reads(now, id, &part, &locks.reads, replica);
+        let has_its_portions = part.portions == self.holds.portions(Id { number: part.hold, ..id });
+        let checked = self.check_reads(now, id, &part, &locks.reads, replica).filter(|_| has_its_portions);
         if let Err(refusal) = self.check_watched(now, &part, replica)? {
             return Ok(refusal);
         }
-        let is_its_turn = checked.is_some_and(|was_held| was_held || !self.holds.are_awaited(&locks));
+        let is_its_turn = checked
+            .is_some_and(|was_held| was_held || !(self.holds.are_awaited(&locks) || self.locks.takes_turn(&locks)));
         let own = Party { range: replica.id().0, term: self.proposals.term().0 };
         if !is_first
             || !part.parties.contains(&own)
@@ -259,8 +289,8 @@ impl Leader {
         {
             return Ok(CONFLICT);
         }
-        let room = part.basis.room.join(&Room::of(&executor.settings().state));
-        if room != part.basis.room && !part.changes.is_empty() {
+        if let Some(room) = lacks_room(&part.basis, part.basis.is_staged, executor).filter(|_| !part.changes.is_empty())
+        {
             return Ok(Response::Now(Why::NoRoom(room).into()));
         }
         if versions::is_overtaken(&part, &self.proposals) {
@@ -317,7 +347,8 @@ impl Leader {
         else {
             return Ok(None);
         };
-        let (view, mut effects) = (self.proposals.view(IoMode::Blocking, replica), Vec::new());
+        let (view, mut effects) =
+            (self.proposals.view(IoMode::Blocking, replica), adoptions(replica.id(), part, &part.changes));
         // Until then only the range's key counts can change: a deletion of one may become a write. Finish adds the sizes.
         let spare = 256 * size_of::<u64>() + SIZES_BYTES_MAX;
         match dstore_kv::settle(changes, replica.state().owner(), Stamp::ZERO, &view, &mut effects) {
@@ -330,15 +361,30 @@ impl Leader {
     }
 
     /// Writes or drops the changes of a prepared part, and releases its locks.
-    fn finish(&mut self, now: Now, id: Id, commits: bool, replica: &mut Replica<impl Engine>) -> Result<(), ViewError> {
+    fn finish(
+        &mut self,
+        now: Now,
+        id: Id,
+        commits: bool,
+        replica: &mut Replica<impl Engine>,
+        executor: &Executor,
+    ) -> Result<Response, ViewError> {
+        let finished = Response::AfterCommit(Verdict::Finished(()));
         self.participant.raise_fence(id);
-        let Some(Record { part, .. }) = self.participant.take(id, false) else { return Ok(()) };
-        self.locks.release(LockOwner::Prepared(id));
+        let Some(record) = self.participant.take(id, false) else { return Ok(finished) };
         self.proposals.make_room_for_cleanup(replica);
+        if commits && !self.write_changes(now, &record.part, executor.settings().limits.entry_bytes_max, replica)? {
+            tracing::warn!(
+                "range {}: the keys of transaction {id} stay locked, because a member is too long for a log entry; \
+                 raise value_bytes_max and log_segment_bytes to what they were",
+                replica.id()
+            );
+            self.participant.put_back(now.mono, id, record);
+            return Ok(Response::Nothing);
+        }
+        let part = record.part;
+        self.locks.release(LockOwner::Prepared(id));
         if commits {
-            self.proposals.set_prepared_versions(Some(FeedVersions::of(&part)));
-            self.write_changes(now, &part, replica)?;
-            self.proposals.set_prepared_versions(None);
             let view = self.proposals.view(IoMode::Blocking, replica);
             let op = transaction_record::add_to_balance(replica.id(), id, &part.parties, &view)?;
             self.proposals.put(now, op, replica);
@@ -346,27 +392,7 @@ impl Leader {
         let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(replica, ForgetAtFinish);
         self.store(now, id, keeps_record.then_some(Record { part: left, is_committed: true }), replica);
-        Ok(())
-    }
-
-    fn write_changes(&mut self, now: Now, part: &Part, replica: &mut Replica<impl Engine>) -> Result<(), ViewError> {
-        while !part.changes.is_empty() {
-            let changes = part.changes.iter().filter_map(WireChange::to_change).collect();
-            let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
-            let appended = self.append(now, &mut outcome, IoMode::Blocking, replica)?;
-            assert_eq!(outcome.reply, Reply::OK, "the changes of a prepared part fit into an entry");
-            if appended.is_some() {
-                break;
-            }
-            self.proposals.seal(replica);
-        }
-        // Its deadlines may have passed since.
-        self.sweeper.rewind(Stamp::from_u64(part.basis.stamp).ms());
-        if part.basis.changes_library {
-            let (key, value) = (local::library_version_key(replica.id()), local::encode_count(part.basis.stamp));
-            self.proposals.put(now, WriteOp::Put { key, value }, replica);
-        }
-        Ok(())
+        Ok(finished)
     }
 
     /// Logs the record of a part, or its deletion.
@@ -386,6 +412,14 @@ impl Leader {
         } else {
             Response::Now(self.grant(now, subject, locks, replica))
         }
+    }
+
+    fn keep_turn(&mut self, now: Now, subject: Subject, keys: &WireKeys) -> Response {
+        if self.holds.accepts(subject.id) {
+            self.locks.lock(LockOwner::Turn(subject.id), Locks::shared(keys.into()));
+            self.holds.set(now.mono, subject, HoldState::Turn);
+        }
+        Response::Nothing
     }
 
     fn grant(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Verdict {
@@ -416,7 +450,7 @@ impl Leader {
             Some(HoldState::Granted(at)) => {
                 Verdict::Granted(Grant { changed_at: at.as_u64(), date_ms: replica.next_stamp(now).ms() })
             }
-            Some(HoldState::Blocked(_)) => Verdict::Waiting(()),
+            Some(HoldState::Blocked(_) | HoldState::Turn) => Verdict::Waiting(()),
             Some(HoldState::Queued(locks)) => self
                 .participant
                 .in_doubt(locks, &self.locks)
@@ -488,7 +522,7 @@ impl Leader {
         let locks = Locks { reads: offered, writes };
         if locks.reads.is_empty() {
             return Ok(Served::Found(Found::NothingForItself));
-        } else if self.locks.conflicts_with(&locks) {
+        } else if self.locks.conflicts_with(&locks) || self.locks.takes_turn(&locks) {
             return Ok(Served::Locked);
         }
         self.blocked.remove_remote(token);

@@ -14,7 +14,7 @@ use crate::format::feeds::localized;
 use crate::replica::Replica;
 
 /// The versions under which changes appear in the feeds of a range with a span.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct FeedVersions {
     /// That of the first changed key.
     first: u64,
@@ -36,6 +36,16 @@ impl FeedVersions {
             flushed: flushed(part).cloned().collect(),
             flushed_at: part.basis.end(),
         }
+    }
+
+    /// Goes on behind the versions of these changes.
+    pub(super) fn pass(&mut self, feeds: &Feeds, changes: &[WireChange]) {
+        let op = |WireChange { key, record, .. }| match record {
+            Some(value) => WriteOp::Put { key, value },
+            None => WriteOp::Delete { key },
+        };
+        let is_head = |wire: &&WireChange| matches!(wire.to_change(), Some(Change::Key { .. }));
+        self.first += feeds.add(&mut changes.iter().filter(is_head).cloned().map(op).collect(), self.first).0;
     }
 
     /// Adds the records for the feeds to effects. Returns their number, and the prefixes with new changes in the form of keys.

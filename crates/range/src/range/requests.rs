@@ -76,10 +76,13 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn handle_step(&mut self, now: Now, from: u64, step: Step) -> Result<(), NodeError> {
+    pub fn handle_step(&mut self, now: Now, from: u64, step: Step, is_congested: bool) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
         match serving(leader, replica).filter(|leader| leader.proposals().ownership().is_some()) {
-            Some(leader) => leader.handle_step(now, (from, step), replica, executor, scheduler)?,
+            Some(leader) => match is_congested.then(|| leader.refuse_for_load(from, &step)).flatten() {
+                Some(refusal) => scheduler.push(refusal),
+                None => leader.handle_step(now, (from, step), replica, executor, scheduler)?,
+            },
             None => scheduler.push(not_leader(from, step.subject)),
         }
         Ok(())

@@ -36,6 +36,12 @@ pub(super) struct Holding {
     /// Names the holds in `asked`.
     id: Id,
     asked: BTreeMap<RangeId, (Party, Option<(Grant, Time)>)>,
+    /// This one of them was congested, and is asked again.
+    busy: Option<RangeId>,
+    /// This range has offered a key for the next draft.
+    offered: Option<RangeId>,
+    /// It outlasts the attempts.
+    turn: Option<(Party, Id)>,
 }
 
 impl Holding {
@@ -131,6 +137,18 @@ impl Holding {
         post.send(party, (self.id, self.connection), action);
     }
 
+    /// Sends a step about the hold in a range.
+    pub(super) fn send(&self, range: RangeId, action: Action, post: &mut Post) {
+        if let Some((party, _)) = self.asked.get(&range) {
+            post.send(*party, (self.id, self.connection), action);
+        }
+    }
+
+    /// A range has refused the hold for now.
+    pub(super) fn note_busy(&mut self, range: RangeId) {
+        self.busy = Some(range);
+    }
+
     pub(super) fn note_grant(&mut self, now: Time, range: RangeId, grant: Grant) {
         self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
     }
@@ -152,8 +170,13 @@ impl Holding {
     }
 
     /// Keeps the holds alive. False if one has ended with its term.
-    pub(super) fn renew(&self, post: &mut Post) -> bool {
-        self.asked.values().for_each(|(party, _)| post.send(*party, (self.id, self.connection), Action::Renew(())));
+    pub(super) fn renew(&mut self, post: &mut Post) -> bool {
+        let busy = self.busy.take();
+        for range in self.asked.keys() {
+            let again = self.wanted.get(range).filter(|_| busy == Some(*range));
+            self.send(*range, again.map_or(Action::Renew(()), |locks| Action::Hold(Box::new(locks.into()))), post);
+        }
+        self.turn.iter().for_each(|(party, id)| post.send(*party, (*id, self.connection), Action::Renew(())));
         self.asked.values().all(|(party, _)| post.is_current(*party))
     }
 
@@ -162,11 +185,31 @@ impl Holding {
         let kept = self.asked.remove_entry(&range);
         self.release(&[], post);
         self.asked.extend(kept);
-        (self.wanted, self.growths) = Default::default();
+        (self.wanted, self.growths, self.offered) = (BTreeMap::new(), 0, Some(range));
+    }
+
+    /// The offered hold ends with this draft. If that may fail for another reason, the client keeps its turn until [`Holding::end_turn`].
+    pub(super) fn keep_turn(&mut self, draft: &Draft, post: &mut Post) {
+        if let Some(range) = self.offered.take()
+            && let (Some((party, _)), Some((locks, _))) = (self.asked.get(&range), draft.parts.get(&range))
+            && !locks.writes.is_empty()
+            && (draft.parts.len() > 1 || draft.staged.is_some())
+        {
+            mark!(TurnKept);
+            let (party, id) = *self.turn.insert((*party, post.next_id()));
+            post.send(party, (id, self.connection), Action::KeepTurn(Box::new((&locks.writes).into())));
+        }
+    }
+
+    pub(super) fn end_turn(&mut self, post: &mut Post) {
+        if let Some((party, id)) = self.turn.take() {
+            post.send(party, (id, self.connection), Action::Release(()));
+        }
     }
 
     /// Releases all holds, except in the ranges that get a step which ends theirs.
     pub(super) fn release(&mut self, except: &[Party], post: &mut Post) {
+        (self.busy, self.offered) = (None, None);
         for (party, _) in std::mem::take(&mut self.asked).into_values().filter(|(party, _)| !except.contains(party)) {
             post.send(party, (self.id, self.connection), Action::Release(()));
         }

@@ -4,6 +4,8 @@ mod commits;
 mod following;
 mod holding;
 mod post;
+mod replication;
+mod staging;
 mod transaction;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +23,7 @@ pub use self::post::Output;
 use self::post::Post;
 use self::transaction::Transaction;
 use crate::draft::Drafted;
-use crate::messages::{Answer, Id, Party};
+use crate::messages::{Answer, Id, Party, Verdict};
 use crate::status::OpenTransaction;
 
 /// Counters since the start.
@@ -66,6 +68,8 @@ pub struct Coordinator {
     /// Those that have their holds, and wait for this node's replicas.
     catching_up: BTreeSet<u64>,
     repeats_at: Time,
+    /// The earliest time for the next question about followers.
+    asks_from: Time,
 }
 
 impl Coordinator {
@@ -131,7 +135,9 @@ impl Coordinator {
     /// Takes a leader's answer.
     pub fn handle_answer(&mut self, now: Time, Answer { subject, verdict }: Answer) {
         let (Some(verdict), Context { commits, post, .. }) = (verdict, &mut self.context) else { return };
-        if !commits.has(subject.id) {
+        if let Verdict::Followers(followers) = verdict {
+            self.note_followers(subject, followers);
+        } else if !commits.has(subject.id) {
             self.with(now, subject.connection, |transaction, context| {
                 transaction.handle_answer(subject, verdict, context)
             });

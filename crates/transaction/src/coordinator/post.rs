@@ -9,7 +9,7 @@ use dstore_storage::{RangeId, Term};
 use dstore_wire::{Outcome, Told};
 
 use crate::draft::DraftRequest;
-use crate::messages::{Action, Id, Party, Step, Subject};
+use crate::messages::{Action, Followers, Id, Party, Step, Subject};
 
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(super) struct Replica {
     pub(super) span: Range<Bytes>,
     pub(super) leader: Option<(u64, Term)>,
     pub(super) applied: Stamp,
+    /// The latest answer of its leader about that, with the number of the question.
+    pub(super) followers: Option<(u64, Followers)>,
 }
 
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@
 //!   └── Backoff <── a conflict, or a leader is gone
 //! ```
 //!
-//! The first attempt wants no holds, so it passes `Holding` at once.
+//! The first attempt wants no holds, so it passes `Holding` at once. A large draft needs holds, and is `Staging` before `Voting`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use super::Context;
 use super::following::{Following, Next};
 use super::holding::{Awaits, Holding};
 use super::post::Output;
+use super::staging::Staging;
 use crate::draft::{Draft, DraftRequest, Drafted, asks_for_point};
 use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Wait, Why};
 use crate::status::OpenTransaction;
@@ -39,6 +40,7 @@ enum Phase {
     Backoff,
     Holding(Awaits),
     Drafting,
+    Staging(Staging),
     /// Until all parties have said Yes. A long read under holds is validated before its draft is there.
     Validating {
         id: Id,
@@ -55,6 +57,7 @@ enum Phase {
 #[derive(Debug)]
 enum Obstacle {
     Range(u64),
+    Busy(u64),
     InDoubt(InDoubt),
     Replicas,
     Conflicts,
@@ -139,7 +142,7 @@ impl Transaction {
             Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
             Phase::Following => true,
             Phase::Validating { pending, .. } => pending.iter().any(|party| party.range == range.0),
-            Phase::Holding(_) | Phase::Drafting | Phase::Blocked => had_holds,
+            Phase::Holding(_) | Phase::Drafting | Phase::Staging(_) | Phase::Blocked => had_holds,
         };
         if begins_anew {
             self.conflicts = 0;
@@ -149,7 +152,7 @@ impl Transaction {
 
     pub(super) fn status(&self, context: &Context) -> OpenTransaction {
         let (phase, range) = match (&self.phase, &self.obstacle) {
-            (Phase::Backoff, Obstacle::Range(range)) => ("backoff", Some(*range)),
+            (Phase::Backoff, Obstacle::Range(range) | Obstacle::Busy(range)) => ("backoff", Some(*range)),
             (Phase::Backoff, Obstacle::InDoubt(InDoubt { parties, .. })) => (
                 "backoff",
                 parties.iter().map(|party| party.range).find(|range| context.post.party(RangeId(*range)).is_none()),
@@ -159,6 +162,7 @@ impl Transaction {
             (Phase::Holding(Awaits::Replica(range)), _) => ("catching-up", Some(range.0)),
             (Phase::Drafting, _) => ("drafting", None),
             (Phase::Validating { pending, .. }, _) => ("validating", pending.first().map(|party| party.range)),
+            (Phase::Staging(staging), _) => ("preparing", staging.range().map(|range| range.0)),
             (Phase::Voting(id), _) => ("preparing", context.commits.awaited(*id)),
             (Phase::Blocked, _) => ("blocked", None),
             (Phase::Following, _) => ("catching-up", None),
@@ -186,7 +190,7 @@ impl Transaction {
     }
 
     pub(super) fn begin_attempt(&mut self, context: &mut Context) {
-        self.end(context);
+        self.end_attempt(context);
         self.timer = context.now + context.interval();
         self.following.repeat();
         self.advance_holds(context);
@@ -289,6 +293,10 @@ impl Transaction {
             Ok(parties) => parties,
             Err(range) => return self.back_off(Obstacle::Range(range), context),
         };
+        self.holding.keep_turn(&draft, &mut context.post);
+        if draft.staged.is_some() {
+            return self.begin_staging(draft, context);
+        }
         let hold = self.holding.number();
         // If it were left in doubt, it would lock all keys. Holds show first that all leaders answer.
         let locks_all = draft.parts.values().any(|(_, part)| part.basis.changes_library);
@@ -309,6 +317,33 @@ impl Transaction {
             self.validate(parties, draft.parts.values_mut().map(|(_, part)| std::mem::take(part)), context);
         }
         self.draft = Some(draft);
+    }
+
+    /// Only holds keep the sweep from staged records. A draft without them runs again.
+    fn begin_staging(&mut self, mut draft: Box<Draft>, context: &mut Context) {
+        let staged = draft.staged.take().filter(|staged| !staged.portions.is_empty() && self.holding.covers(&draft));
+        self.draft = Some(draft);
+        let Some(staged) = staged else { return self.handle_refusal(Refusal::default(), context) };
+        self.phase = Phase::Staging(Staging::new(staged));
+        self.stage(context);
+    }
+
+    /// Sends the next portion if it is due, or the parts after the last.
+    fn stage(&mut self, context: &mut Context) {
+        let (Phase::Staging(staging), Some(draft)) = (&mut self.phase, self.draft.take()) else { return };
+        let Some(range) = staging.range() else { return self.submit(draft, context) };
+        staging.send(context.now, context.election_timeout, &draft, &self.holding, &mut context.post);
+        (self.draft, self.obstacle) = (Some(draft), Obstacle::Range(range.0));
+    }
+
+    /// A congested leader has refused a Hold or a Stage. The attempt keeps what it has, and asks again soon.
+    fn put_off(&mut self, range: RangeId, context: &Context) {
+        mark!(TransactionBusy);
+        (self.obstacle, self.timer) = (Obstacle::Busy(range.0), self.timer.min(context.now + BACKOFF));
+        match &mut self.phase {
+            Phase::Staging(staging) => staging.put_off(self.timer),
+            _ => self.holding.note_busy(range),
+        }
     }
 
     fn validate(&mut self, parties: Vec<Party>, parts: impl IntoIterator<Item = Part>, context: &mut Context) {
@@ -340,6 +375,7 @@ impl Transaction {
     /// Puts the client in line for its keys.
     fn block(&mut self, parties: &[Party], draft: &mut Draft, context: &mut Context) {
         let command = self.request.batch.waiting_command().expect("it has found nothing");
+        self.holding.end_turn(&mut context.post);
         let names = command.waits().map_or(&[][..], |wait| wait.keys);
         let kind = match command.spec.group {
             Group::List => Kind::List as u32,
@@ -362,13 +398,13 @@ impl Transaction {
         self.deadline = self.deadline.min(context.now + context.request_timeout);
     }
 
-    /// Takes the answer to a Validate, a Hold, a Wait or a Renew.
+    /// Takes the answer to a Validate, a Hold, a Stage, a Wait or a Renew.
     pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context) {
         let is_expected = match &self.phase {
             Phase::Validating { id, pending } => {
                 *id == subject.id && pending.iter().any(|party| party.range == subject.range)
             }
-            Phase::Holding(_) | Phase::Blocked => self.holding.is_about(subject),
+            Phase::Holding(_) | Phase::Staging(_) | Phase::Blocked => self.holding.is_about(subject),
             Phase::Following => self.following.is_about(subject),
             Phase::Backoff | Phase::Drafting | Phase::Voting(_) | Phase::Ended => false,
         };
@@ -392,6 +428,15 @@ impl Transaction {
                 self.following.note_end(RangeId(subject.range), end.changed_at);
                 self.follow(context);
             }
+            (Verdict::Staged(count), Phase::Staging(staging)) => {
+                if staging.note_logged(RangeId(subject.range), count) {
+                    self.deadline = self.deadline.max(context.now + context.request_timeout);
+                    self.stage(context);
+                }
+            }
+            (Verdict::No(Refusal { why: Some(Why::Busy(_)) }), Phase::Holding(_) | Phase::Staging(_)) => {
+                self.put_off(RangeId(subject.range), context)
+            }
             (Verdict::No(_), _) if self.draft.as_ref().is_some_and(|draft| draft.feed.is_some()) => {
                 self.begin_attempt(context)
             }
@@ -399,6 +444,7 @@ impl Transaction {
             (Verdict::No(refusal), _) => self.handle_refusal(refusal, context),
             (Verdict::NotLeader(()), _) => self.back_off(Obstacle::Range(subject.range), context),
             (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
+            (Verdict::Staged(_) | Verdict::Followers(_), _) => {}
         }
     }
 
@@ -442,6 +488,12 @@ impl Transaction {
             Some(Why::Overtaken(())) => {
                 self.draft.iter().for_each(|draft| self.holding.want_ranges(draft, &context.post));
                 self.handle_refusal(Refusal::default(), context);
+            }
+            Some(Why::Busy(range)) => {
+                mark!(TransactionBusy);
+                // A Prepare under holds is admitted. Otherwise one large part could keep the next one out, at every attempt.
+                self.draft.iter().for_each(|draft| self.holding.want(draft, &context.post));
+                self.back_off(Obstacle::Busy(range), context);
             }
             Some(Why::InDoubt(in_doubt)) => {
                 mark!(TransactionInDoubt);
@@ -495,9 +547,11 @@ impl Transaction {
                 }
                 self.back_off(Obstacle::Replicas, context)
             }
-            Phase::Holding(_) | Phase::Blocked => {
+            Phase::Holding(_) | Phase::Staging(_) | Phase::Blocked => {
                 if !self.holding.renew(&mut context.post) {
                     self.begin_attempt(context);
+                } else if matches!(self.phase, Phase::Staging(_)) {
+                    self.stage(context);
                 }
             }
             Phase::Drafting => _ = self.holding.renew(&mut context.post),
@@ -508,6 +562,7 @@ impl Transaction {
     fn time_out(&mut self, context: &mut Context) {
         let why = match &self.obstacle {
             Obstacle::Range(range) => format!("no quorum of range {range} answered"),
+            Obstacle::Busy(range) => format!("the leader of range {range} did not catch up with its writes"),
             Obstacle::Replicas => "this node's replicas did not catch up".to_owned(),
             Obstacle::Prepared => "a transaction on watched keys did not end".to_owned(),
             Obstacle::Conflicts => "no attempt found its keys unchanged".to_owned(),
@@ -551,8 +606,14 @@ impl Transaction {
         context.post.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: None }));
     }
 
-    /// Drops the draft and the holds of this attempt.
+    /// Ends the attempt, and lets the next blocked client have its turn.
     pub(super) fn end(&mut self, context: &mut Context) {
+        self.end_attempt(context);
+        self.holding.end_turn(&mut context.post);
+    }
+
+    /// Drops the draft and the holds of this attempt.
+    fn end_attempt(&mut self, context: &mut Context) {
         if self.awaits_draft() {
             let connection = self.connection();
             context

@@ -75,6 +75,8 @@ pub(crate) struct Cluster {
     pub(crate) withheld: Vec<Bytes>,
     /// Hears what nodes say to each other.
     pub(crate) babble: Babble,
+    /// Those of the nodes that start from now on.
+    pub(crate) limits: NodeLimits,
     cuts: Vec<Bytes>,
 }
 
@@ -91,6 +93,10 @@ impl Cluster {
 
     /// The same, with ranges that begin at these keys.
     pub(crate) fn cut_at(cuts: &[&str], founders: &[(u64, &str)]) -> Cluster {
+        Cluster::with_limits(limits(), cuts, founders)
+    }
+
+    pub(crate) fn with_limits(limits: NodeLimits, cuts: &[&str], founders: &[(u64, &str)]) -> Cluster {
         let now = Now { wall_us: 1_000_000_000, mono: Time::from_millis(1) };
         let mut cluster = Cluster {
             machines: BTreeMap::new(),
@@ -104,6 +110,7 @@ impl Cluster {
             withholds: |_, _, _, _| false,
             withheld: Vec::new(),
             babble: Babble::new(1),
+            limits,
             cuts: cuts
                 .iter()
                 .map(|name| dstore_storage::layout::key::encode_prefix(0, name.as_bytes()).into())
@@ -153,7 +160,7 @@ impl Cluster {
             peer_address: address.to_owned(),
             pass: self.pass.clone(),
             cuts: self.cuts.clone(),
-            limits: NodeLimits { write_buffer_records_max: 5, moved_records_max: 3, ..limits() },
+            limits: NodeLimits { write_buffer_records_max: 5, moved_records_max: 3, ..self.limits.clone() },
             facts: ServerInfo { client_address: format!("client{id}:1"), ..ServerInfo::default() },
             host: Box::new(Nowhere),
             seed: 100 * id + incarnation,

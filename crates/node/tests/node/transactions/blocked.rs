@@ -97,6 +97,28 @@ fn blmove_keeps_its_turn_when_its_destination_in_a_later_range_changes() {
     blmove_keeps_its_turn("a", "z");
 }
 
+#[test]
+fn blmove_keeps_its_turn_when_its_destination_in_an_earlier_range_changes() {
+    blmove_keeps_its_turn("z", "a");
+}
+
+#[test]
+fn two_woken_blmoves_in_opposite_directions_both_keep_their_turn() {
+    let cluster = &mut cut_cluster();
+    for (node, line) in
+        [(3, "BLMOVE a z LEFT RIGHT 0"), (3, "BLMOVE z a LEFT RIGHT 0"), (2, "BLPOP a 0"), (2, "BLPOP z 0")]
+    {
+        begin(cluster, node, line);
+    }
+    run(cluster, 1, "MULTI; RPUSH a 1; RPUSH z 2; EXEC");
+    cluster.pass(10);
+    let (mut moved, mut popped) = (cluster.take_replies(3), cluster.take_replies(2));
+    moved.sort();
+    popped.sort();
+    assert_eq!(moved, ["$1 1", "$1 2"]);
+    assert_eq!(popped, ["*2 $1 a $1 2", "*2 $1 z $1 1"]);
+}
+
 fn blmove_keeps_its_turn(source: &str, destination: &str) {
     let cluster = &mut cut_cluster();
     begin(cluster, 3, &format!("BLMOVE {source} {destination} LEFT LEFT 2"));

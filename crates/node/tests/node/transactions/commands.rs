@@ -133,11 +133,30 @@ fn a_replaced_function_never_runs_again_even_at_a_node_that_lags() {
 #[test]
 fn changes_beyond_one_entry_are_refused_and_change_nothing() {
     let cluster = &mut cut_cluster();
-    let value = "x".repeat(3_000_000);
-    let reply = run(cluster, 3, &format!("MSET k 1 y {value} z {value}"));
+    let pairs = Vec::from_iter((0..600).map(|number| format!("z{number} {}", "x".repeat(10_000))));
+    let reply = run(cluster, 3, &format!("MSET k 1 {}", pairs.join(" ")));
     assert!(reply.starts_with('-') && reply.contains("too large"), "{reply}");
     assert_eq!((run(cluster, 2, "DBSIZE").as_str(), records(cluster, 1)), (":0", (0, 0)));
-    assert_eq!(run(cluster, 3, &format!("MSET k 1 z {value}")), "+OK");
+    assert_eq!(run(cluster, 3, &format!("MSET k 1 {}", pairs[..300].join(" "))), "+OK");
+}
+
+#[test]
+fn wait_counts_the_replicas_of_all_ranges_at_any_node() {
+    let cluster = &mut cut_cluster();
+    for node in 1..=3 {
+        assert_eq!(run(cluster, node, "SET z 1; WAIT 2 1000"), ":2");
+        assert_eq!(run(cluster, node, "MSET a 1 z 1; WAITAOF 1 2 0"), "*2 :1 :2");
+    }
+    // Only range 4 lags, at node 2. What its leader has told so far does not count.
+    cluster.withholds =
+        |_, to, method, body| (to, method) == (2, dstore_node::RAFT_METHOD) && body.starts_with(&[8, 4]);
+    assert_eq!(run(cluster, 3, "SET z 2; WAIT 1 0"), ":1");
+    assert_eq!(run(cluster, 3, "SET z 3; WAIT 2 100"), ":1");
+    begin(cluster, 3, "WAIT 2 0");
+    cluster.pass(10);
+    assert!(cluster.take_replies(3).is_empty());
+    heal(cluster);
+    assert_eq!(replies(cluster, 3, 1), [":2"]);
 }
 
 #[test]

@@ -3,10 +3,11 @@
 mod blocked;
 mod commands;
 mod failures;
+mod large;
 mod protocol;
 mod reshape;
 
-use dstore_node::{Administer, HandOver, LIBRARY_RANGE, RangeStatus, SessionId, is_prepared};
+use dstore_node::{Administer, HandOver, LIBRARY_RANGE, NodeLimits, RangeStatus, SessionId, is_prepared};
 use dstore_storage::layout::local;
 use dstore_storage::{Direction, RangeId, Reader};
 use dstore_transaction::messages::{Action, Envelope, Step};
@@ -20,8 +21,14 @@ const RANGES: [RangeId; 4] = [RangeId(1), LIBRARY_RANGE, RangeId(3), RangeId(4)]
 /// In steps of the cluster's clock.
 const ELECTION_TIMEOUT: u64 = 70;
 
+const NODES: [(u64, &str); 3] = [(1, "one:1"), (2, "two:1"), (3, "three:1")];
+
 fn cut_cluster() -> Cluster {
-    let mut cluster = Cluster::cut_at(&["h", "p"], &[(1, "one:1"), (2, "two:1"), (3, "three:1")]);
+    cut_cluster_with(crate::driver::limits())
+}
+
+fn cut_cluster_with(limits: NodeLimits) -> Cluster {
+    let mut cluster = Cluster::with_limits(limits, &["h", "p"], &NODES);
     (1..=3).for_each(|node| cluster.back(node));
     cluster.pass(400);
     lead_at(&mut cluster, 1);
