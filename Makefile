@@ -31,6 +31,7 @@ help:
 	@echo "make test-redis           compare a million requests with Redis, fuzz, and measure hostile clients and long commands"
 	@echo "make test-redis-suite     Redis's own test suite on a node and on a real Redis, and what passes there alone"
 	@echo "make test-applications [APPLICATIONS=\"bullmq rq\"]   real applications on three nodes, while the leader is killed"
+	@echo "make test-redis-suite or test-applications with CHURN=1   the same while ranges split and merge"
 	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
 	@echo "make test-import          20 live imports from Redis 8.8 under load, stopped now and then, and compared"
 	@echo "make test-failover        kill the leader 20 times and pause it 5 times, and print the gaps"
@@ -196,7 +197,7 @@ test-redis-suite: test-packages build
 test-applications: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq
-	python3 tests/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(APPLICATIONS)
+	python3 tests/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(CHURN)),--churn) $(APPLICATIONS)
 
 test-replies: test-packages build
 	for mib in 128 1024; do REPLIES_MEMORY_MIB=$$mib REPLIES_CLIENTS=50 \
@@ -250,7 +251,7 @@ bench-cluster: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-cluster -- $(if $(BASE),base $(BASE)) $(ROUNDS)
 
 bench-ranges: packages
-	cargo build --profile quick --locked -p dstore-server --features cuts
+	cargo build --profile quick --locked -p dstore-server
 	cargo run --profile quick --locked -p dstore-bench --bin bench-ranges -- $(ROUNDS)
 
 bench-reads: test-packages build

@@ -39,6 +39,11 @@ fn the_data_directories_of_a_released_cluster_open_whole() {
 }
 
 #[test]
+fn a_released_cluster_is_split_after_consent_and_stays_whole() {
+    check("sharding", &Path::new(HERE).join("releases/ebbe970b"));
+}
+
+#[test]
 fn the_backups_and_the_archived_log_of_a_release_are_restored_whole() {
     check_every_release("backup");
 }

@@ -9,8 +9,10 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use dstore_e2e::connect;
-use dstore_testkit::process::{PATIENCE, Server, dstore_program, run, run_to_end};
+use dstore_testkit::process::{PATIENCE, Server, dstore_program, run, run_to_end, until};
 use dstore_testkit::scratch::Scratch;
+
+use crate::ranges::listed;
 
 const NODES: u16 = 3;
 
@@ -171,4 +173,18 @@ fn ports_in_use_are_told_before_anything_starts() {
     assert_eq!(stderr.lines().count(), 1, "{stderr}");
     assert!(stderr.contains("does a demo run already") && stderr.contains("--port"), "{stderr}");
     assert!(!dir.exists());
+}
+
+#[test]
+fn a_demo_with_churn_cuts_an_empty_cluster_and_then_among_the_keys() {
+    let scratch = Scratch::new("demo");
+    let (demo, nodes) = start_demo(&scratch, &scratch.path().join("demo"), &["--churn"]);
+    assert!(listed(nodes[0], "id").len() >= 4);
+    assert_eq!(redis::cmd("DBSIZE").query(&mut connect(nodes[0])), Ok(0));
+    set(nodes[0], "user:7", "seven");
+    let has_cut = || listed(nodes[1], "start").iter().any(|start| start == "user:7");
+    until("a cut at the key", || has_cut().then_some(()));
+    until("the cut is removed", || (!has_cut()).then_some(()));
+    assert_eq!(read(nodes[2], "user:7").as_deref(), Some("seven"));
+    assert_eq!(demo.stop().code(), Some(0));
 }

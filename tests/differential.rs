@@ -25,6 +25,7 @@ use dstore_testkit::cluster::Plan;
 use dstore_testkit::collections::Collections;
 use dstore_testkit::process::{Dstore, PATIENCE, Server, start_redis_like};
 use dstore_testkit::python::valkey_server;
+use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::requests::{KEYS, Random};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
@@ -149,11 +150,21 @@ fn shown(raw: &[u8]) -> String {
 struct Servers {
     redis: Server,
     ours: Vec<SocketAddr>,
+    churn: Option<Churn>,
     _nodes: Box<dyn std::any::Any>,
 }
 
+/// How the keys are divided.
+#[derive(Clone, Copy)]
+enum Ranges {
+    One,
+    Cut(&'static str),
+    /// They split and merge all the time.
+    Churn,
+}
+
 impl Servers {
-    fn start(scratch: &Scratch, about: About, cuts: Option<&str>) -> Servers {
+    fn start(scratch: &Scratch, about: About, ranges: Ranges) -> Servers {
         let [theirs, ours] = VALUE_BYTES_MAX;
         let (mut flags, mut program) =
             (vec!["--save", "", "--proto-max-bulk-len", theirs], PathBuf::from("redis-server"));
@@ -164,21 +175,22 @@ impl Servers {
         let redis = start_redis_like(&program, scratch, &scratch.directory("redis"), &flags);
         let flags = ["--value-bytes-max", ours];
         // Requests about the server, such as WAIT, would tell three nodes from one Redis.
-        if let (Some(cuts), About::Collections(_)) = (cuts, about) {
+        if let (Ranges::Cut(_) | Ranges::Churn, About::Collections(_)) = (ranges, about) {
             // An election would fail the next EXEC that watches an absent key.
-            let cluster = Plan::new("differential-nodes")
-                .flags(&flags)
-                .flags(&["--election-timeout-ms", "3000"])
-                .cuts(cuts)
-                .start();
-            return Servers { redis, ours: cluster.addresses(cluster.nodes()), _nodes: Box::new(cluster) };
+            let plan = Plan::new("differential-nodes").flags(&flags).flags(&["--election-timeout-ms", "3000"]);
+            let cluster = if let Ranges::Cut(cuts) = ranges { plan.cuts(cuts) } else { plan }.start();
+            let leader = cluster.leader();
+            let ours = cluster.addresses(cluster.others(leader).into_iter().chain([leader]));
+            let churn = matches!(ranges, Ranges::Churn).then(|| Churn::start(&ours[2..], scratch));
+            return Servers { redis, ours, churn, _nodes: Box::new(cluster) };
         }
-        let node = Dstore::on(&scratch.directory("data"))
-            .flags(&flags)
-            .cuts(cuts)
-            .start(scratch)
-            .unwrap_or_else(|refused| panic!("{refused:?}"));
-        Servers { redis, ours: vec![node.address()], _nodes: Box::new(node) }
+        let node = Dstore::on(&scratch.directory("data")).flags(&flags).start(scratch);
+        let node = node.unwrap_or_else(|refused| panic!("{refused:?}"));
+        if let Ranges::Cut(cuts) = ranges {
+            split(node.address(), cuts);
+        }
+        let churn = matches!(ranges, Ranges::Churn).then(|| Churn::start(&[node.address()], scratch));
+        Servers { redis, ours: vec![node.address()], churn, _nodes: Box::new(node) }
     }
 }
 
@@ -254,9 +266,9 @@ enum About {
 }
 
 #[allow(clippy::print_stdout)] // belongs to the output of a test
-fn run(name: &str, requests: u64, about: About, cuts: Option<&str>) {
+fn run(name: &str, requests: u64, about: About, ranges: Ranges) {
     let (scratch, seed, large) = (Scratch::new(name), seed(), about == About::LongStrings);
-    let servers = Servers::start(&scratch, about, cuts);
+    let servers = Servers::start(&scratch, about, ranges);
     let mut control = Pair::open(&servers, 0);
     let mut pairs: Vec<Pair> = (0..CONNECTIONS).map(|connection| Pair::open(&servers, connection)).collect();
     let mut conversation = Conversation::new(seed, CONNECTIONS);
@@ -298,6 +310,9 @@ fn run(name: &str, requests: u64, about: About, cuts: Option<&str>) {
         }
     }
     println!("{compared} requests in {turns} turns of {CONNECTIONS} connections, no difference");
+    if let Some(churn) = &servers.churn {
+        println!("{} splits and merges", churn.wait_for_changes(1));
+    }
 }
 
 fn setting(name: &str, otherwise: u64) -> u64 {
@@ -310,30 +325,40 @@ fn requests() -> u64 {
 
 #[test]
 fn a_node_answers_as_redis_does_to_the_byte() {
-    run("differential", requests(), About::Strings, None);
+    run("differential", requests(), About::Strings, Ranges::One);
 }
 
 #[test]
 fn a_node_answers_as_redis_does_about_long_values() {
-    run("differential-large", requests() * LARGE_REQUESTS / REQUESTS, About::LongStrings, None);
+    run("differential-large", requests() * LARGE_REQUESTS / REQUESTS, About::LongStrings, Ranges::One);
 }
 
 #[test]
 fn a_node_answers_about_collections_as_valkey_does() {
-    run("differential-short-collections", requests(), About::Collections(12), None);
-    run("differential-long-collections", requests() / 4, About::Collections(3000), None);
+    run("differential-short-collections", requests(), About::Collections(12), Ranges::One);
+    run("differential-long-collections", requests() / 4, About::Collections(3000), Ranges::One);
 }
 
 #[test]
 fn a_node_with_many_ranges_answers_as_redis_does() {
-    let cuts = Some("a,ab,b,c,key:2,1/b,1/key,3/");
+    let cuts = Ranges::Cut("a,ab,b,c,key:2,1/b,1/key,3/");
     run("differential-ranges", requests() / 4, About::Strings, cuts);
     run("differential-ranges-large", requests() / 4 * LARGE_REQUESTS / REQUESTS, About::LongStrings, cuts);
 }
 
 #[test]
 fn three_nodes_with_many_ranges_answer_about_collections_as_valkey_does() {
-    let cuts = Some("e2,g2,h2,l2,p2,s2,z2,1/l2,1/s2");
+    let cuts = Ranges::Cut("e2,g2,h2,l2,p2,s2,z2,1/l2,1/s2");
     run("differential-ranges-short", requests() / 4, About::Collections(12), cuts);
     run("differential-ranges-long", requests() / 16, About::Collections(3000), cuts);
+}
+
+#[test]
+fn a_node_answers_as_redis_does_under_churn() {
+    run("differential-churn", setting("DIFFERENTIAL", REQUESTS / 4), About::Strings, Ranges::Churn);
+}
+
+#[test]
+fn three_nodes_answer_about_collections_as_valkey_does_under_churn() {
+    run("differential-churn-nodes", setting("DIFFERENTIAL", REQUESTS / 4), About::Collections(12), Ranges::Churn);
 }

@@ -24,6 +24,7 @@ mod languages;
 mod membership;
 mod messages;
 mod power_loss;
+mod ranges;
 mod script_results;
 mod secrets;
 mod space;

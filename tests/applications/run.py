@@ -42,6 +42,7 @@ class Cluster:
         self.ports = free_ports(6)
         self.addresses = [f"127.0.0.1:{port}" for port in self.ports[:3]]
         self.nodes = [None] * 3
+        self.churner = None
         secret = directory / "secret"
         secret.touch(mode=0o600)
         secret.write_text("applications, three nodes\n")
@@ -65,6 +66,23 @@ class Cluster:
                 raise TimeoutError("the nodes do not find each other")
             time.sleep(0.1)
 
+    def churn(self):
+        """Lets ranges split and merge from now on."""
+        self.wait()
+        command = [self.program, "cluster", "churn", "--connect", ",".join(self.addresses)]
+        with open(self.directory / "churn.log", "ab") as log:
+            self.churner = subprocess.Popen(command, stdout=log, stderr=log)
+
+    def entries(self):
+        """The addresses for an application. With churn, the first is not that of the first range's leader."""
+        first = self.leader() + 1 if self.churner else 0
+        return self.addresses[first:] + self.addresses[:first]
+
+    def changes(self):
+        """The number of splits and merges so far."""
+        lines = (self.directory / "churn.log").read_text().splitlines()
+        return sum(line.startswith(("split at", "merged at")) for line in lines)
+
     def leader(self):
         """Any node says who leads, as a Redis Sentinel does."""
         answer = ask(self.addresses[0], "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")
@@ -76,7 +94,7 @@ class Cluster:
         self.nodes[node].wait()
 
     def stop(self):
-        for node in filter(None, self.nodes):
+        for node in filter(None, [self.churner, *self.nodes]):
             node.kill()
             node.wait()
 
@@ -125,7 +143,7 @@ def run(command, cluster, options):
     """Runs one application while the leader is killed. Returns whether it passed, and its closing line."""
     cluster.wait()
     with open(cluster.directory / "application.log", "w+") as log, tempfile.TemporaryFile("w+") as output:
-        application = subprocess.Popen([*command, *cluster.addresses], stdout=output, stderr=log, start_new_session=True)
+        application = subprocess.Popen([*command, *cluster.entries()], stdout=output, stderr=log, start_new_session=True)
         try:
             time.sleep(options.kill_after)
             leader = cluster.leader()
@@ -162,6 +180,7 @@ def main():
     parser.add_argument("--cache", required=True, type=pathlib.Path, help="directory for the libraries of the applications")
     parser.add_argument("--kill-after", type=float, default=5, metavar="S", help="seconds from the application's start until the leader is killed")
     parser.add_argument("--away", type=float, default=2, metavar="S", help="seconds until the leader is started again")
+    parser.add_argument("--churn", action="store_true", help="split and merge ranges all the time")
     options = parser.parse_args()
     unknown = set(options.applications) - set(APPLICATIONS)
     if unknown:
@@ -176,11 +195,16 @@ def main():
     try:
         for node in range(3):
             cluster.start(node)
+        if options.churn:
+            cluster.churn()
         print("| application | kind | result |\n|---|---|---|", flush=True)
         for name, kind, program in chosen:
             passed, line = run([*interpreters[program.suffix], program], cluster, options)
             failures += not passed
             print(f"| {name} | {kind} | {line} |", flush=True)
+        if options.churn:
+            print(f"\n{cluster.changes()} splits and merges")
+            failures += cluster.churner.poll() is not None or cluster.changes() == 0
     except Exception:
         failures += 1
         raise

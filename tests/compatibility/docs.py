@@ -1,10 +1,10 @@
 """Finds subcommands, flags, settings, metrics and make targets that a page names, but that do not exist."""
 
-import os
+import json
 import re
-from unittest import mock
 
 import interface
+from nodes import until
 
 HOST = "127.0.77.3"
 FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
@@ -95,9 +95,12 @@ MISTAKES += [(4, "dstore restore --follow"), (9, "port")]
 def with_cuts(program):
     """Some fields and metrics exist only with several ranges."""
     admin = f"{HOST}:13424"
-    with mock.patch.dict(os.environ, DSTORE_TEST_CUTS="m"):
-        client = program.node("cuts", f"--listen 127.0.0.1:0 --admin-listen {admin}").connect()
-    return {*interface.reply_fields(client), *interface.routes(admin)}
+    node = program.node("cuts", f"--listen 127.0.0.1:0 --admin-listen {admin}")
+    client = node.connect()
+    program.run(f"cluster split m --connect {node.address()}")
+    until("the metrics show the split", lambda: "dstore_ranges" in " ".join(interface.routes(admin)))
+    [first, _] = json.loads(program.run(f"cluster ranges --json --connect {node.address()}"))
+    return {*interface.reply_fields(client), *interface.routes(admin), *first}
 
 
 def check(program, root):

@@ -18,6 +18,7 @@ CHECKS = {
 }
 STEPS = {
     **{name: [check] for name, check in CHECKS.items()},
+    "sharding": [stored.check_sharding],
     "docs": [docs.check],
     # A release must pass the checks against its own record.
     "record": [stored.record_cluster, stored.record_node, interface.record, *CHECKS.values()],

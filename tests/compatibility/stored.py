@@ -170,6 +170,35 @@ def check_cluster(program, release):
     program.run(f"cluster check {cluster.access}")
 
 
+def check_sharding(program, release):
+    """Splits need consent, and keep all data, scripts, functions and users; also through a restart and the merges."""
+    unpack(release / "cluster.tar.xz")
+    cluster = Cluster(program, HOST)
+    cluster.start()
+    node = cluster.followers()[0]
+    connect = f"--connect {node.address()}"
+    connect_when_swept(node)
+    refused = program.attempt(f"cluster split logged:m {connect}")
+    assert refused.returncode == 1 and "enable-sharding" in refused.stderr, refused
+    # The cluster's feature level rises a moment after the start.
+    consent = until("all nodes run this version", lambda: program.attempt(f"cluster enable-sharding {connect}").stdout)
+    assert "unique only within a range" in consent, consent
+    cuts = ["flushed:l", "logged:", "logged:m"]
+    for cut in cuts:
+        program.run(f"cluster split {cut} {connect}")
+    ranges = json.loads(program.run(f"cluster ranges --json {connect}"))
+    assert [each["start"] for each in ranges] == ["", *cuts] and all(each["keys"] for each in ranges), ranges
+    replay(node.connect(), "all")
+    for each in cluster.nodes:
+        each.kill()
+    cluster.start()
+    replay(cluster.nodes[0].connect(), "all")
+    for cut in cuts:
+        program.run(f"cluster merge {cut} {connect}")
+    replay(cluster.nodes[1].connect(), "all")
+    program.run(f"cluster check {cluster.access}")
+
+
 def check_backup(program, release):
     def restore(transcript, directory, *flags):
         program.run(f"restore backup --data-dir {directory}", *flags)

@@ -40,6 +40,9 @@ struct Arguments {
     /// Let clients use TLS, or not; by default with every second seed.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     tls: Option<bool>,
+    /// Let ranges split and merge, or not; by default with four of five seeds.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    churn: Option<bool>,
     /// Another build of dstore. Every other start of a node uses it, so that two versions run side by side and take
     /// over each other's data.
     #[arg(long, value_name = "PROGRAM")]
@@ -60,6 +63,7 @@ fn main() -> ExitCode {
     options.pace = arguments.pace_ms.map_or(options.pace, Duration::from_millis);
     (options.loopback, options.lie, options.other) = (arguments.loopback, arguments.lie, arguments.other);
     options.tls = arguments.tls.unwrap_or(options.tls);
+    options.churn = arguments.churn.unwrap_or(options.churn);
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
         if let Err(error) = signal_hook::flag::register(signal, interrupted.clone()) {

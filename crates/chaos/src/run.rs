@@ -15,7 +15,7 @@ use dstore_testkit::small_disk::SmallDisk;
 use crate::crew::Crew;
 use crate::judge::Verdict;
 use crate::judge::finally::Expected;
-use crate::nemesis::plan::{Means, Plan, Step, draw};
+use crate::nemesis::plan::{Means, Plan, Step, add_churn, draw};
 use crate::nemesis::processes::PowerCut;
 use crate::nemesis::{Nemesis, Who};
 use crate::report::Report;
@@ -60,16 +60,18 @@ pub struct Options {
     pub lie: bool,
     /// Whether clients use TLS.
     pub tls: bool,
+    /// Whether ranges split and merge. Not beside another build, and not while syncs lie.
+    pub churn: bool,
     /// Another build of the program, which runs alongside the first.
     pub other: Option<PathBuf>,
 }
 
 impl Options {
-    /// The options that `make chaos` uses. With every second seed, clients use TLS.
+    /// The options that `make chaos` uses. With every second seed, clients use TLS. Every fifth keeps one range.
     pub fn new(seed: u64, length: Duration) -> Options {
         let pace = Duration::from_millis(4);
-        let tls = seed.is_multiple_of(2);
-        Options { seed, length, nodes: 5, clients: 10, pace, loopback: false, lie: false, tls, other: None }
+        let (tls, churn) = (seed.is_multiple_of(2), !seed.is_multiple_of(5));
+        Options { seed, length, nodes: 5, clients: 10, pace, loopback: false, lie: false, tls, churn, other: None }
     }
 }
 
@@ -138,6 +140,8 @@ fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool
     let Plan { setting, mut steps } = draw(options.seed, options.length, options.nodes, means);
     if options.lie {
         steps = lies(options.length, options.nodes, options.seed);
+    } else if options.churn && options.other.is_none() {
+        add_churn(options.seed, options.length, &mut steps);
     }
     let tls = if options.tls { ", TLS" } else { "" };
     tell(&format!("seed {}: {} faults in {:?}{tls}; {setting:?}", options.seed, steps.len(), options.length));
@@ -173,6 +177,7 @@ fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool
         None => verdict.blame(format!("no node or no client served within {LIVELY_WITHIN:?} after the last fault")),
     }
     world.end();
+    nemesis.counts.extend(world.changes_of_ranges().into_iter().filter(|(_, count)| *count > 0));
     if let Some(other) = &options.other {
         let [ours, others] = world.starts();
         tell(&format!("{ours} starts of this build, {others} of {}", other.display()));

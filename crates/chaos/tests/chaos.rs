@@ -26,7 +26,8 @@ fn made(options: &Options) -> Report {
 fn nothing_is_lost_and_nothing_is_stale_in_a_minute_of_chaos() {
     let _alone = alone();
     let length = Duration::from_secs(number("CHAOS_SECONDS", 60));
-    let report = made(&Options::new(seed(), length));
+    let report = made(&Options { churn: true, ..Options::new(seed(), length) });
+    assert!(report.faults.contains_key("split"), "the keys stayed in one range");
     assert!(report.is_clean(), "{report}");
     assert!(report.verdict.acknowledged > 0, "no write was acknowledged: nothing was tested");
     assert!(report.faults.values().sum::<u64>() > 0, "no fault happened");

@@ -50,6 +50,6 @@ pub use auth::{Attempt, LogIn, Viewer};
 pub use commands::connection::REDIS_VERSION;
 pub use env::{ClientCounts, ClientStats, ClusterNode, Env, LocalNode, Replication, ServerInfo};
 pub use gateway::{Gateway, GatewayParts};
-pub use output::{BackupStep, Notice, Output};
+pub use output::{BackupStep, Notice, Output, Sharding};
 pub use router::Route;
 pub use session::ClientAddress;

@@ -10,6 +10,7 @@ use dstore_rpc::NodeId;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::messages::{Forget, Unblock};
+use dstore_wire::plan::Reshape;
 use dstore_wire::{Origin, ReplyBudget, SessionId};
 
 /// An action for the node. Outputs are carried out in order.
@@ -70,6 +71,8 @@ pub enum Output {
         /// The step.
         step: BackupStep,
     },
+    /// Carry out an operator's request, and pass the reply to [`Gateway::sharded`](crate::Gateway::sharded).
+    Shard(SessionId, Sharding),
     /// Pass a notice to a range on this node.
     Notice(RangeId, Notice),
     /// Limits of single commands have changed.
@@ -97,6 +100,15 @@ pub enum BackupStep {
     Log(RangeId, LogIndex),
     /// Release the data.
     End,
+}
+
+/// An operator's request about ranges.
+#[derive(Debug)]
+pub enum Sharding {
+    /// List them.
+    List,
+    /// Change them, or ask how far a change is.
+    Reshape(Box<Reshape>),
 }
 
 /// A gateway's notice to a range about its clients.

@@ -21,6 +21,7 @@
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
 //! | `backups`, `answers` | frozen data and large answers, until they are fetched |
+//! | `sharding` | clients' requests to list, split and merge, while another node answers them |
 //! | `status` | nothing: it reads the others, for INFO, metrics and the console |
 //!
 //! Read [`Node::end_turn`] first.
@@ -46,6 +47,7 @@ mod node;
 pub mod offline;
 mod output;
 mod ranges;
+mod sharding;
 mod status;
 mod transactions;
 
@@ -65,7 +67,8 @@ pub use dstore_wire::messages::{
     SnapshotOpening, TOKEN_BYTES,
 };
 pub use dstore_wire::overview::{
-    KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, RangeOverview, SAMPLE_S, Sample, SlowCommand,
+    Cut, KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, RangeOverview, SAMPLE_S, Sample, Share,
+    SlowCommand, TransactionOverview,
 };
 pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
@@ -73,6 +76,7 @@ pub use host::{Host, LogUse, Usage};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::{Node, NodeParts};
 pub use output::Output;
+pub use status::ranges::RangeState;
 pub use status::transactions::TransactionStatus;
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};
 

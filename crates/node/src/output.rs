@@ -149,17 +149,23 @@ pub(crate) type Outbox = VecDeque<Output>;
 pub(crate) enum Caller {
     Gateway(u64),
     Membership(u64),
+    Sharding(u64),
 }
 
 impl Caller {
     pub(crate) fn token(self) -> u64 {
         match self {
-            Caller::Gateway(call) => call * 2,
-            Caller::Membership(call) => call * 2 + 1,
+            Caller::Gateway(call) => call * 4,
+            Caller::Membership(call) => call * 4 + 1,
+            Caller::Sharding(call) => call * 4 + 2,
         }
     }
 
     pub(crate) fn of(token: u64) -> Caller {
-        if token % 2 == 1 { Caller::Membership(token / 2) } else { Caller::Gateway(token / 2) }
+        match token % 4 {
+            0 => Caller::Gateway(token / 4),
+            1 => Caller::Membership(token / 4),
+            _ => Caller::Sharding(token / 4),
+        }
     }
 }

@@ -68,7 +68,7 @@ enum Command {
     )]
     Cert(Cert),
 
-    /// Show the status of a cluster, and manage its nodes
+    /// Show the status of a cluster, and manage its nodes and ranges
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
@@ -215,6 +215,10 @@ struct Demo {
     #[arg(long)]
     tls: bool,
 
+    /// Split and merge ranges all the time, among the keys that exist
+    #[arg(long)]
+    churn: bool,
+
     /// Memory of all nodes together
     #[arg(long, value_name = "SIZE", default_value = "512MiB")]
     memory: ByteSize,
@@ -284,8 +288,8 @@ impl Start {
 
 impl Demo {
     fn run(self) -> anyhow::Result<()> {
-        let Demo { nodes, port, keep, dir, tls, memory } = self;
-        demo::run(&demo::Options { nodes, port, keep, dir, tls, memory })
+        let Demo { nodes, port, keep, dir, tls, churn, memory } = self;
+        demo::run(&demo::Options { nodes, port, keep, dir, tls, memory }, churn)
     }
 }
 

@@ -17,7 +17,6 @@ mod clock;
 mod cluster;
 mod config;
 mod console;
-mod cuts;
 mod data_dir;
 mod debug;
 mod demo;

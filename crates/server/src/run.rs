@@ -282,7 +282,7 @@ fn open_node(
         identity: founded.identity,
         key: founded.key.public(),
         founders: founded.founders.clone(),
-        cuts: crate::cuts::from_environment()?,
+        cuts: Vec::new(),
         contacts: founded.contacts.clone(),
         peer_address: founded.peer_address.clone(),
         pass: founded.pass.clone(),
@@ -397,6 +397,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         lease: config.cluster.lease(),
         lease_reads: config.cluster.reads == Reads::Lease,
         follower_reads: config.cluster.follower_reads,
+        allows_sharding: config.cluster.sharding,
         voters_max: config.cluster.voters_max,
         disk_stall: config.disk_stall,
         ..limits

@@ -21,6 +21,7 @@ use crate::namespaces::{Network, dial};
 use crate::ports::free_ports;
 use crate::powerloss::{Cut, PowerLoss, Style};
 use crate::process::{Dstore, PATIENCE, Refused, Server, Starting, dstore_program, listens_on, run};
+use crate::ranges;
 use crate::scratch::Scratch;
 
 /// Delay between two polls of a node.
@@ -74,7 +75,7 @@ impl Plan {
         self
     }
 
-    /// See [`Dstore::cuts`].
+    /// Lets [`Plan::start`] [split](ranges::split) at these keys, and wait until the leaders have spread.
     pub fn cuts(mut self, cuts: &str) -> Plan {
         self.cuts = Some(cuts.to_owned());
         self
@@ -100,6 +101,10 @@ impl Plan {
     pub fn start(self) -> Cluster {
         let mut cluster = self.prepare();
         cluster.start_all();
+        if let Some(cuts) = &cluster.plan.cuts {
+            ranges::split(cluster.address(0), cuts);
+            cluster.wait_balanced();
+        }
         cluster
     }
 
@@ -248,7 +253,7 @@ impl Cluster {
             // RocksDB writes its text log through stdio, which the library does not see. That is fine, because the log is never read back.
             PowerLoss::watch(&data, &journal).expect("the scratch directory can be written").tolerate("LOG")
         });
-        let dstore = Dstore::on(&data).flags(&flags).cuts(self.plan.cuts.as_deref());
+        let dstore = Dstore::on(&data).flags(&flags);
         let dstore = match &self.plan.program {
             Some(program) => dstore.program(program),
             None => dstore,
@@ -597,6 +602,27 @@ impl Cluster {
         let leader = self.leader();
         let target = self.wait("the leader's state", |cluster| Some(cluster.raft(leader)?.commit));
         self.wait("a node that catches up", |cluster| (cluster.raft(node)?.applied >= target).then_some(()));
+    }
+
+    /// Waits until the nodes lead the same number of ranges with keys, give or take one. All nodes must vote.
+    ///
+    /// # Panics
+    ///
+    /// If they do not within [`PATIENCE`].
+    pub fn wait_balanced(&self) {
+        let led = |node: usize| {
+            let mut client = self.dialer().connect(self.address(node), TELL_WITHIN).ok()?;
+            let Reply::Bulk(text) = client.call(&[b"INFO", b"raft"]).ok()? else { return None };
+            let text = String::from_utf8_lossy(&text);
+            // Range 2 is the library.
+            let ranges = || text.lines().filter(|line| line.contains(",role=") && !line.contains(":id=2,"));
+            Some((ranges().filter(|line| line.contains(",role=leader")).count(), ranges().count()))
+        };
+        self.wait("leaders that have spread", |cluster| {
+            let all: Vec<(usize, usize)> = cluster.living().into_iter().map(led).collect::<Option<_>>()?;
+            let (led, sum) = (all.iter().map(|(led, _)| *led), all.iter().map(|(led, _)| led).sum::<usize>());
+            (led.clone().max()? <= led.min()? + 1 && all.iter().all(|(_, ranges)| *ranges == sum)).then_some(())
+        });
     }
 
     /// Waits until all nodes have applied the same entries, and returns the last index. There must be no writes meanwhile.

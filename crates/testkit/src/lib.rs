@@ -3,6 +3,7 @@
 //! - [`scratch`]: directories that are kept when a test fails.
 //! - [`process`]: starts servers and waits until they are ready; runs tools.
 //! - [`cluster`]: several nodes that can be killed, paused, disconnected and restarted.
+//! - [`ranges`]: splits and merges.
 //! - [`namespaces`]: a private network whose packets can be dropped.
 //! - [`babble`]: messages from a faulty or malicious node.
 //! - [`requests`], [`collections`] and [`streams`]: random requests for comparisons; [`answer`]: the exact answers.
@@ -31,6 +32,7 @@ pub mod ports;
 pub mod powerloss;
 pub mod process;
 pub mod python;
+pub mod ranges;
 pub mod requests;
 pub mod scratch;
 pub mod seed;

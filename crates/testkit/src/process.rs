@@ -191,6 +191,11 @@ impl Server {
         std::fs::read_to_string(&self.stderr).unwrap_or_default()
     }
 
+    /// The lines of its standard output since it was ready, or since the last call.
+    pub fn printed(&self) -> impl Iterator<Item = String> {
+        self.output.try_iter()
+    }
+
     /// Whether it is running.
     pub fn is_running(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(None))
@@ -273,13 +278,12 @@ pub struct Dstore {
     program: Option<PathBuf>,
     data: PathBuf,
     arguments: Vec<String>,
-    cuts: Option<String>,
 }
 
 impl Dstore {
     /// A node with its data in `data`, on a port that it chooses.
     pub fn on(data: &Path) -> Dstore {
-        Dstore { program: None, data: data.to_path_buf(), arguments: Vec::new(), cuts: None }
+        Dstore { program: None, data: data.to_path_buf(), arguments: Vec::new() }
     }
 
     /// Uses another build of the program than the one under test.
@@ -294,12 +298,6 @@ impl Dstore {
         self
     }
 
-    /// Founds the cluster with several ranges. `cuts` are their first keys, such as `h,p,1/a`; the last is in database 1.
-    pub fn cuts(mut self, cuts: Option<&str>) -> Dstore {
-        self.cuts = cuts.map(str::to_owned);
-        self
-    }
-
     /// The command line, for a test that runs it itself.
     pub fn command(&self) -> Command {
         let mut command = Command::new(self.program.clone().unwrap_or_else(dstore_program));
@@ -307,7 +305,7 @@ impl Dstore {
         if !self.arguments.iter().any(|flag| matches!(flag.as_str(), "--listen" | "--tls-listen")) {
             command.args(["--listen", "127.0.0.1:0"]);
         }
-        command.args(&self.arguments).envs(self.cuts.iter().map(|cuts| ("DSTORE_TEST_CUTS", cuts)));
+        command.args(&self.arguments);
         command
     }
 

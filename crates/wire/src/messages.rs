@@ -372,6 +372,12 @@ pub struct Report {
     /// An estimate of the receiver's monotonic clock: its last reported value plus the time since. 0 if it has not reported yet.
     #[prost(uint64, tag = "5")]
     pub heard_ms: u64,
+    /// Whether the key space is cut, and the sender is fit to lead more ranges.
+    #[prost(bool, tag = "6")]
+    pub takes_leadership: bool,
+    /// For how much longer leaders stay where they are, because an operator has moved the sender's.
+    #[prost(uint64, tag = "7")]
+    pub balance_pause_ms: u64,
 }
 
 /// A node's record in the system range.

@@ -74,6 +74,32 @@ pub struct Overview {
     /// Seconds since it began to serve.
     #[prost(uint64, tag = "18")]
     pub uptime_s: u64,
+    /// Its transactions across ranges; none if the key space is not cut.
+    #[prost(message, optional, tag = "19")]
+    pub transactions: Option<TransactionOverview>,
+}
+
+/// The transactions across ranges of a node's clients.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct TransactionOverview {
+    /// Those that wrote, since the start.
+    #[prost(uint64, tag = "1")]
+    pub commits: u64,
+    /// Those that only read.
+    #[prost(uint64, tag = "2")]
+    pub reads: u64,
+    /// Attempts that met a conflict.
+    #[prost(uint64, tag = "3")]
+    pub conflicts: u64,
+    /// Overdue transactions that the node took over.
+    #[prost(uint64, tag = "4")]
+    pub recoveries: u64,
+    /// Those whose clients wait now.
+    #[prost(uint64, tag = "5")]
+    pub open: u64,
+    /// Those of them that wait for a hold.
+    #[prost(uint64, tag = "6")]
+    pub waiting: u64,
 }
 
 /// A range's replica on a node.
@@ -100,6 +126,43 @@ pub struct RangeOverview {
     /// The members whose replicas were found to differ.
     #[prost(fixed64, repeated, tag = "7")]
     pub suspects: Vec<u64>,
+    /// Its share of the clients' keys; none for the system range, the library, and a replica without data.
+    #[prost(message, optional, tag = "8")]
+    pub share: Option<Share>,
+    /// The nodes with a replica.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub replicas: Vec<u64>,
+    /// `active`, `splitting`, `merging` or `no-leader`.
+    #[prost(string, tag = "10")]
+    pub state: String,
+}
+
+/// The keys of clients that a range owns.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Share {
+    /// The first one; none for the first range.
+    #[prost(message, optional, tag = "1")]
+    pub start: Option<Cut>,
+    /// The start of the next range; none for the last.
+    #[prost(message, optional, tag = "2")]
+    pub end: Option<Cut>,
+    /// How many exist.
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+    /// Their size as `maxmemory` counts it, if the replica knows it.
+    #[prost(uint64, optional, tag = "4")]
+    pub bytes: Option<u64>,
+}
+
+/// A key at which a range begins.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Cut {
+    /// Its database.
+    #[prost(uint32, tag = "1")]
+    pub db: u32,
+    /// Its name.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
 }
 
 /// A member of the cluster, as a node knows it.

@@ -4,17 +4,23 @@
 //! `redis-server` and against one node. Each unit has a new server, which the suite did not start itself. Tests that Redis does not pass
 //! like this do not count: they want to start servers, or ask for DEBUG, which Redis refuses unless it is told otherwise.
 //!
+//! With `CHURN=1`, three nodes take the place of the one. Their ranges split and merge all the time, and the suite talks to a follower.
+//!
 //! It prints every test that only Redis passes, with what the suite says of it, and closes with `redis-suite: N of M tests pass`. It fails
 //! below 97 of a hundred.
 
 #![allow(clippy::print_stdout)] // it is a program that prints
 
+use std::any::Any;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
+use dstore_testkit::cluster::Plan;
 use dstore_testkit::process::{Dstore, Server, run, start_redis};
+use dstore_testkit::ranges::Churn;
 use dstore_testkit::scratch::Scratch;
 
 /// Units of the suite that are about data and how it is asked for.
@@ -89,6 +95,20 @@ impl Outcome {
     }
 }
 
+/// The address of a server, and its processes.
+type Running = (SocketAddr, Box<dyn Any>);
+
+fn alone(server: Server) -> Running {
+    (server.address(), Box::new(server))
+}
+
+fn churning() -> Running {
+    let cluster = Plan::new("redis-suite-churn").start();
+    let leader = cluster.leader();
+    let churn = Churn::start(&[cluster.address(leader)], cluster.scratch());
+    (cluster.address(cluster.others(leader)[0]), Box::new((churn, cluster)))
+}
+
 /// A copy of the suite that goes on where a server refuses something.
 struct Suite {
     directory: PathBuf,
@@ -114,11 +134,10 @@ impl Suite {
 
     /// Runs a unit on a new server. A test in which nothing happens any more has failed, and the others are run again without it, on
     /// another new server.
-    fn run(&self, unit: &str, skipped: &[&str], start: impl Fn() -> Server) -> Outcome {
+    fn run(&self, unit: &str, skipped: &[&str], start: impl Fn() -> Running) -> Outcome {
         let mut hung = BTreeMap::<String, String>::new();
         loop {
-            let running = start();
-            let server = running.address();
+            let (server, _running) = start();
             let mut command = Command::new("./runtest");
             command.current_dir(&self.directory).env("TERM", "dumb").stdin(Stdio::null());
             command.args(["--host", &server.ip().to_string(), "--port", &server.port().to_string()]);
@@ -158,8 +177,10 @@ fn main() -> ExitCode {
         started.set(started.get() + 1);
         scratch.directory(&format!("server-{}", started.get()))
     };
-    let redis = || start_redis(&scratch, &directory(), &["--save", ""]);
-    let node = || Dstore::on(&directory()).start(&scratch).unwrap_or_else(|refused| panic!("{refused:?}"));
+    let redis = || alone(start_redis(&scratch, &directory(), &["--save", ""]));
+    let one = || Dstore::on(&directory()).start(&scratch).unwrap_or_else(|refused| panic!("{refused:?}"));
+    let churns = std::env::var("CHURN").is_ok_and(|value| value == "1");
+    let node = || if churns { churning() } else { alone(one()) };
     let (mut all, mut passed) = (0, 0);
     for unit in units {
         let (theirs, ours) = (suite.run(&unit, &OUTDATED, redis), suite.run(&unit, &SPOILING, node));

@@ -43,3 +43,25 @@ impl Fault for Transfer {
 
     fn end(&mut self, _id: u64, _world: &mut World) {}
 }
+
+/// Splits and merges ranges among the clients' keys. The last cuts stay.
+#[derive(Debug)]
+pub struct Churn;
+
+impl Fault for Churn {
+    fn kind(&self) -> &'static str {
+        "churn"
+    }
+
+    fn begin(&mut self, id: u64, world: &mut World) -> Act {
+        world.begin_churn(id)
+    }
+
+    fn end(&mut self, id: u64, world: &mut World) {
+        world.end_churn(id);
+    }
+
+    fn go_on(&mut self, id: u64, world: &mut World) {
+        let _ = world.begin_churn(id); // it is tried again
+    }
+}

@@ -10,7 +10,7 @@ use std::time::Duration;
 use dstore_testkit::powerloss::{Choose as _, Seeded, Style};
 
 use super::disks::{Fail, Failing, FullDisk, Slow, Slowly};
-use super::members::{Replace, Transfer};
+use super::members::{Churn, Replace, Transfer};
 use super::network::{Bridge, Delay, Flapping, Isolate, Loss, Partition};
 use super::processes::{Kill, Pause, PowerCut, Restart};
 use super::{Fault, Who};
@@ -114,6 +114,15 @@ pub fn draw(seed: u64, length: Duration, nodes: usize, means: Means) -> Plan {
         begins += CHAPTER;
     }
     Plan { setting, steps }
+}
+
+/// Adds splits and merges to a plan: at its start, and in two of three chapters. The other faults of the seed stay the same.
+pub fn add_churn(seed: u64, length: Duration, steps: &mut Vec<Step>) {
+    let mut random = Seeded::new(!seed);
+    let chapters = (0..).map(|chapter| CHAPTER * chapter).take_while(|at| *at < length);
+    let churning = chapters.filter(|at| at.is_zero() || random.choose(3) > 0);
+    steps.extend(churning.map(|at| Step { at, lasts: CHAPTER, fault: Box::new(Churn) }));
+    steps.sort_by_key(|step| step.at);
 }
 
 fn draw_setting(random: &mut Seeded, nodes: usize, means: Means) -> Setting {

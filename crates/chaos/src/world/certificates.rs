@@ -38,10 +38,19 @@ impl Certificates {
 
     /// Tells a node to use TLS with them.
     pub fn flags(&self, node: &mut Command) {
+        self.add_flags(node, "node.crt", "node.key");
+    }
+
+    /// Tells a command of the operator to use TLS with them.
+    pub fn client_flags(&self, command: &mut Command) {
+        self.add_flags(command, "client.crt", "client.key");
+    }
+
+    fn add_flags(&self, command: &mut Command, certificate: &str, key: &str) {
         for (flag, name) in
-            [("--tls-cert-file", "node.crt"), ("--tls-key-file", "node.key"), ("--tls-ca-cert-file", "ca.crt")]
+            [("--tls-cert-file", certificate), ("--tls-key-file", key), ("--tls-ca-cert-file", "ca.crt")]
         {
-            node.arg(flag).arg(self.directory.join(name));
+            command.arg(flag).arg(self.directory.join(name));
         }
     }
 }

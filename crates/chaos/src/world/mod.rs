@@ -14,6 +14,7 @@
 //! Everything is cleaned up when its value is dropped. What a killed run left behind is removed by the next one: see [`sweep`].
 
 pub mod certificates;
+mod churn;
 pub mod place;
 pub mod process;
 pub mod proxy;
@@ -36,6 +37,7 @@ use dstore_testkit::process::SMALL;
 use redis::TlsCertificates;
 
 use certificates::Certificates;
+use churn::Churner;
 use place::Place;
 use process::Process;
 use proxy::Link;
@@ -137,6 +139,7 @@ pub struct World {
     drops: BTreeMap<u64, Vec<(usize, Drops)>>,
     removal: Option<Removal>,
     commands: Vec<Process>,
+    churner: Churner,
     blamed: Vec<String>,
     failed_syncs: FailedSyncs,
 }
@@ -215,6 +218,7 @@ impl World {
             drops: BTreeMap::new(),
             removal: None,
             commands: Vec::new(),
+            churner: Churner::new(directory),
             blamed: Vec::new(),
             failed_syncs: FailedSyncs::default(),
         })
@@ -491,12 +495,35 @@ impl World {
         let peers = peers.map(|(_, node)| node.peer.to_string()).collect::<Vec<_>>().join(",");
         let mut dstore = Command::new(&self.programs[0]);
         dstore.arg("cluster").args(words).args(["--peer", &peers]).arg("--cluster-secret-file").arg(&self.secret);
-        let bound = process::bound_to_us(&dstore);
-        let command = match &self.network {
+        Process::spawn(self.beside_clients(&dstore), &self.directory.join("commands.log"))
+    }
+
+    fn beside_clients(&self, command: &Command) -> Command {
+        let bound = process::bound_to_us(command);
+        match &self.network {
             Some(network) => network.beside_clients(&bound),
             None => bound,
-        };
-        Process::spawn(command, &self.directory.join("commands.log"))
+        }
+    }
+
+    /// Lets ranges split and merge among the clients' keys, until [`World::end_churn`].
+    pub fn begin_churn(&mut self, fault: u64) -> Act {
+        let nodes = self.nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
+        let mut dstore = Command::new(&self.programs[0]);
+        dstore.args(["cluster", "churn", "--connect", &nodes]);
+        self.certificates.iter().for_each(|certificates| certificates.client_flags(&mut dstore));
+        let command = self.beside_clients(&dstore);
+        self.churner.begin(fault, command).map_err(|error| error.to_string())
+    }
+
+    /// The ranges stay as they are, once the running change is done.
+    pub fn end_churn(&mut self, fault: u64) {
+        self.churner.end(fault);
+    }
+
+    /// The numbers of splits and of merges.
+    pub fn changes_of_ranges(&self) -> [(&'static str, u64); 2] {
+        self.churner.changes()
     }
 
     /// Lets all nodes compare their replicas.

@@ -8,4 +8,5 @@ pub(crate) mod connection;
 pub(crate) mod monitor;
 pub(crate) mod sentinel;
 pub(crate) mod server;
+pub(crate) mod sharding;
 pub(crate) mod topology;

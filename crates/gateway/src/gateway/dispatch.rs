@@ -15,8 +15,9 @@ use crate::auth::{audit, script_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, Query};
 use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
-use crate::commands::{client, config, connection, server};
+use crate::commands::{client, config, connection, server, sharding};
 use crate::env::Env;
+use crate::output::Output;
 use crate::pubsub::{ACK_TIMEOUT, Topic};
 use crate::reply::{OrError, error_text, fail};
 use crate::router::leader_publishes_for;
@@ -93,6 +94,10 @@ impl Gateway {
                 BackupAnswer::Node => self.sessions.block(id, Blocked::Backup, Time::FAR_FUTURE),
                 BackupAnswer::Coordinator => self.submit(env, id, Work::One(command.clone()), None, Expects::Reply),
             },
+            CommandId::KvSharding => {
+                out.push(Output::Shard(id, sharding::parse(session, command)?));
+                self.sessions.block(id, Blocked::Sharding(text_of(args).into()), Time::FAR_FUTURE);
+            }
             CommandId::Debug => self.sessions.block(id, Blocked::Sleep, now + server::debug_sleep(args)?),
             CommandId::Shutdown => server::shutdown(session, args, out)?,
             _ => match user_change(self.auth.initial_password(), command.spec, args) {

@@ -45,6 +45,17 @@ impl Gateway {
         }
     }
 
+    /// The node has answered a client's KV.SHARDING.
+    pub fn sharded(&mut self, env: Env<'_>, id: SessionId, reply: Reply) {
+        let Some(session) = self.sessions.get(id) else { return };
+        let Some(Blocked::Sharding(what)) = session.blocked() else { return };
+        if matches!(reply, Reply::Bulk(_)) {
+            crate::auth::audit(session, "changed", || what.to_string());
+        }
+        self.answer(id, reply);
+        self.wake(env, id);
+    }
+
     /// Sends the replies of a part, if one has ended, and those that waited behind them.
     pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<Finished>) {
         let Some(Finished { session: id, batch, outcomes, is_uncertain }) = finished else { return };
@@ -177,6 +188,7 @@ impl Gateway {
         let reply = match reason {
             Blocked::Barrier | Blocked::EarlierReplies => unreachable!("{reason:?} ends with a reply"),
             Blocked::Paused | Blocked::Fence | Blocked::Backoff | Blocked::UsersUnknown | Blocked::Backup => None,
+            Blocked::Sharding(_) => None,
             Blocked::Subscribing => {
                 self.pubsub.confirm(session, &mut self.out);
                 None

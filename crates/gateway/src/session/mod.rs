@@ -59,6 +59,8 @@ pub(crate) enum Blocked {
     ClientQuery,
     /// Another thread carries out a step of its backup.
     Backup,
+    /// The node has not answered this KV.SHARDING yet.
+    Sharding(Box<str>),
     /// DEBUG SLEEP.
     Sleep,
     /// WAIT or WAITAOF.

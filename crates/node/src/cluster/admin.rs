@@ -69,7 +69,13 @@ impl Controller {
         out: &mut Outbox,
     ) -> Result<Administered, NodeError> {
         let answer = match request {
-            Administer { hand_over: Some(wanted), .. } => hand_over(now, wanted, self.registry(), ranges),
+            Administer { hand_over: Some(wanted), .. } => {
+                hand_over(now, wanted, self.registry(), ranges).inspect(|answer| {
+                    if answer.error.is_empty() {
+                        self.health.pause_balance(now, ranges, out)
+                    }
+                })
+            }
             Administer { join: Some(wanted), .. } => {
                 join(now, from, wanted, self.level, &self.membership, host, ranges)
             }

@@ -45,6 +45,7 @@ use crate::host::{Host, Process};
 use crate::metadata::USER_RANGE;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources};
+use crate::sharding::ShardingCalls;
 use crate::status::view::NodeView;
 use crate::transactions::{ForGateway, Transactions};
 
@@ -99,6 +100,7 @@ pub struct Node<E> {
     directory: Directory,
     backups: Backups,
     answers: Answers,
+    sharding: ShardingCalls,
     process: Process,
     outputs: Outbox,
     /// Events from ranges. They are handled after every range has ended its turn.
@@ -149,6 +151,7 @@ impl<E: Engine> Node<E> {
             ranges,
             directory: Directory::default(),
             backups: Backups::default(),
+            sharding: ShardingCalls::default(),
             process: Process::new(parts.host, now),
             outputs,
             events: Vec::new(),
@@ -343,6 +346,10 @@ impl<E: Engine> Node<E> {
                 }
                 FromGateway::BackUp { session, step } => {
                     self.back_up(now, session, step);
+                    continue;
+                }
+                FromGateway::Shard(session, request) => {
+                    self.shard(now, session, request);
                     continue;
                 }
                 FromGateway::Notice(range, notice) => {

@@ -1,15 +1,20 @@
-//! What an operator sets and sees: addresses, handover, status.
+//! What an operator sets and sees: addresses, handover, ranges, status.
 
-use dstore_gateway::{Attempt, ClientCounts, LogIn, Viewer};
-use dstore_range::Applied;
+use bytes::Bytes;
+use dstore_gateway::{Attempt, ClientCounts, LogIn, Sharding, Viewer};
+use dstore_range::{Applied, SYSTEM_RANGE};
+use dstore_resp::Reply;
+use dstore_rpc::Status;
 use dstore_storage::{Engine, LogIndex, RangeId};
-use dstore_wire::Now;
-use dstore_wire::overview::Overview;
+use dstore_wire::messages::{ADMINISTER, Administer};
+use dstore_wire::overview::{OVERVIEW, Overview};
+use dstore_wire::{Now, SessionId};
 
 use super::Node;
 use crate::NodeError;
 use crate::cluster::membership::Announced;
-use crate::status::overview::overview;
+use crate::sharding::{NO_LEADER, estimate_bytes, listing, progress};
+use crate::status::overview::{self, overview};
 use crate::status::view::NodeView;
 use crate::status::{NodeStatus, Stats};
 
@@ -31,6 +36,7 @@ impl<E: Engine> Node<E> {
     /// Starts to transfer the leadership of every range that this node leads to the best candidate. It completes in later turns, or is given up
     /// after an election timeout. False if there is nothing to wait for.
     pub fn hand_over(&mut self, now: Now) -> bool {
+        self.cluster.health.retire(now, &self.ranges, &mut self.outputs);
         let mut begun = false;
         for range in self.ranges.led() {
             let Ok(to) = self.ranges.hand_over(now, range, None) else { continue };
@@ -43,6 +49,54 @@ impl<E: Engine> Node<E> {
     /// Whether this node leads any range or is still handing one over.
     pub fn leads(&self) -> bool {
         !self.ranges.led().is_empty()
+    }
+
+    /// Carries out a client's KV.SHARDING, or passes it on to the system range's leader.
+    pub(super) fn shard(&mut self, now: Now, session: SessionId, request: Sharding) {
+        let is_about_one_range = matches!(request, Sharding::List) && !self.transactions.has_cuts();
+        let reply = match (self.ranges.leader(SYSTEM_RANGE), request) {
+            (Some(leader), request) if leader != self.ranges.me() && !is_about_one_range => {
+                return self.outputs.push_back(self.sharding.begin(session, request, leader));
+            }
+            (_, Sharding::List) => self.list_replicas(),
+            (None, Sharding::Reshape(_)) => Ok(Reply::error(NO_LEADER)),
+            (Some(me), Sharding::Reshape(reshape)) => {
+                let (plan, request) = (reshape.plan, Administer { reshape: Some(*reshape), ..Administer::default() });
+                let (host, ranges, out) = (self.process.host(), &mut self.ranges, &mut self.outputs);
+                self.cluster.administer(now, me, &request, host, ranges, out).map(|answer| progress(answer, plan))
+            }
+        };
+        self.answer_sharding(now, session, reply);
+    }
+
+    /// The call to the system range's leader has ended.
+    pub(super) fn handle_sharding_reply(&mut self, now: Now, call: u64, result: Result<Bytes, Status>) {
+        let Some((session, request)) = self.sharding.end(call) else { return };
+        let reply = match request {
+            Sharding::List => {
+                OVERVIEW.decode_reply(result).map_or_else(|_| self.list_replicas(), |told| Ok(listing(told.ranges)))
+            }
+            Sharding::Reshape(asked) => {
+                let answer = ADMINISTER.decode_reply(result);
+                Ok(answer.map_or_else(|_| Reply::error(NO_LEADER), |answer| progress(answer, asked.plan)))
+            }
+        };
+        self.answer_sharding(now, session, reply);
+    }
+
+    fn answer_sharding(&mut self, now: Now, session: SessionId, reply: Result<Reply, NodeError>) {
+        match reply {
+            Ok(reply) => self.gateway.sharded(at!(self, now), session, reply),
+            Err(error) => self.process.fail(error),
+        }
+    }
+
+    fn list_replicas(&self) -> Result<Reply, NodeError> {
+        let mut ranges: Vec<_> = self.view().status()?.ranges.iter().map(overview::range).collect();
+        for share in ranges.iter_mut().flat_map(|range| &mut range.share).filter(|share| share.bytes.is_none()) {
+            share.bytes = Some(estimate_bytes(self.ranges.engine())?);
+        }
+        Ok(listing(ranges))
     }
 
     /// How far a range is applied.

@@ -223,6 +223,10 @@ impl<E: Engine> Node<E> {
                 self.gateway.handle_reply(at!(self, now), call, result);
                 self.drain_gateway(now);
             }
+            Caller::Sharding(call) => {
+                self.handle_sharding_reply(now, call, result);
+                self.drain_gateway(now);
+            }
             Caller::Membership(call) => {
                 self.cluster.membership.handle_reply(call, result, &self.ranges, &mut self.outputs);
             }

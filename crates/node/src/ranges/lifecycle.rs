@@ -53,6 +53,9 @@ pub(super) struct Lifecycle {
     /// Whether the engine may have records of ranges that are gone.
     has_leftovers: bool,
     early: VecDeque<(RangeId, Message)>,
+    /// The splits and the merges that this node has applied since its start.
+    splits: u64,
+    merges: u64,
     /// The last outputs of removed replicas.
     pub(super) outputs: VecDeque<(RangeId, Output)>,
 }
@@ -140,6 +143,11 @@ impl<E: Engine> Ranges<E> {
         &self.lifecycle.described
     }
 
+    /// The numbers of splits and of merges that this node has applied since its start.
+    pub(crate) fn splits_and_merges(&self) -> (u64, u64) {
+        (self.lifecycle.splits, self.lifecycle.merges)
+    }
+
     /// Whether a range was merged away, as far as this node knows.
     pub(crate) fn is_gone(&self, id: RangeId) -> bool {
         self.lifecycle.described.is_gone(id)
@@ -225,6 +233,7 @@ impl<E: Engine> Ranges<E> {
             return Ok(false);
         }
         mark!(ChildCreated);
+        self.lifecycle.splits += u64::from(child != LIBRARY_RANGE);
         tracing::info!("range {parent}: split; range {child} has its upper keys");
         self.get_mut(parent);
         // An empty replica has nothing that a gateway waits for.
@@ -251,6 +260,7 @@ impl<E: Engine> Ranges<E> {
         self.all.insert(left, place);
         if has_crossed {
             mark!(RangeAbsorbed);
+            self.lifecycle.merges += 1;
             tracing::info!("range {left}: merged with range {right}");
             self.get_mut(left);
             self.reshaped.push(left);

@@ -424,12 +424,9 @@ fn raft_lines(info: &Info<'_>) -> Vec<String> {
     if status.transactions.is_some() {
         lines.push(format!("raft_ranges:{}", status.user_ranges().count()));
         lines.push(format!("raft_ranges_led:{}", status.user_ranges().filter(|range| range.role == "leader").count()));
-        for (at, RangeStatus { range, role, term, leader, commit, applied, .. }) in status.user_ranges().enumerate() {
-            let leader = leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
-            lines.push(format!(
-                "raft_range{at}:id={range},role={role},term={term},leader={leader},commit={commit},applied={applied}"
-            ));
-        }
+        lines.push(format!("raft_splits:{}", status.stats.splits));
+        lines.push(format!("raft_merges:{}", status.stats.merges));
+        lines.extend(status.user_ranges().enumerate().map(|(at, range)| range_line(at, range)));
     }
     lines.push(format!("raft_log_bytes:{}", info.status.log.bytes));
     lines.push(format!("raft_members:{}", status.members.len()));
@@ -445,4 +442,16 @@ fn raft_lines(info: &Info<'_>) -> Vec<String> {
     let removed: Vec<String> = status.removed.iter().map(|node| format!("{node:016x}")).collect();
     lines.push(format!("raft_removed:{}", removed.join(",")));
     lines
+}
+
+/// Names no key: INFO needs no right to read any.
+fn range_line(at: usize, status: &RangeStatus) -> String {
+    let RangeStatus { range, role, term, leader, commit, applied, share, state, .. } = status;
+    let leader = leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
+    let (keys, bytes) = share.as_ref().map_or((0, 0), |share| (share.keys, share.bytes.unwrap_or(0)));
+    format!(
+        "raft_range{at}:id={range},role={role},term={term},leader={leader},commit={commit},applied={applied},\
+         state={},keys={keys},bytes={bytes}",
+        state.name()
+    )
 }

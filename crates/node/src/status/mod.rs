@@ -2,6 +2,7 @@
 
 mod info;
 pub(crate) mod overview;
+pub(crate) mod ranges;
 pub(crate) mod transactions;
 pub(crate) mod view;
 
@@ -11,7 +12,9 @@ use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::DATABASES;
+use dstore_wire::overview::Share;
 
+use self::ranges::RangeState;
 use self::transactions::TransactionStatus;
 use crate::cluster::health::DiskStatus;
 use crate::host::{LogUse, Usage};
@@ -84,6 +87,12 @@ pub struct RangeStatus {
     pub check: Option<CheckStatus>,
     /// The members whose replicas were found to differ.
     pub suspects: Vec<u64>,
+    /// Its share of the clients' keys; none for the system range, the library, and a replica without data.
+    pub share: Option<Share>,
+    /// The nodes with a replica.
+    pub replicas: Vec<u64>,
+    /// What it is doing.
+    pub state: RangeState,
 }
 
 /// A member of the cluster.
@@ -162,4 +171,8 @@ pub struct Stats {
     pub checks: u64,
     /// Comparisons that found a difference.
     pub checks_failed: u64,
+    /// Splits that this node has applied.
+    pub splits: u64,
+    /// Merges that this node has applied.
+    pub merges: u64,
 }

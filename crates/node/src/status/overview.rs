@@ -2,8 +2,9 @@
 
 use dstore_storage::Engine;
 use dstore_wire::Now;
-use dstore_wire::overview::{KeyFigure, MemberOverview, Overview, RangeOverview};
+use dstore_wire::overview::{KeyFigure, MemberOverview, Overview, RangeOverview, TransactionOverview};
 
+use super::transactions::TransactionStatus;
 use super::view::NodeView;
 use super::{MemberStatus, NodeStatus, RangeStatus};
 
@@ -12,7 +13,7 @@ const KEYS_MAX: usize = 10;
 
 /// The overview, without the figures that the gateway adds.
 pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeStatus) -> Overview {
-    let NodeStatus { ranges, members, removed, requests_held, clients, keys, usage, disk, .. } = status;
+    let NodeStatus { ranges, members, removed, requests_held, clients, keys, usage, disk, transactions, .. } = status;
     Overview {
         version: node.cluster.registry().own().version.clone(),
         clients: clients as u64,
@@ -29,6 +30,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         busy_keys: highest(node.ranges.user_ranges().flat_map(|replica| replica.busy_keys(now)).collect()),
         large_keys: highest(node.ranges.user_ranges().flat_map(dstore_range::Range::large_keys).collect()),
         uptime_s: node.process.uptime_s(now),
+        transactions: transactions.map(transaction_figures),
         ..Overview::default()
     }
 }
@@ -39,10 +41,16 @@ fn highest(mut keys: Vec<KeyFigure>) -> Vec<KeyFigure> {
     keys
 }
 
-fn range(range: &RangeStatus) -> RangeOverview {
+fn transaction_figures(TransactionStatus { counts, open, waiting, .. }: TransactionStatus) -> TransactionOverview {
+    let (commits, reads, conflicts, recoveries) = (counts.commits, counts.reads, counts.conflicts, counts.recoveries);
+    TransactionOverview { commits, reads, conflicts, recoveries, open, waiting }
+}
+
+pub(crate) fn range(range: &RangeStatus) -> RangeOverview {
     let (role, leader, suspects) = (range.role.to_owned(), range.leader.unwrap_or(0), range.suspects.clone());
+    let (share, replicas, state) = (range.share.clone(), range.replicas.clone(), range.state.name().to_owned());
     let RangeStatus { range, term, commit, applied, .. } = *range;
-    RangeOverview { range: range.0, role, term, leader, commit, applied, suspects }
+    RangeOverview { range: range.0, role, term, leader, commit, applied, suspects, share, replicas, state }
 }
 
 fn member(member: MemberStatus) -> MemberOverview {

@@ -13,6 +13,7 @@ use dstore_transaction::Coordinator;
 use dstore_wire::messages::{Awaited, NodeRecord};
 use dstore_wire::{DATABASES, Now};
 
+use super::ranges::{RangeState, share};
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, info, transactions};
 use crate::NodeError;
 use crate::cluster::Controller;
@@ -125,6 +126,7 @@ impl<E: Engine> NodeView<'_, E> {
             stats.checks += checks;
             stats.checks_failed += checks_failed;
         }
+        (stats.splits, stats.merges) = self.ranges.splits_and_merges();
         Ok(NodeStatus {
             cluster: self.ranges.resources().identity.cluster,
             node: self.ranges.me().0,
@@ -188,6 +190,9 @@ impl<E: Engine> NodeView<'_, E> {
             matched: status.peers.iter().map(|peer| (peer.id.0, peer.matched.0)).collect(),
             check: replica.check_status().cloned(),
             suspects: replica.suspects()?.into_iter().collect(),
+            share: share(replica)?,
+            replicas: replica.members().members().into_iter().map(|node| node.0).collect(),
+            state: RangeState::of(replica),
         })
     }
 }

@@ -10,6 +10,9 @@ macro_rules! with_added {
                 by Gateway in Generic("7.2.0", "O(1)", "Waits until the writes of the connection are on disks, and counts these")
                 args("numlocal:integer numreplicas:integer timeout:integer")
                 tips("request_policy:all_shards", "response_policy:agg_min");
+            KvSharding "kv.sharding" -2 [ADMIN NOSCRIPT NO_MULTI] @[]
+                in Server("0.1.0", "O(N) in the number of ranges", "Lists, splits and merges ranges, for `dstore cluster`")
+                args("operation(RANGES|ENABLE|SPLIT|MERGE) db:integer? key:string? plan:integer?");
         }
     };
 }

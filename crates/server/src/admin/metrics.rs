@@ -98,6 +98,14 @@ fn transactions(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.gauge("ranges", "Ranges of user data with a replica here", None, snapshot.user_ranges().count() as u64)?;
     let led = snapshot.user_ranges().filter(|range| range.role == "leader").count();
     page.gauge("ranges_led", "Ranges of user data that the node leads", None, led as u64)?;
+    page.counter("range_splits", "Splits that the node has applied", None, snapshot.splits_total)?;
+    page.counter("range_merges", "Merges that the node has applied", None, snapshot.merges_total)?;
+    let ranges: Vec<(String, _)> = snapshot.ranges.iter().map(|range| (range.range.to_string(), range)).collect();
+    let each = |value: fn(&RangeSnapshot) -> Option<u64>| {
+        ranges.iter().filter_map(move |(label, range)| Some(([("range", &**label)], value(range)?)))
+    };
+    page.gauges("range_keys", "Keys in the range", None, each(|range| range.keys))?;
+    page.gauges("range_size", "Their size, as maxmemory counts it", Some(Unit::Bytes), each(|range| range.bytes))?;
     page.counter("transaction_commits", "Transactions across ranges that wrote", None, status.counts.commits)?;
     page.counter("transaction_reads", "Transactions across ranges that only read", None, status.counts.reads)?;
     page.counter("transaction_conflicts", "Attempts that met a conflict", None, status.counts.conflicts)?;

@@ -65,6 +65,10 @@ pub struct Snapshot {
     /// Transactions across ranges; none if the key space is not cut.
     #[serde(skip)]
     pub transactions: Option<TransactionStatus>,
+    /// Splits that the node has applied.
+    pub splits_total: u64,
+    /// Merges that the node has applied.
+    pub merges_total: u64,
     /// Keys in all databases.
     pub keys: u64,
     /// Resident memory of the process in bytes.
@@ -104,6 +108,12 @@ pub struct RangeSnapshot {
     pub range: u64,
     /// Whether it holds user data.
     pub is_user: bool,
+    /// `active`, `splitting`, `merging` or `no-leader`.
+    pub state: &'static str,
+    /// The keys of clients in it; none for the system range and the library.
+    pub keys: Option<u64>,
+    /// Their size as `maxmemory` counts it, if the replica knows it.
+    pub bytes: Option<u64>,
     /// The role of the replica: `leader`, `follower` or `candidate`.
     pub role: &'static str,
     /// Its term.
@@ -247,6 +257,8 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         commit_us: status.commit_us,
         sync_us: log.sync_us,
         transactions: status.transactions,
+        splits_total: status.stats.splits,
+        merges_total: status.stats.merges,
         keys: status.keys.iter().sum(),
         resident_bytes: usage.resident_bytes,
         data_in_cache: cache.data.name(),
@@ -269,6 +281,9 @@ fn range(range: &RangeStatus) -> RangeSnapshot {
     RangeSnapshot {
         range: range.range.0,
         is_user: range.range != SYSTEM_RANGE,
+        state: range.state.name(),
+        keys: range.share.as_ref().map(|share| share.keys),
+        bytes: range.share.as_ref().and_then(|share| share.bytes),
         role: range.role,
         term: range.term,
         leader: range.leader.map(|leader| node_text(NodeId(leader))),
@@ -287,6 +302,9 @@ pub(super) fn sample() -> Snapshot {
     let range = |range, is_user| RangeSnapshot {
         range,
         is_user,
+        state: "active",
+        keys: is_user.then_some(3),
+        bytes: is_user.then_some(90),
         role: "follower",
         term: 7,
         leader: Some("0000000000000002".to_owned()),

@@ -145,8 +145,13 @@ impl Operator {
         while let Some(range) = ranges.pop_first() {
             let ask = |id| Administer { check: Some(Check { range, id }), ..Administer::default() };
             let answer = self.until_done(ask, &mut tell)?;
-            ranges.extend(answer.ranges.iter().filter(|other| **other > range));
-            outcomes.push(done(&answer)?);
+            // Only the first list counts: while ranges split, later ones might never end.
+            ranges.extend(answer.ranges.iter().filter(|other| range == SYSTEM_RANGE.0 && **other > range));
+            if answer.error == format!("there is no range {range}") {
+                outcomes.push(format!("range {range}: not compared, since it was merged or split meanwhile"));
+            } else {
+                outcomes.push(done(&answer)?);
+            }
         }
         Ok(outcomes.join("\n"))
     }
@@ -163,7 +168,9 @@ impl Operator {
                 (Ok(answer), _) if !answer.pending => return Ok(answer),
                 (Ok(answer), _) => {
                     silent = Some(0);
-                    name = [answer.check, answer.node].into_iter().find(|told| *told != 0).unwrap_or(name);
+                    // A comparison ends with its leader's term, and must then begin again.
+                    let kept = if request(name).check.is_some() { 0 } else { name };
+                    name = [answer.check, answer.node].into_iter().find(|told| *told != 0).unwrap_or(kept);
                     if answer.done != last && !answer.done.is_empty() {
                         tell(&answer.done);
                         last = answer.done;

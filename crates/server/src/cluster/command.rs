@@ -1,14 +1,18 @@
 //! The command line of `dstore cluster`.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use dstore_node::DATABASES;
 
-use super::access::Credentials;
+use super::access::{Credentials, LoginArgs};
 use super::administer::{NodeName, Operator};
+use super::churn::Churn;
+use super::ranges::{self, Cut, Sharding};
 use super::status::{ClusterStatus, Verdict};
 use crate::console::say;
 use crate::private::{read_private, read_secret};
@@ -70,6 +74,91 @@ pub enum ClusterCommand {
             dstore cluster check --peer 10.0.0.1:6379 --cluster-secret-file secret"
     )]
     Check(CheckReplicas),
+
+    /// List the ranges that the keys are divided into
+    #[command(
+        after_help = "Examples:\n  dstore cluster ranges --connect 127.0.0.1:7001\n  dstore cluster ranges --connect 10.0.0.1:6379 --json"
+    )]
+    Ranges(ListRanges),
+
+    /// Cut a range in two at a key
+    #[command(
+        long_about = "Cut a range in two at a key, while clients work. The key need not exist; it is the first one of the new range.\n\n\
+            Returns when both ranges serve. The split goes on by itself if this command is interrupted.",
+        after_help = "Exit codes:\n  0  there is a cut at the key\n  1  refused, or nobody answers\n  2  wrong usage\n\n\
+            Example:\n  dstore cluster split user:5000 --connect 10.0.0.1:6379"
+    )]
+    Split(AtKey),
+
+    /// Remove the cut at a key, so that two ranges become one
+    #[command(
+        long_about = "Remove the cut at a key, so that two ranges become one, while clients work.\n\n\
+            All nodes must be up. The merge goes on by itself if this command is interrupted.",
+        after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\n\
+            Example:\n  dstore cluster merge user:5000 --connect 10.0.0.1:6379"
+    )]
+    Merge(AtKey),
+
+    /// Allow splits in a cluster that an older version has founded
+    #[command(long_about = format!(
+        "Allow splits in a cluster that an older version has founded, or `dstore start --sharding false`. \
+         All nodes must run this version.\n\n{CONSEQUENCES}"
+    ))]
+    EnableSharding(Connect),
+
+    /// Split and merge ranges all the time, to try applications against that
+    #[command(
+        long_about = "Split and merge ranges all the time, among the keys that exist, to try applications against that.\n\n\
+            Keeps 4 to 12 ranges, and removes cuts that others have made. Runs until it is stopped; the last cuts stay. \
+            Not for production."
+    )]
+    Churn(Connect),
+}
+
+/// What an operator consents to.
+const CONSEQUENCES: &str = "From the first split on, also after all cuts are removed again:\n  \
+    - Versions (KV.VERSION, KV.CAS, KV.WATCH) are unique only within a range. Each key's version still rises.\n  \
+    - Older versions of `dstore backup` are refused, and no node can go back to an older version.";
+
+/// Arguments of all commands that log in as a user.
+#[derive(Args)]
+pub struct Connect {
+    /// Addresses of nodes for clients; any node that answers will do
+    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    connect: Vec<String>,
+
+    #[command(flatten)]
+    login: LoginArgs,
+}
+
+/// `dstore cluster ranges`.
+#[derive(Args)]
+pub struct ListRanges {
+    #[command(flatten)]
+    connect: Connect,
+
+    /// List only the ranges that can have keys of this database
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    db: Option<u8>,
+
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+}
+
+/// `dstore cluster split` and `dstore cluster merge`.
+#[derive(Args)]
+pub struct AtKey {
+    /// The key; \xNN stands for a byte, as in the output of `dstore cluster ranges`
+    #[arg(value_name = "KEY")]
+    key: OsString,
+
+    /// The key's database
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    db: u8,
+
+    #[command(flatten)]
+    connect: Connect,
 }
 
 /// Arguments of all commands that need the cluster's secret.
@@ -177,6 +266,14 @@ impl ClusterCommand {
                 transfer.access.operator()?.transfer_leader(transfer.to.as_ref())?
             }
             ClusterCommand::Check(check) => check.access.operator()?.check(progress)?,
+            ClusterCommand::Ranges(list) => list.text()?,
+            ClusterCommand::Split(at) => at.connect.sharding()?.split(&at.cut())?,
+            ClusterCommand::Merge(at) => at.connect.sharding()?.merge(&at.cut())?,
+            ClusterCommand::EnableSharding(connect) => format!("{}\n{CONSEQUENCES}", connect.sharding()?.enable()?),
+            ClusterCommand::Churn(connect) => {
+                let tell = |line: &str| say(&format!("{line}\n"));
+                Churn::begin(connect.sharding()?, tell)?.run(tell)
+            }
         };
         say(&format!("{done}\n"));
         Ok(ExitCode::SUCCESS)
@@ -187,6 +284,26 @@ impl Access {
     fn operator(&self) -> anyhow::Result<Operator> {
         let peers = self.peer.iter().map(|peer| peer.parse()).collect::<anyhow::Result<Vec<_>>>()?;
         Operator::new(peers, &self.cluster_secret_file)
+    }
+}
+
+impl Connect {
+    fn sharding(&self) -> anyhow::Result<Sharding> {
+        Sharding::connect(self.login.target(self.connect.clone())?)
+    }
+}
+
+impl AtKey {
+    fn cut(&self) -> Cut {
+        Cut { db: self.db, key: ranges::unescape(self.key.as_encoded_bytes()) }
+    }
+}
+
+impl ListRanges {
+    fn text(&self) -> anyhow::Result<String> {
+        let mut all = self.connect.sharding()?.ranges()?;
+        all.retain(|range| self.db.is_none_or(|db| range.reaches(db)));
+        Ok(if self.json { serde_json::to_string_pretty(&all)? } else { ranges::table(&all).trim_end().to_owned() })
     }
 }
 

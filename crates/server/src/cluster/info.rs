@@ -59,6 +59,8 @@ pub struct RangeInfo {
     pub commit: u64,
     /// The last applied entry.
     pub applied: u64,
+    /// `active`, `splitting`, `merging` or `no-leader`.
+    pub state: String,
 }
 
 impl RangeInfo {
@@ -73,6 +75,7 @@ impl RangeInfo {
             leader: fields.get("leader").filter(|id| is_node(id)).map(|id| (*id).to_owned()),
             commit: number("commit")?,
             applied: number("applied")?,
+            state: fields.get("state").copied().unwrap_or_default().to_owned(),
         })
     }
 }

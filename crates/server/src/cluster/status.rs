@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::time::Duration;
 
 use anyhow::bail;
+use dstore_node::RangeState;
 use serde::Serialize;
 
 use super::access::Credentials;
@@ -13,6 +15,10 @@ use crate::console::aligned;
 
 /// A healthy node may be this many entries behind.
 const LAG_MAX: u64 = 1000;
+
+/// How often, and at which interval, nodes are asked that all answer but disagree.
+const LOOKS_MAX: usize = 5;
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -65,11 +71,22 @@ impl ClusterStatus {
     ///
     /// No node answers.
     pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        let survey = survey::gather(addresses, credentials);
-        if survey.nodes.is_empty() {
-            bail!("no node answers; name one with --node HOST:PORT: {}", survey.silent.join("; "));
+        let mut looks = 1;
+        loop {
+            let survey = survey::gather(addresses, credentials);
+            if survey.nodes.is_empty() {
+                bail!("no node answers; name one with --node HOST:PORT: {}", survey.silent.join("; "));
+            }
+            let status = judge(&survey.nodes);
+            // With cuts, leaders move by themselves, and may have done so between the answers of two nodes.
+            let may_pass =
+                survey.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
+            if status.verdict == Verdict::Healthy || !may_pass || looks == LOOKS_MAX {
+                return Ok(status);
+            }
+            looks += 1;
+            std::thread::sleep(LOOK_AGAIN);
         }
-        Ok(judge(&survey.nodes))
     }
 
     /// The same for default addresses, which may belong to different clusters: uses the first one that answers.
@@ -117,6 +134,9 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
     let mut status = judge_range(asked, &scene);
     let replicas = asked.iter().flat_map(|asked| &asked.answer).flat_map(|info| &info.ranges);
     for range in replicas.map(|replica| replica.range).collect::<BTreeSet<u64>>() {
+        if comes_or_goes(asked, range) {
+            continue;
+        }
         let answers: Vec<Asked> = asked.iter().map(|asked| about_range(asked, range)).collect();
         let other = judge_range(&answers, &Scene { best: scene.best, ..Scene::of(&answers) });
         if other.verdict > status.verdict {
@@ -130,6 +150,17 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
         }
     }
     status
+}
+
+/// Whether a split is creating a range, or a merge is removing it. The nodes do that one after the other.
+fn comes_or_goes(asked: &[Asked], range: u64) -> bool {
+    let answers = || asked.iter().flat_map(|asked| &asked.answer);
+    let replicas = || answers().flat_map(|info| &info.ranges);
+    let is_newest = replicas().all(|replica| replica.range <= range);
+    let is_missing = answers().any(|info| info.ranges.iter().all(|replica| replica.range != range));
+    let is_merging = replicas().any(|replica| replica.range == range && replica.state == RangeState::Merging.name());
+    let has_parent = replicas().any(|replica| replica.range != range && replica.state == RangeState::Splitting.name());
+    (is_missing && (is_newest || is_merging)) || (is_newest && has_parent)
 }
 
 /// A node's answer as if this were its first range.
@@ -287,6 +318,24 @@ node              address  peers    part   role      term  commit  applied  lag 
 healthy: 3 of 3
 ";
         assert_eq!(status.table(), expected);
+    }
+
+    #[test]
+    fn a_range_that_comes_or_goes_is_no_trouble_but_one_that_a_node_lacks_is() {
+        // All nodes have ranges 1 and 9; the first node also has `range`.
+        let verdict = |range: u64, state: &str| {
+            let mut asked = cluster([LEADER, FOLLOWER, FOLLOWER]);
+            for (place, asked) in asked.iter_mut().enumerate() {
+                let info = asked.answer.as_mut().unwrap();
+                let (role, leader, state) = (info.role.clone(), info.leader.clone(), state.to_owned());
+                let replica = RangeInfo { role, leader, term: 3, state, ..RangeInfo::default() };
+                let ids = [1, 9].into_iter().chain((place == 0).then_some(range));
+                info.ranges = ids.map(|range| RangeInfo { range, ..replica.clone() }).collect();
+            }
+            judge(&asked).verdict
+        };
+        assert_eq!([verdict(10, "active"), verdict(5, "merging")], [Verdict::Healthy; 2]);
+        assert_eq!(verdict(5, "active"), Verdict::NoQuorum);
     }
 
     #[test]

@@ -41,6 +41,8 @@ pub struct ClusterConfig {
     pub reads: Reads,
     /// Whether followers serve reads.
     pub follower_reads: bool,
+    /// Whether a new cluster may be split without an operator's consent.
+    pub sharding: bool,
     /// Maximum number of voters; further nodes are learners.
     pub voters_max: usize,
     /// Maximum rate for sending a snapshot; 0 for no limit.
@@ -109,6 +111,7 @@ impl ClusterConfig {
             election_timeout: ms_in("election_timeout_ms", settings.election_timeout_ms, 700, 100, 60_000)?,
             reads: settings.reads.unwrap_or(Reads::Lease),
             follower_reads: settings.follower_reads.unwrap_or(false),
+            sharding: settings.sharding.unwrap_or(true),
             voters_max,
             snapshot_bytes_per_second: pace.0,
         })

@@ -136,6 +136,10 @@ pub struct Settings {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
     pub follower_reads: Option<bool>,
 
+    /// Let a new cluster be split into ranges; with false it needs `dstore cluster enable-sharding` first. [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
+    pub sharding: Option<bool>,
+
     /// Maximum number of voters; further nodes keep a copy without voting; the same on all nodes. [default: 3]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
     pub voters_max: Option<usize>,
@@ -263,6 +267,7 @@ impl Settings {
             election_timeout_ms: self.election_timeout_ms.or(fallback.election_timeout_ms),
             reads: self.reads.or(fallback.reads),
             follower_reads: self.follower_reads.or(fallback.follower_reads),
+            sharding: self.sharding.or(fallback.sharding),
             voters_max: self.voters_max.or(fallback.voters_max),
             snapshot_bytes_per_second: self.snapshot_bytes_per_second.or(fallback.snapshot_bytes_per_second),
             admin_listen: self.admin_listen.or(fallback.admin_listen),

@@ -15,13 +15,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use dstore_import::{Login, Target};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use self::layout::Layout;
 pub use self::layout::Options;
 use self::node::NodeProcess;
-use crate::cluster::access::Credentials;
+use crate::cluster::access::{Credentials, dialer};
+use crate::cluster::churn::Churn;
+use crate::cluster::ranges::Sharding;
 use crate::cluster::status::{ClusterStatus, Verdict};
 use crate::console::{aligned, say};
 
@@ -42,12 +45,12 @@ enum Event {
     Stop,
 }
 
-/// Runs a cluster until the user stops it.
+/// Runs a cluster until the user stops it. With `churns`, its ranges split and merge all the time.
 ///
 /// # Errors
 ///
 /// The cluster cannot be started: ports are in use, a node fails to start, or it does not become ready.
-pub fn run(options: &Options) -> anyhow::Result<()> {
+pub fn run(options: &Options, churns: bool) -> anyhow::Result<()> {
     let layout = Layout::new(options)?;
     layout.check_ports()?;
     let (tell, events) = channel();
@@ -55,7 +58,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     layout.write()?;
     let credentials = layout.credentials()?;
     let mut demo = Demo { nodes: Vec::new(), credentials, events, stopping: false };
-    let outcome = demo.start(&layout, &tell).and_then(|()| demo.serve(&layout));
+    let outcome = demo.start(&layout, &tell).and_then(|()| demo.serve(&layout, churns));
     demo.stop();
     layout.clean_up();
     outcome
@@ -125,9 +128,12 @@ impl Demo {
     }
 
     /// Prints the nodes and reports their ends, until the user stops the demo.
-    fn serve(&mut self, layout: &Layout) -> anyhow::Result<()> {
+    fn serve(&mut self, layout: &Layout, churns: bool) -> anyhow::Result<()> {
         if self.stopping {
             return Ok(());
+        }
+        if churns {
+            self.start_churn(layout).context("cannot split ranges")?;
         }
         say(&self.introduction(layout));
         loop {
@@ -140,6 +146,20 @@ impl Demo {
                 }
             }
         }
+    }
+
+    /// Makes the first cuts, and changes them on another thread until the process ends.
+    fn start_churn(&self, layout: &Layout) -> anyhow::Result<()> {
+        // The last node comes first: most people try the first one, whose clients and counters then stay their own.
+        let addresses = layout.addresses().into_iter().rev().collect();
+        let target = Target { addresses, login: Login::default(), dial: dialer(self.credentials.tls.clone()) };
+        let mut sharding = Sharding::connect(target)?;
+        sharding.enable()?;
+        let churn = Churn::begin(sharding, |_| {})?;
+        std::thread::Builder::new().name("churn".to_owned()).spawn(|| churn.run(|_| {}))?;
+        let (program, first, tls) = (&layout.program, layout.nodes[0].listen, layout.with_tls(" --tls-ca-cert-file"));
+        say(&format!("ranges split and merge all the time:\n  {program} cluster ranges --connect {first}{tls}\n\n"));
+        Ok(())
     }
 
     fn introduction(&self, layout: &Layout) -> String {

@@ -94,7 +94,7 @@ fn start(ranges: usize) -> anyhow::Result<Cluster> {
     let cluster = Plan::new("bench-ranges").cuts(&cuts).start();
     let has_all = || ranges == 1 || cluster.info(0, "raft", "raft_ranges") == Some((ranges + 1).to_string());
     call(&cluster, &["DBSIZE".to_owned()])?;
-    ensure!(has_all(), "the program ignores the cuts: build it with `--features cuts`");
+    ensure!(has_all(), "the cluster lacks some of the cuts");
     Ok(cluster)
 }
 

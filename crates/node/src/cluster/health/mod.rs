@@ -9,7 +9,10 @@
 //! Every node reports the state of its disk to the other members of its ranges, once a second and on every change. A
 //! leader whose disk stalls or is nearly full hands over to a voter that answers, has the log, and has a healthy disk.
 //! Until then Raft commits with the followers' disks, so one slow disk delays no write.
+//!
+//! The reports also say whether a node is fit to lead more ranges. [`Balance`] gives those nodes their share.
 
+mod balance;
 mod clocks;
 mod disks;
 
@@ -18,11 +21,12 @@ use std::time::Duration;
 
 use dstore_kv::Growth;
 use dstore_raft::{NodeId, PeerStatus, Time};
-use dstore_range::{Range, SYSTEM_RANGE};
+use dstore_range::{LIBRARY_RANGE, Range, SYSTEM_RANGE};
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::{REPORT, Report};
 
+use self::balance::{Balance, Seat};
 use self::clocks::Clocks;
 pub(crate) use self::disks::Disks;
 pub use self::disks::{DiskStatus, Space};
@@ -39,12 +43,15 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// Minimum time between attempts to hand over a range because of the disk: a failed attempt costs an election timeout without service.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(10);
+/// A replica that lacks more entries, or has not applied them, gets no leadership for the sake of balance.
+const BALANCE_LAG_MAX: u64 = 100;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     disks: Disks,
     clocks: Clocks,
+    balance: Balance,
     next_check: Time,
     next_report: Time,
     /// When the last handover of each range began.
@@ -89,6 +96,7 @@ impl Health {
         }
         let wants_report = self.clocks.handle_report(now, from.0, report);
         self.disks.handle_report(now.mono, from, report);
+        self.balance.handle_report(now.mono, from, report);
         self.update_verdicts(now, ranges);
         // Answer at once: a node should know its clock offset before it is asked to vote.
         wants_report.then(|| self.report_to(now, from))
@@ -111,6 +119,62 @@ impl Health {
             self.maybe_hand_over(now, range, ranges);
         }
         self.update_refusals(now, registry, ranges);
+        if self.balance.is_due(now.mono) {
+            self.spread_leaders(now, stray_ms != 0, registry, ranges);
+        }
+    }
+
+    /// An operator has moved this node's leaders: no node moves any for balance for a while.
+    pub(super) fn pause_balance(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+        self.balance.pause(now.mono);
+        self.report_to_all(now, ranges, out);
+    }
+
+    /// This node stops, and wants no leadership.
+    pub(crate) fn retire(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+        if self.balance.retire() {
+            self.report_to_all(now, ranges, out);
+        }
+    }
+
+    /// Notes whether this node is fit to lead more, and hands over a range if it leads too many.
+    fn spread_leaders<E: Engine>(&mut self, now: Now, strays: bool, registry: &Registry, ranges: &mut Ranges<E>) {
+        let me = ranges.me();
+        let has_keys = |replica: &&Range<E>| replica.span().is_some() && replica.id() != LIBRARY_RANGE;
+        let seat = |replica: &Range<E>| Seat {
+            range: replica.id(),
+            leader: replica.leader().map(|(leader, _)| leader),
+            successors: self.successors(now.mono, replica, registry, ranges.resources().limits.lease),
+        };
+        let seats: Vec<Seat> = ranges.iter().filter(has_keys).map(seat).collect();
+        let lags = |replica: &Range<E>| {
+            let unapplied = replica.status().commit.0.saturating_sub(replica.applied().position.index.0);
+            replica.is_being_replaced() || unapplied > BALANCE_LAG_MAX
+        };
+        let is_healthy = !strays && !self.disks.is_stalled() && self.disks.space() == Space::Ample;
+        let is_fit = is_healthy && !seats.is_empty() && !ranges.iter().filter(has_keys).any(lags);
+        self.balance.set_fit(now.mono, is_fit);
+        if let Some((range, to)) = self.balance.look(now.mono, me, &seats)
+            && let Ok(to) = ranges.hand_over(now, range, Some(to))
+        {
+            tracing::info!("range {range}: transferring leadership to node {to:016x}, which leads fewer ranges");
+        }
+    }
+
+    /// The voters that can take a range for the sake of balance.
+    fn successors(&self, now: Time, replica: &Range<impl Engine>, registry: &Registry, lease: Duration) -> Vec<NodeId> {
+        let is_compared = replica.check_status().is_some_and(|check| !check.finished);
+        let is_reshaped = replica.shape().is_some_and(|shape| shape.phase.is_some());
+        if replica.serving().is_none() || is_compared || is_reshaped {
+            return Vec::new();
+        }
+        let status = replica.status();
+        let is_fit = |peer: &&PeerStatus| {
+            let follows = now.since(peer.heard_at) <= lease && peer.matched.0 + BALANCE_LAG_MAX >= status.last.index.0;
+            let stays = replica.members().is_settled_voter(peer.id) && !registry.is_removed(peer.id.0);
+            follows && stays && self.balance.has_offer(now, peer.id)
+        };
+        status.peers.iter().filter(is_fit).map(|peer| peer.id).collect()
     }
 
     /// Gives each range the verdict of its voters' clocks.
@@ -132,6 +196,7 @@ impl Health {
         let mut report =
             Report { space: self.disks.space() as u32, stalled: self.disks.is_stalled(), ..Report::default() };
         self.clocks.fill_report(now, to.0, &mut report);
+        self.balance.fill_report(now.mono, &mut report);
         Output::Send { to, method: REPORT.number, body: REPORT.encode(&report) }
     }
 

@@ -1,7 +1,7 @@
 //! [`Page`]: what the web console shows, as the JSON that its script fetches once a second.
 
 use dstore_driver::ClusterOverview;
-use dstore_node::{KeyFigure, Overview, RangeOverview, SYSTEM_RANGE, Viewer};
+use dstore_node::{Cut, KeyFigure, LIBRARY_RANGE, Overview, RangeOverview, SYSTEM_RANGE, TransactionOverview, Viewer};
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
@@ -31,6 +31,8 @@ pub(super) struct Page {
     keys: u64,
     nodes: Vec<Node>,
     ranges: Vec<Range>,
+    /// None if the key space is not cut.
+    transactions: Option<Transactions>,
     points: Vec<Point>,
     slow: Vec<Slow>,
     busy_keys: Vec<Key>,
@@ -66,11 +68,34 @@ struct Figures {
 struct Range {
     range: u64,
     is_system: bool,
+    is_library: bool,
+    /// Its first key; none for the first range, and for those without keys of clients.
+    start: Option<Start>,
+    keys: Option<u64>,
+    bytes: Option<u64>,
+    state: String,
     leader: Option<String>,
     term: u64,
     replicas: usize,
     /// Entries that the replica which is furthest behind has not applied.
     behind: u64,
+}
+
+#[derive(Serialize)]
+struct Start {
+    db: u32,
+    name: String,
+}
+
+/// The sums over all nodes that answer.
+#[derive(Serialize)]
+struct Transactions {
+    commits: u64,
+    reads: u64,
+    conflicts: u64,
+    recoveries: u64,
+    open: u64,
+    waiting: u64,
 }
 
 #[derive(Serialize)]
@@ -117,7 +142,8 @@ impl Page {
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
             nodes: nodes(&status, cluster),
-            ranges: ranges(cluster),
+            ranges: ranges(cluster, viewer),
+            transactions: transactions(&Vec::from_iter(answers().filter_map(|(_, overview)| overview.transactions))),
             points: history.after(after_s),
             slow,
             busy_keys: keys(answers().flat_map(|(_, overview)| &overview.busy_keys), viewer, |a, b| a + b),
@@ -153,7 +179,8 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         snapshot: member.is_receiving_snapshot,
         leaving: member.is_leaving,
     };
-    let range = |RangeOverview { range, role, term, leader, commit, applied, .. }| RangeInfo {
+    let range = |RangeOverview { range, role, term, leader, commit, applied, state, .. }| RangeInfo {
+        state,
         range,
         role,
         term,
@@ -165,8 +192,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         ranges: overview
             .ranges
             .iter()
-            .filter(|range| range.range != SYSTEM_RANGE.0)
-            .skip(1)
+            .filter(|range| range.range != SYSTEM_RANGE.0 && overview.transactions.is_some())
             .cloned()
             .map(range)
             .collect(),
@@ -212,28 +238,51 @@ fn nodes(status: &ClusterStatus, cluster: &ClusterOverview) -> Vec<Node> {
     status.nodes.iter().map(row).collect()
 }
 
-/// Each range as the replica with the highest term sees it.
-fn ranges(cluster: &ClusterOverview) -> Vec<Range> {
+fn transactions(nodes: &[TransactionOverview]) -> Option<Transactions> {
+    let sum = |figure: fn(&TransactionOverview) -> u64| nodes.iter().map(figure).sum();
+    (!nodes.is_empty()).then(|| Transactions {
+        commits: sum(|node| node.commits),
+        reads: sum(|node| node.reads),
+        conflicts: sum(|node| node.conflicts),
+        recoveries: sum(|node| node.recoveries),
+        open: sum(|node| node.open),
+        waiting: sum(|node| node.waiting),
+    })
+}
+
+/// Each range as its newest replica sees it, in the order of the keys.
+fn ranges(cluster: &ClusterOverview, viewer: &Viewer) -> Vec<Range> {
     let replicas: Vec<&RangeOverview> =
         cluster.nodes.values().flatten().flat_map(|overview| &overview.ranges).collect();
     let mut ids: Vec<u64> = replicas.iter().map(|replica| replica.range).collect();
     ids.sort_unstable();
     ids.dedup();
+    let start =
+        |Cut { db, name }| Start { db, name: if viewer.may_see(&name) { text(&name) } else { HIDDEN.to_owned() } };
     let row = |range: u64| {
         let here = || replicas.iter().filter(move |replica| replica.range == range);
-        let best = here().max_by_key(|replica| (replica.term, replica.leader != 0))?;
+        let best = here().max_by_key(|replica| (replica.term, replica.leader != 0, replica.applied))?;
         let commit = here().map(|replica| replica.commit).max()?;
         let applied = here().map(|replica| replica.applied).min()?;
-        Some(Range {
+        let (share, place) = (best.share.as_ref(), best.share.as_ref().map(|share| share.start.clone()));
+        let row = Range {
             range,
             is_system: range == SYSTEM_RANGE.0,
+            is_library: range == LIBRARY_RANGE.0,
+            start: place.clone().flatten().map(start),
+            keys: share.map(|share| share.keys),
+            bytes: share.and_then(|share| share.bytes),
+            state: best.state.clone(),
             leader: (best.leader != 0).then(|| node_text(NodeId(best.leader))),
             term: best.term,
             replicas: here().count(),
             behind: commit.saturating_sub(applied),
-        })
+        };
+        Some((place, row))
     };
-    ids.into_iter().filter_map(row).collect()
+    let mut rows: Vec<_> = ids.into_iter().filter_map(row).collect();
+    rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+    rows.into_iter().map(|(_, row)| row).collect()
 }
 
 fn slow_commands<'a>(overview: &'a Overview, viewer: &'a Viewer) -> impl Iterator<Item = Slow> + 'a {

@@ -43,7 +43,7 @@ pub fn cluster() -> ClusterOverview {
             leader: 1,
             commit: 90,
             applied: 89 + node % 2,
-            suspects: Vec::new(),
+            ..RangeOverview::default()
         };
         let key = |name: &'static str, figure| KeyFigure { db: 0, name: Bytes::from_static(name.as_bytes()), figure };
         Overview {

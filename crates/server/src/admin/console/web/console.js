@@ -121,8 +121,9 @@ function showNodes({ nodes, here }) {
   $("moves").textContent = sentences.join(" ") || "No data is moving between nodes.";
 }
 
-function showLists({ slow, busy_keys, large_keys, ranges }) {
-  const key = ({ db, name }) => h("code", {}, db === 0 ? name : `${name} (db${db})`);
+const key = ({ db, name }) => h("code", {}, db === 0 ? name : `${name} (db${db})`);
+
+function showLists({ slow, busy_keys, large_keys }) {
   show("slow", slow, () =>
     table(slow, [
       ["Command", (row) => h("span", {}, row.command, " ", row.key === null ? null : h("code", {}, row.key)), "name"],
@@ -133,13 +134,37 @@ function showLists({ slow, busy_keys, large_keys, ranges }) {
   );
   show("busy", busy_keys, () => table(busy_keys, [["Key", key, "name"], ["Commands/s", (row) => count(row.figure), "number"]], "None yet."));
   show("large", large_keys, () => table(large_keys, [["Key", key, "name"], ["Size", (row) => bytes(row.figure), "number"]], "None yet."));
+}
+
+function showRanges({ ranges, transactions }) {
+  const holds = ({ is_system, is_library, start }) => {
+    if (start) return ["from ", key(start)];
+    return [is_system ? "the cluster's records" : is_library ? "scripts, users and settings" : "clients' data"];
+  };
   show("ranges", ranges, () =>
     table(ranges, [
-      ["Range", (row) => `${row.range} · ${row.is_system ? "the cluster's records" : "clients' data"}`],
+      ["Range", (row) => h("span", {}, `${row.range} · `, ...holds(row)), "name"],
+      ["State", (row) => row.state, "number"],
+      ["Keys", (row) => (row.keys === null ? null : count(row.keys)), "number"],
+      ["Size", (row) => (row.bytes === null ? null : bytes(row.bytes)), "number extra"],
       ["Leader", (row) => (row.leader === null ? "none" : short(row.leader)), "number"],
-      ["Replicas", (row) => count(row.replicas), "number"],
-      ["Entries behind", (row) => count(row.behind), "number"],
+      ["Replicas", (row) => count(row.replicas), "number extra"],
+      ["Entries behind", (row) => count(row.behind), "number extra"],
     ], "None yet."),
+  );
+  const kinds = [
+    ["Wrote", "commits"],
+    ["Only read", "reads"],
+    ["Met a conflict", "conflicts"],
+    ["Taken over after a failure", "recoveries"],
+    ["Open now", "open"],
+    ["Waiting for keys now", "waiting"],
+  ];
+  show("transactions", transactions, () =>
+    table(transactions ? kinds : [], [
+      ["Transactions", ([name]) => name],
+      ["Number", ([, figure]) => count(transactions[figure]), "number"],
+    ], "None: all keys are in one range."),
   );
 }
 
@@ -170,6 +195,7 @@ function showState(state) {
   showFigures(state, points.at(-1));
   showNodes(state);
   showLists(state);
+  showRanges(state);
   $("about").textContent = `as node ${short(state.here)} sees it at ${clock(new Date())}`;
   $("logout").hidden = !state.has_session;
   $("user").textContent = `You are ${state.user}. Cluster ${state.cluster}.`;

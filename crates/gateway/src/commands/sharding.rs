@@ -1,0 +1,54 @@
+//! KV.SHARDING: an operator's requests about ranges, for `dstore cluster`. The node answers them.
+//!
+//! ```text
+//!  KV.SHARDING RANGES               for each: id, db and key of its start, the same of its end, bytes, keys, leader, replicas, state
+//!  KV.SHARDING ENABLE               the operator's consent to splits
+//!  KV.SHARDING SPLIT db key [plan]  makes a cut
+//!  KV.SHARDING MERGE db key [plan]  removes a cut
+//! ```
+//!
+//! A change that is done is answered with a sentence. Until then the answer is a number: repeat the command with it as `plan`.
+
+use bytes::Bytes;
+use dstore_resp::parse_i64;
+use dstore_storage::layout::key;
+use dstore_wire::Command;
+use dstore_wire::plan::{Reshape, ReshapeKind};
+
+use super::connection::database;
+use crate::output::Sharding;
+use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail};
+use crate::session::Session;
+
+/// Maximum length of the key at a cut. Descriptors, overviews and backups repeat it.
+const CUT_BYTES_MAX: usize = 1024;
+
+/// Checks the command and the user's rights.
+pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> OrError<Sharding> {
+    if !session.user().may_read_all(spec, args) {
+        return fail("NOPERM ranges are bounded by keys, and this user may not read all of them");
+    }
+    let (kind, cut, plan) = match (args[1].to_ascii_uppercase().as_slice(), &args[2..]) {
+        (b"RANGES", []) => return Ok(Sharding::List),
+        (b"ENABLE", []) => (ReshapeKind::Allow, Bytes::new(), &[][..]),
+        (b"SPLIT", [db, name, plan @ ..]) => (ReshapeKind::Split, cut(db, name)?, plan),
+        (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, cut(db, name)?, plan),
+        _ => return fail(SYNTAX),
+    };
+    let plan = match plan {
+        [] => 0,
+        [plan] => parse_i64(plan).and_then(|plan| plan.try_into().ok()).map_or_else(|| fail(NOT_AN_INTEGER), Ok)?,
+        _ => return fail(SYNTAX),
+    };
+    Ok(Sharding::Reshape(Box::new(Reshape { kind: kind.into(), cut, plan })))
+}
+
+fn cut(db: &[u8], name: &[u8]) -> OrError<Bytes> {
+    match database(db)? {
+        0 if name.is_empty() => fail("ERR the empty key of database 0 is the first of all keys, and cannot be a cut"),
+        _ if name.len() > CUT_BYTES_MAX => {
+            fail(format!("ERR the key at a cut has at most {CUT_BYTES_MAX} bytes: use its beginning"))
+        }
+        db => Ok(key::encode_prefix(db, name).into()),
+    }
+}

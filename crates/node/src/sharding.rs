@@ -1,0 +1,111 @@
+//! [`ShardingCalls`]: clients' requests to list, split and merge ranges, on their way to the system range's leader; and the replies to them.
+//!
+//! That leader also lists the ranges, because it has the result of every plan that it has reported as done. If it does not answer, this
+//! node lists its own replicas.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_gateway::Sharding;
+use dstore_kv::{has_size, size_of_record};
+use dstore_resp::Reply;
+use dstore_rpc::NodeId;
+use dstore_storage::layout::key;
+use dstore_storage::{Direction, Engine, EngineError};
+use dstore_wire::SessionId;
+use dstore_wire::messages::{ADMINISTER, Administer, Administered};
+use dstore_wire::overview::{Cut, OVERVIEW, OverviewAsked, RangeOverview, Share};
+use prost::Message as _;
+
+use crate::output::{Caller, Output};
+
+/// Time for the leader's answer. It waits for nothing.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// At most so many records and bytes are read to find the size of a cluster without cuts. Bounds how long that blocks the loop.
+const MEASURED_RECORDS_MAX: usize = 10_000;
+const MEASURED_BYTES_MAX: u64 = 16 << 20;
+
+/// The reply to a change that no leader has answered.
+pub(crate) const NO_LEADER: &str = "NOQUORUM the leader of the system range does not answer";
+
+/// See the [module](self).
+#[derive(Default)]
+pub(crate) struct ShardingCalls {
+    /// A session has one at a time, and each ends within [`ANSWER_WITHIN`].
+    waiting: BTreeMap<u64, (SessionId, Sharding)>,
+    last: u64,
+}
+
+impl ShardingCalls {
+    /// The call that passes a request on to `leader`.
+    pub(crate) fn begin(&mut self, session: SessionId, request: Sharding, leader: NodeId) -> Output {
+        let (method, body) = match &request {
+            Sharding::List => (OVERVIEW.number, OverviewAsked { after_s: u64::MAX }.encode_to_vec()),
+            Sharding::Reshape(reshape) => {
+                let administer = Administer { reshape: Some(*reshape.clone()), ..Administer::default() };
+                (ADMINISTER.number, administer.encode_to_vec())
+            }
+        };
+        self.last += 1;
+        self.waiting.insert(self.last, (session, request));
+        let token = Caller::Sharding(self.last).token();
+        Output::Call { to: leader, token, method, body: body.into(), timeout: ANSWER_WITHIN }
+    }
+
+    /// The request of a call that has ended.
+    pub(crate) fn end(&mut self, call: u64) -> Option<(SessionId, Sharding)> {
+        self.waiting.remove(&call)
+    }
+}
+
+/// The reply to a change. `plan` is the one that the client has named.
+pub(crate) fn progress(answer: Administered, plan: u64) -> Reply {
+    if answer.pending || !answer.peer_address.is_empty() {
+        Reply::Integer(answer.plan.max(plan).cast_signed())
+    } else if answer.error.is_empty() {
+        Reply::Bulk(answer.done.into())
+    } else {
+        Reply::error(format!("ERR {}", answer.error))
+    }
+}
+
+/// The ranges with keys of clients, in the order of these.
+pub(crate) fn listing(mut ranges: Vec<RangeOverview>) -> Reply {
+    ranges.sort_by_key(|range| range.share.as_ref().map(|share| share.start.clone()));
+    let number = |number: u64| Reply::Integer(number.cast_signed());
+    let node = |node: u64| Reply::Bulk(format!("{node:016x}").into());
+    let bound = |Cut { db, name }| [number(db.into()), Reply::Bulk(name)];
+    let row = |RangeOverview { range, leader, share, replicas, state, .. }| {
+        let Share { start, end, keys, bytes } = share?;
+        let mut row = vec![number(range)];
+        row.extend(bound(start.unwrap_or(Cut { db: 0, name: Bytes::new() })));
+        row.extend(end.map_or([Reply::Null, Reply::Null], bound));
+        row.extend([
+            number(bytes.unwrap_or(0)),
+            number(keys),
+            if leader == 0 { Reply::Null } else { node(leader) },
+            Reply::Array(replicas.into_iter().map(node).collect()),
+            Reply::Bulk(state.into()),
+        ]);
+        Some(Reply::Array(row))
+    };
+    Reply::Array(ranges.into_iter().filter_map(row).collect())
+}
+
+/// The size of a cluster without cuts, which stores none. Exact for little data; otherwise the engine's, which is compressed and has old versions.
+pub(crate) fn estimate_bytes(engine: &impl Engine) -> Result<u64, EngineError> {
+    let (span, mut bytes) = (key::user_span(), 0);
+    let mut cursor = engine.scan(&span.start..&span.end, Direction::Forward)?;
+    for _ in 0..MEASURED_RECORDS_MAX {
+        let Some((key, stored)) = cursor.entry() else { return Ok(bytes) };
+        bytes += if has_size(key) { size_of_record(key, stored) } else { 0 };
+        if bytes > MEASURED_BYTES_MAX {
+            break;
+        }
+        cursor.advance()?;
+    }
+    let stats = engine.stats();
+    Ok(bytes.max(stats.disk_bytes + stats.unflushed_bytes))
+}

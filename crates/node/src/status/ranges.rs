@@ -1,0 +1,80 @@
+//! What operators see of a range besides consensus: its keys and its state.
+
+use bytes::Bytes;
+use dstore_range::{LIBRARY_RANGE, Phase, Range, SYSTEM_RANGE};
+use dstore_storage::Engine;
+use dstore_storage::layout::key;
+use dstore_wire::DATABASES;
+use dstore_wire::overview::{Cut, Share};
+
+use crate::NodeError;
+use crate::metadata::USER_RANGE;
+
+/// What a range is doing, as one replica sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RangeState {
+    /// It serves its keys.
+    Active,
+    /// It gives keys to a new range.
+    Splitting,
+    /// It absorbs its right neighbour, or is absorbed.
+    Merging,
+    /// No leader is known.
+    NoLeader,
+}
+
+impl RangeState {
+    pub(super) fn of(replica: &Range<impl Engine>) -> RangeState {
+        match replica.shape().and_then(|shape| shape.phase.as_ref()) {
+            // The replicas of a sealed range are removed one by one, perhaps the leader's first.
+            Some(Phase::Sealed(_)) => RangeState::Merging,
+            _ if replica.leader().is_none() => RangeState::NoLeader,
+            Some(Phase::Dividing(_) | Phase::Divided(_) | Phase::Sharded(())) => RangeState::Splitting,
+            Some(Phase::Absorbed(_)) => RangeState::Merging,
+            None => RangeState::Active,
+        }
+    }
+
+    /// The name used in INFO and by `dstore cluster ranges`.
+    pub fn name(self) -> &'static str {
+        match self {
+            RangeState::Active => "active",
+            RangeState::Splitting => "splitting",
+            RangeState::Merging => "merging",
+            RangeState::NoLeader => "no-leader",
+        }
+    }
+}
+
+/// The keys of clients that a replica owns, if any.
+pub(super) fn share(replica: &Range<impl Engine>) -> Result<Option<Share>, NodeError> {
+    let (start, end) = match replica.span() {
+        _ if [SYSTEM_RANGE, LIBRARY_RANGE].contains(&replica.id()) => return Ok(None),
+        Some(span) => (cut(&span.start), cut(&span.end)),
+        None if replica.id() == USER_RANGE => (None, None),
+        None => return Ok(None),
+    };
+    let keys = (0..DATABASES).map(|db| replica.key_count(db)).sum::<Result<_, _>>()?;
+    Ok(Some(Share { start, end, keys, bytes: replica.data_bytes() }))
+}
+
+/// The key at a bound of a span; none at the two ends of the key space.
+fn cut(bound: &Bytes) -> Option<Cut> {
+    let named = key::named_like(bound);
+    key::decode(&named).ok().map(|decoded| Cut { db: decoded.db.into(), name: decoded.key.into() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bound_is_a_key_unless_it_ends_the_key_space() {
+        for (db, name) in [(0, &b"m"[..]), (3, b""), (15, b"\0\x01\xff\0")] {
+            let expected = Cut { db: db.into(), name: Bytes::from_static(name) };
+            assert_eq!(cut(&key::encode_prefix(db, name).into()), Some(expected));
+        }
+        let all = key::user_span();
+        assert_eq!([cut(&all.start.into()), cut(&all.end.into())], [None, None]);
+    }
+}

@@ -1,0 +1,310 @@
+//! Lists, splits and merges the ranges of a cluster, as a user of it: with `KV.SHARDING`, at any node.
+
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail};
+use dstore_import::{Client, Target};
+use dstore_node::RangeState;
+use dstore_resp::Reply;
+use indicatif::{HumanBytes, HumanCount};
+use serde::Serialize;
+
+use crate::console::{aligned, printable};
+
+/// Time for a node to accept a connection, and for each answer. No request waits for a change.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// How long nodes may be silent or without a leader, once one has answered. An election takes a second.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// The first and the longest pause between two requests about one change.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// A key in a database, at which a range begins or may begin.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cut {
+    /// The database.
+    pub db: u8,
+    /// The key.
+    pub key: Vec<u8>,
+}
+
+/// A range with keys of clients.
+#[derive(Debug, Serialize)]
+pub struct Range {
+    id: u64,
+    start: String,
+    start_db: u8,
+    /// None for the last range.
+    end: Option<String>,
+    end_db: Option<u8>,
+    bytes: u64,
+    keys: u64,
+    leader: Option<String>,
+    replicas: Vec<String>,
+    state: String,
+}
+
+/// A key as text, from which [`unescape`] makes the key again. Bytes that are no printable UTF-8 become `\xNN`.
+pub fn escape(key: &[u8]) -> String {
+    let mut text = String::new();
+    let hex = |text: &mut String, bytes: &[u8]| bytes.iter().for_each(|byte| _ = write!(text, "\\x{byte:02x}"));
+    for chunk in key.utf8_chunks() {
+        let valid = chunk.valid();
+        for (at, letter) in valid.char_indices() {
+            let piece = &valid[at..at + letter.len_utf8()];
+            let is_plain = printable(piece) == piece && !valid[at..].starts_with("\\x");
+            if is_plain { text.push(letter) } else { hex(&mut text, piece.as_bytes()) }
+        }
+        hex(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// The key that an argument names: `\xNN` is a byte, and all else stands for itself.
+pub fn unescape(mut text: &[u8]) -> Vec<u8> {
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
+    let mut key = Vec::new();
+    while let [first, rest @ ..] = text {
+        let escaped = match text {
+            [b'\\', b'x', high, low, rest @ ..] => {
+                digit(high).zip(digit(low)).map(|(high, low)| (high * 16 + low, rest))
+            }
+            _ => None,
+        };
+        let (byte, rest) = escaped.unwrap_or((*first, rest));
+        key.push(byte);
+        text = rest;
+    }
+    key
+}
+
+/// A key in a table or a sentence.
+pub fn describe(db: u8, escaped: &str) -> String {
+    if db == 0 { format!("\"{escaped}\"") } else { format!("\"{escaped}\" (db {db})") }
+}
+
+impl Range {
+    fn parse(row: &Reply) -> Option<Range> {
+        let Reply::Array(row) = row else { return None };
+        let [id, start_db, start, end_db, end, bytes, keys, leader, Reply::Array(replicas), state, ..] = &row[..]
+        else {
+            return None;
+        };
+        let number =
+            |reply: &Reply| if let Reply::Integer(number) = reply { u64::try_from(*number).ok() } else { None };
+        let db = |reply: &Reply| u8::try_from(number(reply)?).ok();
+        let text = |reply: &Reply| if let Reply::Bulk(bytes) = reply { Some(escape(bytes)) } else { None };
+        Some(Range {
+            id: number(id)?,
+            start: text(start)?,
+            start_db: db(start_db)?,
+            end: text(end),
+            end_db: db(end_db),
+            bytes: number(bytes)?,
+            keys: number(keys)?,
+            leader: text(leader),
+            replicas: replicas.iter().map(text).collect::<Option<_>>()?,
+            state: text(state)?,
+        })
+    }
+
+    /// Whether it can have keys of a database.
+    pub fn reaches(&self, db: u8) -> bool {
+        let end = self.end_db.zip(self.end.as_deref());
+        self.start_db <= db && end.is_none_or(|end| end > (db, ""))
+    }
+
+    /// Its first key.
+    pub fn start(&self) -> Cut {
+        Cut { db: self.start_db, key: unescape(self.start.as_bytes()) }
+    }
+}
+
+/// The ranges for people.
+pub fn table(ranges: &[Range]) -> String {
+    let head = ["range", "start", "end", "keys", "size", "leader", "replicas", "state"].map(str::to_owned);
+    let row = |range: &Range| {
+        [
+            range.id.to_string(),
+            describe(range.start_db, &range.start),
+            range.end_db.zip(range.end.as_ref()).map_or("-".to_owned(), |(db, end)| describe(db, end)),
+            HumanCount(range.keys).to_string(),
+            HumanBytes(range.bytes).to_string(),
+            range.leader.clone().unwrap_or("-".to_owned()),
+            range.replicas.len().to_string(),
+            range.state.clone(),
+        ]
+    };
+    aligned(&Vec::from_iter([head].into_iter().chain(ranges.iter().map(row))))
+}
+
+/// A connection to one node of a cluster. If that fails, the next node is used.
+pub struct Sharding {
+    target: Target,
+    client: Option<Client>,
+}
+
+impl Sharding {
+    /// Connects to the first node that answers.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the user is refused.
+    pub fn connect(target: Target) -> anyhow::Result<Sharding> {
+        let mut sharding = Sharding { target, client: None };
+        sharding.client()?;
+        Ok(sharding)
+    }
+
+    /// The connection, which is opened again if it was lost.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the user is refused.
+    pub fn client(&mut self) -> anyhow::Result<&mut Client> {
+        let mut failures = Vec::new();
+        while self.client.is_none() && failures.len() < self.target.addresses.len() {
+            let address = self.target.addresses[0].clone();
+            // The next attempt begins with another node, also after this connection is lost.
+            self.target.addresses.rotate_left(1);
+            let connected = (self.target.dial)(&address, ANSWER_WITHIN);
+            match connected.and_then(|mut client| client.log_in(&self.target.login).map(|()| client)) {
+                Ok(client) => self.client = Some(client),
+                Err(error) => failures.push(format!("{address}: {error:#}")),
+            }
+        }
+        self.client.as_mut().with_context(|| format!("cannot connect to a node: {}", failures.join("; ")))
+    }
+
+    /// Gives up the connection, whose state is unknown.
+    pub fn disconnect(&mut self) {
+        self.client = None;
+    }
+
+    /// Sends KV.SHARDING with these arguments, and again while nodes are silent or have no leader.
+    fn ask(&mut self, args: &[&[u8]]) -> anyhow::Result<Reply> {
+        let (request, until) = ([&[&b"KV.SHARDING"[..]], args].concat(), Instant::now() + SILENCE_MAX);
+        loop {
+            let reply = self.client().and_then(|client| {
+                client.put(&request);
+                client.reply()
+            });
+            let silence = match reply {
+                Ok(Reply::Error(text)) if text.starts_with(b"NOQUORUM") => {
+                    anyhow!("{}", String::from_utf8_lossy(&text))
+                }
+                Ok(Reply::Error(text)) => bail!("{}", refusal(&String::from_utf8_lossy(&text))),
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            self.disconnect();
+            if Instant::now() >= until {
+                return Err(silence.context("no answer; a change that has begun continues by itself"));
+            }
+            std::thread::sleep(PAUSE_MAX);
+        }
+    }
+
+    /// The ranges with keys of clients, in the order of these.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the user is refused.
+    pub fn ranges(&mut self) -> anyhow::Result<Vec<Range>> {
+        let Reply::Array(rows) = self.ask(&[b"RANGES"])? else { bail!("the node's answer is no list of ranges") };
+        rows.iter().map(Range::parse).collect::<Option<_>>().context("the node tells of a malformed range")
+    }
+
+    /// Gives the consent to splits.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the cluster refuses.
+    pub fn enable(&mut self) -> anyhow::Result<String> {
+        self.until_done(&[b"ENABLE"])
+    }
+
+    /// Makes a cut.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the cluster refuses.
+    pub fn split(&mut self, cut: &Cut) -> anyhow::Result<String> {
+        let done = self.until_done(&[b"SPLIT", cut.db.to_string().as_bytes(), &cut.key])?;
+        self.wait_settled(cut).map(|()| done)
+    }
+
+    /// Removes a cut.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the cluster refuses.
+    pub fn merge(&mut self, cut: &Cut) -> anyhow::Result<String> {
+        let done = self.until_done(&[b"MERGE", cut.db.to_string().as_bytes(), &cut.key])?;
+        self.wait_settled(cut).map(|()| done)
+    }
+
+    /// Waits until the ranges on both sides of a key have leaders and have cleaned up. They serve during a cleanup, so a long one is left to them.
+    fn wait_settled(&mut self, cut: &Cut) -> anyhow::Result<()> {
+        let until = Instant::now() + SILENCE_MAX;
+        loop {
+            let ranges = self.ranges()?;
+            let first = ranges.partition_point(|range| range.start() < *cut).saturating_sub(1);
+            let mut beside = ranges[first..].iter().take_while(|range| range.start() <= *cut);
+            if beside.clone().all(|range| range.state == RangeState::Active.name()) {
+                return Ok(());
+            } else if Instant::now() >= until {
+                let Some(range) = beside.find(|range| range.leader.is_none()) else { return Ok(()) };
+                bail!("the change is made, but range {} has no leader: see `dstore cluster status`", range.id);
+            }
+            std::thread::sleep(PAUSE_MIN * 5);
+        }
+    }
+
+    fn until_done(&mut self, args: &[&[u8]]) -> anyhow::Result<String> {
+        let (mut plan, mut pause) = (None::<String>, PAUSE_MIN);
+        loop {
+            match self.ask(&Vec::from_iter(args.iter().copied().chain(plan.as_ref().map(String::as_bytes))))? {
+                Reply::Bulk(done) => return Ok(String::from_utf8_lossy(&done).into_owned()),
+                Reply::Integer(number) => plan = (number != 0).then(|| number.to_string()),
+                other => bail!("the node has answered {other:?}"),
+            }
+            std::thread::sleep(pause);
+            pause = (pause * 3 / 2).min(PAUSE_MAX);
+        }
+    }
+}
+
+/// A node's error in the words of this program.
+fn refusal(error: &str) -> &str {
+    match error.split_once(' ') {
+        Some(("NOAUTH", _)) => "the node wants a password: give --password-file FILE",
+        Some(("ERR", why)) if why.starts_with("unknown command") => {
+            "the node runs a version without ranges: upgrade it"
+        }
+        Some(("ERR", why)) => why,
+        _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_stays_and_other_bytes_are_escaped() {
+        assert_eq!(escape("user:7 \"größe\" a\\b".as_bytes()), "user:7 \"größe\" a\\b");
+        assert_eq!(escape(b"\0\n\xff\x1b[2J\\x41"), "\\x00\\x0a\\xff\\x1b[2J\\x5cx41");
+        assert_eq!(unescape(b"\\x4\\xzz\\x"), b"\\x4\\xzz\\x");
+    }
+
+    #[test]
+    fn every_key_comes_back_from_its_text() {
+        let bytes = [b'\\', b'x', b'4', 0, 0xc3, 0xa4, 0xff];
+        for number in 0..bytes.len().pow(5) {
+            let key: Vec<u8> = (0..5).map(|place| bytes[number / bytes.len().pow(place) % bytes.len()]).collect();
+            assert_eq!(unescape(escape(&key).as_bytes()), key);
+        }
+    }
+}
