@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use dstore_storage::date::time;
+
 /// Why a place with backups cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
@@ -63,6 +65,14 @@ pub enum StoreError {
         covered_ms: u64,
         /// The entry behind which the file begins.
         after: u64,
+        /// The file.
+        path: PathBuf,
+    },
+    /// The same with several ranges.
+    #[error("the archived log has a gap: it ends at {} UTC, and {path} begins later", time(*.end_ms), path = .path.display())]
+    Interrupted {
+        /// The last time that can be restored, in milliseconds since the Unix epoch.
+        end_ms: u64,
         /// The file.
         path: PathBuf,
     },

@@ -3,25 +3,25 @@
 //! Twice a second, the program asks the leader for the newest stamp, and a node for the log up to there. Then everything is archived that was
 //! acknowledged before. Where a node fails, another one goes on: committed entries are the same everywhere.
 //!
-//! With several ranges it asks for a [`Point`] instead, archives each log up to there, and then the point.
+//! With several ranges it asks for a [`Point`](crate::Point) instead, and [archives](Logs) all logs up to there, and then the point.
 //!
 //! While a bucket fails, entries wait in memory. When that is full, they wait in the cluster's log.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use dstore_import::Client;
 use dstore_resp::Reply;
-use dstore_storage::RangeId;
 use dstore_storage::snapshot::Records;
 
-use crate::archive::Archive;
-use crate::manifest::{Manifest, RangeBackup};
+use crate::archive::{Archive, Sequence};
+use crate::follow_ranges::Logs;
+use crate::manifest::Manifest;
 use crate::place::Place;
-use crate::point::Point;
-use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, Taker, number, point};
+use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, SHARDED, Taker, has_code, number, point};
 
 /// Pause between two looks at the log. So much may be lost if the whole cluster is.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,7 +53,17 @@ pub enum Followed {
     },
     /// The cluster does not have the next entries any more: another backup is needed.
     Lost,
+    /// The cluster's only range was split: another backup is needed.
+    Sharded,
 }
+
+/// The code with which a node says that its log begins later.
+const GONE: &str = "GONE";
+
+/// The program is stopped while the backlog is full and the bucket fails.
+#[derive(Debug, thiserror::Error)]
+#[error("the log cannot be stored")]
+struct Stuck;
 
 /// Archives what is written after a backup, until `is_over` is set.
 ///
@@ -70,23 +80,28 @@ pub fn follow(
     show: &mut dyn FnMut(&Progress<'_>),
 ) -> anyhow::Result<Followed> {
     let files = place.open(false)?;
-    let mut taker = Taker::new(cluster, show);
-    let tail = |range: &RangeBackup| Tail {
-        range: RangeId(range.range),
-        stamp: range.stamp,
-        archive: Archive::new(files.clone(), &backup.cluster, range.range, range.index),
-        shown_failure: None,
+    let tail = if backup.has_points() {
+        Tail::Ranges(Logs::new(Sequence::begin(files, backup)?, backup.point()))
+    } else {
+        let range = backup.ranges.first().context("the backup has no range")?;
+        let archive = Archive::new(files, &backup.cluster, range.range, range.index);
+        Tail::Range(Log { range: range.range, stamp: range.stamp, archive })
     };
-    let mut tails: Vec<Tail> = backup.ranges.iter().map(tail).collect();
-    if backup.has_points() {
-        let archive = Archive::of_points(files.clone(), &backup.cluster, backup.last_write_ms());
-        tails.push(Tail { range: RangeId(0), stamp: 0, archive, shown_failure: None });
-    }
-    let incomplete = |tails: &[Tail]| Followed::Incomplete { covered_ms: stored_ms(tails).max(backup.began_ms) };
-    let mut stopped_at = None;
+    follow_from(Taker::new(cluster, show), tail, backup, is_over)
+}
+
+fn follow_from(
+    mut taker: Taker<'_>,
+    mut tail: Tail,
+    backup: &Manifest,
+    is_over: &AtomicBool,
+) -> anyhow::Result<Followed> {
+    let mut watch = Watch { is_over, shown_failure: None };
+    // The nodes that lack the entries behind this end of the archive.
+    let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = taker.persist(Duration::MAX, |taker| {
         // After a failure, which may be the end of the cluster.
-        tails.iter_mut().for_each(|tail| tail.archive.flush());
+        tail.archive().flush();
         if is_over.load(Ordering::Relaxed) && stopped_at.get_or_insert_with(Instant::now).elapsed() >= LAST_ATTEMPTS_FOR
         {
             return Ok(None);
@@ -95,169 +110,167 @@ pub fn follow(
         if id != backup.cluster {
             return Ok(Some(Followed::Lost));
         }
-        let followed = if backup.has_points() {
-            taker.follow_points_at(&mut client, &mut tails, is_over)
-        } else {
-            taker.follow_at(&mut client, &mut tails, is_over)
+        let followed = match &mut tail {
+            Tail::Range(log) => taker.follow_at(&mut client, log, &mut watch),
+            Tail::Ranges(logs) => taker.follow_points_at(&mut client, logs, &mut watch),
         };
-        taker.blame(&node, followed)
+        let end = tail.archive().last();
+        lacking.retain(|(_, behind)| *behind == end);
+        match followed {
+            Ok(covered_ms) => Ok(Some(Followed::Stopped { covered_ms })),
+            Err(error) if error.is::<Stuck>() => Ok(None),
+            Err(error) if has_code(&error, SHARDED) => Ok(Some(Followed::Sharded)),
+            // A node that got a snapshot lacks entries that the others have.
+            Err(error) if has_code(&error, GONE) && !lacking.insert((node.clone(), end)) => Ok(Some(Followed::Lost)),
+            Err(error) => taker.blame(&node, Err(error)),
+        }
     });
     // What was read is stored, also after an error.
-    tails.iter_mut().for_each(|tail| tail.archive.flush());
-    let is_stored = taker.wait_for_uploads(&mut tails, 0, is_over);
-    Ok(followed?.filter(|_| is_stored).unwrap_or_else(|| incomplete(&tails)))
+    let archive = tail.archive();
+    archive.flush();
+    let is_stored = taker.wait_for_uploads(archive, 0, &mut watch).is_ok();
+    let incomplete = Followed::Incomplete { covered_ms: archive.stored().covered_ms.max(backup.began_ms) };
+    Ok(followed?.filter(|_| is_stored).unwrap_or(incomplete))
 }
 
-/// Everything is stored that was acknowledged until this time.
-fn stored_ms(tails: &[Tail]) -> u64 {
-    tails.iter().map(|tail| tail.archive.stored().covered_ms).min().unwrap_or(0)
+/// The end of the archive.
+enum Tail {
+    Range(Log),
+    Ranges(Logs),
 }
 
-/// The end of the archived log of a range. With several ranges, one more behind theirs has the points; its range and stamp are 0.
-struct Tail {
-    range: RangeId,
+impl Tail {
+    fn archive(&mut self) -> &mut Archive {
+        match self {
+            Tail::Range(log) => &mut log.archive,
+            Tail::Ranges(logs) => &mut logs.sequence.archive,
+        }
+    }
+}
+
+/// The archived log of a cluster's only range.
+struct Log {
+    range: u64,
     /// The last stamp of the last archived entry with effects.
     stamp: u64,
     archive: Archive,
+}
+
+/// What the program and its user know of each other.
+struct Watch<'a> {
+    is_over: &'a AtomicBool,
     /// The failure of the bucket that was shown last.
     shown_failure: Option<String>,
 }
 
 impl Taker<'_> {
-    /// Archives the log from one node. None if the program is stopped while the backlog is full and the bucket fails.
-    fn follow_at(
-        &mut self,
-        client: &mut Client,
-        tails: &mut [Tail],
-        is_over: &AtomicBool,
-    ) -> anyhow::Result<Option<Followed>> {
+    /// Archives the log from one node, until the program is stopped. Returns the time that is covered.
+    fn follow_at(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
         loop {
             // What was acknowledged before the program was stopped is still archived.
-            let ends = is_over.load(Ordering::Relaxed);
+            let ends = watch.is_over.load(Ordering::Relaxed);
             // What is acknowledged by now is in the log up to the stamp that is asked for afterwards.
             let now_ms = time(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
             loop {
-                if !self.wait_for_uploads(tails, BACKLOG_BYTES_MAX, is_over) {
-                    return Ok(None);
+                self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;
+                if log.stamp >= stamp {
+                    break;
                 }
-                let Some(tail) = tails.iter_mut().find(|tail| tail.stamp < stamp) else { break };
-                let Some(entries) = tail.read(client, "LOG")? else { return Ok(Some(Followed::Lost)) };
-                tail.archive(&entries, now_ms, |_, reached| reached >= stamp)?;
+                log.add(&entries(client, "LOG", (log.range, log.archive.last()))?, (stamp, now_ms))?;
             }
-            for Tail { archive, .. } in &mut *tails {
-                let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
-                // A frame without entries says that this time can be restored.
-                if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_MS) {
-                    archive.append(archive.last(), now_ms, &[])?;
-                }
-                if is_due {
-                    archive.flush();
-                }
+            let archive = &mut log.archive;
+            let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
+            // A frame without entries says that this time can be restored.
+            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_MS) {
+                archive.append(archive.last(), now_ms, &[])?;
+            }
+            if is_due {
+                archive.flush();
             }
             self.progressed = Instant::now();
             if ends {
-                return Ok(Some(Followed::Stopped { covered_ms: now_ms }));
+                return Ok(now_ms);
             }
             std::thread::sleep(FOLLOW_INTERVAL);
         }
     }
 
     /// The same for several ranges.
-    fn follow_points_at(
-        &mut self,
-        client: &mut Client,
-        tails: &mut [Tail],
-        is_over: &AtomicBool,
-    ) -> anyhow::Result<Option<Followed>> {
-        let (ranges, mut previous) = (tails.len() - 1, Point::default());
+    fn follow_points_at(&mut self, client: &mut Client, logs: &mut Logs, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
+        let mut is_first = true;
         loop {
-            let (ends, asked) = (is_over.load(Ordering::Relaxed), Instant::now());
-            let (mut point, _) = point(client)?;
+            let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
+            let (point, _) = point(client)?;
             let pause = (asked.elapsed() * POINT_PAUSE_FACTOR).clamp(FOLLOW_INTERVAL, POINT_PAUSE_MAX);
-            if point.indexes.len() != ranges
-                || tails[..ranges].iter().any(|tail| !point.indexes.contains_key(&tail.range.0))
+            logs.reach(&point, &mut |sequence, after| {
+                self.wait_for_uploads(&sequence.archive, BACKLOG_BYTES_MAX, watch)?;
+                entries(client, "ENTRIES", after)
+            })?;
+            let (is_due, covered_ms) = (logs.sequence.archive.is_due(), logs.sequence.archive.covered_ms());
+            if std::mem::take(&mut is_first)
+                || ends
+                || is_due
+                || logs.has_grown()
+                || point.at_ms >= covered_ms + IDLE_FRAME_MS
             {
-                return Ok(Some(Followed::Lost));
+                logs.add_point(point.at_ms)?;
             }
-            // The clocks of nodes differ.
-            point.at_ms = point.at_ms.max(tails[ranges].archive.last() + 1);
-            loop {
-                if !self.wait_for_uploads(tails, BACKLOG_BYTES_MAX, is_over) {
-                    return Ok(None);
-                }
-                let mut goals = tails[..ranges].iter_mut().map(|tail| (point.indexes[&tail.range.0], tail));
-                let Some((index, tail)) = goals.find(|(index, tail)| tail.archive.last() < *index) else { break };
-                let Some(entries) = tail.read(client, "ENTRIES")? else { return Ok(Some(Followed::Lost)) };
-                tail.archive(&entries, point.at_ms, |last, _| last >= index)?;
-            }
-            let is_due = tails[ranges].archive.is_due();
-            if ends || is_due || point.indexes != previous.indexes || point.at_ms >= previous.at_ms + IDLE_FRAME_MS {
-                for tail in tails[..ranges].iter_mut().filter(|tail| tail.archive.covered_ms() < point.at_ms) {
-                    tail.archive.append(tail.archive.last(), point.at_ms, &[])?;
-                }
-                tails[ranges].archive.append(point.at_ms, point.at_ms, &point.encode())?;
-                previous = point;
-            }
+            let archive = &mut logs.sequence.archive;
             if is_due {
-                tails.iter_mut().for_each(|tail| tail.archive.flush());
+                archive.flush();
             }
+            self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?;
             self.progressed = Instant::now();
             if ends {
-                return Ok(Some(Followed::Stopped { covered_ms: previous.at_ms }));
+                return Ok(archive.covered_ms());
             }
             std::thread::sleep(pause);
         }
     }
 
-    /// Shows how far the log is stored, and waits until the backlog is at most `bytes_max`. False if the program is stopped and the bucket fails.
-    fn wait_for_uploads(&mut self, tails: &mut [Tail], bytes_max: usize, is_over: &AtomicBool) -> bool {
+    /// Shows how far the log is stored, and waits until the backlog is at most `bytes_max`.
+    fn wait_for_uploads(&mut self, archive: &Archive, bytes_max: usize, watch: &mut Watch<'_>) -> Result<(), Stuck> {
         // Backlog, failures and time at the request to stop, or at the last upload since.
         let mut before = (usize::MAX, 0, Instant::now());
         loop {
-            let (mut backlog_bytes, mut failures) = (0, 0);
-            for tail in &mut *tails {
-                let stored = tail.archive.stored();
-                if let Some(why) = stored.failure.as_ref().filter(|_| stored.failure != tail.shown_failure) {
-                    (self.show)(&Progress::Failed(why));
-                }
-                tail.shown_failure = stored.failure;
-                (backlog_bytes, failures) = (backlog_bytes + stored.backlog_bytes, failures + stored.failures);
+            let stored = archive.stored();
+            if let Some(why) = stored.failure.as_ref().filter(|_| stored.failure != watch.shown_failure) {
+                (self.show)(&Progress::Failed(why));
             }
-            if let covered_ms @ 1.. = stored_ms(tails) {
-                (self.show)(&Progress::Following(covered_ms));
+            watch.shown_failure = stored.failure;
+            if stored.covered_ms > 0 {
+                (self.show)(&Progress::Following(stored.covered_ms));
             }
-            if backlog_bytes <= bytes_max {
-                return true;
+            if stored.backlog_bytes <= bytes_max {
+                return Ok(());
             }
-            if backlog_bytes < before.0 || !is_over.load(Ordering::Relaxed) {
-                before = (backlog_bytes, failures, Instant::now());
-            } else if failures >= before.1 + LAST_UPLOAD_ROUNDS || before.2.elapsed() >= LAST_UPLOAD_WITHIN {
-                return false;
+            if stored.backlog_bytes < before.0 || !watch.is_over.load(Ordering::Relaxed) {
+                before = (stored.backlog_bytes, stored.failures, Instant::now());
+            } else if stored.failures >= before.1 + LAST_UPLOAD_ROUNDS || before.2.elapsed() >= LAST_UPLOAD_WITHIN {
+                return Err(Stuck);
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
     }
 }
 
-impl Tail {
-    /// The next entries. None if the node does not have them any more.
-    fn read(&self, client: &mut Client, subcommand: &str) -> anyhow::Result<Option<Bytes>> {
-        let until = Instant::now() + CATCH_UP_WITHIN;
-        loop {
-            match client.call(&["KV.BACKUP", subcommand, &self.range.0.to_string(), &self.archive.last().to_string()]) {
-                Ok(Reply::Bulk(entries)) => return Ok(Some(entries)),
-                Ok(Reply::Null) if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
-                Ok(Reply::Null) => bail!("it does not have all data yet"),
-                Ok(other) => bail!("log entries are described by {other:?}"),
-                Err(error) if error.to_string().starts_with("GONE") => return Ok(None),
-                Err(error) => return Err(error),
-            }
+/// The entries of a range that follow an index.
+fn entries(client: &mut Client, subcommand: &str, (range, after): (u64, u64)) -> anyhow::Result<Bytes> {
+    let until = Instant::now() + CATCH_UP_WITHIN;
+    loop {
+        match client.call(&["KV.BACKUP", subcommand, &range.to_string(), &after.to_string()])? {
+            Reply::Bulk(entries) => return Ok(entries),
+            Reply::Null if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
+            Reply::Null => bail!("it does not have all data yet"),
+            other => bail!("log entries are described by {other:?}"),
         }
     }
+}
 
-    /// Archives the next entries. They cover `now_ms` if their last index and stamp `suffice`.
-    fn archive(&mut self, entries: &[u8], now_ms: u64, suffice: impl Fn(u64, u64) -> bool) -> anyhow::Result<()> {
+impl Log {
+    /// Archives the next entries. They cover the time `now_ms` if they reach the stamp `newest`.
+    fn add(&mut self, entries: &[u8], (newest, now_ms): (u64, u64)) -> anyhow::Result<()> {
         let (mut last, mut stamp) = (self.archive.last(), self.stamp);
         for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
             let index = index.try_into().map(u64::from_be_bytes)?;
@@ -270,7 +283,7 @@ impl Tail {
                 stamp = u64::from_le_bytes(last_stamp.try_into()?);
             }
         }
-        let covered_ms = if suffice(last, stamp) { now_ms } else { self.archive.covered_ms() };
+        let covered_ms = if stamp >= newest { now_ms } else { self.archive.covered_ms() };
         self.archive.append(last, covered_ms, entries)?;
         self.stamp = stamp;
         Ok(())

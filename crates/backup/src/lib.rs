@@ -20,6 +20,7 @@
 //! | `cut` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `take` | [`take()`]: takes a backup of a running cluster |
 //! | `follow` | [`follow()`]: archives the log of a running cluster |
+//! | `follow_ranges` | the same for several ranges, through splits and merges |
 //! | `archive` | the files of the archived log |
 //! | `read` | reads the records of a backup, and checks them |
 //! | `remove` | removes backups, and what only they need |
@@ -37,6 +38,7 @@ mod directory;
 mod error;
 mod files;
 mod follow;
+mod follow_ranges;
 mod hash;
 mod manifest;
 mod place;
@@ -46,6 +48,7 @@ mod remove;
 mod store;
 mod take;
 
+pub use self::archive::Route;
 pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
 pub use self::files::Use;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
 use crate::hash::{digits, hash, undigits};
+use crate::point::Point;
 
 /// The format of manifests and chunks.
 pub(crate) const FORMAT: u32 = 1;
@@ -108,7 +109,15 @@ impl Manifest {
         self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).max().unwrap_or(0)
     }
 
-    /// Whether it is of a cluster with several ranges, whose logs are replayed up to a [`Point`](crate::Point).
+    /// Its position in the logs, at the time of its last stamp.
+    pub(crate) fn point(&self) -> Point {
+        Point {
+            at_ms: self.last_write_ms(),
+            indexes: self.ranges.iter().map(|range| (range.range, range.index)).collect(),
+        }
+    }
+
+    /// Whether it is of a cluster with several ranges, whose logs are replayed up to a [`Point`].
     pub fn has_points(&self) -> bool {
         self.format == FORMAT_WITH_POINTS
     }

@@ -1,6 +1,14 @@
-//! [`Point`]: one moment of a cluster with several ranges.
+//! [`Point`]: one moment of a cluster with several ranges, and how log entries lead from one to the next.
 
 use std::collections::BTreeMap;
+
+use dstore_range::{Entry, Phase, Shape};
+
+/// A new range's log begins behind this index.
+const FOUNDING_INDEX: u64 = 1;
+
+/// The last log entry of each range, by the range's id.
+pub(crate) type Indexes = BTreeMap<u64, u64>;
 
 /// Log positions at which all ranges together have each transaction as a whole or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,7 +27,42 @@ impl Point {
 
     pub(crate) fn decode(at_ms: u64, stored: &[u8]) -> Option<Point> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
-        let (pairs, []) = numbers.as_chunks::<2>() else { return None };
+        let (pairs @ [_, ..], []) = numbers.as_chunks::<2>() else { return None };
         Some(Point { at_ms, indexes: pairs.iter().map(|pair| pair.map(u64::from_le_bytes).into()).collect() })
     }
+
+    /// Whether it has no entry that `later` lacks. Ranges that only one of them has need no look: each split or merge between the two is
+    /// preceded or followed by an entry of a range that both have.
+    pub(crate) fn is_within(&self, later: &Indexes) -> bool {
+        self.indexes.iter().all(|(range, index)| later.get(range).is_none_or(|later| index <= later))
+    }
+}
+
+/// The range that an entry absorbs, and the last entry that matters of it.
+pub(crate) fn absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
+    match entry.ops.last().and_then(Shape::written_by)?.phase? {
+        Phase::Absorbed(absorbed) => Some((absorbed.range, absorbed.seal.index)),
+        Phase::Dividing(_) | Phase::Divided(_) | Phase::Sharded(()) | Phase::Sealed(_) => None,
+    }
+}
+
+/// Moves a range on to its next entry, which may create or end another range. `entry` is none if it has no effects.
+pub(crate) fn advance(indexes: &mut Indexes, (range, index): (u64, u64), entry: Option<&Entry>) -> Result<(), String> {
+    let last = indexes.get(&range).ok_or_else(|| format!("there is no range {range}"))?;
+    if last.checked_add(1) != Some(index) {
+        return Err(format!("entry {index} of range {range} follows entry {last}"));
+    }
+    if let Some((right, seal)) = entry.and_then(absorbed_by) {
+        if right == range || indexes.get(&right).is_none_or(|last| *last < seal) {
+            return Err(format!("range {range} absorbs range {right}, whose entries up to {seal} are missing"));
+        }
+        indexes.remove(&right);
+    } else if let Some((child, _)) = entry.and_then(|entry| Shape::written_by(entry.ops.last()?)?.child()) {
+        if indexes.contains_key(&child.0) {
+            return Err(format!("range {range} creates range {child}, which exists"));
+        }
+        indexes.insert(child.0, FOUNDING_INDEX);
+    }
+    indexes.insert(range, index);
+    Ok(())
 }

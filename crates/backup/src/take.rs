@@ -33,6 +33,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The code with which a cluster of several ranges refuses the dialogue for one.
+pub(crate) const SHARDED: &str = "SHARDED";
 
 /// A cluster to take a backup of.
 pub struct Cluster<'a> {
@@ -96,25 +98,16 @@ pub fn take(
     show: &mut dyn FnMut(&Progress<'_>),
 ) -> anyhow::Result<Taken> {
     let mut taker = Taker::new(cluster, show);
-    let (id, found) = taker.persist(PATIENCE, |taker| {
-        let (_, id, mut client) = taker.connect()?;
-        match ranges(&mut client) {
-            Err(error) if error.to_string().contains("several ranges") => Ok((id, None)),
-            found => Ok((id, Some(found?))),
-        }
+    let manifest = taker.persist(PATIENCE, |taker| {
+        let (node, cluster, mut client) = taker.connect()?;
+        let (format, taken) = match taker.take_only_range((&node, &mut client), store) {
+            Err(error) if has_code(&error, SHARDED) => {
+                (FORMAT_WITH_POINTS, taker.take_all((&node, &mut client), store))
+            }
+            taken => (FORMAT, taken.map(|range| vec![range])),
+        };
+        Ok(Manifest { format, began_ms, cluster, ranges: taker.blame(&node, taken)? })
     })?;
-    let Some(found) = found else {
-        let manifest = taker.persist(PATIENCE, |taker| {
-            let (node, cluster, mut client) = taker.connect()?;
-            let taken = taker.take_all((&node, &mut client), store);
-            Ok(Manifest { format: FORMAT_WITH_POINTS, began_ms, cluster, ranges: taker.blame(&node, taken)? })
-        })?;
-        return Ok(Taken { manifest, written_bytes: taker.written_bytes });
-    };
-    let mut manifest = Manifest { format: FORMAT, began_ms, cluster: id, ranges: Vec::new() };
-    for (range, start) in found {
-        manifest.ranges.push(taker.persist(PATIENCE, |taker| taker.take_range(store, range, &start))?);
-    }
     Ok(Taken { manifest, written_bytes: taker.written_bytes })
 }
 
@@ -149,6 +142,11 @@ pub(crate) fn point(client: &mut Client) -> anyhow::Result<(Point, BTreeMap<Byte
 pub(crate) fn number(reply: &Reply) -> anyhow::Result<u64> {
     let Reply::Bulk(text) = reply else { bail!("{reply:?} is no number") };
     Ok(std::str::from_utf8(text)?.parse()?)
+}
+
+/// Whether this is a node's error reply with this first word.
+pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
+    error.root_cause().to_string().split(' ').next() == Some(code)
 }
 
 /// Whether another attempt, or another node, will not help.
@@ -234,11 +232,15 @@ impl<'a> Taker<'a> {
         Err(last.unwrap_or_else(|| anyhow::anyhow!("no address of a node is given")))
     }
 
-    fn take_range(&mut self, store: &Arc<Store>, range: RangeId, start: &[u8]) -> anyhow::Result<RangeBackup> {
-        let (node, _, mut client) = self.connect()?;
-        let taken = begin(&mut client, range)
-            .and_then(|position| self.take_from((&node, &mut client), store, (range, start), position));
-        self.blame(&node, taken)
+    /// Stores the range of a cluster without cuts. Other clusters answer [`SHARDED`].
+    fn take_only_range(
+        &mut self,
+        (node, client): (&str, &mut Client),
+        store: &Arc<Store>,
+    ) -> anyhow::Result<RangeBackup> {
+        let [(range, start)] = &ranges(client)?[..] else { bail!("it does not name one range") };
+        let position = begin(client, *range)?;
+        self.take_from((node, client), store, (*range, start), position)
     }
 
     /// Stores all ranges as they are at one point.
@@ -347,7 +349,7 @@ fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     loop {
         match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
             Ok(reply) => return position(reply),
-            Err(error) if error.to_string().starts_with("TRYAGAIN") && Instant::now() < until => {
+            Err(error) if has_code(&error, "TRYAGAIN") && Instant::now() < until => {
                 std::thread::sleep(RETRY_INTERVAL);
             }
             Err(error) => return Err(error),

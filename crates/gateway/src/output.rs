@@ -98,6 +98,8 @@ pub enum BackupStep {
     Next,
     /// Read entries of the range's log that follow this one.
     Log(RangeId, LogIndex),
+    /// The same with several ranges.
+    Entries(RangeId, LogIndex),
     /// Release the data.
     End,
 }

@@ -29,6 +29,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(120);
 const LOG_BYTES: usize = 1 << 20;
 
 const NO_ROOM: &str = "ERR this node hands out other backups already";
+const GONE: &str = "GONE the log does not have these entries any more";
 const NOT_BEGUN: &str = "ERR no backup is begun here, or it was idle for too long";
 
 /// See the [module](self).
@@ -72,6 +73,13 @@ impl Backups {
         let refuse = |error: &str| Ok(Progress::Reply(Reply::error(error.to_owned())));
         let missing = |range| refuse(&format!("ERR there is no range {range} here"));
         let user_range = |range| ranges.get(range).filter(|_| range != SYSTEM_RANGE);
+        let read = |range, entries: Range<LogIndex>| match entries.is_empty() {
+            true => Progress::Reply(Reply::Null),
+            false => Progress::Read(BackupRead {
+                session,
+                source: Source::Log(ranges.resources().log.clone(), range, entries),
+            }),
+        };
         match step {
             BackupStep::Begin(range, stamp) => {
                 let Some(replica) = user_range(range) else { return missing(range) };
@@ -105,12 +113,15 @@ impl Backups {
                 Some(read) => Ok(Progress::Read(read)),
                 None => refuse(NOT_BEGUN),
             },
-            BackupStep::Log(range, after) => {
-                let applied = user_range(range).map(|replica| replica.applied().position.index);
-                let Some(last) = applied.or_else(|| ranges.retired_log_end(range)) else { return missing(range) };
-                let read =
-                    BackupRead { session, source: Source::Log(ranges.resources().log.clone(), range, after..last) };
-                Ok(if last <= after { Progress::Reply(Reply::Null) } else { Progress::Read(read) })
+            BackupStep::Log(range, after) => match user_range(range) {
+                None => missing(range),
+                // Behind the first split, this log lacks writes. The gateway is about to refuse it.
+                Some(replica) if replica.span().is_some() => refuse("TRYAGAIN the range is being split"),
+                Some(replica) => Ok(read(range, after..replica.applied().position.index)),
+            },
+            BackupStep::Entries(range, after) => {
+                let last = user_range(range).map(|replica| replica.applied().position.index);
+                last.or_else(|| ranges.retired_log_end(range)).map_or(refuse(GONE), |last| Ok(read(range, after..last)))
             }
             BackupStep::End => {
                 self.end(session);
@@ -125,7 +136,7 @@ impl Backups {
             return;
         };
         let frozen = ranges.user_ranges().map(|replica| {
-            let export = Export::begin(ranges.engine(), 0, backup_spans_of(replica.id(), replica.span()));
+            let export = Export::begin(ranges.engine(), 0, backup_spans_of(replica.id(), replica.shape()));
             (replica.id(), (export, replica.applied()))
         });
         backup.frozen = frozen.collect();
@@ -164,7 +175,7 @@ impl Backups {
         let piece = match piece {
             // It was cut, or replaced by a snapshot.
             Err(NodeError::Log(LogError::Compacted { .. } | LogError::Unavailable { .. })) => {
-                return Ok(Reply::error("GONE the log does not have these entries any more"));
+                return Ok(Reply::error(GONE));
             }
             piece => piece?,
         };

@@ -57,8 +57,9 @@ pub use cluster::membership::{Announced, Member};
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, ServerInfo, Viewer};
 pub use dstore_range::{
-    Applied, CheckStatus, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, NodeError, Phase, ReadDone, Reading,
-    SYSTEM_RANGE, Shape, decode_level, is_prepared, spans_of, stored_shape, stored_span,
+    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, NodeError, Phase,
+    ReadDone, Reading, SYSTEM_RANGE, Seal, Shape, decode_level, is_prepared, library_span, spans_of, stored_shape,
+    stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;

@@ -62,7 +62,7 @@ pub use pool::data_size::{ClusterSize, DataSize};
 pub use range::Range;
 pub use replica::RangeCounts;
 pub use replica::applied::Applied;
-pub use replica::boundary::retirement;
+pub use replica::boundary::{ops as boundary_ops, retirement};
 pub use replica::commits::Uncommitted;
 pub use replica::date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use replica::log::{check_log_continues, entry_id, position};

@@ -191,6 +191,10 @@ impl Taking {
                     is_taken.store(true, Ordering::Relaxed);
                     say("the cluster does not have the next part of its log any more: a new backup follows\n")
                 }
+                Followed::Sharded => {
+                    is_taken.store(true, Ordering::Relaxed);
+                    say("the cluster has several ranges now: a new backup follows\n")
+                }
             }
         }
     }

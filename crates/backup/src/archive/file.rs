@@ -32,7 +32,7 @@ pub(super) fn name(directory: &str, after: u64, writer: u64, end: Option<End>) -
 }
 
 /// See the [module](self).
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogFile {
     /// The index behind which it begins.
     pub(super) after: u64,

@@ -3,7 +3,7 @@
 //! ```text
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER             the entries behind INDEX, in frames
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER-LAST-TIME   the same up to LAST: everything that was acknowledged until TIME, in ms
-//! DIR/points/CLUSTER/...                         with several ranges: the points up to which their logs may be replayed
+//! DIR/points/CLUSTER/...                         with several ranges, in place of these: all logs in one sequence (`points.rs`)
 //! ```
 //!
 //! A directory gets the first kind. Each frame is synced before the next one is written, so an interruption can only leave the last one incomplete.
@@ -20,6 +20,8 @@ mod read;
 mod upload;
 mod write;
 
+pub use self::points::Route;
+pub(crate) use self::points::Sequence;
 pub(crate) use self::write::Archive;
 
 #[cfg(test)]
@@ -36,9 +38,8 @@ mod tests {
     use super::*;
     use crate::error::StoreError;
     use crate::files::{Files, Use};
-    use crate::manifest::{FORMAT, FORMAT_WITH_POINTS, Manifest, RangeBackup};
+    use crate::manifest::{FORMAT, Manifest, RangeBackup};
     use crate::place::Place;
-    use crate::point::Point;
     use crate::store::Store;
 
     fn open(path: &Path) -> (Store, Arc<dyn Files>) {
@@ -167,36 +168,6 @@ mod tests {
         assert_eq!(read(&store, 2).unwrap(), (500, vec!["3".to_owned()]));
         store.thin_log(&[backup(3)]).unwrap();
         assert_eq!(read(&store, 3).unwrap(), (500, vec![]));
-    }
-
-    #[test]
-    fn a_point_counts_once_all_logs_reach_it_and_goes_with_the_backups_before_it() {
-        let scratch = tempfile::tempdir().unwrap();
-        let (store, files) = open(scratch.path());
-        let mut backups = [Manifest { format: FORMAT_WITH_POINTS, ..backup(0) }];
-        backups[0].ranges.push(RangeBackup { range: 2, ..RangeBackup::default() });
-        let point = |index| Point { at_ms: index * 100, indexes: [(1, index), (2, index)].into() };
-        let names = [1, 2, 3].map(point).map(|point| {
-            let end = End { last: point.at_ms, covered_ms: point.at_ms };
-            let name = file::name("points/c", point.at_ms - 100, 1, Some(end));
-            files.write(&name, frame::encode(point.at_ms, &point.encode()).unwrap()).unwrap();
-            name
-        });
-        upload(&*files, 1, (0, 3, 300));
-        assert_eq!(store.last_point(&backups[0], u64::MAX).unwrap(), None);
-        // Whatever time a log claims, its entries decide.
-        Archive::new(files.clone(), "c", 2, 0).append(2, 300, &entries(1..3)).unwrap();
-        assert_eq!(store.last_point(&backups[0], u64::MAX).unwrap(), Some(point(2)));
-        assert_eq!(store.last_point(&backups[0], 199).unwrap(), Some(point(1)));
-        assert_eq!(store.archived_until(&backups).unwrap(), [200]);
-        store.thin_log(&backups).unwrap();
-        assert_eq!(store.verify_logs(&backups).unwrap(), 5);
-        files.remove(&names[1]).unwrap();
-        assert!(matches!(store.verify_logs(&backups), Err(StoreError::Damaged { .. })));
-        upload(&*files, 1, (4, 5, 500));
-        assert!(matches!(store.last_point(&backups[0], u64::MAX), Err(StoreError::NotArchived { last: 3, .. })));
-        store.thin_log(&[]).unwrap();
-        assert_eq!(files.list_below(file::POINTS).unwrap(), []);
     }
 
     #[test]

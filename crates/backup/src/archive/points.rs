@@ -1,102 +1,288 @@
-//! Reads the archived points of a cluster with several ranges: to choose one, to check them, and to remove those that no backup needs.
+//! The archive of a cluster with several ranges: the entries of all ranges in one sequence, with [points](Point) between them.
 //!
-//! Their files are named and framed as those of a log, with times in place of indexes. A frame holds one [`Point`]. The files of the ranges
-//! may arrive later, or never, so a point counts only if all logs reach it.
+//! A range's entries are in order. Those of a child follow the entry that splits its parent, and those of a range that is merged away precede
+//! the entry that absorbs it. So each key's changes are in order, and the entries up to a point are one moment.
+//!
+//! Files are named and framed as those of a log. A frame has these records:
+//!
+//! ```text
+//! range (u64, big endian) | index (u64, big endian)     the payload of that entry; empty if it has no effects
+//! "point"                                               last, if at all: a point. Its time is that of the frame
+//! ```
+//!
+//! In place of an index, a frame has a *number*: its time as a stamp, or the number before it plus one if that is higher. A writer begins
+//! with the point of its backup.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use super::file::{End, LogFile, POINTS, directory, points_directory};
-use super::frame;
-use super::read::{Reach, is_abandoned, reach};
+use bytes::Bytes;
+use dstore_range::Entry;
+use dstore_storage::RangeId;
+use dstore_storage::layout::Stamp;
+use dstore_storage::snapshot::Records;
+
+use super::file::{End, LogFile, POINTS, points_directory};
+use super::read::is_abandoned;
+use super::{Archive, frame};
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
+use crate::files::Files;
 use crate::manifest::Manifest;
-use crate::point::Point;
+use crate::point::{Indexes, Point, advance};
 use crate::store::Store;
 
-/// No point of the file is later.
-fn latest_ms(file: &LogFile) -> u64 {
-    file.end.map(|end| end.last).or(file.next_after).unwrap_or(u64::MAX)
+const POINT_KEY: &[u8] = b"point";
+
+/// Entries are written when they have this size, or with the next point.
+const FRAME_BYTES: usize = 1 << 20;
+
+fn number_behind(previous: u64, at_ms: u64) -> u64 {
+    Stamp::from_ms(at_ms.min(Stamp::MS_MAX)).as_u64().max(previous.saturating_add(1))
+}
+
+/// No point of the file is earlier.
+fn earliest_ms(file: &LogFile) -> u64 {
+    Stamp::from_u64(file.after).ms()
+}
+
+/// Appends to the archive.
+#[derive(Debug)]
+pub(crate) struct Sequence {
+    pub(crate) archive: Archive,
+    /// The records of the next frame.
+    records: Vec<u8>,
+}
+
+impl Sequence {
+    /// Begins behind a backup.
+    pub(crate) fn begin(files: Arc<dyn Files>, backup: &Manifest) -> Result<Sequence, StoreError> {
+        let point = backup.point();
+        let archive = Archive::of_points(files, &backup.cluster, number_behind(0, point.at_ms));
+        let mut sequence = Sequence { archive, records: Vec::new() };
+        sequence.add_point(&point)?;
+        Ok(sequence)
+    }
+
+    pub(crate) fn add_entry(&mut self, (range, index): (u64, u64), payload: &[u8]) -> Result<(), StoreError> {
+        Records::push(&mut self.records, [range, index].map(u64::to_be_bytes).as_flattened(), payload);
+        if self.records.len() >= FRAME_BYTES { self.write(self.archive.covered_ms()) } else { Ok(()) }
+    }
+
+    /// Its time must not be before that of the last one.
+    pub(crate) fn add_point(&mut self, point: &Point) -> Result<(), StoreError> {
+        Records::push(&mut self.records, POINT_KEY, &point.encode());
+        self.write(point.at_ms)
+    }
+
+    fn write(&mut self, at_ms: u64) -> Result<(), StoreError> {
+        self.archive.append(number_behind(self.archive.last(), at_ms), at_ms, &std::mem::take(&mut self.records))
+    }
+}
+
+/// A frame that was read.
+struct Frame {
+    number: u64,
+    /// Range, index and payload.
+    entries: Vec<((u64, u64), Bytes)>,
+    point: Option<Point>,
+}
+
+/// The files that lead from a backup to a point.
+#[derive(Debug, Default)]
+pub struct Route {
+    legs: Vec<Leg>,
+    /// A file with later points until the time that was asked for, which does not continue the last leg.
+    gap: Option<String>,
+}
+
+/// Files of one writer, and the frames that count.
+#[derive(Debug)]
+struct Leg {
+    files: Vec<LogFile>,
+    /// The numbers of two frames with points.
+    from: u64,
+    to: u64,
+    end: Point,
+}
+
+/// What the files of a writer add to a state.
+enum Adds {
+    Nothing,
+    Leg(Leg),
+    /// They have later points, but lack the entries before those.
+    BehindGap,
+}
+
+impl Route {
+    /// The time of its point, in milliseconds since the Unix epoch; none if there is only the backup.
+    pub fn end_ms(&self) -> Option<u64> {
+        self.legs.last().map(|leg| leg.end.at_ms)
+    }
+}
+
+/// The files of each writer, cut where their names show that one is missing.
+fn runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
+    let mut writers: BTreeMap<u64, Vec<LogFile>> = BTreeMap::new();
+    files.iter().for_each(|file| writers.entry(file.writer).or_default().push(file.clone()));
+    let follows = |file: &LogFile, next: &LogFile| file.end.is_none_or(|end| end.last == next.after);
+    writers.values().flat_map(|files| files.chunk_by(follows)).map(<[LogFile]>::to_vec).collect()
 }
 
 impl Store {
-    /// The last point until a time that can be restored from a backup; none if there is only the backup.
+    /// The way from a backup to the last point until a time.
     ///
     /// # Errors
     ///
-    /// The archive cannot be read, or a log has a gap before that time.
-    pub fn last_point(&self, backup: &Manifest, until_ms: u64) -> Result<Option<Point>, StoreError> {
-        let mut ends = BTreeMap::new();
-        for range in &backup.ranges {
-            let files = LogFile::list(self.files(), &directory(&backup.cluster, range.range))?;
-            match reach(&files, &self.ends_of(&files)?, range.index) {
-                Reach { end, gap: Some((file, _)) } if end.covered_ms < until_ms => return Err(self.gap(end, file)),
-                reach => ends.insert(range.range, reach.for_points()),
-            };
-        }
-        self.last_point_within(backup, &ends, until_ms)
+    /// The archive cannot be read, or it has a gap before that time.
+    pub fn route(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
+        let route = self.route_until_gap(backup, until_ms)?;
+        let Some(next) = &route.gap else { return Ok(route) };
+        let end_ms = route.end_ms().unwrap_or(0).max(backup.state_ms());
+        Err(StoreError::Interrupted { end_ms, path: self.files().shown(next) })
     }
 
-    /// The same, for logs with these ends.
-    pub(super) fn last_point_within(
-        &self,
-        backup: &Manifest,
-        ends: &BTreeMap<u64, End>,
-        until_ms: u64,
-    ) -> Result<Option<Point>, StoreError> {
-        let until_ms = ends.values().map(|end| end.covered_ms).fold(until_ms, u64::min);
-        let is_reached = |point: &Point| {
-            point.indexes.keys().eq(ends.keys())
-                && point.indexes.iter().all(|(range, index)| *index <= ends[range].last)
-        };
+    pub(super) fn route_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
         let mut files = LogFile::list(self.files(), &points_directory(&backup.cluster))?;
-        files.retain(|file| file.after < until_ms);
-        files.sort_by_key(|file| Reverse(latest_ms(file)));
-        let (mut best, mut best_ms) = (None, backup.last_write_ms());
-        for file in &files {
-            if latest_ms(file) <= best_ms {
-                break;
-            }
-            for point in self.points_in(file, &self.fetch(file, FILE_BYTES_MAX)?)? {
-                if best_ms < point.at_ms && point.at_ms <= until_ms && is_reached(&point) {
-                    (best_ms, best) = (point.at_ms, Some(point));
+        files.retain(|file| earliest_ms(file) <= until_ms);
+        let (mut route, mut reached, mut runs) = (Route::default(), backup.point(), runs(&files));
+        loop {
+            let (mut legs, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
+            route.gap = None;
+            for (at, run) in runs.iter().enumerate() {
+                match self.leg(run, (&reached, now_ms), until_ms)? {
+                    Adds::Nothing => {}
+                    Adds::Leg(leg) => legs.push((at, leg)),
+                    Adds::BehindGap => route.gap = Some(run[0].listed.name.clone()),
                 }
             }
+            let Some((at, leg)) = legs.into_iter().max_by_key(|(_, leg)| leg.end.at_ms) else { return Ok(route) };
+            runs.swap_remove(at);
+            reached = leg.end.clone();
+            route.legs.push(leg);
         }
-        Ok(best)
     }
 
-    /// Reads all files with points, and checks that none is missing within a run. Returns their number.
-    pub(super) fn verify_points(&self) -> Result<usize, StoreError> {
+    /// What a run adds to a state of the time `now_ms`.
+    fn leg(&self, run: &[LogFile], (state, now_ms): (&Point, u64), until_ms: u64) -> Result<Adds, StoreError> {
+        if run.last().and_then(|file| file.end).is_some_and(|end| end.covered_ms <= state.at_ms) {
+            return Ok(Adds::Nothing);
+        } else if earliest_ms(&run[0]) > now_ms {
+            return Ok(Adds::BehindGap);
+        }
+        let last = self.last_point_in(run, |point| point.at_ms <= until_ms)?;
+        let Some((last, to, end)) = last.filter(|(_, _, end)| end.at_ms > state.at_ms) else {
+            return Ok(Adds::Nothing);
+        };
+        Ok(match self.start_in(&run[..=last], (&state.indexes, now_ms.min(end.at_ms)))? {
+            Some((first, from)) => Adds::Leg(Leg { files: run[first..=last].to_vec(), from, to, end }),
+            None if end.at_ms > now_ms => Adds::BehindGap,
+            None => Adds::Nothing,
+        })
+    }
+
+    /// File and number of the last frame that a state of the time `now_ms` does not need.
+    fn start_in(&self, run: &[LogFile], (state, now_ms): (&Indexes, u64)) -> Result<Option<(usize, u64)>, StoreError> {
+        let earlier = &run[..run.partition_point(|file| earliest_ms(file) <= now_ms)];
+        let start = self.last_point_in(earlier, |point| point.at_ms <= now_ms && point.is_within(state))?;
+        Ok(start.map(|(file, number, _)| (file, number)))
+    }
+
+    /// The last point that `fits`, with its file and the number of its frame.
+    fn last_point_in(
+        &self,
+        run: &[LogFile],
+        fits: impl Fn(&Point) -> bool,
+    ) -> Result<Option<(usize, u64, Point)>, StoreError> {
+        for (at, file) in run.iter().enumerate().rev() {
+            let mut found = None;
+            self.frames_in(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| {
+                found = frame.point.filter(&fits).map(|point| (at, frame.number, point)).or(found.take());
+                Ok::<_, StoreError>(ControlFlow::Continue(()))
+            })?;
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Passes the entries with effects to `take` that lead from a backup to the end of its route.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read, entries are missing, or `take` has failed.
+    pub fn replay<E: From<StoreError>>(
+        &self,
+        (backup, route): (&Manifest, &Route),
+        mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut reached = backup.point().indexes;
+        for Leg { files, from, to, end } in &route.legs {
+            self.each_file(files, |file, content| {
+                let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
+                self.frames_in(file, &content, |frame| {
+                    for ((range, index), payload) in frame.entries.into_iter().filter(|_| frame.number > *from) {
+                        // The backup has it; or has absorbed its range.
+                        if reached.get(&range).is_none_or(|last| index <= *last) {
+                            continue;
+                        }
+                        let entry = (!payload.is_empty()).then(|| Entry::decode(&payload)).transpose();
+                        let entry = entry.map_err(|error| damaged(error.to_string()))?;
+                        advance(&mut reached, (range, index), entry.as_ref()).map_err(damaged)?;
+                        entry.map_or(Ok(()), |entry| take(RangeId(range), entry))?;
+                    }
+                    Ok::<_, E>(if frame.number < *to { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+                })?;
+                Ok::<_, E>(ControlFlow::Continue(()))
+            })?;
+            // The backup is a point too. If it is the later one, `end` adds no change of data.
+            if !end.is_within(&reached) {
+                let name = files.last().map_or("", |file| &file.listed.name);
+                return Err(self.damaged(name, "entries before its point are missing".to_owned()).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all files with points, and checks that no entry is missing behind these backups. Returns the number of files.
+    pub(super) fn verify_points(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
         let mut count = 0;
         for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
             let files = LogFile::list(self.files(), &directory.name)?;
             self.each_file(&files, |file, content| {
-                let last_ms = self.points_in(file, &content)?.last().map(|point| point.at_ms);
-                if file.next_after.is_some() && file.next_after != last_ms {
-                    return Err(self.damaged(&file.listed.name, "the points behind it are missing".to_owned()));
-                }
-                Ok(ControlFlow::Continue(()))
+                self.frames_in::<StoreError>(file, &content, |_| Ok(ControlFlow::Continue(())))
+                    .map(ControlFlow::Continue)
             })?;
             count += files.len();
+        }
+        for (at, backup) in backups.iter().enumerate().filter(|(_, backup)| backup.has_points()) {
+            let mut later = backups[at + 1..].iter().filter(|later| later.cluster == backup.cluster);
+            // A gap between two runs is no damage: the second one begins with a backup.
+            let route = match later.next() {
+                Some(next) => self.route_until_gap(backup, next.state_ms())?,
+                None => self.route(backup, u64::MAX)?,
+            };
+            self.replay::<StoreError>((backup, &route), |_, _| Ok(()))?;
         }
         Ok(count)
     }
 
-    /// Removes the points before all backups of their cluster.
+    /// Removes the files that no backup of their cluster needs.
     pub(super) fn thin_points(&self, backups: &[Manifest]) -> Result<(), StoreError> {
         for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
-            let own = backups.iter().filter(|backup| points_directory(&backup.cluster) == directory.name);
-            let first_ms = own.map(Manifest::last_write_ms).min().unwrap_or(u64::MAX);
-            for file in LogFile::list(self.files(), &directory.name)? {
-                let last_ms = if is_abandoned(&file) {
-                    self.points_in(&file, &self.fetch(&file, FILE_BYTES_MAX)?)?.last().map_or(0, |point| point.at_ms)
-                } else {
-                    latest_ms(&file)
+            let is_own =
+                |backup: &&Manifest| backup.has_points() && points_directory(&backup.cluster) == directory.name;
+            for run in runs(&LogFile::list(self.files(), &directory.name)?) {
+                let needed = backups.iter().filter(is_own).map(|backup| self.first_needed(&run, backup));
+                let needed = match needed.collect::<Result<Vec<usize>, _>>() {
+                    // That must not keep backups from being removed.
+                    Err(StoreError::Damaged { .. }) => 0,
+                    needed => needed?.into_iter().min().unwrap_or(run.len()),
                 };
-                if last_ms < first_ms {
+                let may_grow = |file: &LogFile| (file.end, file.next_after) == (None, None) && !is_abandoned(file);
+                for file in run[..needed].iter().filter(|file| !may_grow(file)) {
                     self.check_claim()?;
                     self.files().remove(&file.listed.name)?;
                 }
@@ -105,14 +291,62 @@ impl Store {
         Ok(())
     }
 
-    fn points_in(&self, file: &LogFile, mut content: &[u8]) -> Result<Vec<Point>, StoreError> {
-        let (damaged, mut points) = (|why: String| self.damaged(&file.listed.name, why), Vec::new());
-        while let Some((at_ms, stored)) = frame::next(&mut content).map_err(damaged)? {
-            points.push(Point::decode(at_ms, &stored).ok_or_else(|| damaged("a frame is no point".to_owned()))?);
+    /// The number of files at the beginning of a run that a backup does not need.
+    fn first_needed(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
+        let Point { at_ms, indexes } = backup.point();
+        let Some(last) = run.last() else { return Ok(0) };
+        // A bucket shows only by the time that no more files will come.
+        let is_over = is_abandoned(&LogFile { end: None, ..last.clone() });
+        if is_over && self.last_point_in(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < at_ms) {
+            return Ok(run.len());
         }
-        if file.end.is_some_and(|end| Some(end.last) != points.last().map(|point| point.at_ms)) {
-            return Err(damaged("it does not end where its name says".to_owned()));
+        // A route that ends before the time of the backup's state starts earlier too.
+        Ok(self.start_in(run, (&indexes, at_ms))?.map_or(0, |(first, _)| first))
+    }
+
+    /// Checks the frames of a file, and passes them to `take` until it breaks.
+    fn frames_in<E: From<StoreError>>(
+        &self,
+        file: &LogFile,
+        mut content: &[u8],
+        mut take: impl FnMut(Frame) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
+        let mut end = End { last: file.after, covered_ms: 0 };
+        while let Some((at_ms, records)) = frame::next(&mut content).map_err(damaged)? {
+            end = End { last: number_behind(end.last, at_ms), covered_ms: at_ms };
+            if take(Frame::decode(end, &records.into()).map_err(damaged)?)?.is_break() {
+                return Ok(());
+            }
         }
-        Ok(points)
+        if file.end.is_some_and(|named| named != end) {
+            Err(damaged("it does not end where its name says".to_owned()))
+        } else if file.end.is_none() && file.next_after.is_some_and(|next| next != end.last) {
+            Err(damaged("its end is missing, or the file behind it".to_owned()))
+        } else {
+            Ok(())
+        }
     }
 }
+
+impl Frame {
+    fn decode(End { last: number, covered_ms }: End, records: &Bytes) -> Result<Frame, String> {
+        let mut frame = Frame { number, entries: Vec::new(), point: None };
+        for (key, value) in Records::parse(records)? {
+            match key.as_chunks::<8>() {
+                _ if frame.point.is_some() => return Err("a frame goes on behind its point".to_owned()),
+                (&[range, index], []) => {
+                    frame.entries.push(([range, index].map(u64::from_be_bytes).into(), records.slice_ref(value)))
+                }
+                _ => {
+                    let point = Point::decode(covered_ms, value).filter(|_| key == POINT_KEY);
+                    frame.point = Some(point.ok_or("a record is neither an entry nor a point")?);
+                }
+            }
+        }
+        Ok(frame)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -23,20 +23,13 @@ pub(super) fn is_abandoned(file: &LogFile) -> bool {
 }
 
 /// How far the log behind a backup goes.
-pub(super) struct Reach<'a> {
-    pub(super) end: End,
+struct Reach<'a> {
+    end: End,
     /// The file behind the first gap, and whether its writer has files before the gap too.
-    pub(super) gap: Option<(&'a LogFile, bool)>,
+    gap: Option<(&'a LogFile, bool)>,
 }
 
-impl Reach<'_> {
-    /// The last entry, and a time behind which no point needs to be looked at.
-    pub(super) fn for_points(&self) -> End {
-        if self.gap.is_some() { self.end } else { End { covered_ms: u64::MAX, ..self.end } }
-    }
-}
-
-pub(super) fn reach<'a>(files: &'a [LogFile], ends: &[End], index: u64) -> Reach<'a> {
+fn reach<'a>(files: &'a [LogFile], ends: &[End], index: u64) -> Reach<'a> {
     let (mut end, mut writers) = (End { last: index, covered_ms: 0 }, HashSet::new());
     for (file, own) in files.iter().zip(ends).filter(|(_, own)| own.last >= index) {
         let has_earlier = !writers.insert(file.writer);
@@ -51,7 +44,7 @@ pub(super) fn reach<'a>(files: &'a [LogFile], ends: &[End], index: u64) -> Reach
 /// The indexes of the backups, by the directory of their log.
 fn indexes(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for backup in backups {
+    for backup in backups.iter().filter(|backup| !backup.has_points()) {
         for range in &backup.ranges {
             found.entry(directory(&backup.cluster, range.range)).or_default().push(range.index);
         }
@@ -109,23 +102,21 @@ impl Store {
             let files = LogFile::list(self.files(), &directory)?;
             let ends = self.ends_of(&files)?;
             for index in indexes {
-                let reach = reach(&files, &ends, index);
-                until.insert((directory.clone(), index), (reach.end.covered_ms, reach.for_points()));
+                until.insert((directory.clone(), index), reach(&files, &ends, index).end.covered_ms);
             }
         }
         let of = |backup: &Manifest| {
-            let found = |range: &RangeBackup| until[&(directory(&backup.cluster, range.range), range.index)];
             if backup.has_points() {
-                let ends = backup.ranges.iter().map(|range| (range.range, found(range).1)).collect();
-                return Ok(self.last_point_within(backup, &ends, u64::MAX)?.map_or(0, |point| point.at_ms));
+                return Ok(self.route_until_gap(backup, u64::MAX)?.end_ms().unwrap_or(0));
             }
-            Ok(backup.ranges.iter().map(|range| found(range).0).min().unwrap_or(0))
+            let found = |range: &RangeBackup| until[&(directory(&backup.cluster, range.range), range.index)];
+            Ok(backup.ranges.iter().map(found).min().unwrap_or(0))
         };
         backups.iter().map(of).collect()
     }
 
     /// Where files end; by their names, if these tell.
-    pub(super) fn ends_of(&self, files: &[LogFile]) -> Result<Vec<End>, StoreError> {
+    fn ends_of(&self, files: &[LogFile]) -> Result<Vec<End>, StoreError> {
         let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| End { last, covered_ms: 0 })) {
             Some(end) => Ok(end),
             None => self.end_of(file, &self.fetch(file, FILE_BYTES_MAX)?),
@@ -153,7 +144,7 @@ impl Store {
             }
             count += files.len();
         }
-        Ok(count + if backups.iter().any(Manifest::has_points) { self.verify_points()? } else { 0 })
+        Ok(count + if backups.iter().any(Manifest::has_points) { self.verify_points(backups)? } else { 0 })
     }
 
     /// Removes archived entries that no backup needs.
@@ -183,7 +174,7 @@ impl Store {
         Ok(found)
     }
 
-    pub(super) fn gap(&self, End { last, covered_ms }: End, next: &LogFile) -> StoreError {
+    fn gap(&self, End { last, covered_ms }: End, next: &LogFile) -> StoreError {
         StoreError::NotArchived { last, covered_ms, after: next.after, path: self.files().shown(&next.listed.name) }
     }
 

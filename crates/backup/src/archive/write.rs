@@ -42,9 +42,9 @@ impl Archive {
         Archive::in_directory(files, directory(cluster, range), after)
     }
 
-    /// The archive of a cluster's points behind a time. Their times take the place of indexes.
-    pub(crate) fn of_points(files: Arc<dyn Files>, cluster: &str, after_ms: u64) -> Archive {
-        Archive::in_directory(files, points_directory(cluster), after_ms)
+    /// The archive of a cluster's ranges and points. The numbers of frames take the place of indexes.
+    pub(super) fn of_points(files: Arc<dyn Files>, cluster: &str, after: u64) -> Archive {
+        Archive::in_directory(files, points_directory(cluster), after)
     }
 
     fn in_directory(files: Arc<dyn Files>, directory: String, after: u64) -> Archive {

@@ -55,8 +55,9 @@ pub(crate) enum BackupAnswer {
     Coordinator,
 }
 
-/// Older backup programs give up at the first words. Newer ones look for `several ranges`.
-const SEVERAL_RANGES: &str = "ERR unknown command for a cluster with several ranges: use a newer `dstore backup`";
+/// Backup programs go by the code. Older ones do not know it, and give up at the last words.
+const SEVERAL_RANGES: &str =
+    "SHARDED this cluster has several ranges: use a newer `dstore backup` (ERR unknown command)";
 
 /// KV.BACKUP: hands out the records of a range, for `dstore backup`.
 ///
@@ -74,7 +75,7 @@ const SEVERAL_RANGES: &str = "ERR unknown command for a cluster with several ran
 ///  KV.BACKUP POINT                  one moment of all ranges: its time in ms, then id, first key and log index of each
 ///  KV.BACKUP OPEN                   a POINT of this connection also freezes the data
 ///  KV.BACKUP READ range             NEXT hands out this one of the frozen ranges: index, term, stamp
-///  KV.BACKUP ENTRIES range index    as LOG
+///  KV.BACKUP ENTRIES range index    as LOG; also of a range that was merged away, up to its seal
 /// ```
 pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out: &mut Outbox) -> OrError<BackupAnswer> {
     if !session.user().may_read_all(command.spec, &command.args) {
@@ -87,7 +88,9 @@ pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out:
         (b"POINT", []) if is_cut => return Ok(BackupAnswer::Coordinator),
         (b"OPEN", []) if is_cut => BackupStep::Open,
         (b"READ", [range]) if is_cut => BackupStep::Read(RangeId(number(range)?)),
-        (b"ENTRIES", [range, index]) if is_cut => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?)),
+        (b"ENTRIES", [range, index]) if is_cut => {
+            BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?))
+        }
         (b"RANGES", []) => {
             let pairs = map.spans().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
             return Ok(BackupAnswer::Here(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));

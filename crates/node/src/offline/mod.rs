@@ -6,6 +6,7 @@
 
 mod recovery;
 mod state;
+mod survey;
 mod transactions;
 
 pub use recovery::{RangeRecovery, Recovery, RecoveryError, WriteBatch};

@@ -9,7 +9,8 @@
 //!  applied state of each range  the end of its log
 //!  remembered requests          none: they came through gateways of the old cluster
 //!  records of nodes             none, not even of removed ones; the new node writes its own when it serves
-//!  descriptors of ranges        the new node is the only replica
+//!  descriptors of ranges        the ranges at the ends of the logs; the new node is the only replica
+//!  a split or a merge           one that has moved its boundary is tidied up by the new cluster; any other is given up
 //!  records of transactions      only those that the new cluster has to commit
 //! ```
 //!
@@ -19,23 +20,23 @@
 //! If a majority of the old nodes runs again, the old cluster continues. The two clusters do not interfere, but each
 //! has its own writes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use dstore_raft::{Configuration, NodeId, Restored};
-use dstore_range::{library_span, position, stored_span};
-use dstore_storage::layout::{Stamp, local, system, tag};
+use bytes::Bytes;
+use dstore_raft::{Configuration, NodeId};
+use dstore_range::{LIBRARY_RANGE, Phase, Shape, boundary_ops, retirement};
+use dstore_storage::layout::{local, system};
 use dstore_storage::log::HardState;
 use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, RangeId, Reader, Term, WriteOp};
 use dstore_wire::messages::{Descriptor, NodeRecord};
+use dstore_wire::plan::Plan;
 use prost::Message as _;
 
-use super::state::{Content, NodeInfo, RangeState};
+use super::state::{Content, NodeInfo};
+use super::survey::{Survey, follow};
 use super::transactions::Ledger;
-use crate::metadata::{self, BOOTSTRAP_RANGES, all_ranges, node_written_by};
+use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE};
 use crate::{Applied, NodeError};
-
-/// Bytes of entries per read from the log.
-const READ_BYTES: usize = 4 << 20;
 
 /// Why a node cannot continue alone.
 #[derive(Debug, thiserror::Error)]
@@ -57,6 +58,16 @@ pub enum RecoveryError {
         "the ranges in this node's data do not cover all keys: it never caught up or never flushed, choose another"
     )]
     MissingRange,
+    /// The node's logs disagree about a merge.
+    #[error(
+        "range {left} has absorbed range {right}, but this node's log of that one does not end sealed: choose another"
+    )]
+    Merge {
+        /// The range that absorbs.
+        left: RangeId,
+        /// The other.
+        right: RangeId,
+    },
     /// An entry of the log cannot be decoded.
     #[error("entry {position} of range {range}: {what}")]
     Entry {
@@ -78,11 +89,14 @@ impl From<EngineError> for RecoveryError {
 /// The state that a node can continue with, and the nodes it leaves behind.
 #[derive(Clone, Debug)]
 pub struct Recovery {
-    /// The state of each range.
+    /// The state of each range that exists at the ends of the logs.
     pub ranges: Vec<RangeRecovery>,
     /// The nodes of the cluster, including this one, except removed ones. Addresses are the last that this node knows.
     pub nodes: Vec<NodeInfo>,
     ledger: Ledger,
+    /// See [`Survey`].
+    replaced: Vec<RangeId>,
+    steps: Vec<(RangeId, LogIndex)>,
 }
 
 /// The state of one range.
@@ -98,10 +112,10 @@ pub struct RangeRecovery {
     pub last: Position,
     /// The members of the range, by its log.
     pub members: Configuration,
-    /// The last stamp in the data.
-    stamp: Stamp,
     /// The members of the range at `applied`.
-    members_applied: Configuration,
+    pub(super) members_applied: Configuration,
+    /// Its shape at `last`.
+    pub(super) shape: Option<Shape>,
 }
 
 /// Writes one batch to the data. Batches must be written in the order of the calls.
@@ -115,17 +129,11 @@ impl Recovery {
     ///
     /// This node has no data to continue with, or it cannot be read.
     pub fn plan(reader: &dyn Reader, log: &dyn Log, me: u64, founders: &[u64]) -> Result<Recovery, RecoveryError> {
-        let mut records = metadata::nodes(reader)?.into_iter().map(|record| (record.node, record)).collect();
-        let ranges = all_ranges(reader, log)?;
-        let mut ledger = Ledger::default();
-        let found = ranges
-            .into_iter()
-            .map(|range| RangeRecovery::find(reader, log, range, founders, &mut records, &mut ledger));
-        let ranges = found.collect::<Result<Vec<RangeRecovery>, _>>()?;
+        let Survey { ranges, replaced, steps, nodes: records, ledger, .. } = Survey::of(reader, log, founders)?;
         if records.get(&me).is_some_and(NodeRecord::is_removed) {
             return Err(RecoveryError::Removed);
         }
-        check_spans(reader, &ranges)?;
+        let ranges: Vec<RangeRecovery> = ranges.into_values().collect();
         let members = ranges.iter().flat_map(|found| found.members.members()).map(|node| node.0);
         let all: BTreeSet<u64> =
             members.chain(records.keys().copied()).chain(founders.iter().copied()).chain([me]).collect();
@@ -134,7 +142,7 @@ impl Recovery {
             records.get(&node).cloned().unwrap_or_else(unknown)
         });
         let nodes = known.filter(|record| !record.is_removed()).map(NodeInfo::from).collect();
-        Ok(Recovery { ranges, nodes, ledger })
+        Ok(Recovery { ranges, nodes, ledger, replaced, steps })
     }
 
     /// Whether a transaction would stay written in only some of its ranges. [`Recovery::carry_out`] does not ask.
@@ -156,161 +164,128 @@ impl Recovery {
         log: &dyn Log,
         write: &mut WriteBatch<'_>,
     ) -> Result<Vec<LogOp>, RecoveryError> {
+        self.replay(data, log, write)?;
         let (mut ops, mut log_ops) = (self.ledger.close(), Vec::new());
+        let mut gone: BTreeSet<RangeId> =
+            metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()).collect();
+        ops.extend(self.describe_anew(data, node, gone.last().map_or(0, |range| range.0))?);
         for found in &self.ranges {
-            let applied = found.replay(log, write)?;
             let RangeRecovery { range, term, last, .. } = *found;
             let alone = Configuration::new([NodeId(node)], []);
-            let requests = local::request_span(range);
-            ops.extend([
-                WriteOp::DeleteRange { start: requests.start.into(), end: requests.end.into() },
-                WriteOp::Put { key: local::members_key(range), value: alone.encode() },
-                WriteOp::Put { key: Applied::key(range), value: applied.encode() },
-            ]);
-            ops.extend(describe_anew(data, range, node)?);
+            ops.push(delete(local::request_span(range)));
+            ops.push(WriteOp::Put { key: local::members_key(range), value: alone.encode() });
+            ops.extend(
+                found.settled().map(|shape| WriteOp::Put { key: local::span_key(range), value: shape.encode() }),
+            );
             let state = HardState { term, vote: 0, commit: last.index };
             log_ops.extend([LogOp::Reset { range, begin: last }, LogOp::SetHardState { range, state }]);
+            gone.remove(&range);
         }
-        let nodes = system::nodes_span();
-        ops.push(WriteOp::DeleteRange { start: nodes.start.to_vec().into(), end: nodes.end.to_vec().into() });
+        let annexes: BTreeSet<RangeId> = self.ranges.iter().filter_map(|found| found.settled()?.annex()).collect();
+        for range in gone {
+            if annexes.contains(&range) {
+                ops.extend([delete(local::request_span(range)), WriteOp::Delete { key: local::retired_key(range) }]);
+            } else {
+                ops.push(delete(local::span(range)));
+            }
+            log_ops.extend(log.status(range).map(|_| LogOp::RemoveRange { range }));
+        }
+        ops.push(delete(system::nodes_span()));
         // The members of the old cluster know this pass.
         ops.push(WriteOp::Delete { key: system::pass_key() });
         write(&ops)?;
         Ok(log_ops)
     }
-}
 
-/// Fails if the key space is cut, and the node lacks a piece of it.
-fn check_spans(data: &dyn Reader, ranges: &[RangeRecovery]) -> Result<(), RecoveryError> {
-    let mut ends = BTreeMap::new();
-    for found in ranges {
-        ends.extend(stored_span(data, found.range)?.map(|span| (span.start, span.end)));
+    /// Applies the entries that the data lacks, as a node does.
+    fn replay(&self, data: &dyn Reader, log: &dyn Log, write: &mut WriteBatch<'_>) -> Result<(), RecoveryError> {
+        let put_members =
+            |range, members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
+        let put = |range, applied: Applied| WriteOp::Put { key: Applied::key(range), value: applied.encode() };
+        for range in &self.replaced {
+            write(&retirement(*range, None, data)?)?;
+        }
+        // A founder may have no data yet: write the bootstrap state.
+        for found in self.ranges.iter().filter(|found| BOOTSTRAP_RANGES.contains(&found.range)) {
+            let applied = Applied { position: found.applied, ..metadata::applied(data, found.range)? };
+            write(&[put_members(found.range, &found.members_applied), put(found.range, applied)])?;
+        }
+        for &(range, last) in &self.steps {
+            let mut applied = metadata::applied(data, range)?;
+            follow(log, range, applied.position.index..last, |position, content| {
+                let mut ops = match content {
+                    Content::Blank | Content::Unreadable(_) => Vec::new(),
+                    Content::Configuration(changed) => vec![put_members(range, &changed)],
+                    Content::Effects(mut effects) => {
+                        applied.stamp = effects.last_stamp;
+                        if let Some(shape) = effects.ops.last().and_then(Shape::written_by) {
+                            effects.ops.extend(boundary_ops(range, &shape, applied.stamp, data)?);
+                        }
+                        effects.ops
+                    }
+                };
+                applied.position = position;
+                ops.push(put(range, applied));
+                Ok(write(&ops)?)
+            })?;
+        }
+        Ok(())
     }
-    let is_cut = !ends.is_empty() || ranges.len() > BOOTSTRAP_RANGES.len();
-    let last = std::iter::successors(ends.get(&[tag::USER][..]), |end| ends.get(*end)).last();
-    let is_whole = last.is_some_and(|end| end[..] == [tag::USER + 1]) && ends.contains_key(&library_span().start);
-    if is_cut && !is_whole { Err(RecoveryError::MissingRange) } else { Ok(()) }
+
+    /// Describes the ranges with `node` as their only replica, and ends the plan. The system range may be ahead of the others, or behind.
+    fn describe_anew(&self, data: &dyn Reader, node: u64, id_max: u64) -> Result<Vec<WriteOp>, RecoveryError> {
+        let shapes: Vec<_> = self.ranges.iter().filter_map(|found| Some((found.range, found.settled()?))).collect();
+        let key = system::descriptor_key(USER_RANGE);
+        let (known, mut ops) = (data.get(&key)?.map(Descriptor::decode), vec![delete(system::descriptors_span())]);
+        if let Some(Ok(known)) = known.filter(|_| shapes.is_empty()) {
+            ops.push(metadata::put(
+                key,
+                &Descriptor { replicas: vec![node], end: Bytes::new(), generation: 1, ..known },
+            ));
+        }
+        for (range, Shape { span, generation, .. }) in shapes.iter().cloned() {
+            let start = if range == USER_RANGE { Bytes::new() } else { span.start };
+            let descriptor = Descriptor { range: range.0, start, end: span.end, replicas: vec![node], generation };
+            ops.push(metadata::put(system::descriptor_key(range), &descriptor));
+        }
+        let plan: Option<Plan> = metadata::decode(data.get(&system::plan_key())?);
+        let numbers = shapes.iter().map(|(_, shape)| shape.generation).chain(plan.map(|plan| plan.number));
+        let ended =
+            numbers.max().map(|number| Plan { number: number.max(id_max).max(LIBRARY_RANGE.0), ..Plan::default() });
+        ops.extend(ended.map(|plan| metadata::put(system::plan_key(), &plan)));
+        Ok(ops)
+    }
 }
 
-/// The descriptor of a range, if it has one, with `node` as its only replica.
-fn describe_anew(data: &dyn Reader, range: RangeId, node: u64) -> Result<Option<WriteOp>, RecoveryError> {
-    let key = system::descriptor_key(range);
-    let Some(stored) = data.get(&key)? else { return Ok(None) };
-    let Ok(known) = Descriptor::decode(stored) else { return Ok(Some(WriteOp::Delete { key })) };
-    let anew = Descriptor { replicas: vec![node], generation: known.generation.saturating_add(1), ..known };
-    Ok(Some(metadata::put(key, &anew)))
+fn delete(span: std::ops::Range<impl AsRef<[u8]>>) -> WriteOp {
+    WriteOp::DeleteRange {
+        start: Bytes::copy_from_slice(span.start.as_ref()),
+        end: Bytes::copy_from_slice(span.end.as_ref()),
+    }
 }
 
 impl RangeRecovery {
-    /// Reads the state of a range from disk. Node records in its entries are added to `records`.
-    fn find(
-        reader: &dyn Reader,
-        log: &dyn Log,
-        range: RangeId,
-        founders: &[u64],
-        records: &mut BTreeMap<u64, NodeRecord>,
-        ledger: &mut Ledger,
-    ) -> Result<RangeRecovery, RecoveryError> {
-        ledger.read(range, reader)?;
-        let RangeState { mut applied, mut members } = RangeState::read(reader, range)?;
-        if applied.position == Position::default() {
-            let founders = founders.iter().map(|node| NodeId(*node));
-            let first = Restored::bootstrap(Configuration::new(founders, []));
-            applied.position = position(first.applied);
-            members = Some(first.configuration).filter(|members| !members.is_empty());
-        }
-        let members_applied = members.ok_or(RecoveryError::NoData(range))?;
-        let (last, seen) = end_of(log, range, applied.position)?;
-        let mut members = members_applied.clone();
-        follow(log, range, applied.position.index, last.index, |_, content| {
-            match content {
-                Content::Blank | Content::Unreadable(_) => {}
-                Content::Configuration(changed) => members = changed,
-                Content::Effects(effects) => {
-                    effects.ops.iter().for_each(|op| ledger.note(range, op));
-                    records.extend(effects.ops.iter().filter_map(node_written_by).map(|record| (record.node, record)));
-                }
-            }
-            Ok(())
-        })?;
-        let term = seen.max(last.term).max(applied.position.term);
-        let Applied { position: applied, stamp } = applied;
-        Ok(RangeRecovery { range, term, applied, last, members, stamp, members_applied })
+    /// Its shape in the new cluster. A sealed range opens as if the merge were declined.
+    fn settled(&self) -> Option<Shape> {
+        let shape = self.shape.clone()?;
+        Some(match &shape.phase {
+            Some(Phase::Sealed(sealed)) => Shape { generation: sealed.plan, phase: None, ..shape },
+            Some(Phase::Dividing(_)) => Shape { phase: None, ..shape },
+            Some(Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_)) | None => shape,
+        })
     }
-
-    /// Applies the entries that the data lacks, and returns the position reached.
-    fn replay(&self, log: &dyn Log, write: &mut WriteBatch<'_>) -> Result<Applied, RecoveryError> {
-        let range = self.range;
-        let members =
-            |members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
-        let mut applied = Applied { position: self.applied, stamp: self.stamp };
-        let put = |applied: &Applied| WriteOp::Put { key: Applied::key(range), value: applied.encode() };
-        // A founder may have no data yet: write the bootstrap state.
-        write(&[members(&self.members_applied), put(&applied)])?;
-        follow(log, range, self.applied.index, self.last.index, |position, content| {
-            let mut ops = match content {
-                Content::Blank | Content::Unreadable(_) => Vec::new(),
-                Content::Configuration(changed) => vec![members(&changed)],
-                Content::Effects(effects) => {
-                    applied.stamp = effects.last_stamp;
-                    effects.ops
-                }
-            };
-            applied.position = position;
-            ops.push(put(&applied));
-            Ok(write(&ops)?)
-        })?;
-        Ok(applied)
-    }
-}
-
-/// Passes the entries after `applied` up to `last` to `visit`. An unreadable entry is an error.
-fn follow(
-    log: &dyn Log,
-    range: RangeId,
-    applied: LogIndex,
-    last: LogIndex,
-    mut visit: impl FnMut(Position, Content) -> Result<(), RecoveryError>,
-) -> Result<(), RecoveryError> {
-    let (mut next, end) = (applied.next(), last.next());
-    while next < end {
-        for entry in log.entries(range, next, end, READ_BYTES)? {
-            next = entry.index.next();
-            let position = entry.position();
-            match Content::of(entry.kind, &entry.payload) {
-                Content::Unreadable(what) => return Err(RecoveryError::Entry { range, position, what }),
-                content => visit(position, content)?,
-            }
-        }
-    }
-    Ok(())
-}
-
-/// The last entry of a range's log and the newest term in it. If the log does not connect to the data, as after some
-/// crashes, the data counts.
-fn end_of(log: &dyn Log, range: RangeId, applied: Position) -> Result<(Position, Term), RecoveryError> {
-    let Some(status) = log.status(range) else {
-        // The bootstrap state was never in a log.
-        if applied != position(Restored::bootstrap(Configuration::default()).applied) {
-            return Err(NodeError::LogMissing { range, applied }.into());
-        }
-        return Ok((applied, Term::default()));
-    };
-    if status.begin.index > applied.index {
-        return Err(NodeError::LogGap { range, begin: status.begin, applied }.into());
-    }
-    let is_ahead = dstore_storage::log::begin_at_applied(log, range, applied).is_some();
-    Ok((if is_ahead { applied } else { status.last }, status.hard_state.term))
 }
 
 #[cfg(test)]
 mod tests {
     use dstore_raft::EntryKind;
-    use dstore_storage::{Bytes, Engine, Entry as LogEntry, MemoryEngine, MemoryLog};
+    use dstore_storage::layout::Stamp;
+    use dstore_storage::{Engine, Entry as LogEntry, MemoryEngine, MemoryLog};
     use dstore_wire::kind_number;
 
     use super::*;
-    use crate::{SYSTEM_RANGE, USER_RANGE};
+    use crate::SYSTEM_RANGE;
+    use crate::offline::RangeState;
 
     const ME: u64 = 2;
     const FOUNDERS: [u64; 3] = [1, 2, 3];
@@ -438,7 +413,11 @@ mod tests {
         assert_eq!(engine.get(b"logged").unwrap(), Some(Bytes::from("2")));
         let descriptor = engine.get(&system::descriptor_key(USER_RANGE)).unwrap().unwrap();
         let descriptor = Descriptor::decode(descriptor).unwrap();
-        assert_eq!((descriptor.replicas, descriptor.generation), (vec![NEW], 5));
+        assert_eq!(
+            (descriptor.replicas, descriptor.generation),
+            (vec![NEW], 1),
+            "that of a range which was never split"
+        );
     }
 
     #[test]

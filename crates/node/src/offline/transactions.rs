@@ -43,6 +43,17 @@ impl Ledger {
         }
     }
 
+    /// A child begins with its parent's version of the library, and no balance.
+    pub(super) fn split(&mut self, parent: RangeId, child: RangeId) {
+        self.library_versions.insert(child, self.library_versions.get(&parent).copied().unwrap_or(0));
+    }
+
+    /// A range is absorbed. It has no record, and the entry that absorbs it adds its balance to another.
+    pub(super) fn remove(&mut self, range: RangeId) {
+        self.balances.remove(&range);
+        self.library_versions.remove(&range);
+    }
+
     fn set(&mut self, range: RangeId, key: &[u8], stored: Option<Bytes>) {
         let number = stored.as_deref().and_then(local::decode_count).unwrap_or(0);
         if let Some(id) = local::decode_transaction(key) {

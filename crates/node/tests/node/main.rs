@@ -21,6 +21,7 @@ mod notifications;
 mod order;
 mod passwords;
 mod range_operations;
+mod recovery;
 mod sweeps;
 mod transactions;
 mod users;

@@ -24,17 +24,20 @@ pub fn library_span() -> Range<Bytes> {
 }
 
 /// The key spans of a user range that a backup holds: the data, without the records about replicas, nodes and connections, and without the
-/// changes kept for KV.WATCH. `span` is its [stored span](crate::stored_span).
-pub fn backup_spans_of(range: RangeId, span: Option<&Range<Bytes>>) -> Spans {
+/// changes kept for KV.WATCH. After a merge, part of its expiry index is still in its annex.
+pub fn backup_spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);
     let level = local::level_key(range);
     let after_level = Bytes::from([&level[..], &[0]].concat());
     let mut spans = vec![local(local::expiry_span(range)), local(local::count_span(range)), level..after_level];
-    match span {
-        Some(span) => spans.push(span.clone()),
+    match shape {
+        Some(shape) => spans.push(shape.span.clone()),
         None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY].map(whole)),
     }
+    let annex = shape.and_then(Shape::inherited).filter(|annex| ![range, UNSHARDED].contains(annex));
+    spans.extend(annex.map(|annex| local(local::expiry_span(annex))));
+    spans.sort_by(|a, b| a.start.cmp(&b.start));
     Spans::new(spans).expect("fields and tags ascend")
 }
 

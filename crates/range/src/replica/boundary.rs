@@ -13,7 +13,11 @@ use super::log::position;
 use crate::format::shape::{Phase, Shape};
 
 /// The operations that go with the entry that gives a range this shape. `stamp` is that entry's last.
-pub(super) fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Result<Vec<WriteOp>, EngineError> {
     if let Some(Phase::Absorbed(absorbed)) = shape.phase {
         return retirement(RangeId(absorbed.range), Some(LogIndex(absorbed.seal.index)), data);
     }

@@ -71,6 +71,9 @@ impl DataOptions {
             let (position, stamp) = (state.applied.position, describe::stamp(state.applied.stamp));
             let members = state.members.map_or("no members".to_owned(), |members| describe::members(&members));
             writeln!(page, "{}: applied {position}, {stamp}; {members}", describe::range(range))?;
+            if let Some(shape) = dstore_node::stored_shape(&view, range)? {
+                writeln!(page, "  {}", describe::shape(&shape))?;
+            }
         }
         for info in NodeInfo::all(&view)? {
             writeln!(page, "node {}  {}", describe::node(info.node), describe::node_info(&info))?;

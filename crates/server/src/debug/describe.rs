@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use dstore_node::offline::{Content, NodeInfo};
-use dstore_node::{Applied, SYSTEM_RANGE};
+use dstore_node::{Applied, LIBRARY_RANGE, Phase, SYSTEM_RANGE, Shape};
 use dstore_raft::Configuration;
 use dstore_storage::date::time;
 use dstore_storage::layout::{Generation, Head, Stamp, chunk, collection, key, local, system};
@@ -19,8 +19,23 @@ const OPS_SHORT: usize = 3;
 pub fn range(range: RangeId) -> String {
     match range {
         SYSTEM_RANGE => format!("range {range} (system)"),
+        LIBRARY_RANGE => format!("range {range} (library)"),
         _ => format!("range {range} (user)"),
     }
+}
+
+/// A range's keys, and how far its split or merge is.
+pub fn shape(shape: &Shape) -> String {
+    let phase = match &shape.phase {
+        None => String::new(),
+        Some(Phase::Dividing(child)) => format!(", copies records for range {child}"),
+        Some(Phase::Divided(divided)) => format!(", has split off range {}", divided.child),
+        Some(Phase::Sharded(())) => ", has split off the library".to_owned(),
+        Some(Phase::Sealed(sealed)) => format!(", sealed for plan {}", sealed.plan),
+        Some(Phase::Absorbed(absorbed)) => format!(", has absorbed range {}", absorbed.range),
+    };
+    let [start, end] = [&shape.span.start, &shape.span.end].map(|cut| quoted(cut, usize::MAX));
+    format!("from {start} to {end}, generation {}{phase}", shape.generation)
 }
 
 /// A node's id in the form that commands accept.
@@ -66,6 +81,9 @@ pub fn key(bytes: &[u8]) -> String {
     if *bytes == system::pass_key()[..] {
         return "the members' pass".to_owned();
     }
+    if *bytes == system::plan_key()[..] {
+        return "the latest split or merge".to_owned();
+    }
     if let Ok(user) = key::decode(bytes) {
         let name = format!("db{} {}", user.db, quoted(&user.key, usize::MAX));
         return match (chunk::decode(user.sub), collection::decode(user.sub)) {
@@ -100,6 +118,12 @@ fn range_local(bytes: &[u8]) -> Option<String> {
     }
     if bytes == local::members_key(id) {
         return Some(format!("members of range {id}"));
+    }
+    if bytes == local::span_key(id) {
+        return Some(format!("shape of range {id}"));
+    }
+    if bytes == local::retired_key(id) {
+        return Some(format!("marker of the removed range {id}"));
     }
     if bytes == local::suspects_key(id) {
         return Some(format!("replicas that differ in range {id}"));
@@ -137,6 +161,7 @@ pub fn value(of: &[u8], bytes: &Bytes, bytes_max: usize) -> String {
     }
     let known = match of {
         _ if system::decode_node(of).is_some() => NodeInfo::of(bytes).map(|info| node_info(&info)),
+        _ if local::is_span(of) => Shape::decode(bytes).map(|found| shape(&found)),
         [1, id @ .., field] if id.len() == 8 => match field {
             1 => Applied::decode(Some(bytes))
                 .ok()
@@ -201,6 +226,8 @@ pub fn content(content: &Content) -> String {
             if entry.ops.len() > OPS_SHORT {
                 names.push(format!("and {} more", entry.ops.len() - OPS_SHORT));
             }
+            let reshaped = entry.ops.last().and_then(Shape::written_by);
+            names.extend(reshaped.map(|found| format!("NOW {}", shape(&found))));
             format!(
                 "{}  {}",
                 stamp(entry.stamp),
@@ -240,6 +267,16 @@ mod tests {
             assert!(!key(garbage).is_empty());
             let _any = value(garbage, &Bytes::from_static(b"garbage"), 4);
         }
+    }
+
+    #[test]
+    fn a_shape_names_its_keys_and_its_phase() {
+        let span = Bytes::from_static(b"\x03\0h")..Bytes::from_static(b"\x04");
+        let stored = Shape { span, generation: 7, phase: Some(Phase::Dividing(9)) }.encode();
+        let put = WriteOp::Put { key: local::span_key(RangeId(4)), value: stored };
+        let text = r#"put shape of range 4 = from "\x03\x00h" to "\x04", generation 7, copies records for range 9"#;
+        assert_eq!(op(&put, 0), text);
+        assert_eq!(key(&local::retired_key(RangeId(4))), "marker of the removed range 4");
     }
 
     #[test]

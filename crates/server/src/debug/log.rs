@@ -18,7 +18,7 @@ pub struct LogOptions {
     #[command(flatten)]
     directory: Directory,
 
-    /// Only this range: 0 is the system range, 1 holds user data
+    /// Only this range: 0 is the system range, the others hold user data
     #[arg(long, value_name = "N")]
     range: Option<u64>,
 

@@ -1,11 +1,20 @@
-//! Merges restored ranges into the one range of a new cluster. Only their local records name them; the data stays where it is.
+//! [`Merged`]: restores several ranges as the one range of a new cluster. Only their local records name them; the data stays where it is.
+//!
+//! During a split or a merge, a key's record in the expiry index may be in two ranges. Only the key's owner counts here. So the copying and
+//! trimming of those records changes nothing in the one index.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_node::{USER_RANGE, decode_level};
-use dstore_storage::layout::local;
-use dstore_storage::{Direction, EngineError, RangeId, Reader, WriteOp};
+use dstore_backup::{Manifest, RangeBackup, Store};
+use dstore_node::{Entry, LEVEL, Phase, Shape, USER_RANGE, decode_level};
+use dstore_storage::layout::{Stamp, local, tag};
+use dstore_storage::snapshot::Spans;
+use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 
+use super::Failure;
 use crate::debug::recover::write;
 
 /// Records of the expiry index that are written together.
@@ -16,30 +25,225 @@ pub(super) fn key_count(engine: &RocksEngine, range: RangeId, db: u8) -> Result<
     Ok(engine.get(&local::count_key(range, db))?.and_then(|count| local::decode_count(&count)).unwrap_or(0))
 }
 
-/// Moves the expiry index, the key counts and the level of another range to [`USER_RANGE`].
-pub(super) fn merge(engine: &RocksEngine, range: RangeId) -> Result<(), EngineError> {
-    let (index, mut batch) = (local::expiry_span(range), Vec::new());
-    let mut cursor = engine.scan(&index.start..&index.end, Direction::Forward)?;
-    while let Some((key, value)) = cursor.entry() {
-        if let Some((deadline_ms, data_key)) = local::decode_expiry(key) {
-            let key = local::expiry_key(USER_RANGE, deadline_ms, data_key);
-            batch.push(WriteOp::Put { key, value: Bytes::copy_from_slice(value) });
-        }
-        if batch.len() == BATCH_RECORDS {
-            write(engine, &std::mem::take(&mut batch))?;
-        }
-        cursor.advance()?;
+/// See the [module](self).
+pub(super) struct Merged<'a> {
+    engine: &'a RocksEngine,
+    ranges: BTreeMap<RangeId, Owner>,
+    /// The record of the highest level.
+    level: Option<Bytes>,
+    last: Stamp,
+}
+
+/// A range of the old cluster.
+struct Owner {
+    span: Range<Bytes>,
+    /// The number of its keys in each database.
+    keys: BTreeMap<u8, u64>,
+}
+
+impl<'a> Merged<'a> {
+    /// `engine` has no data.
+    pub(super) fn new(engine: &'a RocksEngine) -> Merged<'a> {
+        Merged { engine, ranges: BTreeMap::new(), level: None, last: Stamp::ZERO }
     }
-    for db in 0..=u8::MAX {
-        if let keys @ 1.. = key_count(engine, range, db)? {
-            let value = local::encode_count(keys.saturating_add(key_count(engine, USER_RANGE, db)?));
-            batch.push(WriteOp::Put { key: local::count_key(USER_RANGE, db), value });
+
+    /// Writes the records of a backup. `show` is told how many bytes were added.
+    pub(super) fn add_backup(
+        &mut self,
+        store: &Store,
+        backup: &Manifest,
+        show: &mut dyn FnMut(u64),
+    ) -> Result<(), Failure> {
+        for stored in &backup.ranges {
+            let (range, span) = (RangeId(stored.range), data_span(stored)?);
+            let spans = Spans::new(vec![span.clone()]).map_err(|error| Failure::Damaged(error.to_string()))?;
+            let (mut stage, mut batch) = (self.engine.stage(&spans)?, Vec::new());
+            self.ranges.insert(range, Owner { span, keys: BTreeMap::new() });
+            store.read::<Failure>(stored, |key, value| {
+                show((key.len() + value.len()) as u64);
+                if local::range_of(key).is_none() {
+                    return Ok(stage.put(key, value)?);
+                }
+                // Also those of its annex.
+                batch.extend(self.take_local(range, key, Some(Bytes::copy_from_slice(value)))?);
+                if batch.len() == BATCH_RECORDS {
+                    write(self.engine, &std::mem::take(&mut batch))?;
+                }
+                Ok(())
+            })?;
+            stage.commit(&[])?;
+            write(self.engine, &batch)?;
+            self.last = self.last.max(Stamp::from_u64(stored.stamp));
         }
+        Ok(())
     }
-    let key = local::level_key(USER_RANGE);
-    let levels = engine.get(&key)?.into_iter().chain(engine.get(&local::level_key(range))?);
-    batch.extend(levels.max_by_key(|level| decode_level(level)).map(|value| WriteOp::Put { key, value }));
-    let all = local::span(range);
-    batch.push(WriteOp::DeleteRange { start: all.start.into(), end: all.end.into() });
-    write(engine, &batch)
+
+    /// Writes the effects of a range's next log entry on the data. Everything else is about the old cluster.
+    pub(super) fn apply(&mut self, range: RangeId, entry: Entry) -> Result<(), Failure> {
+        let (shape, mut batch) = (entry.ops.last().and_then(Shape::written_by), Vec::new());
+        for op in entry.ops {
+            let (WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. }) = &op;
+            match &op {
+                _ if self.owner(range)?.span.contains(key) => batch.push(op),
+                _ if local::range_of(key) != Some(range) => {}
+                WriteOp::Put { value, .. } => batch.extend(self.take_local(range, key, Some(value.clone()))?),
+                WriteOp::Delete { .. } => batch.extend(self.take_local(range, key, None)?),
+                WriteOp::DeleteRange { .. } if *key == local::expiry_span(range).start => {
+                    write(self.engine, &std::mem::take(&mut batch))?;
+                    self.empty_index(range)?;
+                }
+                WriteOp::DeleteRange { .. } => {}
+            }
+        }
+        if let Some(shape) = shape {
+            self.reshape(range, shape)?;
+        }
+        self.last = self.last.max(entry.last_stamp);
+        Ok(write(self.engine, &batch)?)
+    }
+
+    /// Removes the keys of one range from the new expiry index.
+    fn empty_index(&mut self, range: RangeId) -> Result<(), Failure> {
+        let (engine, index, mut batch) = (self.engine, local::expiry_span(USER_RANGE), Vec::new());
+        let mut cursor = engine.scan(&index.start..&index.end, Direction::Forward)?;
+        while let Some((key, _)) = cursor.entry() {
+            batch.extend(self.take_local(range, key, None)?);
+            if batch.len() == BATCH_RECORDS {
+                write(engine, &std::mem::take(&mut batch))?;
+            }
+            cursor.advance()?;
+        }
+        Ok(write(engine, &batch)?)
+    }
+
+    fn owner(&mut self, range: RangeId) -> Result<&mut Owner, Failure> {
+        self.ranges.get_mut(&range).ok_or_else(|| Failure::Damaged(format!("it has no range {range}")))
+    }
+
+    /// Takes in a range-local record, or its removal. Returns what that does to the new expiry index.
+    fn take_local(&mut self, range: RangeId, key: &[u8], value: Option<Bytes>) -> Result<Option<WriteOp>, Failure> {
+        if let Some((_, data_key)) = local::decode_expiry(key) {
+            let (span, key) = (&self.owner(range)?.span, local::moved_to(USER_RANGE, key));
+            let is_own = span.start <= data_key && data_key < span.end;
+            let op = value.map_or(WriteOp::Delete { key: key.clone() }, |value| WriteOp::Put { key, value });
+            return Ok(is_own.then_some(op));
+        } else if let Some(&db) = key.last().filter(|db| *key == local::count_key(range, **db)) {
+            self.owner(range)?.keys.insert(db, value.and_then(|count| local::decode_count(&count)).unwrap_or(0));
+        } else if let Some(level) = value.filter(|_| local::is_level(key)) {
+            if decode_level(&level) > LEVEL {
+                return Err(Failure::Level(decode_level(&level)));
+            }
+            self.level = self.level.take().into_iter().chain([level]).max_by_key(|level| decode_level(level));
+        }
+        Ok(None)
+    }
+
+    /// The entry with this shape has corrected the range's own counts.
+    fn reshape(&mut self, range: RangeId, shape: Shape) -> Result<(), Failure> {
+        match (&shape.phase, shape.child()) {
+            (Some(Phase::Divided(divided)), Some((child, Shape { span, .. }))) => {
+                self.ranges.insert(child, Owner { span, keys: (0..=u8::MAX).zip(divided.keys.clone()).collect() });
+            }
+            (Some(Phase::Absorbed(absorbed)), _) => drop(self.ranges.remove(&RangeId(absorbed.range))),
+            _ => {}
+        }
+        self.owner(range)?.span = shape.span;
+        Ok(())
+    }
+
+    /// Writes the key counts and the level. Returns the last stamp in the data.
+    pub(super) fn finish(self) -> Result<Stamp, Failure> {
+        let ends: BTreeMap<_, _> = self.ranges.values().map(|owner| (&owner.span.start, &owner.span.end)).collect();
+        let (first, end) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
+        // All but the library's span follow each other.
+        let bounds: Vec<_> = std::iter::successors(Some(&first), |end| ends.get(end).copied()).collect();
+        if bounds.len() != self.ranges.len() || bounds.last() != Some(&&end) {
+            return Err(Failure::Damaged("its ranges do not cover all keys".to_owned()));
+        }
+        let mut counts = BTreeMap::<u8, u64>::new();
+        for (db, keys) in self.ranges.values().flat_map(|owner| &owner.keys).filter(|(_, keys)| **keys > 0) {
+            counts.entry(*db).and_modify(|sum| *sum = sum.saturating_add(*keys)).or_insert(*keys);
+        }
+        let counts = counts.into_iter().map(|(db, keys)| (local::count_key(USER_RANGE, db), local::encode_count(keys)));
+        let records = counts.chain(self.level.map(|level| (local::level_key(USER_RANGE), level)));
+        write(self.engine, &records.map(|(key, value)| WriteOp::Put { key, value }).collect::<Vec<_>>())?;
+        Ok(self.last)
+    }
+}
+
+/// The data keys of a range in a backup. They follow its local records.
+fn data_span(range: &RangeBackup) -> Result<Range<Bytes>, Failure> {
+    let spans = range.spans().map_err(Failure::Damaged)?;
+    let last = spans.iter().last().filter(|span| span.start >= [tag::USER][..]).cloned();
+    last.ok_or_else(|| Failure::Damaged(format!("range {} has no keys", range.range)))
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_node::{Absorbed, Divided, Seal};
+    use dstore_storage::layout::key;
+    use dstore_storage_rocksdb::RocksOptions;
+
+    use super::*;
+
+    const CHILD: RangeId = RangeId(4);
+
+    fn put(range: RangeId, name: &str) -> WriteOp {
+        WriteOp::Put { key: local::expiry_key(range, 5, &key::encode(0, name.as_bytes())), value: Bytes::new() }
+    }
+
+    fn delete(range: RangeId, name: &str) -> WriteOp {
+        WriteOp::Delete { key: local::expiry_key(range, 5, &key::encode(0, name.as_bytes())) }
+    }
+
+    fn count(range: RangeId, keys: u64) -> WriteOp {
+        WriteOp::Put { key: local::count_key(range, 0), value: local::encode_count(keys) }
+    }
+
+    /// The names in the new index behind an entry.
+    fn after(merged: &mut Merged<'_>, range: RangeId, ops: Vec<WriteOp>) -> String {
+        merged.apply(range, Entry { stamp: Stamp::ZERO, last_stamp: Stamp::ZERO, ops }).unwrap();
+        let (start, end, mut names) = ([tag::RANGE_LOCAL], [tag::RANGE_LOCAL + 1], String::new());
+        let mut cursor = merged.engine.scan(&start..&end, Direction::Forward).unwrap();
+        while let Some((key, _)) = cursor.entry() {
+            assert_eq!(local::range_of(key), Some(USER_RANGE));
+            names += &String::from_utf8_lossy(&key::decode(local::decode_expiry(key).unwrap().1).unwrap().key);
+            cursor.advance().unwrap();
+        }
+        names
+    }
+
+    #[test]
+    fn only_the_owner_of_a_key_changes_its_place_in_the_index() {
+        let scratch = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(&scratch.path().join("data"), &RocksOptions::default()).unwrap();
+        let [start, cut, end] = [vec![tag::USER], key::encode_prefix(0, b"h"), vec![tag::USER + 1]].map(Bytes::from);
+        let mut merged = Merged::new(&engine);
+        for (range, span) in [(USER_RANGE, start.clone()..end.clone()), (RangeId(2), dstore_node::library_span())] {
+            merged.ranges.insert(range, Owner { span, keys: BTreeMap::new() });
+        }
+        let shape = |end: &Bytes, phase| WriteOp::Put {
+            key: local::span_key(USER_RANGE),
+            value: Shape { span: start.clone()..end.clone(), generation: 4, phase: Some(phase) }.encode(),
+        };
+        let divided = Divided { child: CHILD.0, end: end.clone(), keys: vec![2], bytes: Vec::new() };
+        let absorbed = Absorbed { range: CHILD.0, seal: Seal { index: 9, term: 2 } };
+        let index = local::expiry_span(USER_RANGE);
+        let flush = WriteOp::DeleteRange { start: index.start.into(), end: index.end.into() };
+        let (one, other) = (USER_RANGE, CHILD);
+        for (range, ops, names) in [
+            (one, vec![put(one, "a"), put(one, "i"), put(one, "j"), count(one, 3)], "aij"),
+            (one, vec![put(other, "i"), put(other, "x"), delete(other, "j")], "aij"),
+            (one, vec![count(one, 1), shape(&cut, Phase::Divided(divided))], "aij"),
+            (one, vec![delete(one, "i"), delete(one, "j")], "aij"),
+            (other, vec![delete(other, "j"), put(other, "k"), count(other, 3)], "aik"),
+            (one, vec![put(one, "b"), flush, put(one, "c")], "cik"),
+            (one, vec![count(one, 4), shape(&end, Phase::Absorbed(absorbed))], "cik"),
+            (one, vec![put(one, "i"), delete(other, "i"), delete(one, "k")], "ci"),
+        ] {
+            assert_eq!(after(&mut merged, range, ops), names);
+        }
+        merged.finish().unwrap();
+        assert_eq!(key_count(&engine, USER_RANGE, 0).unwrap(), 4);
+    }
 }

@@ -3,7 +3,7 @@
 //! The node begins as the founder of any new cluster does, only with data: its range starts at the founding position, which was never in a log.
 //! So nothing of the old cluster's log, members or ids is needed. Until everything is written, no node starts on the directory.
 //!
-//! Several ranges are replayed up to one [`Point`], and merged: the new cluster has one range.
+//! Several ranges are replayed up to one point, and [merged](merge): the new cluster has one range.
 
 mod merge;
 
@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
-use dstore_backup::{Manifest, Place, Point, RangeBackup, Store, StoreError, Use};
+use dstore_backup::{Manifest, Place, RangeBackup, Route, Store, StoreError, Use};
 use dstore_node::offline::begin_restored;
 use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level};
 use dstore_storage::date::{parse_time, time};
@@ -25,7 +25,7 @@ use dstore_storage::{Engine, EngineError, RangeId, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
-use self::merge::{key_count, merge};
+use self::merge::{Merged, key_count};
 use crate::console::say;
 use crate::data_dir::DataDir;
 use crate::debug::recover::write;
@@ -72,6 +72,8 @@ enum Failure {
     Engine(#[from] EngineError),
     #[error("an archived log entry cannot be read: {0}")]
     Entry(#[from] EntryError),
+    #[error("the backup is damaged: {0}")]
+    Damaged(String),
     #[error("the backup needs a newer version of dstore: it has feature level {0}, and this version knows {LEVEL}")]
     Level(u32),
 }
@@ -90,7 +92,7 @@ enum Replay {
     Nothing,
     /// With one range: those up to this time in milliseconds.
     ToTime(u64),
-    ToPoint(Point),
+    ToPoint(Route),
 }
 
 /// What was restored.
@@ -105,9 +107,7 @@ pub struct Restored {
 impl Choice {
     fn new(store: &Store, name: String, manifest: Manifest, until_ms: Option<u64>) -> anyhow::Result<Choice> {
         let replay = match until_ms {
-            Some(ms) if manifest.has_points() => {
-                store.last_point(&manifest, ms)?.map_or(Replay::Nothing, Replay::ToPoint)
-            }
+            Some(ms) if manifest.has_points() => Replay::ToPoint(store.route(&manifest, ms)?),
             Some(ms) => Replay::ToTime(ms),
             None => Replay::Nothing,
         };
@@ -120,16 +120,41 @@ impl Choice {
     ///
     /// The backup is damaged, or the engine has failed.
     pub fn restore(&self, store: &Store, engine: &RocksEngine, line: &mut Line) -> anyhow::Result<Restored> {
-        let (mut last, mut state_ms, mut entries) = (Stamp::ZERO, 0, 0);
-        for range in &self.manifest.ranges {
-            let mut restoring = Restoring::new(store, (&self.manifest, range), engine)?;
-            entries += restoring.run(&self.replay, line)?;
-            (last, state_ms) = (last.max(restoring.last), state_ms.max(restoring.state_ms));
+        let manifest = &self.manifest;
+        if !manifest.has_points() {
+            let [range] = &manifest.ranges[..] else { bail!("the backup is damaged: it does not have one range") };
+            let mut restoring = Restoring::new(store, (manifest, range), engine)?;
+            let entries = restoring.run(&self.replay, line)?;
+            return Ok(Restored { last: restoring.last, state_ms: restoring.state_ms, entries });
         }
-        let ranges = self.manifest.ranges.iter().map(|range| RangeId(range.range));
-        ranges.filter(|range| *range != USER_RANGE).try_for_each(|range| merge(engine, range))?;
-        Ok(Restored { last, state_ms, entries })
+        let (mut merged, mut state_ms, mut entries) = (Merged::new(engine), manifest.state_ms(), 0);
+        merged.add_backup(store, manifest, &mut show_written(line, manifest.bytes()))?;
+        if let Replay::ToPoint(route) = &self.replay {
+            store.replay((manifest, route), |range, entry| {
+                entries += 1;
+                show_replayed(line, entry.stamp);
+                merged.apply(range, entry)
+            })?;
+            state_ms = state_ms.max(route.end_ms().unwrap_or(0));
+        }
+        Ok(Restored { last: merged.finish()?, state_ms, entries })
     }
+}
+
+/// Shows the progress; it is told how many bytes were added.
+fn show_written(line: &mut Line, all: u64) -> impl FnMut(u64) {
+    let mut written = 0;
+    move |bytes| {
+        written += bytes;
+        line.show(|_| {
+            let share = written * 100 / all.max(1);
+            format!("{} of {} are written ({share} %)", HumanBytes(written), HumanBytes(all))
+        });
+    }
+}
+
+fn show_replayed(line: &mut Line, at: Stamp) {
+    line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
 }
 
 impl Restore {
@@ -255,12 +280,11 @@ fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64) -> anyhow::
     Ok(())
 }
 
-/// A range that is being restored.
+/// The only range of a cluster, while it is restored.
 struct Restoring<'a> {
     store: &'a Store,
     backup: (&'a Manifest, &'a RangeBackup),
     engine: &'a RocksEngine,
-    range: RangeId,
     spans: Spans,
     level_key: Bytes,
     /// The last stamp in the data.
@@ -278,26 +302,14 @@ impl<'a> Restoring<'a> {
         let range = RangeId(backup.1.range);
         let spans = backup.1.spans().map_err(|why| anyhow::anyhow!("the backup of range {range} is damaged: {why}"))?;
         let (level_key, last) = (local::level_key(range), Stamp::from_u64(backup.1.stamp));
-        Ok(Restoring { store, backup, engine, range, spans, level_key, last, state_ms: backup.0.state_ms() })
+        Ok(Restoring { store, backup, engine, spans, level_key, last, state_ms: backup.0.state_ms() })
     }
 
     /// Writes the data. Returns the number of log entries that were replayed.
     fn run(&mut self, replay: &Replay, line: &mut Line) -> anyhow::Result<u64> {
-        let (mut written, all) = (0, self.backup.1.bytes);
-        self.write_records(&mut |bytes| {
-            written += bytes;
-            line.show(|_| {
-                let share = written * 100 / all.max(1);
-                format!("{} of {} are written ({share} %)", HumanBytes(written), HumanBytes(all))
-            });
-        })?;
-        let show = &mut |at: Stamp| line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
-        let until_ms = match replay {
-            Replay::Nothing => return Ok(0),
-            Replay::ToPoint(point) => return self.replay_to(point, show),
-            Replay::ToTime(until_ms) => *until_ms,
-        };
-        let entries = self.replay(until_ms, show)?;
+        self.write_records(&mut show_written(line, self.backup.1.bytes))?;
+        let &Replay::ToTime(until_ms) = replay else { return Ok(0) };
+        let entries = self.replay(until_ms, &mut |at| show_replayed(line, at))?;
         // Files may have been removed since the log was checked.
         ensure!(
             until_ms == u64::MAX || self.state_ms == until_ms,
@@ -339,28 +351,6 @@ impl<'a> Restoring<'a> {
             }
         }
         Ok(write(self.engine, &ops)?)
-    }
-
-    /// Applies the archived log entries up to a point. Returns their number.
-    fn replay_to(&mut self, point: &Point, show: &mut dyn FnMut(Stamp)) -> anyhow::Result<u64> {
-        let (mut entries, mut index, end) = (0, self.backup.1.index, point.indexes[&self.range.0]);
-        // The backup is a point too. If it is the later one, no range has changed data between it and `end`.
-        if index < end {
-            self.store.read_log::<Failure>(self.backup, u64::MAX, |payload| {
-                if !payload.is_empty() {
-                    let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
-                    self.apply(ops)?;
-                    (entries, self.last) = (entries + 1, last_stamp);
-                    show(stamp);
-                }
-                index += 1;
-                Ok(if index < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
-            })?;
-        }
-        // Files may have been removed since the point was chosen.
-        ensure!(index >= end, "the archived log of range {} ends at entry {index}, before entry {end}", self.range);
-        self.state_ms = self.state_ms.max(point.at_ms);
-        Ok(entries)
     }
 
     /// Applies the archived log entries up to a time, as a node applies them. Returns their number.

@@ -1,0 +1,264 @@
+use std::fs;
+use std::time::{Duration, SystemTime};
+
+use dstore_range::{Absorbed, Divided, Phase, Seal, Shape};
+use dstore_storage::WriteOp;
+use dstore_storage::layout::{local, tag};
+
+use super::*;
+use crate::files::Use;
+use crate::follow_ranges::Logs;
+use crate::hash::hash;
+use crate::manifest::{FORMAT_WITH_POINTS, RangeBackup};
+use crate::place::Place;
+
+const KEYS: u8 = 16;
+
+/// The values of each key, in the order of their writes.
+type History = BTreeMap<Bytes, Vec<u64>>;
+
+/// The logs of a cluster whose ranges split and merge. Each step takes a millisecond.
+struct Model {
+    /// By the first key.
+    ranges: BTreeMap<u8, u64>,
+    /// The payloads from index 2 on.
+    logs: BTreeMap<u64, Vec<Bytes>>,
+    writes: Vec<(u64, Bytes)>,
+    now_ms: u64,
+}
+
+fn key(number: u8) -> Bytes {
+    vec![tag::USER, 0, number].into()
+}
+
+impl Model {
+    fn new() -> Model {
+        Model { ranges: [(0, 1)].into(), logs: [(1, Vec::new())].into(), writes: Vec::new(), now_ms: 10 }
+    }
+
+    fn log(&mut self, range: u64, op: WriteOp) {
+        let stamp = Stamp::from_ms(self.now_ms);
+        let payload = Entry { stamp, last_stamp: stamp, ops: vec![op] }.encode();
+        self.logs.entry(range).or_default().extend([Bytes::new(), payload]);
+    }
+
+    fn reshape(&mut self, range: u64, phase: Phase) {
+        let shape = Shape { span: key(0)..key(1), generation: self.now_ms, phase: Some(phase) };
+        self.log(range, WriteOp::Put { key: local::span_key(RangeId(range)), value: shape.encode() });
+    }
+
+    fn owner(&self, number: u8) -> u64 {
+        *self.ranges.range(..=number).next_back().unwrap().1
+    }
+
+    fn write(&mut self, number: u8, value: Bytes) {
+        self.now_ms += 1;
+        self.writes.push((self.now_ms, key(number)));
+        self.log(self.owner(number), WriteOp::Put { key: key(number), value });
+    }
+
+    fn run(&mut self, steps: usize) {
+        for _ in 0..steps {
+            let [written, cut, ..] = hash(&self.now_ms.to_be_bytes());
+            self.write(written % KEYS, Bytes::new());
+            let (cut, child) = (1 + cut % (KEYS - 1), self.now_ms);
+            if let Some(right) = self.ranges.remove(&cut) {
+                let seal = Seal { index: self.logs[&right].len() as u64 + 1, term: 1 };
+                self.reshape(self.owner(cut), Phase::Absorbed(Absorbed { range: right, seal }));
+            } else {
+                self.reshape(self.owner(cut), Phase::Divided(Divided { child, end: key(2), ..Divided::default() }));
+                self.ranges.insert(cut, child);
+                self.logs.insert(child, Vec::new());
+            }
+        }
+    }
+
+    /// Makes the archive go on in a new file.
+    fn fill_file(&mut self) {
+        let noise = (0..5_u32 << 15).flat_map(|number| hash(&number.to_be_bytes()));
+        self.write(0, noise.collect::<Vec<u8>>().into());
+    }
+
+    fn backup(&self) -> Manifest {
+        let stamp = Stamp::from_ms(self.now_ms).as_u64();
+        let of = |&range: &u64| RangeBackup {
+            range,
+            index: self.logs[&range].len() as u64 + 1,
+            stamp,
+            ..Default::default()
+        };
+        let ranges = self.ranges.values().map(of).collect();
+        Manifest { format: FORMAT_WITH_POINTS, began_ms: self.now_ms, cluster: "c".to_owned(), ranges }
+    }
+
+    /// Archives up to now, three entries at a time. The node fails after so many answers.
+    fn reach(&self, logs: &mut Logs, mut answers: usize) -> anyhow::Result<()> {
+        logs.reach(&self.backup().point(), &mut |_, (range, after)| {
+            answers = answers.checked_sub(1).ok_or_else(|| anyhow::anyhow!("the node has failed"))?;
+            let (mut records, entries) = (Vec::new(), (2_u64..).zip(&self.logs[&range]).skip(after as usize - 1));
+            entries.take(3).for_each(|(index, payload)| Records::push(&mut records, &index.to_be_bytes(), payload));
+            Ok(records.into())
+        })
+    }
+
+    fn archive(&self, logs: &mut Logs) -> u64 {
+        self.reach(logs, usize::MAX).unwrap();
+        logs.add_point(self.now_ms).unwrap();
+        self.now_ms
+    }
+
+    fn history(&self, backup: &Manifest, until_ms: u64) -> History {
+        let mut history = History::new();
+        for (ms, key) in self.writes.iter().filter(|(ms, _)| (backup.began_ms + 1..=until_ms).contains(ms)) {
+            history.entry(key.clone()).or_default().push(*ms);
+        }
+        history
+    }
+}
+
+struct Kept {
+    store: Store,
+    files: Arc<dyn Files>,
+    _scratch: tempfile::TempDir,
+}
+
+impl Kept {
+    fn new() -> Kept {
+        let scratch = tempfile::tempdir().unwrap();
+        let place = Place::Directory(scratch.path().to_owned());
+        Kept { store: Store::open(&place, Use::Adds).unwrap(), files: place.open(false).unwrap(), _scratch: scratch }
+    }
+
+    fn follow(&self, backup: &Manifest) -> Logs {
+        Logs::new(Sequence::begin(self.files.clone(), backup).unwrap(), backup.point())
+    }
+
+    fn paths(&self) -> Vec<std::path::PathBuf> {
+        self.files.list_below(POINTS).unwrap().iter().map(|file| self.files.shown(&file.name)).collect()
+    }
+
+    fn restore(&self, backup: &Manifest, until_ms: u64) -> Result<(Option<u64>, History), StoreError> {
+        let (route, mut history) = (self.store.route(backup, until_ms)?, History::new());
+        self.store.replay::<StoreError>((backup, &route), |_, entry| {
+            let key = entry.ops[0].key().filter(|key| key[0] == tag::USER).cloned();
+            key.into_iter().for_each(|key| history.entry(key).or_default().push(entry.stamp.ms()));
+            Ok(())
+        })?;
+        Ok((route.end_ms(), history))
+    }
+}
+
+#[test]
+fn each_key_gets_its_writes_in_order_from_any_backup_to_any_point() {
+    let (kept, mut model) = (Kept::new(), Model::new());
+    let (mut backups, mut times) = (vec![model.backup()], Vec::new());
+    let mut logs = kept.follow(&backups[0]);
+    for round in 0..12 {
+        model.run(20);
+        model.reach(&mut logs, round).unwrap_err();
+        backups.push(model.backup());
+        model.run(1 + 7 * round);
+        times.push(model.archive(&mut logs));
+    }
+    let named = |range: &&u64| backups.iter().any(|backup| backup.point().indexes.contains_key(range));
+    assert!(model.logs.keys().filter(|range| !named(range)).count() > 50, "ranges live only between two points");
+    for backup in &backups {
+        for &ms in times.iter().filter(|ms| **ms > backup.began_ms) {
+            assert_eq!(kept.restore(backup, ms + 1).unwrap(), (Some(ms), model.history(backup, ms)));
+        }
+        assert_eq!(kept.restore(backup, backup.began_ms).unwrap(), (None, History::new()));
+    }
+    assert_eq!(kept.store.archived_until(&backups).unwrap(), [model.now_ms; 13]);
+    assert_eq!(kept.store.verify_logs(&backups).unwrap(), 1);
+}
+
+#[test]
+fn another_writer_continues_a_run_only_if_no_entry_is_missing_between_them() {
+    let (kept, mut model) = (Kept::new(), Model::new());
+    let first = model.backup();
+    let mut one = kept.follow(&first);
+    model.run(9);
+    let mut other = kept.follow(&model.backup());
+    model.run(9);
+    model.archive(&mut one);
+    model.run(9);
+    let end_ms = model.archive(&mut other);
+    assert_eq!(kept.restore(&first, u64::MAX).unwrap(), (Some(end_ms), model.history(&first, end_ms)));
+    model.run(9);
+    let backups = [first, model.backup()];
+    let mut late = kept.follow(&backups[1]);
+    model.run(9);
+    model.archive(&mut late);
+    assert!(
+        matches!(kept.restore(&backups[0], u64::MAX), Err(StoreError::Interrupted { end_ms: ms, .. }) if ms == end_ms)
+    );
+    assert_eq!(kept.store.archived_until(&backups).unwrap(), [end_ms, model.now_ms]);
+    assert_eq!(kept.store.verify_logs(&backups).unwrap(), 3);
+    assert!(matches!(kept.store.verify_logs(&backups[..1]), Err(StoreError::Interrupted { .. })));
+}
+
+#[test]
+fn an_interruption_leaves_an_earlier_point_and_damage_is_named() {
+    let (kept, mut model) = (Kept::new(), Model::new());
+    let backups @ [backup] = &[model.backup()];
+    let (mut logs, mut sizes) = (kept.follow(backup), BTreeMap::from([(0, None)]));
+    let path = &kept.paths()[0];
+    for _ in 0..3 {
+        model.run(4);
+        let ms = model.archive(&mut logs);
+        sizes.insert(fs::metadata(path).unwrap().len() as usize, Some(ms));
+    }
+    let (whole, last_frame) = (fs::read(path).unwrap(), *sizes.keys().nth(2).unwrap());
+    for at in 0..whole.len() {
+        fs::write(path, &whole[..at]).unwrap();
+        let ms = *sizes.range(..=at).next_back().unwrap().1;
+        assert_eq!(kept.restore(backup, u64::MAX).unwrap(), (ms, model.history(backup, ms.unwrap_or(0))), "{at} bytes");
+    }
+    for at in 0..last_frame {
+        let mut content = whole.clone();
+        content[at] ^= 1;
+        fs::write(path, content).unwrap();
+        assert!(matches!(kept.restore(backup, u64::MAX), Err(StoreError::Damaged { .. })), "byte {at}");
+        assert!(matches!(kept.store.verify_logs(backups), Err(StoreError::Damaged { .. })), "byte {at}");
+    }
+    // A whole frame is lost.
+    fs::write(path, [&whole[..*sizes.keys().nth(1).unwrap()], &whole[last_frame..]].concat()).unwrap();
+    assert!(matches!(kept.restore(backup, u64::MAX), Err(StoreError::Damaged { .. })));
+}
+
+#[test]
+fn a_lost_file_is_noticed_and_only_files_before_all_backups_are_removed() {
+    let (kept, mut model) = (Kept::new(), Model::new());
+    let mut backups = vec![model.backup()];
+    let mut logs = kept.follow(&backups[0]);
+    for _ in 0..2 {
+        model.fill_file();
+        model.run(9);
+        model.archive(&mut logs);
+        model.run(9);
+        backups.push(model.backup());
+    }
+    model.run(9);
+    let (end_ms, paths) = (model.archive(&mut logs), kept.paths());
+    assert_eq!(paths.len(), 3);
+    for path in &paths[..2] {
+        let whole = fs::read(path).unwrap();
+        fs::write(path, &whole[..whole.len() - 1]).unwrap();
+        assert!(matches!(kept.restore(&backups[0], u64::MAX), Err(StoreError::Damaged { .. })));
+        fs::remove_file(path).unwrap();
+        assert!(kept.restore(&backups[0], u64::MAX).is_err());
+        assert!(kept.store.verify_logs(&backups[..1]).is_err());
+        fs::write(path, whole).unwrap();
+    }
+    for (removed, backup) in backups.iter().enumerate() {
+        kept.store.thin_log(&backups[removed..]).unwrap();
+        assert_eq!(kept.paths(), paths[removed..]);
+        assert_eq!(kept.restore(backup, u64::MAX).unwrap(), (Some(end_ms), model.history(backup, end_ms)));
+    }
+    kept.store.thin_log(&[]).unwrap();
+    assert_eq!(kept.paths().len(), 1, "it may still grow");
+    let file = fs::File::options().append(true).open(&paths[2]).unwrap();
+    file.set_modified(SystemTime::now() - Duration::from_secs(7200)).unwrap();
+    kept.store.thin_log(&[]).unwrap();
+    assert_eq!(kept.paths().len(), 0);
+}

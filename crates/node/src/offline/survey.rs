@@ -1,0 +1,189 @@
+//! [`Survey`]: follows a surviving node's logs to their ends, through splits and merges, and notes in which order to replay them.
+//!
+//! A child's entries follow the entry that splits its parent. The entries of an absorbed range precede the entry that absorbs it.
+
+use std::collections::BTreeMap;
+
+use dstore_raft::{Configuration, NodeId, Restored};
+use dstore_range::{Phase, Shape, library_span, position, stored_shape};
+use dstore_storage::layout::tag;
+use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term};
+use dstore_wire::messages::NodeRecord;
+
+use super::recovery::{RangeRecovery, RecoveryError};
+use super::state::{Content, RangeState};
+use super::transactions::Ledger;
+use crate::metadata::{self, BOOTSTRAP_RANGES, node_written_by, ranges_in};
+use crate::{Entry, NodeError};
+
+/// Bytes of entries per read from the log.
+const READ_BYTES: usize = 4 << 20;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The ranges whose logs are still to be followed.
+    waiting: BTreeMap<RangeId, RangeRecovery>,
+    /// The ranges that exist at the ends of the logs.
+    pub(super) ranges: BTreeMap<RangeId, RangeRecovery>,
+    /// Replicas whose keys a snapshot has taken. The crash came before their removal.
+    pub(super) replaced: Vec<RangeId>,
+    /// Each step replays a range up to an entry.
+    pub(super) steps: Vec<(RangeId, LogIndex)>,
+    pub(super) nodes: BTreeMap<u64, NodeRecord>,
+    pub(super) ledger: Ledger,
+}
+
+/// The position at which every range begins. It was never in a log.
+pub(super) fn founding() -> Position {
+    position(Restored::bootstrap(Configuration::default()).applied)
+}
+
+impl Survey {
+    /// `founders` know the first state of the first ranges, which may not be flushed yet.
+    pub(super) fn of(data: &dyn Reader, log: &dyn Log, founders: &[u64]) -> Result<Survey, RecoveryError> {
+        let nodes = metadata::nodes(data)?.into_iter().map(|record| (record.node, record)).collect();
+        let (mut survey, mut shapes) = (Survey { nodes, ..Survey::default() }, BTreeMap::new());
+        for range in ranges_in(data)? {
+            shapes.insert(range, stored_shape(data, range)?);
+        }
+        let replaces = |new: &Shape, old: &Shape| new.overlaps(old) && new.generation > old.generation;
+        for (&range, shape) in &shapes {
+            if shape.as_ref().is_some_and(|old| shapes.values().flatten().any(|new| replaces(new, old))) {
+                survey.replaced.push(range);
+                continue;
+            }
+            let RangeState { applied, members } = RangeState::read(data, range)?;
+            let (applied, members) = if applied.position == Position::default() {
+                let founders = Configuration::new(founders.iter().map(|node| NodeId(*node)), []);
+                (founding(), Some(founders).filter(|members| !members.is_empty()))
+            } else {
+                (applied.position, members)
+            };
+            survey.ledger.read(range, data)?;
+            survey.add(log, (range, applied), members.ok_or(RecoveryError::NoData(range))?, shape.clone())?;
+        }
+        while let Some(&range) = survey.waiting.keys().next() {
+            survey.follow_range(log, range)?;
+        }
+        if survey.covers_all_keys(log) { Ok(survey) } else { Err(RecoveryError::MissingRange) }
+    }
+
+    fn add(
+        &mut self,
+        log: &dyn Log,
+        (range, applied): (RangeId, Position),
+        members: Configuration,
+        shape: Option<Shape>,
+    ) -> Result<(), RecoveryError> {
+        let (last, seen) = end_of(log, range, applied)?;
+        let (term, members_applied) = (seen.max(last.term).max(applied.term), members.clone());
+        let found = RangeRecovery { range, term, applied, last, members, members_applied, shape };
+        let is_new = !self.ranges.contains_key(&range) && self.waiting.insert(range, found).is_none();
+        if is_new { Ok(()) } else { Err(RecoveryError::MissingRange) }
+    }
+
+    /// Follows a range to the end of its log, unless that has happened.
+    fn follow_range(&mut self, log: &dyn Log, range: RangeId) -> Result<(), RecoveryError> {
+        let Some(mut found) = self.waiting.remove(&range) else { return Ok(()) };
+        let (mut last, mut declined) = (found.applied, None);
+        follow(log, range, found.applied.index..found.last.index, |position, content| {
+            match (content, declined) {
+                // A leader logs effects behind a merge only once that is committed.
+                (Content::Effects(_), Some(right)) => return Err(RecoveryError::Merge { left: range, right }),
+                (_, Some(_)) | (Content::Blank | Content::Unreadable(_), None) => {}
+                (Content::Configuration(changed), None) => found.members = changed,
+                (Content::Effects(entry), None) => declined = self.take_entry(log, (&mut found, last.index), &entry)?,
+            }
+            last = if declined.is_none() { position } else { last };
+            Ok(())
+        })?;
+        self.steps.push((range, last.index));
+        self.ranges.insert(range, RangeRecovery { last, ..found });
+        Ok(())
+    }
+
+    /// Takes in the entry behind `previous`. If it absorbs a range that has gone on by itself, it was never committed: returns that range.
+    fn take_entry(
+        &mut self,
+        log: &dyn Log,
+        (found, previous): (&mut RangeRecovery, LogIndex),
+        entry: &Entry,
+    ) -> Result<Option<RangeId>, RecoveryError> {
+        if let Some(shape) = entry.ops.last().and_then(Shape::written_by) {
+            if let Some((child, first)) = shape.child() {
+                self.add(log, (child, founding()), found.members.clone(), Some(first))?;
+                self.ledger.split(found.range, child);
+            } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
+                let right = RangeId(absorbed.range);
+                self.steps.push((found.range, previous));
+                self.follow_range(log, right)?;
+                match self.ranges.get(&right).and_then(|right| right.shape.as_ref()) {
+                    Some(Shape { phase: Some(Phase::Sealed(sealed)), .. }) if sealed.plan == shape.generation => {}
+                    Some(own) if own.generation >= shape.generation => return Ok(Some(right)),
+                    _ => return Err(RecoveryError::Merge { left: found.range, right }),
+                }
+                self.ranges.remove(&right);
+                self.ledger.remove(right);
+            }
+            found.shape = Some(shape);
+        }
+        entry.ops.iter().for_each(|op| self.ledger.note(found.range, op));
+        self.nodes.extend(entry.ops.iter().filter_map(node_written_by).map(|record| (record.node, record)));
+        Ok(None)
+    }
+
+    /// Whether each key has exactly one range.
+    fn covers_all_keys(&self, log: &dyn Log) -> bool {
+        let shapes = self.ranges.values().filter_map(|found| found.shape.as_ref());
+        let mut ends: BTreeMap<&[u8], &[u8]> =
+            shapes.map(|shape| (&shape.span.start[..], &shape.span.end[..])).collect();
+        if ends.is_empty() {
+            // Only a founder with fixed cuts that never flushed has entries of other ranges.
+            let has_entries = |range: &RangeId| log.status(*range).is_some_and(|own| own.last.index > founding().index);
+            let others = log.ranges().into_iter().filter(has_entries).chain(self.ranges.keys().copied());
+            return others.into_iter().all(|range| BOOTSTRAP_RANGES.contains(&range));
+        }
+        // Only the system range has no span.
+        let is_each_counted = ends.len() + 1 == self.ranges.len() && ends.remove(&library_span().start[..]).is_some();
+        let bounds: Vec<_> = std::iter::successors(Some(&[tag::USER][..]), |end| ends.get(end).copied()).collect();
+        is_each_counted && bounds.len() == ends.len() + 1 && bounds.last() == Some(&&[tag::USER + 1][..])
+    }
+}
+
+/// Passes the entries behind the first index, up to the last one, to `visit`. An unreadable entry is an error.
+pub(super) fn follow(
+    log: &dyn Log,
+    range: RangeId,
+    entries: std::ops::Range<LogIndex>,
+    mut visit: impl FnMut(Position, Content) -> Result<(), RecoveryError>,
+) -> Result<(), RecoveryError> {
+    let (mut next, end) = (entries.start.next(), entries.end.next());
+    while next < end {
+        for entry in log.entries(range, next, end, READ_BYTES)? {
+            next = entry.index.next();
+            let position = entry.position();
+            match Content::of(entry.kind, &entry.payload) {
+                Content::Unreadable(what) => return Err(RecoveryError::Entry { range, position, what }),
+                content => visit(position, content)?,
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The last entry of a range's log and the newest term in it. If the log does not connect to the data, as after some
+/// crashes, the data counts.
+fn end_of(log: &dyn Log, range: RangeId, applied: Position) -> Result<(Position, Term), RecoveryError> {
+    let Some(status) = log.status(range) else {
+        if applied != founding() {
+            return Err(NodeError::LogMissing { range, applied }.into());
+        }
+        return Ok((applied, Term::default()));
+    };
+    if status.begin.index > applied.index {
+        return Err(NodeError::LogGap { range, begin: status.begin, applied }.into());
+    }
+    let is_ahead = dstore_storage::log::begin_at_applied(log, range, applied).is_some();
+    Ok((if is_ahead { applied } else { status.last }, status.hard_state.term))
+}
