@@ -40,6 +40,7 @@ help:
 	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
 	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
 	@echo "make sim-planted          plants known bugs into simulated clusters, and sees each caught"
+	@echo "make sim-porcupine [SEEDS=n]   make sim, and a second checker judges the histories of the registers"
 	@echo "make model [SEARCHES=\"holds read\"]   model-check the protocol for transactions across ranges, with Spin"
 	@echo "make chaos [MINUTES=m] [SEED=s]    five real nodes under real faults, 5 minutes by default"
 	@echo "make chaos-redis [MINUTES=m]       the same clients and judge on a Redis primary with a replica"
@@ -147,6 +148,13 @@ sim: packages
 
 sim-planted: packages
 	cargo run $(CARGO_FLAGS) -p dstore-sim --features planted -- --planted all --seeds 6000 --seed $(or $(SEED),1)
+
+# Our checker and `porcupine-rs` judge the same histories.
+.PHONY: sim-porcupine
+sim-porcupine:
+	$(MAKE) sim ARGS="$(ARGS) --registers $(CARGO_TARGET_DIR)/registers.txt"
+	cargo test --locked --quiet --manifest-path porcupine/Cargo.toml
+	cargo run --locked --quiet --manifest-path porcupine/Cargo.toml -- $(CARGO_TARGET_DIR)/registers.txt
 
 # SEARCHES names rows of `models/searches.txt`; all by default.
 .PHONY: model

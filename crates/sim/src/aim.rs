@@ -22,6 +22,11 @@ impl Bug {
         matches!(self, Bug::Core(bug) if bug as u32 >= CoreBug::CommitAtFirstYes as u32)
     }
 
+    /// Whether it shows only with splits and merges. These are the very last.
+    pub(crate) fn needs_churn(self) -> bool {
+        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::CursorPassesSlowRange as u32)
+    }
+
     /// Keeps only the faults that a rare bug needs. Otherwise it takes hundreds of seeds to draw such a mixture.
     pub(crate) fn choose_faults(self, temper: &mut Temper) {
         let kinds: &[Kind] = match self {

@@ -1,7 +1,7 @@
 //! [`Asker`]: repeats a request to the cluster until it is done: for a node that wants to join, or an operator.
 //!
 //! It asks any node that it knows, follows redirections, and repeats the request while there is no answer. A refusal is
-//! not final, since its reason may go away.
+//! not final, since its reason may go away; only that of a split or a merge is.
 
 use std::time::{Duration, Instant};
 
@@ -21,6 +21,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const REDIRECTED_AFTER: Duration = Duration::from_millis(20);
 /// Delay before it repeats a request that is in progress.
 const PENDING_AFTER: Duration = Duration::from_millis(200);
+/// The same for a split or a merge, which often takes milliseconds.
+const RESHAPE_PENDING_AFTER: Duration = Duration::from_millis(30);
 /// Delay after a refusal or timeout before it asks another node.
 const REFUSED_AFTER: Duration = Duration::from_millis(400);
 
@@ -40,6 +42,10 @@ pub struct Asker {
     /// The number of the request that is waiting for an answer.
     waiting: Option<u64>,
     asked: u64,
+    /// The number of the request that opened the current connection.
+    connection: u64,
+    /// Whether the next request uses that connection again.
+    stays: bool,
     next_at: Instant,
     /// The final answer.
     answer: Option<Administered>,
@@ -57,6 +63,8 @@ impl Asker {
             sent_to: None,
             waiting: None,
             asked: 0,
+            connection: 0,
+            stays: false,
             next_at: now,
             answer: None,
         }
@@ -67,12 +75,17 @@ impl Asker {
         self.contacts = contacts;
     }
 
+    /// Begins another request, after the final answer.
+    pub fn go_on_with(&mut self, question: Administer) {
+        (self.question, self.answer) = (question, None);
+    }
+
     /// The request.
     pub fn question(&self) -> &Administer {
         &self.question
     }
 
-    /// The first answer that is not a refusal, if there is one.
+    /// The final answer, if there is one.
     pub fn answer(&self) -> Option<&Administered> {
         self.answer.as_ref()
     }
@@ -110,19 +123,21 @@ impl Asker {
     }
 
     fn ask(&mut self, now: Instant) {
-        let address = match self.sent_to.take() {
-            Some(address) => address,
-            None if self.contacts.is_empty() => {
-                self.next_at = now + REFUSED_AFTER;
-                return;
-            }
-            None => self.random.pick(&self.contacts).clone(),
-        };
+        if !std::mem::take(&mut self.stays) {
+            let address = match self.sent_to.take() {
+                Some(address) => address,
+                None if self.contacts.is_empty() => {
+                    self.next_at = now + REFUSED_AFTER;
+                    return;
+                }
+                None => self.random.pick(&self.contacts).clone(),
+            };
+            self.peers.remove_peer(now, NodeId(UNIDENTIFIED + self.connection));
+            self.connection = self.asked + 1;
+            self.peers.set_unidentified(now, NodeId(UNIDENTIFIED + self.connection), &address);
+        }
         self.asked += 1;
-        // Use a new connection for each request.
-        let unidentified = NodeId(UNIDENTIFIED + self.asked);
-        self.peers.remove_peer(now, NodeId(UNIDENTIFIED + self.asked - 1));
-        self.peers.set_unidentified(now, unidentified, &address);
+        let unidentified = NodeId(UNIDENTIFIED + self.connection);
         let body = Bytes::from(self.question.encode_to_vec());
         self.waiting = Some(self.asked);
         self.peers.call(now, unidentified, self.asked, (ADMINISTER.number, body), TIMEOUT);
@@ -134,6 +149,10 @@ impl Asker {
         if !answer.peer_address.is_empty() {
             self.sent_to = Some(answer.peer_address);
             self.next_at = now + REDIRECTED_AFTER;
+        } else if let Some(reshape) = &mut self.question.reshape {
+            (reshape.plan, self.stays) = (answer.plan, answer.error.is_empty());
+            self.next_at = if self.stays && !answer.pending { now } else { now + RESHAPE_PENDING_AFTER };
+            self.answer = Some(answer).filter(|answer| !answer.pending);
         } else if answer.pending {
             self.next_at = now + PENDING_AFTER;
         } else if answer.error.is_empty() {

@@ -2,9 +2,9 @@
 //!
 //! - a database's key count equals the number of its head records;
 //! - each head with a deadline, its own or that of fields, has its record in the expiry index, and each such record has
-//!   its head, except after FLUSHDB, which leaves stale records to the sweep;
+//!   its head, except after FLUSHDB or a merge, which leave stale records to the sweep. The index of an absorbed range counts too;
 //! - a range with a span stores the size of each database;
-//! - the expiry index names no key outside of the range's span;
+//! - the expiry index names no key outside of the range's span, unless a split is deleting such records;
 //! - each sub-record either belongs to its head's generation, and as a chunk lies within the value's length; or it is
 //!   an orphan whose generation is named in the expiry index.
 //!
@@ -12,9 +12,9 @@
 //! that the sweep will delete.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use bytes::Bytes;
+use dstore_node::{Phase, Shape};
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, Head, chunk, key, local};
 
@@ -31,28 +31,26 @@ struct Books<'a> {
     orphans: BTreeSet<(&'a [u8], Generation)>,
     /// Key counts per database.
     counts: BTreeMap<u8, u64>,
-    databases_are_cleared: bool,
+    may_be_stale: bool,
 }
 
-/// Returns the first inconsistency in a replica of a range with user data. If databases are cleared, the expiry index may
-/// contain stale records.
-pub fn audit(
-    replica: &Replica,
-    range: RangeId,
-    span: Option<&Range<Bytes>>,
-    databases_are_cleared: bool,
-) -> Result<(), String> {
-    let mut books = Books { databases_are_cleared, ..Books::default() };
+/// Returns the first inconsistency in a replica of a range with user data. `may_be_stale` allows stale records in the expiry index.
+pub fn audit(replica: &Replica, range: RangeId, may_be_stale: bool) -> Result<(), String> {
+    let mut books = Books { may_be_stale, ..Books::default() };
     for (key, value) in &replica.records {
-        if let (Some(span), Some((_, data_key))) = (span, local::decode_expiry(key))
-            && !(&span.start[..]..&span.end[..]).contains(&data_key)
-        {
-            return Err(format!("the index names {}, which is in another range", printed(data_key)));
+        if let (Some(Shape { span, phase, .. }), Some((_, data_key))) = (&replica.shape, local::decode_expiry(key)) {
+            let is_own = (&span.start[..]..&span.end[..]).contains(&data_key);
+            match phase {
+                Some(Phase::Dividing(child)) if local::range_of(key) == Some(RangeId(*child)) => continue,
+                _ if is_own => {}
+                Some(Phase::Divided(_)) => continue,
+                _ => return Err(format!("the index names {}, which is in another range", printed(data_key))),
+            }
         }
         books.enter(range, key, value)?;
     }
     books.balance()?;
-    if span.is_some() { audit_sizes(replica) } else { Ok(()) }
+    if replica.shape.is_some() { audit_sizes(replica) } else { Ok(()) }
 }
 
 fn audit_sizes(replica: &Replica) -> Result<(), String> {
@@ -139,7 +137,7 @@ impl<'a> Books<'a> {
         }
         for (data_key, deadline_ms) in &self.deadlines {
             let of_head: Vec<u64> = self.heads.get(data_key).into_iter().flat_map(deadlines).collect();
-            if !of_head.contains(deadline_ms) && !self.databases_are_cleared {
+            if !of_head.contains(deadline_ms) && !self.may_be_stale {
                 let data_key = printed(data_key);
                 return Err(format!("the index says that {data_key} expires at {deadline_ms}, its head {of_head:?}"));
             }
@@ -184,8 +182,12 @@ mod tests {
 
     type Records = BTreeMap<Bytes, Bytes>;
 
+    fn replica(records: &Records) -> Replica {
+        Replica { records: records.clone().into_iter().collect(), ..Replica::default() }
+    }
+
     fn told(records: &Records) -> Result<(), String> {
-        audit(&Replica { applied: None, records: records.clone().into_iter().collect() }, USER_RANGE, None, false)
+        audit(&replica(records), USER_RANGE, false)
     }
 
     /// A short value that expires at 70; a long one with generation 5 in two chunks; and an orphaned chunk of generation 3.
@@ -241,10 +243,9 @@ mod tests {
     fn where_databases_are_cleared_the_index_may_name_what_is_gone_and_nothing_else_may_be_wrong() {
         let mut records = sound();
         records.insert(local::expiry_key(USER_RANGE, 90, &key::encode(0, b"gone")), Bytes::new());
-        let replica = |records: &Records| Replica { applied: None, records: records.clone().into_iter().collect() };
-        assert!(audit(&replica(&records), USER_RANGE, None, false).is_err());
-        assert_eq!(audit(&replica(&records), USER_RANGE, None, true), Ok(()));
+        assert!(audit(&replica(&records), USER_RANGE, false).is_err());
+        assert_eq!(audit(&replica(&records), USER_RANGE, true), Ok(()));
         records.remove(&local::expiry_key(USER_RANGE, 70, &key::encode(0, b"short"))).expect("it is there");
-        assert!(audit(&replica(&records), USER_RANGE, None, true).is_err());
+        assert!(audit(&replica(&records), USER_RANGE, true).is_err());
     }
 }

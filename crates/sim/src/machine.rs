@@ -1,12 +1,14 @@
 //! A simulated machine: a persistent disk, clocks, and the process that runs on it, if any.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_driver::{Fatal, Parts, PeerAdmission, SnapshotLimits};
-use dstore_node::{Administer, Applied, Join, Member, Node, NodeLimits, NodeParts, ServerInfo, Space, spans_of};
+use dstore_node::{Administer, Applied, Join, Member, Node, NodeLimits, NodeParts, ServerInfo, Shape, Space};
+use dstore_node::{ranges_in, spans_of, stored_shape};
 use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
@@ -26,6 +28,9 @@ use crate::time::{Clock, Moment};
 /// The keys of a range. None for the system range, and in a cluster without cuts.
 pub type Span = Option<Range<Bytes>>;
 
+/// The replicas with data on a node. The system range has no shape, nor has the only range of a cluster without cuts.
+pub type Shapes = BTreeMap<RangeId, Option<Shape>>;
+
 /// Log bytes after which a node flushes its engine. Most runs log less and only have the flushes that the seed causes.
 const UNFLUSHED_BYTES_MAX: usize = 1 << 20;
 
@@ -40,9 +45,11 @@ pub struct ClusterSettings {
     pub limits: NodeLimits,
     /// The ascending cuts that the cluster is founded with.
     pub cuts: Vec<Bytes>,
+    /// Whether an operator splits and merges.
+    pub has_churn: bool,
     /// Until then, messages of transactions are lost, delayed and repeated; 0 for never.
     pub lossy_until: Moment,
-    /// All ranges, which follow from the cuts. Every node holds them all.
+    /// The first ranges, which follow from the cuts. Every node holds all ranges.
     pub ranges: Arc<[(RangeId, Span)]>,
     /// Approximate size of a snapshot's chunks.
     pub chunk_bytes: usize,
@@ -57,6 +64,13 @@ pub struct ClusterSettings {
     /// The planted bug of every node.
     #[cfg(feature = "planted")]
     pub planted: Option<crate::planted::Bug>,
+}
+
+impl ClusterSettings {
+    /// Whether the cluster has several ranges of keys, or gets them.
+    pub fn is_sharded(&self) -> bool {
+        !self.cuts.is_empty() || self.has_churn
+    }
 }
 
 /// The membership state of a machine, according to its disk.
@@ -155,6 +169,8 @@ pub struct Machine {
     pub crash_at: Option<(CrashAt, Death)>,
     /// Its terms when the crash was planned.
     pub terms_then: Vec<u64>,
+    /// With churn: the applied state of each replica when it was last looked at.
+    pub sampled: BTreeMap<RangeId, Applied>,
     /// Whether it has power.
     pub has_power: bool,
     /// Whether it runs a later version than the others.
@@ -198,6 +214,7 @@ impl Machine {
             rotten: false,
             crash_at: None,
             terms_then: Vec::new(),
+            sampled: BTreeMap::new(),
             has_power: true,
             newer: false,
             trusting: false,
@@ -361,6 +378,9 @@ impl Machine {
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
         let mut process = Process::new((self.id, self.name()), comfort, now, parts);
         process.note_space(self.space);
+        if settings.has_churn {
+            process.take_shapes_logged();
+        }
         #[cfg(feature = "planted")]
         if let Some(bug) = settings.planted.and_then(crate::planted::Bug::of_driver) {
             process.plant(bug);
@@ -412,6 +432,7 @@ impl Machine {
         }
         (self.process, self.asker) = (None, None);
         self.inbox.clear();
+        self.sampled.clear();
         self.pauses = 0;
         (self.owes, self.pause_within_turn, self.turn_at) = (false, false, None);
         (self.crash_at, self.broken) = (None, false);
@@ -510,13 +531,39 @@ impl Machine {
         if self.trusts_data { self.engine.freeze(Caching::Pass) } else { self.engine.sound() }
     }
 
+    /// The ranges that its process has a replica of, with or without data.
+    pub fn running_ranges(&self) -> Vec<RangeId> {
+        let status = self.process.as_ref().and_then(|process| process.core().status().ok());
+        status.into_iter().flat_map(|status| status.ranges).map(|range| range.range).collect()
+    }
+
+    /// The replicas in its engine, without those that a snapshot has replaced and that are closed: their records are deleted later.
+    pub fn shapes(&self) -> Shapes {
+        let data = self.data();
+        let ranges = ranges_in(&*data).expect("memory does not fail").into_iter();
+        let has_data = |range: &RangeId| data.get(&Applied::key(*range)).expect("memory does not fail").is_some();
+        let all: Shapes =
+            ranges.filter(has_data).map(|range| (range, stored_shape(&*data, range).expect("it is a shape"))).collect();
+        let is_old =
+            |old: &Shape| all.values().flatten().any(|new| new.overlaps(old) && new.generation > old.generation);
+        let is_replaced = |(range, shape): &(RangeId, Option<Shape>)| {
+            shape.as_ref().is_some_and(is_old) && !self.running_ranges().contains(range)
+        };
+        all.clone().into_iter().filter(|replica| !is_replaced(replica)).collect()
+    }
+
     /// The records of a range that are equal on all replicas at the same applied index, and that index.
-    pub fn replica(&self, range: RangeId, span: Option<&Range<Bytes>>) -> Replica {
-        let mut records = Vec::new();
-        for span in &spans_of(range, span.cloned().map(dstore_node::Shape::first).as_ref()) {
+    pub fn replica(&self, range: RangeId) -> Replica {
+        let (shape, mut records) = (stored_shape(&*self.data(), range).expect("it is a shape"), Vec::new());
+        for span in &spans_of(range, shape.as_ref()) {
             records.extend(self.records(&span.start[..]..&span.end[..]));
         }
-        Replica { applied: self.applied(range), records }
+        Replica { applied: self.applied(range), shape, records }
+    }
+
+    /// One record.
+    pub fn record(&self, key: &[u8]) -> Option<Bytes> {
+        self.data().get(key).expect("memory does not fail")
     }
 
     /// The records in a span, in order.
@@ -547,10 +594,12 @@ impl Machine {
 }
 
 /// The data of a range on one node.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Replica {
     /// The applied state.
     pub applied: Option<Applied>,
+    /// Its shape, if the key space is cut.
+    pub shape: Option<Shape>,
     /// The records, in order.
     pub records: Vec<(Bytes, Bytes)>,
 }

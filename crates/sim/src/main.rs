@@ -61,6 +61,12 @@ struct Arguments {
     /// Whether clusters are founded with several ranges of keys. By default the seed decides.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     cuts: Option<String>,
+    /// Whether an operator splits and merges ranges all the time. By default the seed decides, unless `--cuts` is given.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    churn: Option<String>,
+    /// Write the histories of the registers to this file, for the checker in `porcupine/`.
+    #[arg(long, value_name = "FILE")]
+    registers: Option<std::path::PathBuf>,
 }
 
 impl Arguments {
@@ -78,6 +84,7 @@ impl Arguments {
         narrow.transactions_max = self.transactions.unwrap_or(narrow.transactions_max);
         narrow.faults_max = self.seconds.map_or(narrow.faults_max, |seconds| seconds * SECOND);
         narrow.cuts = self.cuts.as_deref().map(|when| when == "always");
+        narrow.churn = self.churn.as_deref().map(|when| when == "always");
         Ok(narrow)
     }
 
@@ -127,9 +134,12 @@ fn seeds(arguments: &Arguments, first: u64) -> anyhow::Result<ExitCode> {
     let progress = if arguments.trace { ProgressBar::hidden() } else { progress_bar(arguments.seeds) };
     let options = options(first, arguments)?;
     let mut total = Total::default();
-    let mut failed = Vec::new();
+    let (mut failed, mut registers) = (Vec::new(), String::new());
     fleet::run(&options, arguments.seeds, arguments.jobs(), |seed, outcome| {
         total.add(&outcome);
+        if arguments.registers.is_some() {
+            registers += &format!("seed {seed}\n{}", outcome.registers);
+        }
         if arguments.hashes {
             progress.suspend(|| println!("seed {seed} trace {:016x} of {} lines", outcome.hash, outcome.lines));
         }
@@ -148,6 +158,9 @@ fn seeds(arguments: &Arguments, first: u64) -> anyhow::Result<ExitCode> {
     });
     progress.finish_and_clear();
     println!("{total}");
+    if let Some(path) = &arguments.registers {
+        std::fs::write(path, registers).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))?;
+    }
     if arguments.shrink {
         failed.iter().for_each(|seed| minimise(Options { seed: *seed, ..options.clone() }));
     }

@@ -20,6 +20,8 @@ pub struct Narrow {
     pub faults_max: Moment,
     /// Whether the cluster is founded with cuts; the seed decides if not set.
     pub cuts: Option<bool>,
+    /// Whether an operator splits and merges ranges. If not set: never if `cuts` is set, and otherwise the seed decides.
+    pub churn: Option<bool>,
 }
 
 impl Default for Narrow {
@@ -31,6 +33,7 @@ impl Default for Narrow {
             transactions_max: usize::MAX,
             faults_max: Moment::MAX,
             cuts: None,
+            churn: None,
         }
     }
 }
@@ -63,6 +66,9 @@ impl Narrow {
         }
         if let Some(cuts) = self.cuts {
             text += if cuts { " --cuts always" } else { " --cuts never" };
+        }
+        if let Some(churn) = self.churn {
+            text += if churn { " --churn always" } else { " --churn never" };
         }
         text
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use dstore_driver::{Job, Mail, Platform, SnapshotJob, Step};
 use dstore_net::{Address, Mailbox, Target};
-use dstore_node::{Now, Output};
+use dstore_node::{Entry, Now, Output, Shape};
 use dstore_rpc::NodeId;
 use dstore_storage::{LogOp, MemoryEngine};
 
@@ -27,6 +27,8 @@ pub struct SimPlatform {
     pub now: Now,
     /// Whether it imitates a later version, with fields and methods that others do not know.
     pub newer: bool,
+    /// Whether it has logged an entry with a shape since this was reset; none if entries are not looked at.
+    pub shapes_logged: Option<bool>,
     /// Approximate size of a snapshot's chunks and of a job's steps.
     chunk_bytes: usize,
     jobs: Vec<Job<Arc<MemoryEngine>>>,
@@ -46,6 +48,7 @@ impl SimPlatform {
         SimPlatform {
             now,
             newer,
+            shapes_logged: None,
             chunk_bytes,
             jobs: Vec::new(),
             mailbox: None,
@@ -93,6 +96,21 @@ impl SimPlatform {
     /// The latest messages to peers since the last call.
     pub fn said_lately(&mut self) -> VecDeque<(u32, Bytes)> {
         std::mem::take(&mut self.said)
+    }
+
+    /// Traces the entries of splits and merges.
+    fn see_shapes(&mut self, ops: &[LogOp]) {
+        let Some(shapes_logged) = &mut self.shapes_logged else { return };
+        for op in ops {
+            let LogOp::Append { range, entries } = op else { continue };
+            for entry in entries {
+                let last = Entry::decode(&entry.payload).ok().and_then(|mut entry| entry.ops.pop());
+                if let Some(shape) = last.as_ref().and_then(Shape::written_by) {
+                    self.notes.push(format!("logs at entry {} of range {range}: {shape:?}", entry.position()));
+                    *shapes_logged = true;
+                }
+            }
+        }
     }
 
     /// Records a message to a peer. A later version adds unknown fields to it.
@@ -143,7 +161,10 @@ impl Platform for SimPlatform {
             Output::Install { range, .. } => format!("lets a snapshot into range {range}"),
             Output::Removed => "was removed".to_owned(),
             Output::Checksum { range, .. } => format!("sums up range {range}"),
-            Output::Write { range, ticket, ops } => format!("writes {ticket} of range {range}: {}", Ops(ops)),
+            Output::Write { range, ticket, ops } => {
+                self.see_shapes(ops);
+                format!("writes {ticket} of range {range}: {}", Ops(ops))
+            }
             Output::Send { to, method, body } => {
                 if let Some(lossy) = self.lossy.as_mut().filter(|_| *method == dstore_node::TRANSACT_METHOD) {
                     *body = lossy.pass(self.now.mono.as_nanos(), *to, body.clone());

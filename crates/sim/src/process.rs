@@ -208,6 +208,11 @@ impl Process {
         self.event_loop.app().platform_mut().said_lately()
     }
 
+    /// Whether it has logged an entry of a split or a merge since the last call. From the first call on, these are traced.
+    pub fn take_shapes_logged(&mut self) -> bool {
+        self.event_loop.app().platform_mut().shapes_logged.replace(false) == Some(true)
+    }
+
     /// Runs one turn of its loop with the time `clocks`. Its output stays in the sockets until [`Process::carry_out`].
     /// False if it has stopped normally.
     ///

@@ -11,15 +11,17 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use dstore_node::NodeLimits;
 
 use crate::checker;
+use crate::churn::Churn;
 use crate::machine::ClusterSettings;
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
-use crate::workload::{Habits, draw_cuts};
+use crate::workload::{Habits, all_places, draw_cuts};
 use crate::world::World;
 
 /// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
@@ -39,7 +41,10 @@ pub const SWEEP_MAX: Moment = 20 * SECOND;
 /// Maximum time after the last reads until the records of transactions are removed.
 pub const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 
-/// Lower seeds have cuts only on request: tests rely on their course.
+/// Maximum time until the splits and merges in progress are complete at all members.
+pub const RESHAPES_MAX: Moment = 60 * SECOND;
+
+/// Lower seeds have cuts and churn only on request: tests rely on their course.
 const CUTS_SEED_MIN: u64 = 1_000_000;
 
 /// Time after a request's timeout until nothing of it is in progress any more.
@@ -100,10 +105,14 @@ pub struct Outcome {
     pub faults: BTreeMap<Kind, u64>,
     /// Number of snapshots that replaced the data of a range.
     pub snapshots: u64,
+    /// Numbers of splits and of merges.
+    pub reshapes: (u64, u64),
     /// Number of nodes that have detected damage on their disk.
     pub rot_noticed: u64,
     /// Number of operations in all transactions.
     pub operations: usize,
+    /// The history of the registers, for another checker.
+    pub registers: String,
     /// Number of faults drawn.
     pub struck: u64,
     /// The marked places that were reached.
@@ -167,19 +176,14 @@ fn run_to_verdict(options: Options) -> Outcome {
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits);
-    let (mut cuts, mut lossy_until) = (Vec::new(), 0);
-    if has_cuts(&options) {
-        let mut separate = Random::new(!options.seed.rotate_left(17));
-        cuts = draw_cuts(&mut habits, &mut separate);
-        limits.follower_reads |= separate.one_in(3);
-        lossy_until = if separate.one_in(2) && !temper.is_calm() { temper.faults_until } else { 0 };
-    }
+    let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let settings = ClusterSettings {
         founders,
         machines: founders + if lives { NEWCOMERS_MAX } else { 0 },
         limits,
         ranges: dstore_node::first_ranges(&cuts).into(),
         cuts,
+        has_churn: churn.is_some(),
         lossy_until,
         // Every chunk takes the time of a read: with smaller ones a snapshot would take minutes.
         chunk_bytes: *random.pick(&[1 << 13, 1 << 14, 1 << 16]),
@@ -199,21 +203,66 @@ fn run_to_verdict(options: Options) -> Outcome {
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;
     let odd_error_ms = temper.odd_clock.map_or(0, |_| ODD_CLOCK_ERROR_MS);
     let clock_error_ms = temper.wall_error_us.unsigned_abs().div_ceil(1000) + odd_error_ms;
-    let is_cut = !settings.cuts.is_empty();
+    let is_cut = settings.is_sharded();
     let mut world = World::new(settings, temper, &habits, &mut random, (options.epoch, options.narrow));
     if dates_are_bounded {
         world.recorder.note_clock_error(clock_error_ms);
     }
     world.recorder.sightings.has_cuts = is_cut;
     world.begin_trace(options.trace);
+    churn.into_iter().for_each(|churn| world.begin_churn(churn));
     world.run(faults_until, |_| false);
     world.recover();
     settle(&mut world, &habits, request_timeout, clock_error_ms);
     judge(world)
 }
 
+/// The first cuts, the operator who changes them, and the time until which messages of transactions are lost. Uses separate generators,
+/// so that seeds without these stay the same.
+fn draw_ranges(
+    options: &Options,
+    temper: &Temper,
+    habits: &mut Habits,
+    limits: &mut NodeLimits,
+) -> (Vec<Bytes>, Option<Churn>, Moment) {
+    if !has_cuts(options) && !has_churn(options) {
+        return (Vec::new(), None, 0);
+    }
+    let mut random = Random::new(!options.seed.rotate_left(17));
+    let mut cuts = draw_cuts(habits, &mut random);
+    limits.follower_reads |= random.one_in(3);
+    let lossy_until = if random.one_in(2) && !temper.is_calm() { temper.faults_until } else { 0 };
+    if !has_churn(options) {
+        return (cuts, None, lossy_until);
+    }
+    if !has_cuts(options) {
+        cuts.clear();
+    }
+    limits.allows_sharding = !cuts.is_empty() || random.one_in(2);
+    limits.moved_records_max = *random.pick(&[limits.moved_records_max, 20, 3]);
+    let mut churn = Churn::draw(&mut random, all_places(habits), &cuts, limits.allows_sharding);
+    if temper.is_calm() {
+        churn.aim_permille = 0;
+    }
+    (cuts, Some(churn), lossy_until)
+}
+
+/// Whether an operator splits and merges.
+fn has_churn(options: &Options) -> bool {
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return options.narrow.churn.unwrap_or(bug.needs_churn());
+    }
+    // No other choice depends on the remainder by 13.
+    let by_seed = options.narrow.cuts.is_none() && options.seed >= CUTS_SEED_MIN && options.seed % 13 < 4;
+    options.narrow.churn.unwrap_or(by_seed)
+}
+
 /// Whether the cluster is founded with cuts.
 fn has_cuts(options: &Options) -> bool {
+    if has_churn(options) {
+        return options.narrow.cuts.unwrap_or(options.seed % 11 < 4);
+    }
     #[cfg(feature = "planted")]
     if let Some(bug) = options.planted {
         return options.narrow.cuts.unwrap_or(bug.needs_cuts());
@@ -230,6 +279,11 @@ fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_err
     // Each step runs only if the previous one succeeded.
     let _ = reach(world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
+        && reach(world, RESHAPES_MAX, World::ranges_are_settled, "splits and merges do not end")
+        && {
+            world.reshape_once_more();
+            reach(world, RESHAPES_MAX, World::ranges_are_settled, "a last split and merge do not succeed")
+        }
         && {
             // Operations of clients that have left take effect now or never.
             world.run(world.now + timeout, |_| false);
@@ -326,8 +380,10 @@ fn judge(mut world: World) -> Outcome {
         simulated: world.now,
         transactions: world.recorder.counts(),
         snapshots: world.snapshots,
+        reshapes: world.reshapes_done(),
         rot_noticed: world.rot_noticed,
         operations: world.recorder.operations() + world.recorder.jobs.succeeded() + world.recorder.sightings.told(),
+        registers: checker::registers_text(world.recorder.history()),
         struck: world.struck,
         #[cfg(feature = "marks")]
         marks: std::collections::BTreeSet::new(),

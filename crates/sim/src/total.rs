@@ -17,6 +17,7 @@ pub struct Total {
     /// How often each kind of fault occurred, and in how many seeds.
     faults: BTreeMap<Kind, (u64, u64)>,
     snapshots: u64,
+    reshapes: (u64, u64),
     rot_noticed: u64,
     hash: u64,
     /// In how many seeds each marked place was reached.
@@ -38,6 +39,7 @@ impl Total {
             (*times, *seeds) = (*times + count, *seeds + 1);
         }
         self.snapshots += outcome.snapshots;
+        self.reshapes = (self.reshapes.0 + outcome.reshapes.0, self.reshapes.1 + outcome.reshapes.1);
         self.rot_noticed += outcome.rot_noticed;
         self.hash = self.hash.rotate_left(1) ^ outcome.hash;
         #[cfg(feature = "marks")]
@@ -101,6 +103,7 @@ impl fmt::Display for Total {
             writeln!(f, "faults that never happened: {}", never.join(", "))?;
         }
         writeln!(f, "{} snapshots installed; {} nodes ended over a rotten disk", self.snapshots, self.rot_noticed)?;
+        writeln!(f, "{} splits and {} merges", self.reshapes.0, self.reshapes.1)?;
         write!(f, "trace hash {:016x}", self.hash)
     }
 }

@@ -1,15 +1,18 @@
 //! A slice of the simulation, the same in every test run, and that a seed repeats to the last message. Fresh seeds belong to
 //! `make sim`. What failed once is kept as a planted bug, which has to be found for ever: seeds change with the simulator.
 //!
-//! `DSTORE_SEED=n` begins with another seed, `SIM_SEEDS=n` runs that many without cuts, `SIM_CUT_SEEDS=n` that many with cuts.
+//! `DSTORE_SEED=n` begins with another seed, `SIM_SEEDS=n` runs that many without cuts, `SIM_CUT_SEEDS=n` that many with cuts,
+//! `SIM_CHURN_SEEDS=n` that many with splits and merges.
 
 use std::time::Instant;
 
 use dstore_sim::fleet;
+use dstore_sim::narrow::Narrow;
 use dstore_sim::run::{Options, Outcome, run};
 
 const SEEDS_DEFAULT: u64 = 300;
 const CUT_SEEDS_DEFAULT: u64 = 60;
+const CHURN_SEEDS_DEFAULT: u64 = 40;
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
@@ -20,7 +23,7 @@ fn options(seed: u64, epoch: Instant) -> Options {
         seed,
         trace: false,
         epoch,
-        narrow: dstore_sim::narrow::Narrow::default(),
+        narrow: Narrow::default(),
         #[cfg(feature = "planted")]
         planted: None,
     }
@@ -45,29 +48,44 @@ fn seeds_are_strictly_serializable_and_recover() {
     let seeds = number("SIM_SEEDS").unwrap_or(SEEDS_DEFAULT);
     let cut_seeds = number("SIM_CUT_SEEDS").unwrap_or(CUT_SEEDS_DEFAULT);
     println!("DSTORE_SEED={first} SIM_SEEDS={seeds} SIM_CUT_SEEDS={cut_seeds}");
-    assert_all_good(first, seeds, false);
-    assert_all_good(first, cut_seeds, true);
+    assert_all_good(first, seeds, Narrow { cuts: Some(false), ..Narrow::default() });
+    assert_all_good(first, cut_seeds, Narrow { cuts: Some(true), ..Narrow::default() });
 }
 
-fn assert_all_good(first: u64, seeds: u64, cuts: bool) {
-    let mut options = options(first, epoch());
-    options.narrow.cuts = Some(cuts);
-    let mut committed = 0;
+#[test]
+fn seeds_with_splits_and_merges_are_strictly_serializable_and_come_to_rest() {
+    let (first, seeds) = (number("DSTORE_SEED").unwrap_or(1), number("SIM_CHURN_SEEDS").unwrap_or(CHURN_SEEDS_DEFAULT));
+    println!("DSTORE_SEED={first} SIM_CHURN_SEEDS={seeds}");
+    let (splits, merges) = assert_all_good(first, seeds, churn());
+    // Each seed has one of each after its faults.
+    assert!(splits.min(merges) >= 3 * seeds, "only {splits} splits and {merges} merges in {seeds} seeds");
+}
+
+fn churn() -> Narrow {
+    Narrow { churn: Some(true), ..Narrow::default() }
+}
+
+/// Returns the numbers of splits and of merges.
+fn assert_all_good(first: u64, seeds: u64, narrow: Narrow) -> (u64, u64) {
+    let options = Options { narrow, ..options(first, epoch()) };
+    let (mut committed, mut reshapes) = (0, (0, 0));
     let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     fleet::run(&options, seeds, jobs, |seed, outcome| {
         assert_good(seed, options.narrow.arguments().trim(), &outcome);
         committed += outcome.transactions.0;
+        reshapes = (reshapes.0 + outcome.reshapes.0, reshapes.1 + outcome.reshapes.1);
         true
     });
     // A cluster that refuses everything would be consistent too.
     assert!(seeds == 0 || committed as u64 > 50 * seeds, "only {committed} transactions committed in {seeds} seeds");
+    reshapes
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run_with_cuts() {
-    for seed in 7..10 {
+fn the_same_seed_gives_the_same_run_with_cuts_and_churn() {
+    for seed in 7..12 {
         let mut options = options(seed, epoch());
-        options.narrow.cuts = Some(true);
+        (options.narrow.cuts, options.narrow.churn) = (Some(seed < 11), Some(seed >= 10));
         assert_eq!(run(options.clone()).hash, run(options).hash, "seed {seed}");
     }
 }

@@ -30,6 +30,7 @@
 mod counters;
 mod deadlines;
 mod edges;
+mod export;
 mod graph;
 mod history;
 mod lists;
@@ -42,6 +43,7 @@ mod sets;
 #[cfg(test)]
 mod tests;
 
+pub use export::registers_text;
 pub use history::{
     COUNTERS, History, Key, MicroOp, Outcome, REGISTERS, SETS, Seen, Token, Transaction, Until, key_name,
 };

@@ -36,6 +36,13 @@ pub fn draw_cuts(habits: &mut Habits, random: &mut Random) -> Vec<Bytes> {
     cuts.into_iter().collect()
 }
 
+/// Every cut that an operator may make: those of the workloads, and some that give ranges without keys, or with whole databases.
+pub fn all_places(habits: &Habits) -> Vec<Bytes> {
+    let odd = [(0, "a"), (0, watcher::PREFIX), (0, "zz"), (1, ""), (15, "")];
+    let odd = odd.map(|(db, name)| Bytes::from(encode_prefix(db, name.as_bytes())));
+    BTreeSet::from_iter(places(habits).into_iter().flatten().chain(odd)).into_iter().collect()
+}
+
 /// The possible cuts of each workload.
 fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     let used = habits.all_keys().filter(|key| is_written(habits, *key));

@@ -32,7 +32,7 @@ mod worker;
 pub use banker::{Bank, Banker};
 pub use cacher::{Cache, Cacher};
 pub use client::Client;
-pub use cuts::draw_cuts;
+pub use cuts::{all_places, draw_cuts};
 pub use habits::Habits;
 pub use jobs::Jobs;
 pub use publisher::{Publish, Publisher};

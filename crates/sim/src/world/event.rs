@@ -1,5 +1,6 @@
 //! [`Event`]: what waits in the event queue.
 
+use crate::nemesis::{Fault, Kind};
 use crate::network::{End, Machine as MachineId, StreamId};
 use crate::time::Moment;
 
@@ -20,6 +21,10 @@ pub(super) enum Event {
     Client(usize),
     /// The next fault.
     Fault,
+    /// A fault that aims at a split or a merge, with its duration.
+    Aimed(Kind, Fault, Moment),
+    /// The next request to split or merge.
+    Reshape,
     /// A fault ends.
     End(Ending),
 }

@@ -4,7 +4,7 @@ use dstore_node::{Space, USER_RANGE};
 
 use super::World;
 use super::event::{Ending, Event};
-use crate::machine::{CrashAt, Death};
+use crate::machine::{CrashAt, Death, Machine};
 use crate::nemesis::{Fault, Kind};
 use crate::network::{End, Machine as MachineId, Quality};
 use crate::time::{MILLI, Moment, SECOND};
@@ -17,8 +17,12 @@ const DEAF_AFTER: Moment = 300 * MILLI;
 impl World {
     /// The leader that a fault aims at: with cuts, that of a random range.
     fn leader(&mut self) -> Option<MachineId> {
-        let range =
-            if self.settings.cuts.is_empty() { USER_RANGE } else { self.timing.pick(&self.settings.ranges[..]).0 };
+        let running = || self.machines.iter().map(Machine::running_ranges).find(|ranges| !ranges.is_empty());
+        let range = match &mut self.reshapes {
+            Some(reshapes) => reshapes.churn.pick(&running()?),
+            None if self.settings.cuts.is_empty() => USER_RANGE,
+            None => self.timing.pick(&self.settings.ranges[..]).0,
+        };
         self.machines.iter().find(|machine| machine.leads(range)).map(|machine| machine.id)
     }
 
@@ -29,20 +33,27 @@ impl World {
         let leader = self.leader();
         let present = self.present();
         if let Some((kind, fault)) = self.temper.fault(&mut self.nemesis, &present, leader) {
-            // Every fault ends at the latest with the period of faults.
-            let until = (self.now + self.temper.duration(&mut self.nemesis)).min(self.temper.faults_until);
-            let number = self.struck;
-            self.struck += 1;
-            if self.narrow.lets(number, kind) {
-                self.trace.note(self.now, format_args!("fault {number}"));
-                if kind == Kind::Clog {
-                    self.count(Kind::Clog);
-                }
-                self.strike(fault, until);
-            }
+            let duration = self.temper.duration(&mut self.nemesis);
+            self.begin_fault(kind, fault, duration);
         }
         let next = self.temper.next(&mut self.nemesis, self.now);
         self.push(next, Event::Fault);
+    }
+
+    /// Numbers a fault, and begins it unless it is left out. Every fault ends at the latest with the period of faults.
+    pub(super) fn begin_fault(&mut self, kind: Kind, fault: Fault, duration: Moment) {
+        if self.now >= self.temper.faults_until {
+            return;
+        }
+        let number = self.struck;
+        self.struck += 1;
+        if self.narrow.lets(number, kind) {
+            self.trace.note(self.now, format_args!("fault {number}"));
+            if kind == Kind::Clog {
+                self.count(Kind::Clog);
+            }
+            self.strike(fault, (self.now + duration).min(self.temper.faults_until));
+        }
     }
 
     /// The process learns the free space of its disk at its next check.

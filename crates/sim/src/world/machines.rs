@@ -1,8 +1,8 @@
 //! The activity of machines: turns of their loops, syncs, background jobs; and how processes start and end.
 
 use dstore_driver::Fatal;
-use dstore_node::{Applied, NodeError, SYSTEM_RANGE, Space};
-use dstore_storage::EngineError;
+use dstore_node::{NodeError, SYSTEM_RANGE, Space};
+use dstore_storage::{EngineError, RangeId};
 
 use super::World;
 use super::event::{Ending, Event};
@@ -10,6 +10,7 @@ use crate::audit::audit;
 use crate::machine::{CrashAt, Death, Membership};
 use crate::network::Machine as MachineId;
 use crate::process::Surroundings;
+use crate::shapes::overlap;
 use crate::time::{MICRO, MILLI, Moment, SECOND};
 
 /// One in this many applied positions is compared between replicas during the run.
@@ -72,6 +73,7 @@ impl World {
 
     /// Finishes a turn.
     fn turned(&mut self, number: MachineId, next: Moment) {
+        self.watch_for_cue(number);
         let machine = &self.machines[number];
         if matches!(machine.crash_at, Some((CrashAt::Lead, _))) && machine.leads_anew() {
             self.bereave(number);
@@ -220,11 +222,26 @@ impl World {
         }
     }
 
+    /// The ranges in a node's engine, which must not overlap.
+    fn checked_ranges(&mut self, number: MachineId) -> Vec<RangeId> {
+        let shapes = self.machines[number].shapes();
+        if let Some(what) = overlap(&shapes) {
+            self.fail(format!("n{}: {what}", number + 1));
+        }
+        shapes.into_keys().collect()
+    }
+
     /// Replicas at the same position must have equal data. Comparing all positions would dominate the run time.
     fn sample(&mut self, number: MachineId) {
-        let ranges = self.settings.ranges.clone();
-        for (range, span) in ranges.iter().map(|(range, span)| (*range, span.as_ref())) {
-            let Some(applied) = self.machines[number].applied(range).as_ref().map(Applied::encode) else { continue };
+        let has_churn = self.reshapes.is_some();
+        let ranges = if has_churn { self.checked_ranges(number) } else { self.ranges() };
+        for range in ranges {
+            let machine = &mut self.machines[number];
+            let Some(applied) = machine.applied(range) else { continue };
+            if has_churn && machine.sampled.insert(range, applied) == Some(applied) {
+                continue;
+            }
+            let applied = applied.encode();
             let key = (range, applied.to_vec());
             if !crc32c::crc32c(&applied).is_multiple_of(SAMPLED_ONE_IN) {
                 continue;
@@ -232,12 +249,12 @@ impl World {
             if self.samples.get(&key).is_some_and(|(_, first)| *first == number) {
                 continue;
             }
-            let replica = self.machines[number].replica(range, span);
+            let replica = self.machines[number].replica(range);
             let checksum = replica.checksum();
             let (expected, first) = *self.samples.entry(key).or_insert((checksum, number));
             if first == number
                 && range != SYSTEM_RANGE
-                && let Err(what) = audit(&replica, range, span, self.databases_are_cleared)
+                && let Err(what) = audit(&replica, range, self.index_may_be_stale)
             {
                 let applied = replica.applied.unwrap_or_default().position;
                 self.fail(format!("range {range}: {}, at entry {applied}: {what}", self.machines[number].name()));

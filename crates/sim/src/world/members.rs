@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dstore_node::{Administer, HandOver, Remove};
+use dstore_node::{Administer, HandOver, Remove, USER_RANGE};
 
 use super::World;
 use super::event::{Ending, Event};
@@ -277,6 +277,9 @@ impl World {
     }
 
     fn answered(&mut self, number: MachineId) {
+        if number == self.reshaping_machine() {
+            return self.reshaped();
+        }
         if number == self.operators_machine() {
             let errand = self.operator.errand;
             self.errand_is_over();
@@ -349,7 +352,9 @@ impl World {
         let members = self.members();
         let mut voters = Vec::new();
         for range in self.ranges() {
-            let mut views = members.iter().map(|member| self.machines[*member].members_of(range));
+            let views = members.iter().map(|member| self.machines[*member].members_of(range));
+            // A member may lack a range that is new, or gone.
+            let mut views = views.filter(|view| view.is_some() || self.reshapes.is_none() || range <= USER_RANGE);
             let first = views.next()??;
             let mut belong: Vec<u64> = first.members().iter().map(|node| node.0).collect();
             belong.sort_unstable();

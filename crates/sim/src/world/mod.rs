@@ -9,12 +9,13 @@ mod faults;
 mod machines;
 mod members;
 mod non_member;
+mod reshapes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use bytes::Bytes;
-use dstore_node::SYSTEM_RANGE;
+use dstore_node::{SYSTEM_RANGE, USER_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::local;
 
@@ -34,6 +35,7 @@ use crate::workload::{
 };
 use event::{Ending, Event};
 use members::Operator;
+use reshapes::Reshapes;
 
 /// A client and its connection.
 struct Connected {
@@ -95,7 +97,9 @@ pub struct World {
     timing: Random,
     samples: Samples,
     operator: Operator,
-    databases_are_cleared: bool,
+    reshapes: Option<Reshapes>,
+    /// FLUSHDB and merges leave stale records in the expiry index.
+    index_may_be_stale: bool,
 }
 
 impl World {
@@ -110,8 +114,13 @@ impl World {
         self.failures.push(what);
     }
 
-    fn ranges(&self) -> impl Iterator<Item = RangeId> {
-        self.settings.ranges.iter().map(|(range, _)| *range)
+    /// All ranges. With churn, those in the engine of any member.
+    fn ranges(&self) -> Vec<RangeId> {
+        if self.reshapes.is_none() {
+            return self.settings.ranges.iter().map(|(range, _)| *range).collect();
+        }
+        let stored = self.members().into_iter().flat_map(|member| self.machines[member].shapes().into_keys());
+        BTreeSet::from_iter(stored.chain([SYSTEM_RANGE, USER_RANGE])).into_iter().collect()
     }
 
     fn count(&mut self, kind: Kind) {
@@ -148,8 +157,8 @@ impl World {
         random: &mut Random,
         (epoch, narrow): (Instant, Narrow),
     ) -> World {
-        // The last two machines belong to the operator and to a non-member.
-        let machines = settings.machines + 2;
+        // The last machines belong to the operator, to a non-member, and to an operator who splits and merges.
+        let machines = settings.machines + 2 + usize::from(settings.has_churn);
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
         let others = [habits.workers, habits.watchers, habits.cachers, habits.publishers, habits.bankers];
         let others = others.map(|some| some.min(narrow.clients_max));
@@ -180,7 +189,8 @@ impl World {
             snapshots: 0,
             rot_noticed: 0,
             narrow,
-            databases_are_cleared: habits.clear_permille > 0,
+            index_may_be_stale: habits.clear_permille > 0 || settings.has_churn,
+            reshapes: None,
             struck: 0,
             failures: Vec::new(),
             settings,
@@ -195,19 +205,23 @@ impl World {
             samples: Samples::new(),
             operator: Operator::default(),
         };
-        for machine in founders {
-            let at = world.timing.below(200 * MILLI);
-            world.machines[machine].membership = Membership::Member;
-            world.name(machine);
-            world.push(at, Event::End(Ending::Crash(machine)));
-            world.flush_later(machine);
-        }
-        for client in 0..world.clients.len() {
-            world.wake_client(client);
-        }
-        let first = world.temper.next(&mut world.nemesis, 0);
-        world.push(first, Event::Fault);
+        world.schedule_first_events();
         world
+    }
+
+    fn schedule_first_events(&mut self) {
+        for machine in 0..self.settings.founders {
+            let at = self.timing.below(200 * MILLI);
+            self.machines[machine].membership = Membership::Member;
+            self.name(machine);
+            self.push(at, Event::End(Ending::Crash(machine)));
+            self.flush_later(machine);
+        }
+        for client in 0..self.clients.len() {
+            self.wake_client(client);
+        }
+        let first = self.temper.next(&mut self.nemesis, 0);
+        self.push(first, Event::Fault);
     }
 
     /// Begins the trace, with the spans of the ranges if there are cuts.
@@ -273,7 +287,7 @@ impl World {
     /// Whether all replicas of all ranges have applied the same entries.
     pub fn replicas_are_level(&self) -> bool {
         let members = self.write_back_members();
-        self.ranges().all(|range| {
+        self.ranges().into_iter().all(|range| {
             let mut applied = members.iter().map(|member| self.machines[*member].applied(range));
             let first = applied.next().flatten();
             first.is_some() && applied.all(|other| other == first)
@@ -284,6 +298,7 @@ impl World {
     pub fn is_swept(&self) -> bool {
         let members = self.write_back_members();
         self.ranges()
+            .into_iter()
             .filter(|range| *range != SYSTEM_RANGE)
             .all(|range| members.iter().all(|member| self.machines[*member].is_swept(range)))
     }
@@ -295,7 +310,7 @@ impl World {
 
     /// Describes the first transaction record that must still be removed.
     fn leftover_transaction(&self) -> Option<String> {
-        if self.settings.cuts.is_empty() {
+        if !self.settings.is_sharded() {
             return None;
         }
         let members: Vec<&Machine> =
@@ -317,15 +332,15 @@ impl World {
     /// Compares replicas at the same position byte by byte, and audits one of them.
     pub fn compare_replicas(&mut self) {
         let members = self.members();
-        for (range, span) in self.settings.ranges.iter().map(|(range, span)| (*range, span.as_ref())) {
-            let first = self.machines[members[0]].replica(range, span);
+        for range in self.ranges() {
+            let first = self.machines[members[0]].replica(range);
             if range != SYSTEM_RANGE
-                && let Err(what) = audit(&first, range, span, self.databases_are_cleared)
+                && let Err(what) = audit(&first, range, self.index_may_be_stale)
             {
                 self.failures.push(format!("range {range}: n{}, at the end: {what}", members[0] + 1));
             }
             for machine in members[1..].iter().map(|member| &self.machines[*member]) {
-                if let Some(difference) = first.difference(&machine.replica(range, span)) {
+                if let Some(difference) = first.difference(&machine.replica(range)) {
                     self.failures.push(format!(
                         "range {range}: n{} and {} have applied the same and hold different data: {difference}",
                         members[0] + 1,
@@ -377,7 +392,12 @@ impl World {
         for (number, client) in self.clients.iter().enumerate().filter(|(_, client)| !client.client.is_done()) {
             text += &format!("\n    client {number} at {:?} is not done", client.client.machine().map(|node| node + 1));
         }
-        if let Some(what) = self.leftover_transaction() {
+        if self.reshapes.is_some() {
+            for machine in self.members().into_iter().map(|member| &self.machines[member]) {
+                text += &format!("\n    {} has {:?}", machine.name(), machine.shapes());
+            }
+        }
+        for what in [self.leftover_transaction(), self.unfinished_reshape()].into_iter().flatten() {
             text += &format!("\n    {what}");
         }
         text
@@ -407,6 +427,8 @@ impl World {
                 }
             }
             Event::Fault => self.fault(),
+            Event::Aimed(kind, fault, duration) => self.begin_fault(kind, fault, duration),
+            Event::Reshape => self.reshape(),
             Event::End(ending) => self.end(ending),
         }
     }

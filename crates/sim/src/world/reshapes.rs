@@ -1,0 +1,137 @@
+//! Splits and merges: the requests of the [`Churn`], from a machine of its own; the faults that aim at them; and their results.
+
+use std::collections::VecDeque;
+
+use dstore_node::{Administer, Reshape};
+use dstore_storage::RangeId;
+
+use super::World;
+use super::event::Event;
+use crate::churn::{Churn, Cue};
+use crate::network::Machine as MachineId;
+use crate::process::Surroundings;
+use crate::shapes::unfinished;
+use crate::time::SECOND;
+
+/// The state of that operator.
+#[derive(Debug)]
+pub(super) struct Reshapes {
+    pub(super) churn: Churn,
+    /// The request in progress.
+    asked: Option<Reshape>,
+    /// After the faults: requests that are repeated until they succeed.
+    owed: VecDeque<Reshape>,
+    /// What a fault waits for, and the ranges of that node until then.
+    aim: Option<(MachineId, Cue, Vec<RangeId>)>,
+}
+
+impl World {
+    /// Lets an operator split and merge until the faults end.
+    pub fn begin_churn(&mut self, mut churn: Churn) {
+        // A late first split finds data, feeds and blocked clients.
+        self.push(churn.pick(&[0, SECOND, 3 * SECOND]), Event::Reshape);
+        self.reshapes = Some(Reshapes { churn, asked: None, owed: VecDeque::new(), aim: None });
+    }
+
+    /// The operator's machine for splits and merges, after the non-member's.
+    pub(super) fn reshaping_machine(&self) -> MachineId {
+        self.settings.machines + 2
+    }
+
+    /// Numbers of splits and of merges that were reported as done.
+    pub fn reshapes_done(&self) -> (u64, u64) {
+        self.reshapes.as_ref().map_or((0, 0), |reshapes| reshapes.churn.done())
+    }
+
+    /// Makes the next request, if there is one.
+    pub(super) fn reshape(&mut self) {
+        let (number, present, has_faults) =
+            (self.reshaping_machine(), self.present(), self.now < self.temper.faults_until);
+        let Some(reshapes) = self.reshapes.as_mut().filter(|reshapes| reshapes.asked.is_none()) else { return };
+        reshapes.asked = if has_faults { Some(reshapes.churn.request()) } else { reshapes.owed.front().cloned() };
+        let Some(asked) = reshapes.asked.clone() else { return };
+        if let Some((machine, cue)) = reshapes.churn.aim(&present) {
+            if let Some(process) = &mut self.machines[machine].process {
+                process.take_shapes_logged();
+            }
+            reshapes.aim = Some((machine, cue, self.machines[machine].running_ranges()));
+        }
+        self.trace.note(self.now, format_args!("the operator asks for {asked:?}"));
+        let question = Administer { reshape: Some(asked), ..Administer::default() };
+        let machine = &mut self.machines[number];
+        if let Some(asker) = &mut machine.asker {
+            asker.go_on_with(question);
+        } else {
+            let clock = machine.clock.clone();
+            let (network, trace) = (&mut self.network, &mut self.trace);
+            machine.ask(
+                question,
+                &self.settings,
+                &mut Surroundings { moment: self.now, clock: &clock, network, trace },
+            );
+            self.tell_places();
+        }
+        self.turn_soon(number);
+    }
+
+    /// The request in progress has its final answer.
+    pub(super) fn reshaped(&mut self) {
+        let answer = self.machines[self.reshaping_machine()].asker.as_ref().and_then(|asker| asker.answer());
+        let is_done = answer.is_some_and(|answer| answer.error.is_empty());
+        let Some(reshapes) = &mut self.reshapes else { return };
+        let Some(asked) = reshapes.asked.take() else { return };
+        reshapes.churn.answered(&asked, is_done);
+        if is_done {
+            reshapes.owed.pop_front();
+        }
+        let next = self.now + reshapes.churn.pause();
+        self.push(next, Event::Reshape);
+    }
+
+    /// After a turn of a node: schedules the fault that has waited for it.
+    pub(super) fn watch_for_cue(&mut self, number: MachineId) {
+        let Some(Reshapes { aim: aim @ Some(_), .. }) = &mut self.reshapes else { return };
+        let machine = &mut self.machines[number];
+        let has_come = |(aimed, cue, before): &mut (MachineId, Cue, Vec<RangeId>)| match cue {
+            _ if *aimed != number => false,
+            Cue::Logged => machine.process.as_mut().is_some_and(|process| process.take_shapes_logged()),
+            Cue::Crossed => machine.running_ranges() != *before,
+        };
+        if aim.take_if(has_come).is_none() {
+            return;
+        }
+        let present = self.present();
+        let Some(reshapes) = &mut self.reshapes else { return };
+        let (delay, kind, fault, duration) = reshapes.churn.fault(number, &present);
+        self.push(self.now + delay, Event::Aimed(kind, fault, duration));
+    }
+
+    /// Asks for one more split and merge, which must succeed now.
+    pub fn reshape_once_more(&mut self) {
+        if let Some(reshapes) = &mut self.reshapes {
+            reshapes.owed = reshapes.churn.last_requests().into();
+            self.reshape();
+        }
+    }
+
+    /// Whether all splits and merges are complete at all members.
+    pub fn ranges_are_settled(&self) -> bool {
+        self.unfinished_reshape().is_none()
+    }
+
+    /// Describes the first thing that is not.
+    pub(super) fn unfinished_reshape(&self) -> Option<String> {
+        let reshapes = self.reshapes.as_ref()?;
+        if let Some(asked) = reshapes.asked.as_ref().or(reshapes.owed.front()) {
+            return Some(format!("the operator waits for {asked:?}"));
+        }
+        let members = self.write_back_members();
+        let first = self.machines[members[0]].shapes();
+        members.iter().map(|member| &self.machines[*member]).find_map(|machine| {
+            let shapes = machine.shapes();
+            let differs = || (shapes != first).then(|| format!("it has {shapes:?}, and another node {first:?}"));
+            let what = unfinished(machine, &shapes).or_else(differs)?;
+            Some(format!("{}: {what}", machine.name()))
+        })
+    }
+}
