@@ -58,7 +58,7 @@ impl Loader {
         let mut workers = Vec::new();
         for _ in 0..connections {
             let worker =
-                Worker { target: target.clone(), client: target.connect()?, database: 0, shared: shared.clone() };
+                Worker { target: target.clone(), client: connect(target)?, database: 0, shared: shared.clone() };
             let commands = commands.clone();
             let thread = std::thread::Builder::new().name("load".to_owned()).spawn(move || worker.run(&commands))?;
             workers.push(thread);
@@ -125,7 +125,7 @@ impl Worker {
                 }
                 self.shared.report.retry(&error);
                 std::thread::sleep(RETRY_INTERVAL);
-                self.client = self.target.connect()?;
+                self.client = connect(&self.target)?;
                 self.database = 0;
             }
         }
@@ -159,6 +159,14 @@ impl Worker {
         }
         Ok(())
     }
+}
+
+/// Opens a connection whose keys go to all ranges at once.
+fn connect(target: &Target) -> anyhow::Result<Client> {
+    let mut client = target.connect()?;
+    // An older cluster refuses it, or the user may lack the right: that only costs time. A lost connection shows with the next command.
+    _ = client.call(&["KV.ORDER", "KEY"]);
+    Ok(client)
 }
 
 /// Waits for a command and takes those that are there already, up to a limit. Empty when nothing will come any more.

@@ -38,6 +38,25 @@ impl SessionId {
     pub fn client(self) -> u64 {
         self.client
     }
+
+    /// The id of one of the session's *lanes*, which ranges take for a connection of its own. Lane 0 is the session itself.
+    #[must_use]
+    pub fn with_lane(self, lane: u8) -> SessionId {
+        SessionId { client: client_of(self.client) | u64::from(lane) << LANE_SHIFT, ..self }
+    }
+
+    /// The number of its lane.
+    pub fn lane(self) -> u8 {
+        (self.client >> LANE_SHIFT) as u8
+    }
+}
+
+/// Client ids are below 2^53. The highest byte of a connection's id is its lane.
+const LANE_SHIFT: u32 = 56;
+
+/// The `CLIENT ID` behind the connection of an [`Origin`], which may be a [lane](SessionId::with_lane).
+pub fn client_of(connection: u64) -> u64 {
+    connection & ((1 << LANE_SHIFT) - 1)
 }
 
 /// The origin of a batch: a client's connection to its gateway. It has one batch in progress at a time.

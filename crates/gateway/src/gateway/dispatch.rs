@@ -19,7 +19,7 @@ use crate::commands::{client, config, connection, server, sharding};
 use crate::env::Env;
 use crate::output::Output;
 use crate::pubsub::{ACK_TIMEOUT, Topic};
-use crate::reply::{OrError, error_text, fail};
+use crate::reply::{OrError, either, error_text, fail};
 use crate::router::leader_publishes_for;
 use crate::session::{Blocked, Expects, Step, Wait};
 use crate::stats::Answered;
@@ -71,6 +71,10 @@ impl Gateway {
                 self.hang_up(id);
             }
             CommandId::ClientReply => return session.set_reply_mode(&args[2]),
+            CommandId::KvOrder => {
+                self.router.order_by_key(id, either(&args[1], "KEY", "ALL")?);
+                return Ok(Some(Reply::OK));
+            }
             CommandId::Wait | CommandId::WaitAof => {
                 return Ok(self.poll_wait(env, id, Wait::parse(now, name, args)?.into()));
             }
@@ -131,6 +135,7 @@ impl Gateway {
             }
             CommandId::Reset => {
                 session.reset(self.auth.default_user());
+                self.router.order_by_key(id, false);
                 self.stop_messages(id);
                 Reply::Simple("RESET")
             }

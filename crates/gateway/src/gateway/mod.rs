@@ -18,7 +18,7 @@ use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants};
 use dstore_wire::messages::Awaited;
 use dstore_wire::overview::Overview;
-use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told};
+use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, client_of};
 use prost::Message as _;
 
 use crate::auth::{Attempt, Auth, LogIn, Viewer};
@@ -318,7 +318,9 @@ impl Gateway {
                 self.pubsub.defer(message, &self.settings.limits().commands);
                 self.publish_deferred();
             }
-            Told::Changed(touched) => {
+            Told::Changed(mut touched) => {
+                let writers = touched.keys.iter_mut().filter_map(|(_, writer)| writer.as_mut());
+                writers.for_each(|writer| writer.connection = client_of(writer.connection));
                 let changed = self.tracking.keys_changed(&touched, |id| self.router.origin(id));
                 self.invalidate(changed);
             }
@@ -391,7 +393,7 @@ impl Gateway {
     /// Approximate memory held for a client: waiting and queued requests, unsent replies, watched keys.
     pub fn client_bytes(&self, id: SessionId) -> usize {
         let own = self.sessions.get(id).map_or(0, |session| session.memory_bytes(self.router.unsent_len(id)));
-        own + self.pubsub.memory_bytes(id) + self.tracking.memory_bytes(id)
+        own + self.router.answered_bytes(id) + self.pubsub.memory_bytes(id) + self.tracking.memory_bytes(id)
     }
 
     /// Bytes of unanswered requests.

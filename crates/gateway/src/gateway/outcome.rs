@@ -11,7 +11,7 @@ use crate::env::Env;
 use crate::output::Output;
 use crate::pubsub::ACK_TIMEOUT;
 use crate::reply::{WRONG_OUTCOME, error_text};
-use crate::router::Finished;
+use crate::router::{Answered, Finished};
 use crate::session::{Blocked, Expects, Pending, Ready, Session, Wait};
 use crate::tracking::Invalidations;
 
@@ -58,7 +58,11 @@ impl Gateway {
 
     /// Sends the replies of a part, if one has ended, and those that waited behind them.
     pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<Finished>) {
-        let Some(Finished { session: id, batch, outcomes, is_uncertain }) = finished else { return };
+        let Some(finished) = finished else { return };
+        if finished.session.lane() != 0 {
+            return self.finish_in_lane(env, finished);
+        }
+        let Finished { session: id, batch, outcomes, is_uncertain } = finished;
         for (item, outcome) in batch.items.iter().zip(outcomes) {
             if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
                 self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
@@ -68,6 +72,25 @@ impl Gateway {
             self.fulfil(env, id, &item.work, outcome);
         }
         if is_uncertain { self.abort([id]) } else { self.resume(env, id) }
+    }
+
+    /// The same for the part of a lane. Its replies may have to wait for those of other lanes.
+    #[inline(never)]
+    fn finish_in_lane(&mut self, env: Env<'_>, finished: Finished) {
+        let id = finished.session.with_lane(0);
+        self.router.keep_answered(finished);
+        while let Some(Answered { batch, at, outcome, is_uncertain }) = self.router.pop_answered(env.now.mono, id) {
+            let item = &batch.items[at];
+            if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
+                self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
+            }
+            self.flush(id);
+            self.fulfil(env, id, &item.work, outcome);
+            if is_uncertain {
+                return self.abort([id]);
+            }
+        }
+        self.resume(env, id);
     }
 
     pub(super) fn finish_in_doubt(&mut self, env: Env<'_>) {

@@ -224,14 +224,14 @@ impl Gateway {
         }
     }
 
-    /// The next session with a new part.
+    /// The next session or lane with a new part.
     fn cut_next(&mut self) -> Option<SessionId> {
         loop {
             let session = self.sessions.pop_ready(self.out.turn_reply_bytes())?;
             let id = session.id();
-            if self.router.cut(id, &mut session.transaction) {
+            if let Some(sender) = self.router.cut(id, &mut session.transaction) {
                 if !session.client.is_half_closed || self.router.blocking_command(id).is_none() {
-                    return Some(id);
+                    return Some(sender);
                 }
                 self.abort([id]);
             }

@@ -66,6 +66,10 @@ impl Fences {
         self.stand_between_parts
     }
 
+    pub(super) fn has_events(&self) -> bool {
+        self.has_events
+    }
+
     fn may_publish(&self, part: &Part) -> bool {
         part.batch.items.iter().any(|item| item.work.writes() && (self.has_events || item.work.runs_script()))
     }

@@ -15,6 +15,7 @@
 
 mod fences;
 mod fetches;
+mod lanes;
 mod queue;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,12 +38,14 @@ use prost::Message as _;
 use self::fences::Fences;
 pub(crate) use self::fences::leader_publishes_for;
 use self::fetches::Fetches;
+pub(crate) use self::lanes::Answered;
+use self::lanes::Queues;
 pub(crate) use self::queue::RangeMap;
 pub use self::queue::Route;
 use self::queue::{Part, Place, Queue};
 use crate::env::Env;
 use crate::output::{Notice, Outbox, Output};
-use crate::session::{PerSession, Transaction};
+use crate::session::Transaction;
 
 /// Delay before a part without a leader is retried, unless an event triggers it earlier.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
@@ -91,7 +94,7 @@ pub(crate) struct Router {
     timeout: Duration,
     follower_reads: bool,
     map: RangeMap,
-    queues: PerSession<Queue>,
+    queues: Queues,
     /// The sum of their bytes.
     waiting_bytes: usize,
     /// The sessions of parts at other nodes, by the token of the call.
@@ -126,9 +129,13 @@ impl Router {
         queue.part().is_none()
     }
 
-    /// Cuts a session's next part, which must be routed then. False if there is none.
-    pub(crate) fn cut(&mut self, id: SessionId, watches: &mut Transaction) -> bool {
-        self.queues.get_mut(id).is_some_and(|queue| queue.cut(&self.map, self.timeout, watches))
+    /// Cuts a session's next part, if there is one. Returns the session or its lane, which must be routed then.
+    pub(crate) fn cut(&mut self, id: SessionId, watches: &mut Transaction) -> Option<SessionId> {
+        let queue = self.queues.get_mut(id)?;
+        if queue.may_have_lanes() {
+            return self.cut_by_key(id, watches);
+        }
+        queue.cut(&self.map, self.timeout, watches).then_some(id)
     }
 
     /// Sends a session's part to the leader, or holds it until there is one. Returns it if this node executes it.
@@ -431,6 +438,7 @@ impl Router {
 
     /// Drops a session's work. Its part in flight may still take effect.
     pub(crate) fn cancel(&mut self, id: SessionId, out: &mut Outbox) {
+        self.queues.end_wave(id).into_iter().for_each(|lane| self.cancel(lane, out));
         let Some(part) = self.update(id, Queue::clear) else { return };
         self.leave(id, &part, out);
         if part.batch.waiting_command().is_some() {
@@ -445,9 +453,7 @@ impl Router {
     /// A session is gone.
     pub(crate) fn remove(&mut self, id: SessionId, out: &mut Outbox) {
         self.cancel(id, out);
-        if self.queues.remove(id).is_some_and(|queue| queue.has_remote_state) {
-            self.closed.push(id.client());
-        }
+        self.closed.extend(self.queues.remove(id));
     }
 
     pub(crate) fn begin_turn(&mut self, out: &mut Outbox) {
@@ -516,9 +522,9 @@ impl Router {
         Origin { node: self.node, incarnation: self.incarnation, connection: id.client() }
     }
 
-    /// Whether a session has work and no part in flight.
+    /// Whether a session has work and no part in flight; or lanes, which may.
     pub(crate) fn can_cut(&self, id: SessionId) -> bool {
-        self.queues.get(id).is_some_and(Queue::can_cut)
+        self.queues.get(id).is_some_and(|queue| queue.can_cut() || (queue.may_have_lanes() && self.queues.has_wave(id)))
     }
 
     /// The blocking command that a session has in flight.
@@ -555,7 +561,7 @@ impl Router {
 }
 
 /// All parts in flight.
-fn parts(queues: &mut PerSession<Queue>) -> impl Iterator<Item = (SessionId, &mut Part)> {
+fn parts(queues: &mut Queues) -> impl Iterator<Item = (SessionId, &mut Part)> {
     queues.iter_mut().filter_map(|(id, queue)| Some((id, queue.part_mut()?)))
 }
 
@@ -573,7 +579,7 @@ mod tests {
         let leader = has_leader.then_some((9, dstore_storage::Term(1)));
         router.set_route(NOW, RangeId(1), Route { leader, is_served_here: false });
         router.submit(id, item.clone(), None, item.work.bytes());
-        assert!(router.cut(id, &mut Transaction::default()) && router.route(NOW, id, &mut out).is_none());
+        assert!(router.cut(id, &mut Transaction::default()) == Some(id) && router.route(NOW, id, &mut out).is_none());
         (router, id, out)
     }
 

@@ -90,11 +90,16 @@ impl RangeMap {
     }
 
     fn owner_of(&self, work: &Work) -> Option<RangeId> {
+        self.place_of(work).map(|at| self.ranges[at])
+    }
+
+    /// The owner's place among the ranges.
+    fn place_of(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
         let mut is_with_others = |db: u8, name: &Bytes| {
             let data_key = key::encode_buf(db, name);
-            let range = self.ranges[self.starts.partition_point(|start| start[..] <= data_key[..]) - 1];
-            *owner.get_or_insert(range) == range
+            let at = self.starts.partition_point(|start| start[..] <= data_key[..]) - 1;
+            *owner.get_or_insert(at) == at
         };
         let are_together = match work {
             Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(*db, name)),
@@ -157,7 +162,9 @@ pub(super) struct Queue {
     /// The items up to this number go to their own ranges: one may have a record of them, or they were refused as a transaction.
     by_runs_until: u64,
     /// When the last part finished: the timeout of the items behind it starts then.
-    answered: Time,
+    pub(super) answered: Time,
+    /// The items behind this number keep their order only for each key. None if the session has never asked for that.
+    by_key_behind: Option<u64>,
     /// Whether a leader on another node may have a request record or a blocked command of this session.
     pub(super) has_remote_state: bool,
     pub(super) paths: MessagePaths,
@@ -188,6 +195,40 @@ impl Queue {
 
     pub(super) fn can_cut(&self) -> bool {
         self.part.is_none() && !self.unsent.is_empty()
+    }
+
+    /// Sets the order of the items that are pushed from now on.
+    pub(super) fn order_by_key(&mut self, is_on: bool) {
+        let waiting = self.unsent.len() + self.part.as_ref().map_or(0, |part| part.batch.items.len());
+        self.by_key_behind = match is_on {
+            true => Some(self.by_key_behind.unwrap_or(u64::MAX).min(self.last_number + waiting as u64)),
+            false => self.by_key_behind.and(Some(u64::MAX)),
+        };
+    }
+
+    pub(super) fn may_have_lanes(&self) -> bool {
+        self.by_key_behind.is_some()
+    }
+
+    /// The next items that may go in parallel, each as the place of its range in the map. Empty unless they concern several ranges.
+    pub(super) fn next_wave(&self, map: &RangeMap) -> Vec<usize> {
+        // A range may have a record of the items up to `by_runs_until`, which it would not find for a lane.
+        let behind = self.by_key_behind.unwrap_or(u64::MAX).max(self.by_runs_until);
+        if map.ranges.len() == 1 || self.part.is_some() || self.last_number < behind {
+            return Vec::new();
+        }
+        let works = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);
+        let places: Vec<usize> =
+            works.take_while(|work| names_all_keys(work)).map_while(|work| map.place_of(work)).collect();
+        if places.iter().all(|at| *at == places[0]) { Vec::new() } else { places }
+    }
+
+    /// Moves the next item to a lane.
+    pub(super) fn deal(&mut self, lane: &mut Queue) {
+        let (item, _) = self.unsent.pop_front().expect("it is in the wave");
+        let bytes = item.work.bytes();
+        (self.bytes, self.last_number, lane.answered) = (self.bytes - bytes, self.last_number + 1, self.answered);
+        lane.push(item, None, bytes);
     }
 
     /// Cuts the next part: the longest run of items for one range that may travel together. False if there is no work, or
@@ -244,10 +285,9 @@ impl Queue {
         if map.ranges.len() == 1 || self.unsent.len() < TRANSACTION_RUNS_MIN || self.last_number < self.by_runs_until {
             return 0;
         }
-        let is_plain =
-            |work: &&Work| matches!(work, Work::One(command) if command.waits().is_none() && !work.runs_script());
-        let plain = self.unsent.iter().take(TRANSACTION_ITEMS_MAX).map(|(item, _)| &item.work).take_while(is_plain);
-        let ranges: Vec<RangeId> = plain.map_while(|work| map.owner_of(work)).collect();
+        let works = self.unsent.iter().take(TRANSACTION_ITEMS_MAX).map(|(item, _)| &item.work);
+        let ranges: Vec<RangeId> =
+            works.take_while(|work| is_plain(work)).map_while(|work| map.owner_of(work)).collect();
         if ranges.chunk_by(|a, b| a == b).count() >= TRANSACTION_RUNS_MIN { ranges.len() } else { 0 }
     }
 
@@ -310,6 +350,17 @@ impl Queue {
         self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
         self.abandon(true)
     }
+}
+
+/// Whether it is a single command that neither blocks nor runs a script.
+fn is_plain(work: &Work) -> bool {
+    matches!(work, Work::One(command) if command.waits().is_none() && !work.runs_script())
+}
+
+/// Whether it is plain, and its arguments show all its keys. SORT reads keys by patterns; MOVE and COPY write to other databases.
+fn names_all_keys(work: &Work) -> bool {
+    use CommandId::{Copy, Move, Sort, SortRo};
+    is_plain(work) && !matches!(work.commands()[0].spec.id, Sort | SortRo | Move | Copy)
 }
 
 /// Replaces an XREAD that waits behind `$` by a lookup of the last ids, and returns it. A blocked request may be resent

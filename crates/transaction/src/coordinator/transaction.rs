@@ -168,7 +168,7 @@ impl Transaction {
             (Phase::Following, _) => ("catching-up", None),
         };
         OpenTransaction {
-            client: self.connection(),
+            client: dstore_wire::client_of(self.connection()),
             arrived: self.item().arrived,
             phase,
             range: range.map(RangeId),

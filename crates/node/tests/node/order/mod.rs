@@ -1,5 +1,6 @@
 //! The order of changes, versions and messages when the key space is cut.
 
+mod by_key;
 mod feeds;
 mod messages;
 mod versions;

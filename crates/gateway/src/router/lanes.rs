@@ -1,0 +1,161 @@
+//! *Order by key* (KV.ORDER): a session's commands for different ranges travel at the same time, in *lanes*.
+//!
+//! ```text
+//!  Queue ── a wave ──> lane of range A ──> outcomes ──┐
+//!                 └──> lane of range B ──> outcomes ──┴──> in the order of the requests
+//! ```
+//!
+//! A lane is a [`Queue`] with a [connection id](SessionId::with_lane) of its own. To a range it is one more connection, with its own numbers and
+//! request record. So a merge, which keeps one record for each connection, loses none that is needed.
+//!
+//! Invariants: a wave is dealt out by one map, so the commands for a key share a lane. Nothing else of the session is in flight during a wave.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use dstore_raft::Time;
+use dstore_wire::{Batch, Done, SessionId};
+
+use super::queue::Queue;
+use super::{Finished, Router};
+use crate::session::{PerSession, Transaction};
+
+/// Further ranges share lanes. Each lane may keep the replies of one batch.
+const LANES_MAX: usize = 32;
+
+/// The queues of all sessions and of their lanes.
+#[derive(Debug, Default)]
+pub(super) struct Queues {
+    own: PerSession<Queue>,
+    lanes: PerSession<Lanes>,
+}
+
+/// The lanes of one session. They last as long as it does, since their numbers must not begin again.
+#[derive(Debug, Default)]
+struct Lanes {
+    all: BTreeMap<u8, Lane>,
+    /// The lane of each unanswered item of the wave, in the order of the requests.
+    wave: VecDeque<u8>,
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    queue: Queue,
+    /// Outcomes that wait for those of other lanes. The lane cuts no part meanwhile.
+    answered: VecDeque<Answered>,
+}
+
+/// The outcome of one item of a lane.
+#[derive(Debug)]
+pub(crate) struct Answered {
+    pub(crate) batch: Arc<Batch>,
+    /// The item's place in the batch.
+    pub(crate) at: usize,
+    pub(crate) outcome: Done,
+    /// See [`Finished::is_uncertain`].
+    pub(crate) is_uncertain: bool,
+}
+
+impl Queues {
+    #[inline]
+    pub(super) fn get(&self, id: SessionId) -> Option<&Queue> {
+        self.own.get(id).or_else(|| Some(&self.lanes.get(id.with_lane(0))?.all.get(&id.lane())?.queue))
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, id: SessionId) -> Option<&mut Queue> {
+        self.own.get_mut(id).or_else(|| Some(&mut lane_mut(&mut self.lanes, id)?.queue))
+    }
+
+    #[inline]
+    pub(super) fn get_or_default(&mut self, id: SessionId) -> &mut Queue {
+        match id.lane() {
+            0 => self.own.get_or_default(id),
+            _ => &mut lane_mut(&mut self.lanes, id).expect("only a wave makes lanes").queue,
+        }
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (SessionId, &mut Queue)> {
+        let lanes = self.lanes.iter_mut().flat_map(|(id, lanes)| {
+            lanes.all.iter_mut().map(move |(number, lane)| (id.with_lane(*number), &mut lane.queue))
+        });
+        self.own.iter_mut().chain(lanes)
+    }
+
+    /// Drops the outcomes of a session's wave. Returns its lanes, whose work must be dropped too.
+    pub(super) fn end_wave(&mut self, id: SessionId) -> Vec<SessionId> {
+        let Some(lanes) = self.lanes.get_mut(id) else { return Vec::new() };
+        lanes.wave.clear();
+        lanes.all.values_mut().for_each(|lane| lane.answered.clear());
+        lanes.all.keys().map(|number| id.with_lane(*number)).collect()
+    }
+
+    /// Removes a session. Returns its connection ids that other nodes may have records of.
+    pub(super) fn remove(&mut self, id: SessionId) -> impl Iterator<Item = u64> + use<> {
+        let lanes = self.lanes.remove(id).into_iter().flat_map(|lanes| lanes.all);
+        let all = self.own.remove(id).map(|queue| (0, queue)).into_iter().chain(lanes.map(|(n, lane)| (n, lane.queue)));
+        all.filter(|(_, queue)| queue.has_remote_state).map(move |(number, _)| id.with_lane(number).client())
+    }
+
+    /// Whether a session has items in its lanes.
+    pub(super) fn has_wave(&self, id: SessionId) -> bool {
+        self.lanes.get(id).is_some_and(|lanes| !lanes.wave.is_empty())
+    }
+}
+
+#[cold]
+fn lane_mut(lanes: &mut PerSession<Lanes>, id: SessionId) -> Option<&mut Lane> {
+    lanes.get_mut(id.with_lane(0))?.all.get_mut(&id.lane())
+}
+
+impl Router {
+    /// Sets whether a session's further commands keep their order only for each key.
+    pub(crate) fn order_by_key(&mut self, id: SessionId, is_on: bool) {
+        self.queues.get_or_default(id).order_by_key(is_on);
+    }
+
+    /// [`Router::cut`] for a session that has asked for order by key. It returns one lane with a new part; the others are due as retries.
+    pub(super) fn cut_by_key(&mut self, id: SessionId, watches: &mut Transaction) -> Option<SessionId> {
+        let (queue, lanes) = (self.queues.own.get_mut(id)?, self.queues.lanes.get_or_default(id));
+        // The keyspace events of a connection stay in order, and each leader sends its own.
+        if lanes.wave.is_empty() && !self.fences.has_events() {
+            for at in queue.next_wave(&self.map) {
+                let number = (1 + at % LANES_MAX) as u8;
+                queue.deal(&mut lanes.all.entry(number).or_default().queue);
+                lanes.wave.push_back(number);
+            }
+        }
+        if lanes.wave.is_empty() {
+            return queue.cut(&self.map, self.timeout, watches).then_some(id);
+        }
+        let mut cut = lanes.all.iter_mut().filter_map(|(number, Lane { queue, answered })| {
+            (answered.is_empty() && queue.cut(&self.map, self.timeout, watches)).then_some(id.with_lane(*number))
+        });
+        let first = cut.next();
+        self.retries.due.extend(cut);
+        first
+    }
+
+    /// Keeps the outcomes of a lane's part for [`Router::pop_answered`].
+    pub(crate) fn keep_answered(&mut self, Finished { session, batch, outcomes, is_uncertain }: Finished) {
+        let Some(lane) = lane_mut(&mut self.queues.lanes, session) else { return };
+        let answered = |(at, outcome)| Answered { batch: batch.clone(), at, outcome, is_uncertain };
+        lane.answered.extend(outcomes.into_iter().enumerate().map(answered));
+    }
+
+    /// The outcome of the first item of a session's wave, if it is there.
+    pub(crate) fn pop_answered(&mut self, now: Time, id: SessionId) -> Option<Answered> {
+        let (queue, lanes) = self.queues.own.get_mut(id).zip(self.queues.lanes.get_mut(id))?;
+        let lane = lanes.all.get_mut(lanes.wave.front()?)?;
+        let answered = lane.answered.pop_front()?;
+        lanes.wave.pop_front();
+        (queue.answered, lane.queue.answered) = (now, now);
+        Some(answered)
+    }
+
+    /// Memory of the replies that wait in a session's lanes.
+    pub(crate) fn answered_bytes(&self, id: SessionId) -> usize {
+        let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
+        lanes.flat_map(|lane| &lane.answered).map(|answered| answered.outcome.bytes()).sum()
+    }
+}
