@@ -30,21 +30,47 @@ pub(crate) struct NodeLog {
     flushing_since: Option<Instant>,
     /// Set until the entries found at the start are applied.
     replay: Option<Replay>,
+    /// The writes that are not submitted yet, and their tickets.
+    ops: Vec<LogOp>,
+    tickets: Vec<(RangeId, u64)>,
 }
 
 impl NodeLog {
     pub(crate) fn new(log: Arc<dyn Log>, unflushed_bytes_max: usize, replay: Option<Replay>) -> NodeLog {
         // Entries found at a restart count too. Otherwise a node that is killed repeatedly would find more each time.
         let unflushed_bytes = replay.as_ref().map_or(0, |replay| usize::try_from(replay.bytes).unwrap_or(usize::MAX));
-        NodeLog { log, unflushed_bytes, unflushed_bytes_max, flushing_since: None, replay }
+        NodeLog {
+            log,
+            unflushed_bytes,
+            unflushed_bytes_max,
+            flushing_since: None,
+            replay,
+            ops: Vec::new(),
+            tickets: Vec::new(),
+        }
     }
 
-    /// Submits writes. The log's thread calls `done` when they are durable or have failed.
+    /// Adds writes to the next submission. If each range submitted its own, the first would get a sync for itself.
+    pub(crate) fn push(&mut self, range: RangeId, ticket: u64, ops: Vec<LogOp>) {
+        if self.ops.is_empty() {
+            self.ops = ops
+        } else {
+            self.ops.extend(ops)
+        }
+        self.tickets.push((range, ticket));
+    }
+
+    #[inline]
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.tickets.is_empty()
+    }
+
+    /// Submits them. The log's thread calls `done` with their tickets when they are durable or have failed.
     pub(crate) fn submit(
         &mut self,
-        ops: Vec<LogOp>,
-        done: impl FnOnce(Result<(), LogError>) + Send + 'static,
+        done: impl FnOnce(Vec<(RangeId, u64)>, Result<(), LogError>) + Send + 'static,
     ) -> Result<(), LogError> {
+        let (ops, tickets) = (std::mem::take(&mut self.ops), std::mem::take(&mut self.tickets));
         for op in &ops {
             if let LogOp::Append { entries, .. } = op {
                 self.unflushed_bytes += entries.iter().map(|entry| entry.payload.len()).sum::<usize>();
@@ -54,7 +80,7 @@ impl NodeLog {
                 }
             }
         }
-        self.log.submit(ops, Box::new(done))
+        self.log.submit(ops, Box::new(move |result| done(tickets, result)))
     }
 
     /// Whether the caller must start a flush: the log has grown enough, and none is running.

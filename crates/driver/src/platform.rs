@@ -104,8 +104,8 @@ impl<E: Engine> Job<E> {
 
 /// A message from another thread to the loop.
 pub enum Mail {
-    /// The log writes of a range up to this ticket are durable, or have failed.
-    Durable(RangeId, u64, Result<(), LogError>),
+    /// The log writes of these ranges up to their tickets are durable, or have failed.
+    Durable(Vec<(RangeId, u64)>, Result<(), LogError>),
     /// The node was asked to stop.
     Stop,
     /// Free space on the disk, as a level and in bytes.

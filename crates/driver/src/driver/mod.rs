@@ -13,7 +13,7 @@ use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsk
 use dstore_rpc::driver::{Rpc, RpcTimer, end_of_turn, on_timer};
 use dstore_rpc::service::Answer;
 use dstore_rpc::{CallOptions, TraceId};
-use dstore_storage::{Log, LogOp, RangeId};
+use dstore_storage::Log;
 
 pub use self::sockets::{PLACES_BESIDE_CLIENTS, listen_for_clients, listen_for_peers, loop_config};
 use crate::clients::{ClientLimits, Clients};
@@ -206,7 +206,7 @@ impl<P: Platform> Driver<P> {
                 Output::Close { session } => self.clients.connection(session).into_iter().for_each(|id| net.close(id)),
                 Output::Pause { session } => self.clients.connection(session).into_iter().for_each(|id| net.pause(id)),
                 Output::Resume { session } => self.clients.resume(net, session, self.node.is_authenticated(session)),
-                Output::Write { range, ticket, ops } => self.write(net, range, ticket, ops),
+                Output::Write { range, ticket, ops } => self.log.push(range, ticket, ops),
                 Output::Send { to, method, body } => {
                     // Dropped if the peer is away or slow; consensus resends what is still needed.
                     self.peers.rpc().send_raw(net.now(), to, method, body, TraceId(0));
@@ -250,10 +250,12 @@ impl<P: Platform> Driver<P> {
                 }
             }
         }
+        self.submit_writes(net);
     }
 
     fn carry_out_snapshot(&mut self, net: &mut Net<Self>, action: Option<Action>) {
         let Some(action) = action else { return };
+        self.submit_writes(net);
         let now = self.platform.now();
         match action {
             Action::Start(job) => return self.start(net, Job::Snapshot(job)),
@@ -271,17 +273,23 @@ impl<P: Platform> Driver<P> {
         self.wake(net);
     }
 
-    fn write(&mut self, net: &mut Net<Self>, range: RangeId, ticket: u64, ops: Vec<LogOp>) {
+    /// Must come before the core is called again, and before a job starts: both may read the log.
+    #[inline]
+    fn submit_writes(&mut self, net: &mut Net<Self>) {
+        if !self.log.has_writes() {
+            return;
+        }
         let mailbox = net.mailbox();
         // Fails only if the loop has ended, and then nothing is acknowledged any more.
-        let done = move |result| drop(mailbox.post(Mail::Durable(range, ticket, result)));
-        if let Err(error) = self.log.submit(ops, done) {
+        let done = move |tickets, result| drop(mailbox.post(Mail::Durable(tickets, result)));
+        if let Err(error) = self.log.submit(done) {
             self.fail(net, error);
         }
     }
 
     /// Starts a job off the loop.
     fn start(&mut self, net: &mut Net<Self>, job: Job<P::Engine>) {
+        self.submit_writes(net);
         if let Err(error) = self.platform.start(job, &net.mailbox()) {
             self.fail(net, Fatal::Thread(error));
         }
@@ -295,6 +303,7 @@ impl<P: Platform> Driver<P> {
 
     fn begin_shutdown(&mut self, net: &mut Net<Self>) {
         if !self.shutdown.has_begun() {
+            self.submit_writes(net);
             self.shutdown.begin(net.now(), self.node.hand_over(self.platform.now()));
             let action = self.snapshots.cancel_all(self.peers.rpc(), net.now());
             self.carry_out_snapshot(net, action);
@@ -356,13 +365,16 @@ impl<P: Platform> Application for Driver<P> {
 
     fn on_mail(&mut self, net: &mut Net<Self>, mail: Mail) {
         let now = self.platform.now();
+        let durable = |node: &mut Node<_>, tickets: Vec<_>| {
+            tickets.into_iter().for_each(|(range, ticket)| node.handle_durable(now, range, ticket));
+        };
         match mail {
-            Mail::Durable(range, ticket, Ok(())) => self.drive(net, |node| node.handle_durable(now, range, ticket)),
+            Mail::Durable(tickets, Ok(())) => self.drive(net, |node| durable(node, tickets)),
             #[cfg(feature = "planted")]
-            Mail::Durable(range, ticket, Err(_)) if self.planted.has(Planted::IgnoreFailedSync) => {
-                self.drive(net, |node| node.handle_durable(now, range, ticket));
+            Mail::Durable(tickets, Err(_)) if self.planted.has(Planted::IgnoreFailedSync) => {
+                self.drive(net, |node| durable(node, tickets));
             }
-            Mail::Durable(_, _, Err(error)) => self.fail(net, error),
+            Mail::Durable(_, Err(error)) => self.fail(net, error),
             Mail::Stop => {
                 self.begin_shutdown(net);
                 self.drive(net, |_| ());
