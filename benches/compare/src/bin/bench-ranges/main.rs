@@ -1,4 +1,4 @@
-//! Three nodes with 3 and with 30 ranges, beside three nodes with one range: what the cuts cost. `bench-ranges [ROUNDS]`
+//! Three nodes with 3 and with 30 ranges, beside three nodes with one range: what the cuts cost. `bench-ranges [ROUNDS [PART_OF_A_NAME]]`
 //!
 //! The program must be built with the feature `cuts`. The closing lines are `ratio NAME VALUE`, the rate with many ranges over that with one.
 
@@ -25,10 +25,11 @@ const PIPELINE: usize = 16;
 type Group = fn(&mut Seeded) -> Vec<String>;
 
 /// Name, connections and requests of each row.
-const ROWS: [(&str, usize, Group); 7] = [
+const ROWS: [(&str, usize, Group); 8] = [
     ("set-c50", 50, |random| vec![set(random.choose(KEYS))]),
     ("get-c50", 50, |random| vec![format!("GET {}", key(random.choose(KEYS)))]),
     ("set-p16", 50, |random| (0..PIPELINE).map(|_| set(random.choose(KEYS))).collect()),
+    ("set-p16-by-key", 50, |random| (0..PIPELINE).map(|_| set(random.choose(KEYS))).collect()),
     ("set-p16-hot", 50, |random| {
         (1..PIPELINE).map(|_| set(random.choose(KEYS))).chain(["INCR hot".to_owned()]).collect()
     }),
@@ -104,14 +105,22 @@ fn call(cluster: &Cluster, words: &[String]) -> anyhow::Result<Reply> {
 }
 
 /// One run of a row, and its longest wait in milliseconds. A single client is one of the first range's leader.
-fn run(cluster: &Cluster, round: usize, connections: usize, group: Group) -> anyhow::Result<(Run, f64)> {
+fn run(
+    cluster: &Cluster,
+    round: usize,
+    (name, connections, group): (&str, usize, Group),
+) -> anyhow::Result<(Run, f64)> {
     let nodes = cluster.nodes().cycle().skip(cluster.leader()).take(connections.min(cluster.len()));
     let addresses = cluster.addresses(nodes).iter().map(ToString::to_string).collect();
     let pids = Vec::from_iter(cluster.nodes().map(|node| cluster.pid(node)));
     let (cpu, begun) = (usage::cpu(&pids), Instant::now());
     let mut clients =
         Clients { group, random: Seeded::new(round as u64), until: begun + DURING, latencies: Histogram::default() };
-    drive(&Target { addresses, tls: None, greeting: Vec::new() }, connections, PIPELINE, &mut clients)?;
+    let mut greeting = Vec::new();
+    if name.ends_with("by-key") {
+        pack(&mut greeting, &[b"KV.ORDER", b"KEY"]);
+    }
+    drive(&Target { addresses, tls: None, greeting }, connections, PIPELINE, &mut clients)?;
     let requests = clients.latencies.total();
     let [p50_ms, p99_ms, p999_ms, longest_ms] = [0.5, 0.99, 0.999, 1.0].map(|part| clients.latencies.at(part));
     let figures = Figures { requests, rate: requests as f64 / begun.elapsed().as_secs_f64(), p50_ms, p99_ms, p999_ms };
@@ -128,16 +137,34 @@ fn check_money(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The log entries that the leaders have proposed, and the conflicts of transactions.
+fn counts(cluster: &Cluster) -> [f64; 2] {
+    [("stats", "dstore_log_entries"), ("all", "transaction_conflicts")].map(|(section, field)| {
+        cluster.nodes().filter_map(|node| cluster.info(node, section, field)?.parse::<f64>().ok()).sum()
+    })
+}
+
 fn main() -> anyhow::Result<()> {
     let rounds = std::env::args().nth(1).map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
-    let mut ratios = Vec::new();
+    let (wanted, mut ratios) = (std::env::args().nth(2).unwrap_or_default(), Vec::new());
     for ranges in [3, 30] {
+        let full_name = |name| format!("ranges-{ranges}-{name}");
+        let rows = Vec::from_iter(ROWS.into_iter().filter(|(name, ..)| full_name(*name).contains(&wanted)));
+        if rows.is_empty() {
+            continue;
+        }
         let (many, one) = (start(ranges)?, start(1)?);
-        let (mut report, mut longest_ms) = (Report::new(ROWS.map(|(name, ..)| name)), 0f64);
+        let (mut report, mut longest_ms) = (Report::new(rows.iter().map(|(name, ..)| *name)), 0f64);
+        let mut counted = vec![Vec::new(); rows.len()];
         for round in 0..rounds {
-            for (row, (_, connections, group)) in ROWS.into_iter().enumerate() {
-                let run = |cluster| run(cluster, round, connections, group);
+            for (row, load) in rows.iter().enumerate() {
+                let (run, before) = (|cluster| run(cluster, round, *load), [counts(&many), counts(&one)]);
                 let ((ours, waited_ms), (theirs, _)) = in_turn(round, || run(&many), || run(&one))?;
+                let after = [counts(&many), counts(&one)];
+                let each = |side: usize, count: usize, run: Run| {
+                    (after[side][count] - before[side][count]) / run.figures.requests as f64
+                };
+                counted[row].push([each(0, 0, ours), each(1, 0, theirs), each(0, 1, ours)]);
                 report.add(row, (ours, theirs));
                 longest_ms = longest_ms.max(waited_ms);
             }
@@ -145,13 +172,15 @@ fn main() -> anyhow::Result<()> {
         check_money(&many)?;
         println!("medians of {rounds} rounds; a pipeline or a MULTI counts as one request");
         report.print(&format!("{ranges} ranges"), "one range");
+        for (row, ((name, ..), counted)) in rows.iter().zip(counted).enumerate() {
+            let [ours, theirs, conflicts] =
+                [0, 1, 2].map(|at| middle(&Vec::from_iter(counted.iter().map(|it| it[at]))));
+            println!("{name:<16}each request: {ours:.3} log entries against {theirs:.3}; {conflicts:.3} conflicts");
+            ratios.push(format!("ratio {} {:.3}", full_name(name), middle(&report.rates(row))));
+        }
         println!("longest wait with {ranges} ranges: {longest_ms:.0} ms\n");
-        ratios.extend(
-            ROWS.iter()
-                .enumerate()
-                .map(|(row, (name, ..))| format!("ratio ranges-{ranges}-{name} {:.3}", middle(&report.rates(row)))),
-        );
     }
+    ensure!(!ratios.is_empty(), "no row has `{wanted}` in its name");
     println!("{}", ratios.join("\n"));
     Ok(())
 }
