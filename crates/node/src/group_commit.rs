@@ -5,6 +5,8 @@
 //! answered mostly write again at once, so one half is served while the other is synced. Each of the two waits ends after the maximum delay;
 //! a slow disk or network thus has several entries in flight. Large entries never wait, nor does a node's only writer.
 //!
+//! An entry that only ends transactions waits for the next writer, up to the maximum delay: no client waits for it, and it would delay the next one.
+//!
 //! The group may never come, for example if one program awaits the replies on all its connections. After such waits the node backs off, so that
 //! at most 1/30 of the time is lost.
 
@@ -45,6 +47,8 @@ pub(crate) struct GroupCommit {
     delay_from: Time,
     /// Since when open entries wait, if they do.
     waits_since: Option<Time>,
+    /// Until when patient entries wait for a writer, while there are no others.
+    patient_until: Option<Time>,
     backoff_until: Time,
 }
 
@@ -60,8 +64,13 @@ impl GroupCommit {
             (self.is_committing, self.delay_from, self.waits_since) = (false, now, None);
         }
         let waits_since = self.waits_since.take().unwrap_or(now);
+        let patient_until = self.patient_until.take();
         if load.open_entries == 0 {
             return false;
+        }
+        if load.patient_entries == load.open_entries && load.open_bytes < GROUP_BYTES_MAX {
+            self.patient_until = Some(patient_until.unwrap_or(now + self.delay_max)).filter(|until| now < *until);
+            return self.patient_until.is_none() && self.seal(now);
         }
         let lacks_writers = load.open_writers < self.group() && self.backoff_until <= now + BACKOFF_MIN;
         if (self.is_committing || lacks_writers) && load.open_bytes < GROUP_BYTES_MAX {
@@ -74,6 +83,10 @@ impl GroupCommit {
                 (self.writers, self.backoff_until) = (0, self.backoff_until.max(now) + lost * BACKOFF_FACTOR);
             }
         }
+        self.seal(now)
+    }
+
+    fn seal(&mut self, now: Time) -> bool {
         self.writers -= self.writers.div_ceil(DECAY_ONE_IN);
         (self.is_committing, self.delay_from) = (true, now);
         true
@@ -81,7 +94,7 @@ impl GroupCommit {
 
     /// When the open entries stop waiting, if they wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.waits_since.map(|_| self.delay_from + self.delay())
+        self.waits_since.map(|_| self.delay_from + self.delay()).or(self.patient_until)
     }
 
     fn delay(&self) -> Duration {
@@ -101,7 +114,8 @@ mod tests {
 
     fn load(open_writers: usize, sealed_writers: usize) -> Uncommitted {
         let (open_entries, sealed_entries) = (open_writers.min(1), sealed_writers.min(1));
-        Uncommitted { open_entries, open_bytes: 100 * open_writers, open_writers, sealed_entries, sealed_writers }
+        let open_bytes = 100 * open_writers;
+        Uncommitted { open_entries, patient_entries: 0, open_bytes, open_writers, sealed_entries, sealed_writers }
     }
 
     /// An entry of so many writers is committed.
@@ -116,6 +130,16 @@ mod tests {
             assert!(policy.should_seal(now, load(1, 0)));
             commit(&mut policy, now, 1);
         }
+    }
+
+    #[test]
+    fn the_end_of_a_transaction_waits_for_the_next_writer_or_the_delay() {
+        let (mut policy, at) = (GroupCommit::new(DELAY), Time::from_millis);
+        let patient = Uncommitted { open_entries: 1, patient_entries: 1, ..load(0, 0) };
+        assert!(!policy.should_seal(at(10), patient) && policy.should_seal(at(11), load(1, 0)));
+        assert!(!policy.should_seal(at(12), patient) && !policy.should_seal(at(13), patient));
+        assert_eq!(policy.deadline(), Some(at(14)));
+        assert!(policy.should_seal(at(14), patient) && policy.deadline().is_none());
     }
 
     #[test]

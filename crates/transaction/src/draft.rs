@@ -55,6 +55,8 @@ pub struct Draft {
     pub parts: BTreeMap<RangeId, (Locks, Part)>,
     /// Whether it has read a key that a prepared transaction writes.
     pub has_met_locks: bool,
+    /// For a pipeline: those keys.
+    pub locked_keys: Vec<Bytes>,
     /// Whether it [is a point](asks_for_point). The node's data is as drafted until the node goes on.
     pub is_point: bool,
     /// To publish once it is committed.

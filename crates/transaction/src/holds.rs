@@ -49,6 +49,11 @@ pub struct Holds {
 }
 
 impl Holds {
+    /// Whether no transaction holds keys or waits for them.
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     /// Whether a hold with this id can be added.
     pub fn accepts(&self, id: Id) -> bool {
         self.all.len() < HOLDS_MAX && !self.all.contains_key(&id)

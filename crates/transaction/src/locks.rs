@@ -70,6 +70,10 @@ impl LockBag {
         self.writes.remove(&locks.writes);
     }
 
+    pub(crate) fn has(&self, data_key: &[u8]) -> bool {
+        self.reads.has(data_key) || self.writes.has(data_key)
+    }
+
     pub(crate) fn conflicts_with(&self, locks: &Locks) -> bool {
         self.writes.meets(&locks.reads) || self.writes.meets(&locks.writes) || self.reads.meets(&locks.writes)
     }
@@ -146,7 +150,7 @@ impl LockTable {
 
     /// Whether the key that a record belongs to is locked.
     pub fn has(&self, data_key: &[u8]) -> bool {
-        self.all.reads.has(data_key) || self.all.writes.has(data_key) || self.turns.reads.has(data_key)
+        self.all.has(data_key) || self.turns.reads.has(data_key)
     }
 
     /// Whether the locks of others forbid `writer` to make these changes.

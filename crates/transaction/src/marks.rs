@@ -11,6 +11,7 @@ dstore_raft::list_marks! {
     TransactionFrozen => "a long read ends its holds before it is evaluated",
     TransactionBusy => "a congested leader refuses a step",
     TurnKept => "a woken client keeps its turn while it needs other ranges",
+    TransactionsGrouped => "requests that contend for keys run as one transaction",
     HoldQueued => "a hold waits for locks",
     HoldExpired => "a hold ends because its coordinator is silent",
 }

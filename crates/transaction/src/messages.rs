@@ -353,6 +353,9 @@ pub struct Refusal {
     /// None for a conflict: a key has changed or is locked, or a hold has ended.
     #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 32")]
     pub why: Option<Why>,
+    /// For a pipeline: the data keys of the conflict.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub keys: Vec<Bytes>,
 }
 
 /// Why a step is refused.
@@ -469,12 +472,12 @@ impl Verdict {
     /// A Yes without versions.
     pub const YES: Verdict = Verdict::Yes(Versions { keys: Vec::new() });
     /// The No after a conflict.
-    pub const CONFLICT: Verdict = Verdict::No(Refusal { why: None });
+    pub const CONFLICT: Verdict = Verdict::No(Refusal { why: None, keys: Vec::new() });
 }
 
 impl From<Why> for Verdict {
     fn from(why: Why) -> Verdict {
-        Verdict::No(Refusal { why: Some(why) })
+        Verdict::No(Refusal { why: Some(why), keys: Vec::new() })
     }
 }
 

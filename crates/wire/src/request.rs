@@ -121,6 +121,8 @@ pub enum Told {
     Changed(Touched),
     /// Scripts have called these commands. Told before their outcome, which goes to this receiver.
     ScriptCalls(ReplyTo, Box<ScriptCalls>),
+    /// The transaction of a pipeline has met a conflict on these data keys. Told before its outcome.
+    Contended(Vec<Bytes>),
 }
 
 /// Keys changed by applied entries, for clients that cache keys.

@@ -324,6 +324,7 @@ impl Gateway {
                 let changed = self.tracking.keys_changed(&touched, |id| self.router.origin(id));
                 self.invalidate(changed);
             }
+            Told::Contended(keys) => self.router.note_contended(env.now.mono, &keys),
             Told::ScriptCalls(reply_to, called) => {
                 self.stats.count_script_calls(&called);
                 called

@@ -13,6 +13,7 @@
 //! A part fails `request_timeout` after the last sign of progress. The router names its slow parts to their leader, which names those
 //! that it works on. Each side gives a part up when the other falls silent.
 
+mod contended;
 mod fences;
 mod fetches;
 mod lanes;
@@ -346,6 +347,7 @@ impl Router {
     /// Asks the leaders about slow parts. Returns the sessions whose part is past its deadline, for [`Router::time_out`].
     pub(crate) fn check_deadlines(&mut self, env: Env<'_>, out: &mut Outbox) -> Vec<SessionId> {
         let (now, interval) = (env.now.mono, ASK_INTERVAL.min(self.timeout / 4));
+        self.map.contended.expire(now);
         let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for (id, part) in parts(&mut self.queues) {
             let is_slow = part.deadline.since(now) + interval <= self.timeout;
@@ -505,6 +507,10 @@ impl Router {
         self.queues.get(id)?.part()
     }
 
+    pub(crate) fn note_contended(&mut self, now: Time, data_keys: &[Bytes]) {
+        data_keys.iter().for_each(|key| self.map.contended.add(now, key));
+    }
+
     pub(crate) fn note_stamp(&mut self, stamp: u64) {
         self.stamp = self.stamp.max(stamp);
     }
@@ -577,7 +583,7 @@ mod tests {
         let (id, mut out, item) = (SessionId::new(0, 1), Outbox::default(), queue::tests::item(line));
         router.set_spans(Time::default(), [(Bytes::new(), RangeId(1))].into());
         let leader = has_leader.then_some((9, dstore_storage::Term(1)));
-        router.set_route(NOW, RangeId(1), Route { leader, is_served_here: false });
+        router.set_route(NOW, RangeId(1), Route { leader, is_served_here: false, generation: 0 });
         router.submit(id, item.clone(), None, item.work.bytes());
         assert!(router.cut(id, &mut Transaction::default()) == Some(id) && router.route(NOW, id, &mut out).is_none());
         (router, id, out)

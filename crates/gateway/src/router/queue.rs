@@ -12,6 +12,7 @@ use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
 use dstore_wire::{Batch, COORDINATOR, Command, Done, Item, Work, publishes};
 
+use super::contended::Contended;
 use super::fences::MessagePaths;
 use crate::reply::array_of;
 use crate::session::Transaction;
@@ -45,6 +46,7 @@ pub(crate) struct RangeMap {
     starts: Vec<Bytes>,
     ranges: Vec<RangeId>,
     routes: BTreeMap<RangeId, Route>,
+    pub(super) contended: Contended,
 }
 
 impl RangeMap {
@@ -87,6 +89,14 @@ impl RangeMap {
     #[inline]
     pub(super) fn range_of(&self, work: &Work) -> RangeId {
         if let [only] = self.ranges[..] { only } else { self.owner_of(work).unwrap_or(COORDINATOR) }
+    }
+
+    /// How many of these items of a pipeline are better off as one transaction than run by run; may be 0.
+    fn joined<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
+        let works = items.take(TRANSACTION_ITEMS_MAX).map(|item| &item.work);
+        let calm = works.take_while(|work| is_plain(work) && !self.contended.meets(work));
+        let ranges: Vec<RangeId> = calm.map_while(|work| self.owner_of(work)).collect();
+        if ranges.chunk_by(|a, b| a == b).count() >= TRANSACTION_RUNS_MIN { ranges.len() } else { 0 }
     }
 
     fn owner_of(&self, work: &Work) -> Option<RangeId> {
@@ -285,22 +295,28 @@ impl Queue {
         if map.ranges.len() == 1 || self.unsent.len() < TRANSACTION_RUNS_MIN || self.last_number < self.by_runs_until {
             return 0;
         }
-        let works = self.unsent.iter().take(TRANSACTION_ITEMS_MAX).map(|(item, _)| &item.work);
-        let ranges: Vec<RangeId> =
-            works.take_while(|work| is_plain(work)).map_while(|work| map.owner_of(work)).collect();
-        if ranges.chunk_by(|a, b| a == b).count() >= TRANSACTION_RUNS_MIN { ranges.len() } else { 0 }
+        map.joined(self.unsent.iter().map(|(item, _)| item))
     }
 
     /// The part in flight was [not for its receiver](dstore_wire::Refused::Elsewhere). Its first item goes the other way, and the rest is queued again.
+    /// The transaction of a pipeline is tried again without its contended keys, if it has some.
     pub(super) fn redirect(&mut self, now: Time, map: &RangeMap, timeout: Duration) {
         let Some(part) = self.part.take() else { return };
-        let (item, rest) = part.batch.items.split_first().expect("a batch has an item");
+        let all = &part.batch.items;
+        let is_cut_anew =
+            part.range == COORDINATOR && all.len() > 1 && all.iter().any(|item| map.contended.meets(&item.work));
+        let joined = if is_cut_anew { map.joined(all.iter()) } else { 0 };
+        let (items, rest) = all.split_at(joined.max(1));
+        if is_cut_anew {
+            // They have been nowhere but at the coordinator, which keeps no records.
+            self.by_runs_until = self.last_number + items.len() as u64;
+        }
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
         // After a split, the map names another range.
-        let range = Some(map.range_of(&item.work)).filter(|range| *range != part.range).unwrap_or(COORDINATOR);
+        let range = Some(map.range_of(&items[0].work)).filter(|range| *range != part.range && joined == 0);
         self.part = Some(Part {
-            range,
-            batch: Arc::new(Batch { first: part.batch.first, items: vec![item.clone()] }),
+            range: range.unwrap_or(COORDINATOR),
+            batch: Arc::new(Batch { first: part.batch.first, items: items.to_vec() }),
             place: Place::Held,
             deadline: part.deadline.max(now + timeout),
             maybe_executed: false,

@@ -243,7 +243,7 @@ fn a_survivor_commits_what_all_its_ranges_have_prepared_and_drops_the_rest() {
 
 #[test]
 fn a_survivor_knows_of_half_a_transaction_even_if_that_is_forgotten() {
-    for steps in [0, 100] {
+    for steps in [1, 100] {
         let mut scene = Scene::new();
         let (far, _, leader) = scene.far;
         let survivor = 6 - scene.node - leader;

@@ -167,7 +167,11 @@ impl Sources {
                 locks.writes = KeySet::everything();
             }
             if locks != Locks::default() {
-                draft.has_met_locks |= source.ownership.locked().meets(&locks.reads);
+                let locked = source.ownership.locked();
+                draft.has_met_locks |= locked.meets(&locks.reads);
+                if draft.has_met_locks && basis.is_pipeline {
+                    draft.locked_keys.extend(locks.reads.keys().filter(|key| locked.has(key)).cloned());
+                }
                 let part =
                     Part { basis: basis.clone(), since: source.applied.as_u64(), locks: (&locks).into(), ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {

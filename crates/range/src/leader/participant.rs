@@ -6,7 +6,7 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_transaction::messages::{Answer, Id, InDoubt, Record};
+use dstore_transaction::messages::{Answer, Id, InDoubt, Record, Verdict};
 use dstore_transaction::{LockOwner, LockTable, Locks, PreparedPart};
 use dstore_wire::planted;
 
@@ -14,6 +14,7 @@ use crate::error::NodeError;
 use crate::eval::ownership::stored_transactions;
 use crate::output::Output;
 use crate::replica::Replica;
+use crate::replica::commits::Uncommitted;
 use crate::scheduler::Scheduler;
 
 /// More coordinators than a term sees: a peer that names more is faulty.
@@ -31,6 +32,8 @@ pub(super) struct Participant {
     fences: BTreeMap<u64, Id>,
     /// Each is sent when the entry with its stamp is applied.
     answers: VecDeque<(Stamp, u64, Box<Answer>)>,
+    /// The same for the answers to Finish and Forget, which no client waits for.
+    receipts: VecDeque<(Stamp, u64, Box<Answer>)>,
 }
 
 impl Participant {
@@ -114,14 +117,25 @@ impl Participant {
 
     /// Holds an answer back until the entry with this stamp is applied.
     pub(super) fn answer_at(&mut self, stamp: Stamp, to: u64, answer: Box<Answer>) {
-        self.answers.push_back((stamp, to, answer));
+        let is_receipt = matches!(answer.verdict, Some(Verdict::Finished(()) | Verdict::Forgotten(())));
+        if is_receipt { &mut self.receipts } else { &mut self.answers }.push_back((stamp, to, answer));
+    }
+
+    /// Adds the answers that clients wait for to the writers. The log ends at `sealed`. True if the open entry has a Finish or a Forget.
+    pub(super) fn count(&self, sealed: Stamp, load: &mut Uncommitted) -> bool {
+        let sealed_answers = self.answers.partition_point(|(stamp, ..)| *stamp <= sealed);
+        load.sealed_writers += sealed_answers;
+        load.open_writers += self.answers.len() - sealed_answers;
+        self.receipts.back().is_some_and(|(stamp, ..)| *stamp > sealed)
     }
 
     /// Sends the answers whose entries are applied.
     #[inline]
     pub(super) fn release(&mut self, applied: Stamp, scheduler: &mut Scheduler) {
-        while let Some((_, to, answer)) = self.answers.pop_front_if(|(stamp, ..)| *stamp <= applied) {
-            scheduler.push(Output::Answer(to, answer));
+        for answers in [&mut self.answers, &mut self.receipts] {
+            while let Some((_, to, answer)) = answers.pop_front_if(|(stamp, ..)| *stamp <= applied) {
+                scheduler.push(Output::Answer(to, answer));
+            }
         }
     }
 }

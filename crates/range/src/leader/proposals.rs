@@ -170,6 +170,7 @@ impl Proposals {
         let sealed_entries = (replica.raft().last().index.0 - replica.raft().commit().0) as usize;
         Uncommitted {
             open_entries: self.has_open().into(),
+            patient_entries: 0,
             open_bytes: self.open_bytes(),
             open_writers,
             sealed_entries,

@@ -10,12 +10,13 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_kv::{Change, View, ViewError};
 use dstore_raft::Time;
 use dstore_storage::layout::{Head, Kind, Stamp, key};
 use dstore_storage::{Engine, WriteOp};
 use dstore_transaction::messages::{
-    Action, Answer, Basis, Followers, Grant, Id, Part, Party, Record, Step, Subject, Verdict, Versions, Wait,
+    Action, Answer, Basis, Followers, Grant, Id, Part, Party, Record, Refusal, Step, Subject, Verdict, Versions, Wait,
     WatchedKey, Why, WireKeys,
 };
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
@@ -37,8 +38,9 @@ use crate::format::{entry, transaction_record};
 use crate::job::Token;
 use crate::output::Output;
 use crate::replica::Replica;
+use crate::replica::commits::Uncommitted;
 use crate::replica::validator::STAMP_MAX;
-use crate::scheduler::Scheduler;
+use crate::scheduler::{Reason, Scheduler};
 
 /// How far the date of a draft may be from the leader's, in milliseconds. An earlier date shortens the deadlines that it sets; a later one
 /// makes all keys of the range expire early.
@@ -46,6 +48,9 @@ const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
 
 /// No coordinator asks for a longer timeout before recovery.
 const TIMEOUT_MS_MAX: u64 = 600_000;
+
+/// A conflict is searched among so many keys of a part.
+const NAMED_KEYS_MAX: usize = 128;
 
 /// An answer, and when it may be sent.
 pub(super) enum Response {
@@ -166,6 +171,19 @@ impl Leader {
         }
     }
 
+    /// The writes that are not committed yet, those of transactions included.
+    #[inline]
+    pub(crate) fn uncommitted(&self, replica: &Replica<impl Engine>, scheduler: &Scheduler) -> Uncommitted {
+        let mut load = self.proposals.uncommitted(replica);
+        if self.proposals.ownership().is_some() {
+            let has_endings = self.participant.count(replica.state().last_stamp(), &mut load);
+            let is_awaited =
+                load.open_writers > 0 || !self.holds.is_empty() || !scheduler.waiting(Reason::Lock).is_empty();
+            load.patient_entries = if has_endings && !is_awaited { load.open_entries } else { 0 };
+        }
+        load
+    }
+
     /// Ends the hold of a part. None unless its draft would read the same now; else whether it had the hold.
     fn check_reads(
         &mut self,
@@ -201,6 +219,17 @@ impl Leader {
             self.proposals.pass(now, Stamp::from_u64(basis.stamp), replica);
         }
         is_current.then_some(held_at.is_some())
+    }
+
+    /// The No after a conflict. For a pipeline it names the keys that are locked or have changed.
+    fn conflict(&self, part: &Part) -> Response {
+        let is_contended = |key: &&Bytes| {
+            let mut single = KeySet::default();
+            single.add(key);
+            self.locks.has(key) || !self.proposals.shard().1.is_unchanged(&single, Stamp::from_u64(part.since))
+        };
+        let named = part.locks.reads.keys.iter().take(if part.basis.is_pipeline { NAMED_KEYS_MAX } else { 0 });
+        Response::Now(Verdict::No(Refusal { why: None, keys: named.filter(is_contended).cloned().collect() }))
     }
 
     /// Whether this range may have shown a key as expired that a draft has read as present.
@@ -249,7 +278,7 @@ impl Leader {
         };
         // Under a hold, the read takes effect at the time of its draft.
         if checked.is_none_or(|was_held| !was_held && self.has_expired(now, &part.basis, replica)) {
-            return Ok(CONFLICT);
+            return Ok(self.conflict(part));
         }
         self.keep_feeds(now, part, replica)?;
         if part.basis.needs_time {
@@ -287,7 +316,7 @@ impl Leader {
             || self.reshaper.refuses(&locks)
             || self.has_expired(now, &part.basis, replica)
         {
-            return Ok(CONFLICT);
+            return Ok(self.conflict(&part));
         }
         if let Some(room) = lacks_room(&part.basis, part.basis.is_staged, executor).filter(|_| !part.changes.is_empty())
         {

@@ -173,7 +173,7 @@ impl<E: Engine> Range<E> {
 
     /// The writes that are not committed yet. None unless this node serves.
     pub fn uncommitted(&self) -> Uncommitted {
-        self.serving_leader().map(|leader| leader.proposals().uncommitted(&self.replica)).unwrap_or_default()
+        self.serving_leader().map(|leader| leader.uncommitted(&self.replica, &self.scheduler)).unwrap_or_default()
     }
 
     /// Carries out the requests of consensus until there are none. True if anything happened that other work may wait for.

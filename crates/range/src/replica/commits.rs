@@ -5,11 +5,13 @@ use std::collections::VecDeque;
 use dstore_raft::{LogIndex, Time};
 use dstore_storage::PowerHistogram;
 
-/// The writes that a leader has not committed yet. From these its node decides when to seal. A *writer* is a batch that waits for an entry.
+/// The writes that a leader has not committed yet. From these its node decides when to seal. A *writer* is a batch or a vote that waits for an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Uncommitted {
     /// Open entries; a range has at most one.
     pub open_entries: usize,
+    /// Those of them that only end transactions, while no client waits for that.
+    pub patient_entries: usize,
     /// Their bytes.
     pub open_bytes: usize,
     /// Their writers.
@@ -23,6 +25,7 @@ pub struct Uncommitted {
 impl std::ops::AddAssign for Uncommitted {
     fn add_assign(&mut self, other: Uncommitted) {
         self.open_entries += other.open_entries;
+        self.patient_entries += other.patient_entries;
         self.open_bytes += other.open_bytes;
         self.open_writers += other.open_writers;
         self.sealed_entries += other.sealed_entries;

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_kv::Message;
 use dstore_raft::Time;
 use dstore_wire::{Told, planted};
@@ -109,6 +110,11 @@ impl Commits {
     /// Whether a draft conflicts with an earlier transaction of this node.
     pub(super) fn conflict_with(&self, draft: &Draft) -> bool {
         draft.parts.values().any(|(locks, _)| self.locked.conflicts_with(locks))
+    }
+
+    /// The keys of a draft that such transactions have locked.
+    pub(super) fn locked_keys(&self, draft: &Draft) -> impl Iterator<Item = Bytes> {
+        draft.parts.values().flat_map(|(locks, _)| locks.reads.keys()).filter(|key| self.locked.has(key)).cloned()
     }
 
     /// Sends the parts of a draft, which has one for each party. Takes its changes and messages.

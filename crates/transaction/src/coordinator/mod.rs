@@ -2,6 +2,7 @@
 
 mod commits;
 mod following;
+mod groups;
 mod holding;
 mod post;
 mod replication;
@@ -16,9 +17,10 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{RangeId, Term};
-use dstore_wire::{NodeLimits, Request};
+use dstore_wire::{NodeLimits, Outcome, Request, client_of};
 
 use self::commits::Commits;
+use self::groups::{Groups, Member, is_group};
 pub use self::post::Output;
 use self::post::Post;
 use self::transaction::Transaction;
@@ -64,6 +66,7 @@ pub struct Coordinator {
     context: Context,
     /// By connection.
     transactions: BTreeMap<u64, Transaction>,
+    groups: Groups,
     timers: BTreeSet<(Time, u64)>,
     /// Those that have their holds, and wait for this node's replicas.
     catching_up: BTreeSet<u64>,
@@ -121,9 +124,15 @@ impl Coordinator {
 
     /// Begins a request of a local client. Its result follows as [`Output::Outcome`].
     pub fn handle_request(&mut self, now: Time, request: Request) {
+        self.leave(now, request.origin.connection);
+        if let Some(member) = self.groups.join(Member::new(request, now + self.context.request_timeout)) {
+            self.begin(now, member);
+        }
+    }
+
+    fn begin(&mut self, now: Time, Member { request, deadline, .. }: Member) {
         let connection = request.origin.connection;
-        self.leave(now, connection);
-        self.transactions.insert(connection, Transaction::new(now + self.context.request_timeout, request));
+        self.transactions.insert(connection, Transaction::new(deadline, request));
         self.with(now, connection, Transaction::begin_attempt);
     }
 
@@ -146,7 +155,7 @@ impl Coordinator {
         }
     }
 
-    /// A client no longer waits. Its transaction may still commit if it has sent its parts.
+    /// A client no longer waits. Its transaction may still commit if it has sent its parts, or waits for a group.
     pub fn leave(&mut self, now: Time, connection: u64) {
         self.with(now, connection, Transaction::end);
     }
@@ -173,7 +182,11 @@ impl Coordinator {
             self.context.commits.repeat(now, interval, &mut self.context.post);
         }
         let due: Vec<u64> = self.timers.range(..=(now, u64::MAX)).map(|(_, connection)| *connection).collect();
-        due.into_iter().for_each(|connection| self.with(now, connection, Transaction::handle_timeout));
+        for connection in due {
+            // It is slow. Those behind it may need other ranges, and have deadlines of their own.
+            self.groups.close_line(connection).into_iter().for_each(|member| self.begin(now, member));
+            self.with(now, connection, Transaction::handle_timeout);
+        }
     }
 
     /// The next time at which [`Coordinator::handle_timeout`] has work.
@@ -188,7 +201,23 @@ impl Coordinator {
     /// The next output to carry out.
     #[inline]
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.context.post.outputs.pop_front()
+        loop {
+            match self.context.post.outputs.pop_front()? {
+                Output::Outcome(outcome) if is_group(outcome.origin.connection) => self.end_group(outcome),
+                output => return Some(output),
+            }
+        }
+    }
+
+    fn end_group(&mut self, outcome: Outcome) {
+        match self.groups.split(outcome) {
+            Ok(outcomes) => {
+                let is_committed = outcomes.iter().all(|outcome| outcome.result.is_ok());
+                self.context.counts.commits += if is_committed { outcomes.len() as u64 - 1 } else { 0 };
+                self.context.post.outputs.extend(outcomes.into_iter().map(Output::Outcome));
+            }
+            Err(members) => members.into_iter().for_each(|member| self.begin(self.context.now, member)),
+        }
     }
 
     /// The counters.
@@ -198,7 +227,12 @@ impl Coordinator {
 
     /// The transactions whose clients wait.
     pub fn open(&self) -> impl Iterator<Item = OpenTransaction> {
-        self.transactions.values().map(|transaction| transaction.status(&self.context))
+        self.transactions.iter().flat_map(|(&connection, transaction)| {
+            let status = transaction.status(&self.context);
+            let behind = self.groups.behind(connection);
+            let others = behind.map(move |(id, arrived)| OpenTransaction { client: client_of(id), arrived, ..status });
+            (!is_group(connection)).then_some(status).into_iter().chain(others)
+        })
     }
 
     /// Passes an event to a transaction, and keeps its timer in step.
@@ -210,8 +244,9 @@ impl Coordinator {
         event(transaction, &mut self.context);
         if transaction.has_ended() {
             self.transactions.remove(&connection);
-            return;
+            return self.groups.next(connection).into_iter().for_each(|next| self.begin(now, next));
         }
+        transaction.contending().into_iter().for_each(|request| self.groups.open_line(request));
         self.timers.insert((transaction.timer(), connection));
         if transaction.is_catching_up() {
             self.catching_up.insert(connection);

@@ -22,6 +22,7 @@ use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Touched,
 
 use super::Context;
 use super::following::{Following, Next};
+use super::groups::is_group;
 use super::holding::{Awaits, Holding};
 use super::post::Output;
 use super::staging::Staging;
@@ -122,6 +123,11 @@ impl Transaction {
 
     pub(super) fn has_ended(&self) -> bool {
         matches!(self.phase, Phase::Ended)
+    }
+
+    /// Its request, if an attempt has met a conflict.
+    pub(super) fn contending(&self) -> Option<&Request> {
+        (self.conflicts > 0).then_some(&self.request)
     }
 
     pub(super) fn is_catching_up(&self) -> bool {
@@ -301,11 +307,18 @@ impl Transaction {
         // If it were left in doubt, it would lock all keys. Holds show first that all leaders answer.
         let locks_all = draft.parts.values().any(|(_, part)| part.basis.changes_library);
         if hold == 0 && (draft.has_met_locks || locks_all || context.commits.conflict_with(&draft)) {
+            let mut keys = std::mem::take(&mut draft.locked_keys);
+            if self.request.batch.items.len() > 1 {
+                keys.extend(context.commits.locked_keys(&draft));
+            }
             self.draft = Some(draft);
-            return self.handle_refusal(Refusal::default(), context);
+            return self.handle_refusal(Refusal { why: None, keys }, context);
         }
         self.holding.release(&parties, &mut context.post);
-        draft.parts.values_mut().for_each(|(_, part)| part.hold = hold);
+        for (_, part) in draft.parts.values_mut() {
+            part.hold = hold;
+            part.basis.is_pipeline |= is_group(self.connection());
+        }
         let waits = self.goes_on_waiting(&draft, context);
         if draft.writes() && !(waits && self.blocking.has_found_nothing) {
             let client = (self.connection(), context.election_timeout);
@@ -475,8 +488,15 @@ impl Transaction {
     fn handle_refusal(&mut self, refusal: Refusal, context: &mut Context) {
         context.counts.conflicts += u64::from(refusal.why.is_none());
         match refusal.why {
-            // A pipeline needs no atomicity. Its commands go one by one, so that it does not wait for holds on a hot key.
-            _ if self.request.batch.items.len() > 1 => self.answer(Err(Refused::Elsewhere), context),
+            // A pipeline needs no atomicity. The gateway cuts it anew, so that it does not wait for holds on a hot key.
+            _ if self.request.batch.items.len() > 1 => {
+                context.post.outputs.push_back(Output::Tell(Told::Contended(refusal.keys)));
+                self.answer(Err(Refused::Elsewhere), context);
+            }
+            // Holds were not enough for a group.
+            _ if is_group(self.connection()) && (self.conflicts > 0 || refusal.why.is_some()) => {
+                self.answer(Err(Refused::Elsewhere), context)
+            }
             Some(Why::WatchedKeyChanged(())) => self.answer(Ok(vec![Done::Block(None)]), context),
             Some(Why::TooLarge(())) => {
                 self.fail("ERR the changes are too large for one log entry; nothing was done", context)
@@ -513,7 +533,7 @@ impl Transaction {
     }
 
     fn back_off(&mut self, obstacle: Obstacle, context: &mut Context) {
-        if self.request.batch.items.len() > 1 {
+        if self.request.batch.items.len() > 1 || is_group(self.connection()) {
             return self.answer(Err(Refused::Elsewhere), context);
         }
         self.end(context);

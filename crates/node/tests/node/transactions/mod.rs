@@ -2,6 +2,7 @@
 
 mod blocked;
 mod commands;
+mod contention;
 mod failures;
 mod large;
 mod protocol;
