@@ -64,7 +64,7 @@ pub use dstore_range::{
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
 pub use dstore_wire::messages::{
-    ADMINISTER, Administer, Administered, Check, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,
+    ADMINISTER, Administer, Administered, Check, Descriptor, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,
     SnapshotOpening, TOKEN_BYTES,
 };
 pub use dstore_wire::overview::{

@@ -46,6 +46,8 @@ use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::eval::{done_of, unmetered, without_returned};
 use crate::executor::Executor;
+use crate::format::shape::Shape;
+use crate::format::spans::LIBRARY_RANGE;
 use crate::job::{Read, Token, Written};
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
@@ -84,12 +86,20 @@ impl Leader {
         }
         let (mut locks, mut participant) = (LockTable::default(), Participant::default());
         if let Some(ownership) = replica.state().ownership() {
-            let begins = if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { replica.state().last_stamp() };
-            proposals.follow(
-                Arc::unwrap_or_clone(ownership.clone()),
-                History::new(begins),
-                replica.state().last_stamp(),
-            );
+            let trusts_all = if ownership.shape().phase.is_some() {
+                planted!(replica, TrustOldDrafts)
+            } else {
+                planted!(replica, HistoryFromZero)
+            };
+            let begins = if trusts_all { Stamp::ZERO } else { replica.state().last_stamp() };
+            let mut ownership = Arc::unwrap_or_clone(ownership.clone());
+            if planted!(replica, ServeOldSpan)
+                && let Some((_, child)) = ownership.shape().child().filter(|(id, _)| *id != LIBRARY_RANGE)
+            {
+                let span = ownership.span().start.clone()..child.span.end;
+                ownership.set_shape(Shape { span, ..ownership.shape().clone() });
+            }
+            proposals.follow(ownership, History::new(begins), replica.state().last_stamp());
             participant.inherit(now, &mut locks, replica)?;
         }
         Ok(Leader {

@@ -259,9 +259,6 @@ macro_rules! with_server {
             KvLastId "kv.lastid" -2 [READONLY FAST] @[STREAM] keys(1, -1, 1: RO)
                 in Stream("0.1.0", "O(N) in the number of keys", "Gives the last id of each stream; 0-0 if there is none")
                 args("key*");
-            KvOrder "kv.order" 2 [NOSCRIPT LOADING STALE FAST NO_MULTI] @[CONNECTION]
-                in Connection("0.1.0", "O(1)", "Sets whether the connection's pipelines keep their order over all keys, or only for each key")
-                args("order(ALL|KEY)");
         }
     };
 }

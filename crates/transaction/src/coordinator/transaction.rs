@@ -447,7 +447,7 @@ impl Transaction {
                     self.stage(context);
                 }
             }
-            (Verdict::No(Refusal { why: Some(Why::Busy(_)) }), Phase::Holding(_) | Phase::Staging(_)) => {
+            (Verdict::No(Refusal { why: Some(Why::Busy(_)), .. }), Phase::Holding(_) | Phase::Staging(_)) => {
                 self.put_off(RangeId(subject.range), context)
             }
             (Verdict::No(_), _) if self.draft.as_ref().is_some_and(|draft| draft.feed.is_some()) => {

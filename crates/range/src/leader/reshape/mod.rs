@@ -23,8 +23,8 @@ use dstore_kv::ViewError;
 use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex, WriteOp};
 use dstore_transaction::{Holds, Locks};
-use dstore_wire::Now;
 use dstore_wire::plan::{Plan, ReshapeKind};
+use dstore_wire::{Now, planted};
 
 use self::merge::Sealing;
 use self::mover::Mover;
@@ -95,7 +95,8 @@ impl Reshaper {
             }
             Some(Phase::Sealed(_)) => Some(Job::Seal(Sealing::Sealed(now, replica.state().applied().position))),
         };
-        Reshaper { has_more: job.is_some(), job, is_paused: shape.is_sealed(), ..Reshaper::default() }
+        let is_paused = shape.is_sealed() && !planted!(replica, ServeWhileSealed);
+        Reshaper { has_more: job.is_some(), job, is_paused, ..Reshaper::default() }
     }
 
     #[inline]
@@ -158,7 +159,9 @@ impl Leader {
             Some(Job::Split(split)) => Some(self.step_split(split, at)?),
             Some(Job::Seal(sealing)) => self.step_sealing(sealing, at),
             Some(Job::Resume) if !at.replica.state().has_unapplied() => return self.resume(at),
-            Some(Job::Tidy(mover)) if mover.is_done() => {
+            Some(Job::Tidy(mover))
+                if mover.is_done() || (planted!(at.replica, InheritNothing) && at.shape().annex().is_some()) =>
+            {
                 self.log_shape(&Shape { phase: None, ..at.shape() }, at);
                 None
             }

@@ -9,6 +9,7 @@ use dstore_storage::layout::key;
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::plan::Plan;
+use dstore_wire::planted;
 
 use super::mover::Mover;
 use super::{Around, Job, Leader, entries};
@@ -79,8 +80,8 @@ impl Leader {
             return Ok(Job::Split(split));
         };
         let (changed, tally) = (std::mem::take(division.changed()), division.tally().cloned());
-        if let Some(mover) = &mut split.mover {
-            if !changed.is_empty() {
+        if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(at.replica, CopyNothing)) {
+            if !changed.is_empty() && !planted!(at.replica, CopyOnce) {
                 let ops = mover.copy_again(&changed, &self.proposals.view(IoMode::Blocking, at.replica))?;
                 self.log_moved(ops, at);
             }
@@ -107,7 +108,9 @@ impl Leader {
         let is_changing = at.replica.raft().configuration().is_joint();
         if now < split.rests_until || self.has_long_work() || is_changing {
             split.drains_until = None;
-        } else if !self.participant.prepared().any(|prepared| split.locks().conflict_with(&Locks::of(prepared.part))) {
+        } else if !self.participant.prepared().any(|prepared| split.locks().conflict_with(&Locks::of(prepared.part)))
+            || planted!(at.replica, SplitPastPrepared)
+        {
             self.pause(at);
         } else if *split.drains_until.get_or_insert(now + timeout / 4) <= now {
             (split.drains_until, split.rests_until) = (None, now + timeout);
@@ -124,6 +127,7 @@ impl Leader {
             let child = Divided { child: split.child.0, end, keys: tally.keys.into(), bytes: tally.bytes.into() };
             (entries::of_split(range, tally, &view)?, at.shape().span.start..cut, Phase::Divided(child))
         };
+        let ops = if planted!(at.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
         ops.into_iter().for_each(|op| self.proposals.put(at.now, op, at.replica));
         self.log_shape(&Shape { span, generation: split.plan, phase: Some(phase) }, at);
         Ok(())
