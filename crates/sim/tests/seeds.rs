@@ -105,6 +105,12 @@ fn a_refusal_that_nobody_hears_is_no_gap_in_the_order_of_a_connection() {
     assert_good(391_713_001, "", &run(options(391_713_001, epoch())));
 }
 
+/// A child gets a snapshot while its parent's split is only in the write buffer.
+#[test]
+fn a_snapshot_does_not_overtake_the_split_that_has_made_room_for_it() {
+    assert_good(2_000_032, "--churn always", &run(Options { narrow: churn(), ..options(2_000_032, epoch()) }));
+}
+
 /// A watched key has expired by the coordinator's clock, and not yet by its leader's.
 #[test]
 fn exec_fails_if_its_draft_finds_a_watched_key_expired() {
