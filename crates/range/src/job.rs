@@ -7,10 +7,10 @@ use dstore_storage::{Entry, LogError, LogIndex, RangeId};
 use dstore_transaction::Drafted;
 use dstore_wire::Done;
 
+use crate::division::Tally;
 use crate::error::NodeError;
 use crate::eval::read_set::ReadSet;
 use crate::eval::staged::Staged;
-use crate::replica::division::Tally;
 
 /// Names a job, a waiting batch, or both if the batch waits for the job. Tokens of a range increase.
 pub(crate) type Token = u64;

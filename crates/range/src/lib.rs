@@ -31,6 +31,7 @@ macro_rules! mark {
     };
 }
 
+mod division;
 mod drafts;
 mod error;
 mod eval;
@@ -48,10 +49,11 @@ mod scheduler;
 
 pub use drafts::Drafts;
 pub use error::{HandOverError, NodeError};
+pub use eval::ownership::{stored_shape, stored_span};
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::level::{LEVEL, ORDERED_MESSAGES, SHARDING, decode_level, encode_level};
-pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape, stored_shape, stored_span};
+pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
 pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, library_span, spans_of};
 pub use format::transaction_record::is_prepared;
 pub use job::{ReadDone, Reading};

@@ -16,7 +16,7 @@ use dstore_transaction::{KeyBag, KeySet};
 use prost::Message as _;
 
 use crate::error::NodeError;
-use crate::format::shape::{Shape, stored_shape};
+use crate::format::shape::Shape;
 use crate::format::spans::LIBRARY_RANGE;
 use crate::format::transaction_record;
 
@@ -30,6 +30,25 @@ pub(crate) struct Ownership {
     locked: KeyBag,
     /// The first version in feeds of each prepared part that changes watched keys.
     feed_versions: BTreeMap<Id, u64>,
+}
+
+/// The shape of a range; none if the key space is not cut.
+///
+/// # Errors
+///
+/// The record cannot be read.
+pub fn stored_shape(data: &dyn Reader, range: RangeId) -> Result<Option<Shape>, NodeError> {
+    let decode = |stored: Bytes| Shape::decode(&stored).ok_or(NodeError::Ownership { range });
+    data.get(&local::span_key(range))?.map(decode).transpose()
+}
+
+/// The data keys that a range owns; none if the key space is not cut.
+///
+/// # Errors
+///
+/// The record cannot be read.
+pub fn stored_span(data: &dyn Reader, range: RangeId) -> Result<Option<Range<Bytes>>, NodeError> {
+    Ok(stored_shape(data, range)?.map(|shape| shape.span))
 }
 
 /// All transaction records of a range.

@@ -7,11 +7,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_raft::EntryId;
 use dstore_storage::layout::{local, tag};
-use dstore_storage::{LogIndex, RangeId, Reader, Term, WriteOp};
+use dstore_storage::{LogIndex, RangeId, Term, WriteOp};
 use prost::Message as _;
 
 use super::spans::{LIBRARY_RANGE, UNSHARDED, library_span};
-use crate::error::NodeError;
 
 /// What a range stores about its keys, if the key space is cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -193,23 +192,4 @@ impl Shape {
     pub fn overlaps(&self, other: &Shape) -> bool {
         self.span.start < other.span.end && other.span.start < self.span.end
     }
-}
-
-/// The shape of a range; none if the key space is not cut.
-///
-/// # Errors
-///
-/// The record cannot be read.
-pub fn stored_shape(data: &dyn Reader, range: RangeId) -> Result<Option<Shape>, NodeError> {
-    let decode = |stored: Bytes| Shape::decode(&stored).ok_or(NodeError::Ownership { range });
-    data.get(&local::span_key(range))?.map(decode).transpose()
-}
-
-/// The data keys that a range owns; none if the key space is not cut.
-///
-/// # Errors
-///
-/// The record cannot be read.
-pub fn stored_span(data: &dyn Reader, range: RangeId) -> Result<Option<Range<Bytes>>, NodeError> {
-    Ok(stored_shape(data, range)?.map(|shape| shape.span))
 }

@@ -21,7 +21,7 @@ use dstore_storage::Term;
 use dstore_storage::layout::{Head, Stamp};
 
 use super::KeyTable;
-use crate::replica::creations::Creations;
+use crate::pool::creations::Creations;
 
 /// Marks these values. Real versions are stamps, which never reach this bit.
 const ABSENT: u64 = 1 << 63;

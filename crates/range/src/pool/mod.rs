@@ -3,6 +3,7 @@
 //! Only the loop writes them. They are atomics so that the handle needs no lock and other threads can read.
 
 pub(crate) mod absent_keys;
+pub(crate) mod creations;
 pub(crate) mod data_size;
 pub(crate) mod key_use;
 

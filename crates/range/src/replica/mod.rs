@@ -11,9 +11,7 @@
 pub(crate) mod applied;
 pub(crate) mod boundary;
 pub(crate) mod commits;
-pub(crate) mod creations;
 pub(crate) mod date;
-pub(crate) mod division;
 pub(crate) mod log;
 mod log_writes;
 mod members;

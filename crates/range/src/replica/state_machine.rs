@@ -19,10 +19,9 @@ use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, WriteOp};
 
 use super::applied::Applied;
 use super::boundary;
-use super::creations::Creations;
-use super::division::Division;
 use super::size::{Size, growth};
 use super::tracking::Tracking;
+use crate::division::Division;
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
 use crate::eval::ownership::Ownership;
@@ -31,6 +30,7 @@ use crate::format::entry::Entry;
 use crate::format::shape::Shape;
 use crate::format::spans::spans_of;
 use crate::format::stored_size::StoredSize;
+use crate::pool::creations::Creations;
 
 /// Maximum operations applied together. Bounds the time per turn of the loop.
 const APPLY_OPS_MAX: usize = 2_000;

@@ -1,3 +1,5 @@
+//! Tests of the archive of points: routes through runs, gaps and damage.
+
 use std::fs;
 use std::time::{Duration, SystemTime};
 

@@ -10,9 +10,9 @@ use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::DATABASES;
 
+use crate::division::Tally;
 use crate::format::feeds::{LocalFeeds, covers};
 use crate::format::spans::UNSHARDED;
-use crate::replica::division::Tally;
 
 /// The only range begins to store its size, and its feeds among its own records.
 pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {

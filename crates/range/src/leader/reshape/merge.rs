@@ -11,9 +11,10 @@ use dstore_wire::planted;
 
 use super::{Around, Job, Leader, entries};
 use crate::error::NodeError;
+use crate::eval::ownership::stored_shape;
 use crate::eval::view::IoMode;
 use crate::format::feeds::LocalFeeds;
-use crate::format::shape::{Absorbed, Phase, Seal, Sealed, Shape, stored_shape};
+use crate::format::shape::{Absorbed, Phase, Seal, Sealed, Shape};
 use crate::replica::applied::Applied;
 
 /// The right range waits for long work, and for members that lag, for so many election timeouts.

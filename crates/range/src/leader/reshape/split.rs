@@ -13,12 +13,12 @@ use dstore_wire::planted;
 
 use super::mover::Mover;
 use super::{Around, Job, Leader, entries};
+use crate::division::{Division, Tally};
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::shape::{Divided, Phase, Shape};
 use crate::format::spans::LIBRARY_RANGE;
 use crate::job::Read;
-use crate::replica::division::{Division, Tally};
 
 /// A split until its entry is logged.
 #[derive(Debug)]

@@ -50,7 +50,7 @@ pub(crate) struct Division {
 }
 
 /// What some entries will change, once they are applied.
-pub(super) struct Changes(Tally, Vec<Bytes>);
+pub(crate) struct Changes(Tally, Vec<Bytes>);
 
 impl Division {
     /// Begins at frozen data. Also returns the work for the other thread, which has no result if it ends early.
@@ -94,7 +94,7 @@ impl Division {
     }
 
     /// Looks at operations that are about to change `data`. Commands read what they replace, so this seldom waits for the disk.
-    pub(super) fn changes<'a>(
+    pub(crate) fn changes<'a>(
         &self,
         ops: impl Iterator<Item = &'a WriteOp>,
         data: &dyn Reader,
@@ -117,7 +117,7 @@ impl Division {
     }
 
     /// Those operations are applied.
-    pub(super) fn applied(&mut self, Changes(tally, changed): Changes) {
+    pub(crate) fn applied(&mut self, Changes(tally, changed): Changes) {
         self.tally.add(&tally);
         self.changed.extend(changed);
     }

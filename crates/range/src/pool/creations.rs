@@ -22,7 +22,7 @@ pub(crate) struct Creations {
 
 impl Creations {
     /// For a replica that knows nothing of the time up to `applied`.
-    pub(super) fn new(applied: Stamp) -> Creations {
+    pub(crate) fn new(applied: Stamp) -> Creations {
         Creations { slots: (0..SLOTS).map(|_| AtomicU64::new(applied.as_u64())).collect() }
     }
 
@@ -46,7 +46,7 @@ impl Creations {
     }
 
     /// Notes the keys that an entry of another leader changes. It has only the deletion of a key that it creates and deletes.
-    pub(super) fn note_entry(&self, ops: &[WriteOp], last: Stamp) {
+    pub(crate) fn note_entry(&self, ops: &[WriteOp], last: Stamp) {
         for op in ops {
             if let Some(key) = op.key()
                 && key::is_users(key)
