@@ -1,4 +1,4 @@
-//! Backups of a cluster with several ranges, while clients move money between them. Whatever is restored or exported is one moment.
+//! Backups of a cluster with several ranges, which split and merge while clients move money between them. Whatever is restored or exported is one moment.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was restored is printed
 
@@ -14,6 +14,7 @@ use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{Dstore, Server, Signal, run, run_to_end, send, start_redis_like, until};
 use dstore_testkit::python::valkey_server;
+use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::requests::Random;
 use dstore_testkit::seed::seed;
 use redis::FromRedisValue;
@@ -86,11 +87,13 @@ fn audit(address: SocketAddr) -> u64 {
 struct Following(Child);
 
 impl Following {
-    fn stop(mut self) {
+    /// Returns what it has printed behind its first backup.
+    fn stop(mut self) -> String {
         send(Signal::TERM, self.0.id());
         let said = std::io::read_to_string(self.0.stdout.take().unwrap()).unwrap();
         println!("{said}");
         assert!(self.0.wait().unwrap().success(), "{:?}", self.0.stderr.take().map(std::io::read_to_string));
+        said
     }
 }
 
@@ -122,6 +125,13 @@ fn next_point(cluster: &Cluster) -> String {
     })
 }
 
+/// Takes a backup, and returns its name.
+fn back_up(cluster: &Cluster) -> String {
+    let said =
+        run(&mut dstore(&["backup", &path(cluster, "backups"), "--connect", &cluster.address(0).to_string()]), b"");
+    said.lines().last().unwrap().split_once(": ").unwrap().0.to_owned()
+}
+
 #[test]
 fn money_adds_up_in_every_backup_and_at_every_restored_time() {
     let mut cluster = Plan::new("backup-ranges").flags(&FILES).cuts(CUTS).start();
@@ -129,15 +139,11 @@ fn money_adds_up_in_every_backup_and_at_every_restored_time() {
     let script: String = query(address, &["SCRIPT", "LOAD", "return 8"]);
     let bank = Bank::open(&cluster);
     let following = Following(follow(&backups, &address.to_string()));
-    let mut states = Vec::new();
+    let (churn, mut states) = (Churn::start(&cluster.addresses(cluster.nodes()), cluster.scratch()), Vec::new());
     for flag in ["--to", "--to", "--at", "--to", "--at", "--to"] {
         let before = bank.done();
-        let state = if flag == "--to" {
-            next_point(&cluster)
-        } else {
-            let said = run(&mut dstore(&["backup", &backups, "--connect", &address.to_string()]), b"");
-            said.lines().last().unwrap().split_once(": ").unwrap().0.to_owned()
-        };
+        churn.wait_for_changes(4);
+        let state = if flag == "--to" { next_point(&cluster) } else { back_up(&cluster) };
         states.push((flag, state, before..=bank.done() + CLIENTS));
     }
     let all = bank.close();
@@ -145,7 +151,8 @@ fn money_adds_up_in_every_backup_and_at_every_restored_time() {
     next_point(&cluster);
     states.push(("--to", next_millisecond(&mut connect(address)), all..=all));
     query::<()>(address, &["FLUSHALL"]);
-    following.stop();
+    assert!(!following.stop().contains("a new backup follows"));
+    drop(churn);
     cluster.kill_all();
 
     run(&mut dstore(&["backup", "verify", &backups]), b"");
@@ -193,4 +200,89 @@ fn points_wait_for_a_quorum_and_restored_keys_still_expire() {
     );
     query::<()>(node.address(), &["AUTH", "late", "secret"]);
     until("the sweep", || (query::<u64>(node.address(), &["DBSIZE"]) == 2).then_some(()));
+}
+
+/// Evicts all keys that the expiry index of a node has. So many others must be left.
+fn evict_by_index(address: SocketAddr, left: u64) {
+    query::<()>(address, &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl", "maxmemory", "1"]);
+    until("the eviction of all keys with a deadline", || (query::<u64>(address, &["DBSIZE"]) == left).then_some(()));
+}
+
+#[test]
+fn no_deadline_is_lost_while_the_index_moves_and_the_restored_cluster_splits_again() {
+    let mut cluster = Plan::new("backup-index").flags(&FILES).cuts(CUTS).start();
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    let fill = "for n = 1, 1500 do redis.call('set', ARGV[1] .. n, '', 'ex', 5000 + n) end";
+    ["a", "i", "q"].iter().for_each(|letter| query(address, &["EVAL", fill, "0", letter]));
+    query::<()>(address, &["MSET", "a", "1", "q", "2"]);
+    let following = Following(follow(&backups, &address.to_string()));
+    let churn = Churn::start(&cluster.addresses(cluster.nodes()), cluster.scratch());
+    let mut states = Vec::new();
+    for _ in 0..3 {
+        churn.wait_for_changes(2);
+        states.extend([("--to", next_point(&cluster)), ("--at", back_up(&cluster))]);
+    }
+    assert!(!following.stop().contains("a new backup follows"));
+    drop(churn);
+    cluster.kill_all();
+    for (flag, state) in &states {
+        let node = restore(&cluster, &[flag, state]);
+        assert_eq!(query::<u64>(node.address(), &["DBSIZE"]), 4502);
+        split(node.address(), "k");
+        assert_eq!(query::<(u64, u64)>(node.address(), &["MGET", "a", "q"]), (1, 2));
+        evict_by_index(node.address(), 2);
+    }
+}
+
+#[test]
+fn the_first_split_begins_a_new_backup_and_the_times_before_it_stay_restorable() {
+    let mut cluster = Plan::new("backup-first-split").flags(&FILES).start();
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    let bank = Bank::open(&cluster);
+    let mut following = Following(follow(&backups, &address.to_string()));
+    let (before, uncut) = (bank.done(), next_point(&cluster));
+    let expected = before..=bank.done() + CLIENTS;
+    split(address, CUTS);
+    let mut lines = BufReader::new(following.0.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("several ranges now")) && lines.any(|line| line.starts_with("archiving")));
+    let all = bank.close();
+    following.stop();
+    cluster.kill_all();
+
+    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    assert!(expected.contains(&audit(restore(&cluster, &["--to", &uncut]).address())));
+    assert_eq!(audit(restore(&cluster, &[]).address()), all);
+    let directory = std::fs::read_dir(Path::new(&backups).join("points")).unwrap().next().unwrap().unwrap().path();
+    let file = std::fs::read_dir(directory).unwrap().next().unwrap().unwrap().path();
+    let mut content = std::fs::read(&file).unwrap();
+    content[10] ^= 1;
+    std::fs::write(&file, content).unwrap();
+    let data = path(&cluster, "damaged");
+    for words in [&["backup", "verify", &backups][..], &["restore", &backups, "--data-dir", &data]] {
+        refused(&run_to_end(&mut dstore(words), b""), &format!("{} is damaged", file.display()));
+    }
+}
+
+#[test]
+fn a_node_that_is_killed_during_splits_and_merges_is_inspected_and_recovered() {
+    let mut cluster = Plan::new("recover-ranges").flags(&FILES).cuts(CUTS).start();
+    let bank = Bank::open(&cluster);
+    let churn = Churn::start(&cluster.addresses(cluster.nodes()), cluster.scratch());
+    churn.wait_for_changes(6);
+    let all = bank.close();
+    // Every node has all transfers once it has answered a read of the accounts, and some changes have followed.
+    cluster.nodes().for_each(|node| assert_eq!(audit(cluster.address(node)), all));
+    churn.wait_for_changes(8);
+    cluster.kill_all();
+    drop(churn);
+    for node in cluster.nodes() {
+        let data = cluster.data(node).to_str().unwrap();
+        assert!(run(&mut dstore(&["debug", "log", data]), b"").contains(", has split off range "));
+        run(&mut dstore(&["debug", "data", data, "--checksum"]), b"");
+        run(&mut dstore(&["debug", "recover", data, "--i-know-that-writes-may-be-lost"]), b"");
+        assert!(run(&mut dstore(&["debug", "data", data]), b"").contains(", generation "));
+        let survivor = cluster.dstore(node).clone().start(cluster.scratch()).unwrap();
+        split(survivor.address(), "j-new");
+        assert_eq!(audit(survivor.address()), all);
+    }
 }

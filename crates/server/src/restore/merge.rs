@@ -92,6 +92,9 @@ impl<'a> Merged<'a> {
                     write(self.engine, &std::mem::take(&mut batch))?;
                     self.empty_index(range)?;
                 }
+                WriteOp::DeleteRange { .. } if *key == local::count_span(range).start => {
+                    self.owner(range)?.keys.clear()
+                }
                 WriteOp::DeleteRange { .. } => {}
             }
         }
