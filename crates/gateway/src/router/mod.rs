@@ -459,18 +459,19 @@ impl Router {
     }
 
     pub(crate) fn begin_turn(&mut self, out: &mut Outbox) {
-        if std::mem::take(&mut self.closed_is_urgent) {
+        if self.closed_is_urgent {
             self.send_forgets(out);
         }
     }
 
-    /// Tells the leaders which connections are closed, once each range has one.
+    /// Tells the leaders which connections are closed. While a range lacks a leader, only blocked ones are a reason, and all are told again later.
     pub(crate) fn send_forgets(&mut self, out: &mut Outbox) {
-        if self.map.leaders().count() < self.map.ranges().len() {
+        let has_all_leaders = self.map.leaders().count() >= self.map.ranges().len();
+        if !std::mem::take(&mut self.closed_is_urgent) && !has_all_leaders {
             return;
         }
         let (epoch, incarnation) = (self.epoch, self.incarnation);
-        for closed in std::mem::take(&mut self.closed).chunks(FORGET_MAX) {
+        for closed in self.closed.chunks(FORGET_MAX) {
             for (range, (leader, term)) in self.map.leaders() {
                 let forget = Forget { range: range.0, term: term.0, epoch, incarnation, connections: closed.to_vec() };
                 if leader == self.node {
@@ -479,6 +480,9 @@ impl Router {
                     out.send(leader, FORGET.number, &forget);
                 }
             }
+        }
+        if has_all_leaders {
+            self.closed = Vec::new();
         }
     }
 

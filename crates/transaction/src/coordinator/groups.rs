@@ -97,6 +97,13 @@ impl Groups {
         None
     }
 
+    /// Takes the request of a client that has left out of its line.
+    pub(super) fn leave(&mut self, connection: u64) {
+        for line in self.lines.values_mut() {
+            line.waiting.retain(|member| member.request.origin.connection != connection);
+        }
+    }
+
     /// Closes the line of a transaction. Returns the requests that have waited.
     pub(super) fn close_line(&mut self, connection: u64) -> Vec<Member> {
         let line = self.lines.remove(&connection).unwrap_or_default();
@@ -106,9 +113,8 @@ impl Groups {
 
     /// Closes the line of a transaction that has ended. Returns what runs in its place.
     pub(super) fn next(&mut self, connection: u64) -> Option<Member> {
-        let mut waiting = self.close_line(connection).into_iter().peekable();
-        let version = waiting.peek()?.item().version;
-        let waiting: Vec<Member> = waiting.collect();
+        let waiting = self.close_line(connection);
+        let version = waiting.first()?.item().version;
         // Two lines for the same keys would only compete.
         if !waiting.iter().any(|member| member.has_moved)
             && let Some(other) = waiting.iter().find_map(|member| self.line_of(member.item()))

@@ -155,8 +155,9 @@ impl Coordinator {
         }
     }
 
-    /// A client no longer waits. Its transaction may still commit if it has sent its parts, or waits for a group.
+    /// A client no longer waits. Its transaction may still commit if it has sent its parts, or is in a group that runs.
     pub fn leave(&mut self, now: Time, connection: u64) {
+        self.groups.leave(connection);
         self.with(now, connection, Transaction::end);
     }
 
