@@ -16,7 +16,7 @@ CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
 .PHONY: lint check e2e test-upgrade check-packages
-.PHONY: test-disks bench-reads bench-instructions bench-ranges
+.PHONY: test-disks bench-reads bench-instructions bench-ranges bench-split
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
@@ -64,6 +64,7 @@ help:
 	@echo "make bench-cluster BASE=PROGRAM SYNC_MS=2 ROUND_TRIP_MS=1   the same with a slower disk and network"
 	@echo "make bench-instructions [BASE=PROGRAM]   instructions for each SET and GET, counted by callgrind"
 	@echo "make bench-ranges         three nodes with 3 and with 30 ranges, beside three with one"
+	@echo "make bench-split          split and merge a range of 2 GiB under 50 writers"
 	@echo "make bench-reads          what a read costs by lease and by read-index"
 	@echo "make bench-net            the network framework beside tokio, a bare epoll loop and DelayQueue"
 	@echo "make bench-raft           consensus in memory beside the raft crate"
@@ -261,6 +262,10 @@ bench-cluster: test-packages build
 bench-ranges: packages
 	cargo build --profile quick --locked -p dstore-server
 	cargo run --profile quick --locked -p dstore-bench --bin bench-ranges -- $(ROUNDS)
+
+bench-split: packages
+	cargo build --profile quick --locked -p dstore-server
+	cargo run --profile quick --locked -p dstore-bench --bin bench-ranges -- large
 
 bench-reads: test-packages build
 	@scripts/bench-reads $(CARGO_TARGET_DIR)/release/dstore

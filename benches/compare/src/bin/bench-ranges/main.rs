@@ -1,8 +1,10 @@
 //! Three nodes with 3 and with 30 ranges, beside three nodes with one range: what the cuts cost. `bench-ranges [ROUNDS [PART_OF_A_NAME]]`
 //!
-//! The program must be built with the feature `cuts`. The closing lines are `ratio NAME VALUE`, the rate with many ranges over that with one.
+//! The closing lines are `ratio NAME VALUE`, the rate with many ranges over that with one. `bench-ranges large` splits and merges a large range instead.
 
 #![allow(clippy::print_stdout)] // it is a program that prints
+
+mod large;
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +27,7 @@ const PIPELINE: usize = 16;
 type Group = fn(&mut Seeded) -> Vec<String>;
 
 /// Name, connections and requests of each row.
-const ROWS: [(&str, usize, Group); 8] = [
+const ROWS: [(&str, usize, Group); 10] = [
     ("set-c50", 50, |random| vec![set(random.choose(KEYS))]),
     ("get-c50", 50, |random| vec![format!("GET {}", key(random.choose(KEYS)))]),
     ("set-p16", 50, |random| (0..PIPELINE).map(|_| set(random.choose(KEYS))).collect()),
@@ -37,9 +39,14 @@ const ROWS: [(&str, usize, Group); 8] = [
     ("mget-c1", 1, |random| {
         vec![(0..8).fold("MGET".to_owned(), |line, n| line + " " + &key(n * KEYS / 8 + random.choose(100)))]
     }),
-    ("transfer-c50", 50, |random| {
-        let (from, distance) = (random.choose(ACCOUNTS), 1 + random.choose(ACCOUNTS - 1));
-        multi(format!("DECR {}", account(from)), format!("INCR {}", account((from + distance) % ACCOUNTS)))
+    ("transfer-c50", 50, |random| transfer(&two_accounts(random))),
+    ("transfer-watch", 50, |random| {
+        let accounts = two_accounts(random);
+        [vec![format!("WATCH {}", accounts.join(" "))], transfer(&accounts)].concat()
+    }),
+    ("transfer-script", 50, |random| {
+        let script = "redis.call('DECR',KEYS[1])return(redis.call('INCR',KEYS[2]))";
+        vec![format!("EVAL {script} 2 {}", two_accounts(random).join(" "))]
     }),
 ];
 
@@ -51,6 +58,15 @@ fn account(number: usize) -> String {
     key(number * KEYS / ACCOUNTS) + ":money"
 }
 
+fn two_accounts(random: &mut Seeded) -> [String; 2] {
+    let (from, distance) = (random.choose(ACCOUNTS), 1 + random.choose(ACCOUNTS - 1));
+    [from, (from + distance) % ACCOUNTS].map(account)
+}
+
+fn transfer([from, to]: &[String; 2]) -> Vec<String> {
+    multi(format!("DECR {from}"), format!("INCR {to}"))
+}
+
 fn set(number: usize) -> String {
     format!("SET {} {:x<100}", key(number), "")
 }
@@ -59,16 +75,16 @@ fn multi(first: String, second: String) -> Vec<String> {
     vec!["MULTI".to_owned(), first, second, "EXEC".to_owned()]
 }
 
-struct Clients {
+struct Clients<'a> {
     group: Group,
     random: Seeded,
-    until: Instant,
+    goes_on: &'a dyn Fn() -> bool,
     latencies: Histogram,
 }
 
-impl Player for Clients {
+impl Player for Clients<'_> {
     fn ask(&mut self, output: &mut Vec<u8>, _: usize) -> usize {
-        let lines = if Instant::now() < self.until { (self.group)(&mut self.random) } else { Vec::new() };
+        let lines = if (self.goes_on)() { (self.group)(&mut self.random) } else { Vec::new() };
         lines.iter().for_each(|line| pack(output, &Vec::from_iter(line.split(' ').map(str::as_bytes))));
         lines.len()
     }
@@ -114,8 +130,8 @@ fn run(
     let addresses = cluster.addresses(nodes).iter().map(ToString::to_string).collect();
     let pids = Vec::from_iter(cluster.nodes().map(|node| cluster.pid(node)));
     let (cpu, begun) = (usage::cpu(&pids), Instant::now());
-    let mut clients =
-        Clients { group, random: Seeded::new(round as u64), until: begun + DURING, latencies: Histogram::default() };
+    let goes_on = &|| begun.elapsed() < DURING;
+    let mut clients = Clients { group, random: Seeded::new(round as u64), goes_on, latencies: Histogram::default() };
     let mut greeting = Vec::new();
     if name.ends_with("by-key") {
         pack(&mut greeting, &[b"KV.ORDER", b"KEY"]);
@@ -145,6 +161,9 @@ fn counts(cluster: &Cluster) -> [f64; 2] {
 }
 
 fn main() -> anyhow::Result<()> {
+    if std::env::args().nth(1).is_some_and(|word| word == "large") {
+        return large::measure();
+    }
     let rounds = std::env::args().nth(1).map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
     let (wanted, mut ratios) = (std::env::args().nth(2).unwrap_or_default(), Vec::new());
     for ranges in [3, 30] {
