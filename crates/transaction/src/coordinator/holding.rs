@@ -87,10 +87,9 @@ impl Holding {
         }
         self.growths += 1;
         if self.growths < GROWTHS_MAX {
-            return draft
-                .parts
-                .iter()
-                .for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
+            // A range may have been merged away since the draft. It would never get a leader.
+            let parts = draft.parts.iter().filter(|(range, _)| post.replicas.contains_key(*range));
+            return parts.for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
         }
         for (range, replica) in &post.replicas {
             let reads = KeySet::from(replica.span.clone());
