@@ -281,7 +281,9 @@ fn a_node_that_is_killed_during_splits_and_merges_is_inspected_and_recovered() {
         run(&mut dstore(&["debug", "data", data, "--checksum"]), b"");
         run(&mut dstore(&["debug", "recover", data, "--i-know-that-writes-may-be-lost"]), b"");
         assert!(run(&mut dstore(&["debug", "data", data]), b"").contains(", generation "));
-        let survivor = cluster.dstore(node).clone().start(cluster.scratch()).unwrap();
+        let secret = path(&cluster, "secret");
+        let flags = ["--cluster-secret-file", &secret];
+        let survivor = Dstore::on(cluster.data(node)).flags(&FILES).flags(&flags).start(cluster.scratch()).unwrap();
         split(survivor.address(), "j-new");
         assert_eq!(audit(survivor.address()), all);
     }

@@ -225,7 +225,7 @@ fn restart_all(cluster: &mut Cluster, limits: NodeLimits) {
 fn a_leader_with_smaller_entries_finishes_a_part_in_several() {
     let (cluster, value) = (&mut cut_cluster(), "x".repeat(10_000));
     let watched = run(cluster, 1, "SET z0 old; SET zold old; KV.WATCH z");
-    let version = watched.split(' ').nth(1).unwrap().trim_start_matches(':');
+    let version = watched.split(' ').nth(2).unwrap();
     let pairs = Vec::from_iter((0..150).map(|number| format!("z{number} {value}")));
     lower_the_limit_behind(cluster, &format!("MULTI; FLUSHDB; MSET a 1 {}; EXEC", pairs.join(" ")));
     assert_eq!(run(cluster, 2, "DBSIZE"), ":151");
