@@ -48,7 +48,7 @@ fn under_writers(cluster: &Cluster, words: &[&str]) -> anyhow::Result<(Duration,
     })
 }
 
-pub fn measure() -> anyhow::Result<()> {
+pub(crate) fn measure() -> anyhow::Result<()> {
     let cluster = Plan::new("bench-ranges-large").flags(&["--memory-bytes-max", &format!("{MEMORY_MIB}MiB")]).start();
     let fill = Load { verb: Verb::Fill(VALUE_BYTES), connections: 10, pipeline: 16, keys: KEYS };
     fill.run(cluster.address(cluster.leader()), UNTIL_FILLED, 0)?;
