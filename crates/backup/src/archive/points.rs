@@ -255,6 +255,13 @@ impl Store {
                 self.frames_in::<StoreError>(file, &content, |_| Ok(ControlFlow::Continue(())))
                     .map(ControlFlow::Continue)
             })?;
+            let own = backups
+                .iter()
+                .filter(|backup| backup.has_points() && points_directory(&backup.cluster) == directory.name);
+            let oldest_ms = own.map(Manifest::state_ms).min().unwrap_or(u64::MAX);
+            for run in runs(&files).iter().filter(|run| run[0].after > number_behind(0, oldest_ms)) {
+                self.check_is_first(&run[0])?;
+            }
             count += files.len();
         }
         for (at, backup) in backups.iter().enumerate().filter(|(_, backup)| backup.has_points()) {
@@ -267,6 +274,14 @@ impl Store {
             self.replay::<StoreError>((backup, &route), |_, _| Ok(()))?;
         }
         Ok(count)
+    }
+
+    /// Fails unless a file is the first of its writer: only that one begins with a point of the time in its name.
+    fn check_is_first(&self, file: &LogFile) -> Result<(), StoreError> {
+        self.frames_in(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| match frame.point {
+            Some(point) if point.at_ms == earliest_ms(file) => Ok(ControlFlow::Break(())),
+            _ => Err(self.damaged(&file.listed.name, "the file before it is missing".to_owned())),
+        })
     }
 
     /// Removes the files that no backup of their cluster needs.

@@ -250,6 +250,7 @@ fn a_lost_file_is_noticed_and_only_files_before_all_backups_are_removed() {
         fs::remove_file(path).unwrap();
         assert!(kept.restore(&backups[0], u64::MAX).is_err());
         assert!(kept.store.verify_logs(&backups[..1]).is_err());
+        assert!(kept.store.verify_logs(&backups).is_err(), "later backups do not hide it");
         fs::write(path, whole).unwrap();
     }
     for (removed, backup) in backups.iter().enumerate() {
