@@ -241,8 +241,17 @@ impl Sharding {
     ///
     /// No node answers, or the cluster refuses.
     pub fn merge(&mut self, cut: &Cut) -> anyhow::Result<String> {
-        let done = self.until_done(&[b"MERGE", cut.db.to_string().as_bytes(), &cut.key])?;
+        let existed = self.has_cut(cut)?;
+        let done = match self.until_done(&[b"MERGE", cut.db.to_string().as_bytes(), &cut.key]) {
+            // The first reply was lost, and the repeated request found nothing to do.
+            Err(_) if existed && self.client.is_some() && !self.has_cut(cut)? => "the ranges are merged".to_owned(),
+            done => done?,
+        };
         self.wait_settled(cut).map(|()| done)
+    }
+
+    fn has_cut(&mut self, cut: &Cut) -> anyhow::Result<bool> {
+        Ok(self.ranges()?.iter().any(|range| range.start() == *cut))
     }
 
     /// Waits until the ranges on both sides of a key have leaders and have cleaned up. They serve during a cleanup, so a long one is left to them.

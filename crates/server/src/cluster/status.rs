@@ -160,7 +160,7 @@ fn comes_or_goes(asked: &[Asked], range: u64) -> bool {
     let is_missing = answers().any(|info| info.ranges.iter().all(|replica| replica.range != range));
     let is_merging = replicas().any(|replica| replica.range == range && replica.state == RangeState::Merging.name());
     let has_parent = replicas().any(|replica| replica.range != range && replica.state == RangeState::Splitting.name());
-    (is_missing && (is_newest || is_merging)) || (is_newest && has_parent)
+    (is_missing && is_merging) || (is_newest && has_parent)
 }
 
 /// A node's answer as if this were its first range.
@@ -334,8 +334,8 @@ healthy: 3 of 3
             }
             judge(&asked).verdict
         };
-        assert_eq!([verdict(10, "active"), verdict(5, "merging")], [Verdict::Healthy; 2]);
-        assert_eq!(verdict(5, "active"), Verdict::NoQuorum);
+        assert_eq!([verdict(10, "splitting"), verdict(5, "merging")], [Verdict::Healthy; 2]);
+        assert_eq!([verdict(5, "active"), verdict(10, "active")], [Verdict::NoQuorum; 2]);
     }
 
     #[test]
