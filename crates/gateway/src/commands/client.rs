@@ -174,7 +174,7 @@ impl Clients<'_> {
 pub(crate) fn unblock(
     now: Time,
     sessions: &mut Sessions,
-    router: &Router,
+    router: &mut Router,
     args: &[Bytes],
     out: &mut Outbox,
 ) -> OrError<bool> {

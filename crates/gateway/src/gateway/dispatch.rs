@@ -215,7 +215,8 @@ impl Gateway {
         if name == CommandId::ClientList {
             told.lines = self.client_view().list(now, asker, args)?;
         } else if name == CommandId::ClientUnblock {
-            told.count = client::unblock(now.mono, &mut self.sessions, &self.router, &args[2..], &mut self.out)?.into();
+            told.count =
+                client::unblock(now.mono, &mut self.sessions, &mut self.router, &args[2..], &mut self.out)?.into();
         } else if name == CommandId::ClientKill {
             for id in self.client_view().to_kill(&self.auth, asker, &args[2..])? {
                 told.count += 1;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::Status;
-use dstore_wire::{Command, Done, Now, Refused, SessionId, Work};
+use dstore_wire::{Command, Done, Item, Now, Refused, SessionId, Work};
 
 use super::Gateway;
 use crate::auth::{Refusal, audit, unpack_change};
@@ -64,12 +64,7 @@ impl Gateway {
         }
         let Finished { session: id, batch, outcomes, is_uncertain } = finished;
         for (item, outcome) in batch.items.iter().zip(outcomes) {
-            if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
-                self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
-                self.log_leader_refusals(env.now, id, &item.work, &outcome);
-            }
-            self.flush(id);
-            self.fulfil(env, id, &item.work, outcome);
+            self.finish_item(env, id, item, outcome, is_uncertain);
         }
         if is_uncertain { self.abort([id]) } else { self.resume(env, id) }
     }
@@ -80,17 +75,22 @@ impl Gateway {
         let id = finished.session.with_lane(0);
         self.router.keep_answered(finished);
         while let Some(Answered { batch, at, outcome, is_uncertain }) = self.router.pop_answered(env.now.mono, id) {
-            let item = &batch.items[at];
-            if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
-                self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
-            }
-            self.flush(id);
-            self.fulfil(env, id, &item.work, outcome);
+            self.finish_item(env, id, &batch.items[at], outcome, is_uncertain);
             if is_uncertain {
                 return self.abort([id]);
             }
         }
         self.resume(env, id);
+    }
+
+    #[inline]
+    fn finish_item(&mut self, env: Env<'_>, id: SessionId, item: &Item, outcome: Done, is_uncertain: bool) {
+        if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
+            self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
+            self.log_leader_refusals(env.now, id, &item.work, &outcome);
+        }
+        self.flush(id);
+        self.fulfil(env, id, &item.work, outcome);
     }
 
     pub(super) fn finish_in_doubt(&mut self, env: Env<'_>) {

@@ -350,6 +350,8 @@ impl Router {
         self.map.contended.expire(now);
         let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for (id, part) in parts(&mut self.queues) {
+            // It is lost at a leader that pauses or changes.
+            send_unblock((self.node, id), part, &self.map, out);
             let is_slow = part.deadline.since(now) + interval <= self.timeout;
             let leader = match part.place {
                 Place::Here if is_slow => self.node,
@@ -487,14 +489,11 @@ impl Router {
     }
 
     /// Asks the leader to end a session's blocking command; the client is answered then. False if it has none.
-    pub(crate) fn unblock(&self, id: SessionId, with_error: bool, out: &mut Outbox) -> bool {
-        let Some(part) = self.part(id).filter(|part| part.batch.waiting_command().is_some()) else { return false };
-        let unblock = Unblock { range: part.range.0, connection: id.client(), with_error };
-        match self.map.route(part.range).leader {
-            Some((leader, _)) if leader == self.node => out.push(Output::Notice(part.range, Notice::Unblock(unblock))),
-            Some((leader, _)) => out.send(leader, UNBLOCK.number, &unblock),
-            None => {}
-        }
+    pub(crate) fn unblock(&mut self, id: SessionId, with_error: bool, out: &mut Outbox) -> bool {
+        let part = self.queues.get_mut(id).and_then(Queue::part_mut);
+        let Some(part) = part.filter(|part| part.batch.waiting_command().is_some()) else { return false };
+        part.unblocked = Some(with_error);
+        send_unblock((self.node, id), part, &self.map, out);
         true
     }
 
@@ -567,6 +566,17 @@ impl Router {
 
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
+    }
+}
+
+/// Tells the leader of a part if its wait is to end.
+fn send_unblock((node, id): (u64, SessionId), part: &Part, map: &RangeMap, out: &mut Outbox) {
+    let Some(with_error) = part.unblocked else { return };
+    let unblock = Unblock { range: part.range.0, connection: id.client(), with_error };
+    match map.route(part.range).leader {
+        Some((leader, _)) if leader == node => out.push(Output::Notice(part.range, Notice::Unblock(unblock))),
+        Some((leader, _)) => out.send(leader, UNBLOCK.number, &unblock),
+        None => {}
     }
 }
 

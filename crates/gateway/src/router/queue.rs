@@ -141,6 +141,8 @@ pub(super) struct Part {
     pub(super) is_recorded: bool,
     /// Whether it needs the leader because a follower could not answer it.
     pub(super) needs_leader: bool,
+    /// CLIENT UNBLOCK has ended its wait; with an error, if true.
+    pub(super) unblocked: Option<bool>,
     bytes: usize,
     /// The client's request, if this part only looks up stream ids for it: see [`ask_last_ids`].
     xread: Option<Box<Item>>,
@@ -283,6 +285,7 @@ impl Queue {
             maybe_executed: false,
             is_recorded: false,
             needs_leader: false,
+            unblocked: None,
             bytes,
             xread,
         });

@@ -51,6 +51,17 @@ fn client_unblock_ends_a_wait() {
 }
 
 #[test]
+fn client_unblock_is_repeated_if_the_leader_misses_it() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, "CLIENT ID; BLPOP z 0");
+    let id = replies(cluster, 3, 1).remove(0);
+    cluster.machine(1).away = true;
+    assert_eq!(run(cluster, 3, &format!("CLIENT UNBLOCK {}", &id[1..])), ":1");
+    cluster.pass(5 * ELECTION_TIMEOUT);
+    assert_eq!(cluster.take_replies(3), ["*-1"]);
+}
+
+#[test]
 fn a_client_that_has_disconnected_takes_nothing_and_delays_nobody() {
     let cluster = &mut cut_cluster();
     let client = begin(cluster, 3, "BLPOP a z 0");
