@@ -171,6 +171,8 @@ pub struct Machine {
     pub terms_then: Vec<u64>,
     /// With churn: the applied state of each replica when it was last looked at.
     pub sampled: BTreeMap<RangeId, Applied>,
+    /// The number of its engine's changes at that time.
+    pub sampled_changes: Option<u64>,
     /// Whether it has power.
     pub has_power: bool,
     /// Whether it runs a later version than the others.
@@ -215,6 +217,7 @@ impl Machine {
             crash_at: None,
             terms_then: Vec::new(),
             sampled: BTreeMap::new(),
+            sampled_changes: None,
             has_power: true,
             newer: false,
             trusting: false,
@@ -433,6 +436,7 @@ impl Machine {
         (self.process, self.asker) = (None, None);
         self.inbox.clear();
         self.sampled.clear();
+        self.sampled_changes = None;
         self.pauses = 0;
         (self.owes, self.pause_within_turn, self.turn_at) = (false, false, None);
         (self.crash_at, self.broken) = (None, false);

@@ -233,7 +233,11 @@ impl World {
 
     /// Replicas at the same position must have equal data. Comparing all positions would dominate the run time.
     fn sample(&mut self, number: MachineId) {
-        let has_churn = self.reshapes.is_some();
+        let (has_churn, machine) = (self.reshapes.is_some(), &mut self.machines[number]);
+        let changes = machine.engine.changes();
+        if has_churn && machine.sampled_changes.replace(changes) == Some(changes) {
+            return;
+        }
         let ranges = if has_churn { self.checked_ranges(number) } else { self.ranges() };
         for range in ranges {
             let machine = &mut self.machines[number];

@@ -39,6 +39,8 @@ pub struct MemoryEngine {
 struct State {
     /// The data that readers see: `persisted` plus all of `unflushed`.
     current: Arc<Map>,
+    /// How often `current` has changed.
+    changes: u64,
     /// The data that certainly survives a power loss.
     persisted: Map,
     /// Batches that are in `current` but not in `persisted`, oldest first.
@@ -91,6 +93,7 @@ impl MemoryEngine {
         state.persist(survivors as usize);
         state.unflushed.clear();
         state.current = Arc::new(state.persisted.clone());
+        state.changes += 1;
         state.failed = None;
         state.busy_next = 0;
         state.lives += 1;
@@ -144,6 +147,12 @@ impl MemoryEngine {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
+    }
+
+    /// A number that rises whenever the data changes: for checks from outside.
+    #[must_use]
+    pub fn changes(&self) -> u64 {
+        self.lock().changes
     }
 
     /// The data as it was written, ignoring damaged blocks: for checks from outside.
@@ -290,6 +299,7 @@ impl Engine for MemoryEngine {
             return Err(EngineError::Busy("refused on demand".to_owned()));
         }
         apply(Arc::make_mut(&mut state.current), ops);
+        state.changes += 1;
         state.unflushed.push(ops.to_vec());
         state.heal(ops);
         Ok(())
@@ -368,6 +378,7 @@ impl Stage for MemoryStage {
         self.check(&state)?;
         let all = state.unflushed.len();
         state.persist(all);
+        state.changes += 1;
         for ops in [&self.ops, ops] {
             apply(&mut state.persisted, ops);
             apply(Arc::make_mut(&mut state.current), ops);
