@@ -151,6 +151,8 @@ fn leaders_spread_again_when_a_node_is_back_but_not_against_an_operator() {
     transfer.args(["cluster", "transfer-leader", "--peer", &cluster.peer(0).to_string(), "--cluster-secret-file"]);
     run(transfer.arg(cluster.scratch().path().join("secret")), b"");
     until("the node leads nothing", || (led(&cluster, 0) == 0).then_some(()));
+    // Another node's ranges must not move instead.
+    run(&mut transfer, b"");
     // Without the pause, a leader would be back within two seconds.
     let uptime = || cluster.info(0, "server", "uptime_in_seconds").unwrap().parse::<u64>().unwrap();
     let since = uptime();

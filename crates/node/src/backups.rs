@@ -25,6 +25,9 @@ const BACKUPS_MAX: usize = 4;
 /// Time after which a silent client loses its backup.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
+/// Time after which the logs are no longer kept for a client that has archived them.
+const ARCHIVE_SILENCE_MAX: Duration = Duration::from_secs(10);
+
 /// Bytes of log entries that are handed out together; a single larger one is allowed.
 const LOG_BYTES: usize = 1 << 20;
 
@@ -36,6 +39,8 @@ const NOT_BEGUN: &str = "ERR no backup is begun here, or it was idle for too lon
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
     open: BTreeMap<SessionId, Backup>,
+    /// Until then, a client that has asked for entries of several ranges is expected to ask for more.
+    archives_until: Time,
 }
 
 #[derive(Debug)]
@@ -120,6 +125,7 @@ impl Backups {
                 Some(replica) => Ok(read(range, after..replica.applied().position.index)),
             },
             BackupStep::Entries(range, after) => {
+                self.archives_until = now.mono + ARCHIVE_SILENCE_MAX;
                 let last = user_range(range).map(|replica| replica.applied().position.index);
                 last.or_else(|| ranges.retired_log_end(range)).map_or(refuse(GONE), |last| Ok(read(range, after..last)))
             }
@@ -140,6 +146,11 @@ impl Backups {
             (replica.id(), (export, replica.applied()))
         });
         backup.frozen = frozen.collect();
+    }
+
+    /// Whether a client is archiving the logs of several ranges.
+    pub(crate) fn is_archiving(&self, now: Time) -> bool {
+        now < self.archives_until
     }
 
     /// Whether another client may begin a backup.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
-use dstore_range::{Drafts, Range, ReadDone};
+use dstore_range::{Drafts, Range, ReadDone, SYSTEM_RANGE};
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::{Answer, Envelope, Step};
 use dstore_transaction::{Coordinator, Drafted, Output as FromCoordinator};
@@ -110,7 +110,10 @@ impl Transactions {
                 Some(FromCoordinator::Outcome(outcome)) => return Ok(Some(ForGateway::Outcome(outcome))),
                 Some(FromCoordinator::Tell(told)) => return Ok(Some(ForGateway::Told(told))),
                 Some(FromCoordinator::Step(_, step)) if ranges.is_gone(RangeId(step.subject.range)) => {
-                    self.coordinator.handle_answer(now.mono, step.answer_of_gone_range())
+                    // The range may have forgotten the transactions of a node that has left.
+                    if ranges.has_member(SYSTEM_RANGE, self.me) {
+                        self.coordinator.handle_answer(now.mono, step.answer_of_gone_range());
+                    }
                 }
                 Some(FromCoordinator::Step(to, step)) if to == self.me => take_step(now, to, step, ranges)?,
                 Some(FromCoordinator::Step(to, step)) => self.envelope(to, step.encoded_len(), out).steps.push(step),

@@ -111,6 +111,24 @@ fn a_snapshot_does_not_overtake_the_split_that_has_made_room_for_it() {
     assert_good(2_000_032, "--churn always", &run(Options { narrow: churn(), ..options(2_000_032, epoch()) }));
 }
 
+/// The system range's leader is removed while a split runs, and leaves the other ranges first.
+#[test]
+fn a_split_ends_although_the_node_that_began_it_leaves() {
+    assert_good(3_000_018, "--churn always", &run(Options { narrow: churn(), ..options(3_000_018, epoch()) }));
+}
+
+/// A leader that still replays its log has a new member, and a merge from before that in the rest of its log.
+#[test]
+fn a_new_member_gets_no_snapshot_from_before_a_merge() {
+    assert_good(3_000_192, "--churn always", &run(Options { narrow: churn(), ..options(3_000_192, epoch()) }));
+}
+
+/// A prefetch deletes a key in data that does not have the key counts of its new range yet.
+#[test]
+fn a_prefetch_from_before_a_split_stops_no_node() {
+    assert_good(3_000_336, "--churn always", &run(Options { narrow: churn(), ..options(3_000_336, epoch()) }));
+}
+
 /// A watched key has expired by the coordinator's clock, and not yet by its leader's.
 #[test]
 fn exec_fails_if_its_draft_finds_a_watched_key_expired() {

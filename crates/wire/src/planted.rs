@@ -177,14 +177,26 @@ planted_bugs! {
     // The simulator splits and merges for the bugs from here on.
     /// A child gets no copies of the expiry index, the request records and the feeds.
     CopyNothing,
+    /// Records that change while a split copies are not copied again.
+    CopyOnce,
     /// A parent goes on counting the keys of its child.
     KeepCounts,
     /// A split does not wait for the transactions that have locked keys of the child.
     SplitPastPrepared,
+    /// A range is sealed although it has records of transactions.
+    SealPastPrepared,
     /// A sealed range goes on serving.
     ServeWhileSealed,
+    /// A merged range goes on from the left range's stamp.
+    KeepLeftStamp,
     /// A merged range does not take over the records of the right range.
     InheritNothing,
+    /// A node absorbs its replica of the right range before that has applied its seal.
+    AbsorbBeforeSeal,
+    /// A snapshot is installed although it overlaps a replica that is still needed.
+    InstallOverlapping,
     /// A leader goes on with the span from before its split, and so serves gateways whose maps are stale.
     ServeOldSpan,
+    /// A leader that has split or merged takes drafts from before that for current.
+    TrustOldDrafts,
 }

@@ -115,15 +115,21 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Rang
         // The leader may know nodes that this node does not.
         to => to.and_then(Result::ok).map(NodeId),
     };
+    // Another node's ranges could only come back here.
+    if led.is_none() && !is_named && ranges.user_ranges().any(|replica| replica.span().is_some()) {
+        return Ok(done(format!("node {me:016x} leads no range with keys")));
+    }
     // If this node leads no user range, the error says which node does.
     let first = led.or(ranges.user_ranges().next()).map(Range::id);
     let Some(first) = first else { return refuse(HandOverError::NobodyElse.to_string()) };
     match ranges.hand_over(now, first, to) {
         Ok(to) => {
+            let mut kept = None;
             for range in ranges.led().into_iter().filter(|range| *range != first) {
-                let _ = ranges.hand_over(now, range, Some(NodeId(to)));
+                let refusal = ranges.hand_over(now, range, Some(NodeId(to))).err().filter(|_| range != SYSTEM_RANGE);
+                kept = kept.or(refusal.map(|why| format!("range {range} stays here, try again: {why}")));
             }
-            Ok(done(format!("node {me:016x} hands its leadership to node {to:016x}")))
+            kept.map_or_else(|| Ok(done(format!("node {me:016x} hands its leadership to node {to:016x}"))), refuse)
         }
         Err(why @ HandOverError::NotLeader { leader: Some(id) }) => Ok(error(why.to_string(), registry.address(id))),
         Err(why) => refuse(why.to_string()),

@@ -21,6 +21,7 @@ use dstore_raft::NodeId;
 use dstore_range::{Event, LEVEL, LIBRARY_RANGE, SYSTEM_RANGE, encode_level};
 use dstore_storage::layout::system;
 use dstore_storage::{Engine, LogIndex, RangeId, WriteOp};
+use dstore_transaction::messages::{Id, Party};
 use dstore_wire::Now;
 use dstore_wire::messages::{Descriptor, RETAIN, Retain};
 
@@ -81,11 +82,18 @@ impl Controller {
         self.level
     }
 
-    /// Whether this start of a node has ended for good, and its clients wait for nothing any more.
-    pub(crate) fn has_ended(&self, now: Now, node: u64, incarnation: u64) -> bool {
-        self.registry()
-            .get(node)
-            .is_some_and(|record| record.incarnation > incarnation || placement::is_long_gone(now, record))
+    /// Whether the records of a transaction need not wait for its coordinator: that has restarted, or has left its ranges for good.
+    pub(crate) fn is_orphan(&self, id: Id, parties: &[Party], ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
+        let Some(record) = self.registry().get(id.node) else { return Ok(false) };
+        if record.incarnation > id.incarnation || !record.is_removed() {
+            return Ok(record.incarnation > id.incarnation);
+        }
+        for range in parties.iter().map(|party| RangeId(party.range)).chain([SYSTEM_RANGE]) {
+            if !ranges.is_gone(range) && !self.membership.is_removal_applied(id.node, range, ranges)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     pub(crate) fn is_connected(&self, node: u64) -> bool {

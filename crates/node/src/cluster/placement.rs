@@ -81,6 +81,8 @@ impl Placement {
             nodes: records.iter().map(|record| NodeId(record.node)).collect(),
             removed: record_removals(now, range, records, ranges)?,
             kept: Vec::new(),
+            // A node that has left the ranges of a plan never sees how it ends.
+            needs_other_leader: ranges.described().running().is_some(),
             voters_max: ranges.resources().limits.voters_max,
         };
         let removed = records.iter().filter(|record| record.is_removed());
@@ -127,7 +129,7 @@ impl Placement {
 }
 
 /// Whether a node was removed so long ago that its requests have timed out everywhere.
-pub(super) fn is_long_gone(now: Now, record: &NodeRecord) -> bool {
+fn is_long_gone(now: Now, record: &NodeRecord) -> bool {
     record.is_removed() && now.wall_ms() > record.removed_at_ms.saturating_add(REMEMBERED_MS)
 }
 

@@ -38,6 +38,8 @@ pub(super) struct Target {
     pub(super) removed: BTreeSet<u64>,
     /// Removed nodes that must stay for now.
     pub(super) kept: Vec<NodeId>,
+    /// Whether a removed leader hands over although it must stay.
+    pub(super) needs_other_leader: bool,
     pub(super) voters_max: usize,
 }
 
@@ -63,7 +65,7 @@ impl Planner<'_> {
         if let Some(step) = others.find_map(|node| self.removal(node)) {
             return step;
         }
-        if self.must_leave(self.status.id) {
+        if self.must_leave(self.status.id) || (self.target.needs_other_leader && self.is_removed(self.status.id)) {
             match (self.successor(), ready.next()) {
                 (Some(to), _) => return Step::HandOver(to),
                 // This node is the only voter: another must be added first.
@@ -166,7 +168,7 @@ mod tests {
     /// Asks the planner in a cluster of the nodes 1 to 4, with three voters at most.
     fn plan<T>(status: &Status, removed: &[u64], ask: impl Fn(Planner<'_>) -> T) -> T {
         let (nodes, removed) = ((1..=4).map(NodeId).collect(), removed.iter().copied().collect());
-        let target = &Target { nodes, removed, kept: Vec::new(), voters_max: 3 };
+        let target = &Target { nodes, removed, voters_max: 3, ..Target::default() };
         ask(Planner { now: NOW, status, target, caught_up_at: status.commit })
     }
 

@@ -49,6 +49,7 @@ pub(super) fn administer(
         (None, _) if level < SHARDING => return refuse("not all nodes run a version that can split ranges"),
         (None, ReshapeKind::Allow) => {
             served(SYSTEM_RANGE, ranges)?.put(now, consent(described.ranges.keys().copied()));
+            tracing::info!(target: "audit", event = "sharding enabled", what = "");
             return Ok(pending(""));
         }
         (None, _) => return refuse(NEEDS_CONSENT),
@@ -76,6 +77,8 @@ pub(super) fn administer(
         _ => {
             let Some(plan) = plan_for(kind, &wanted.cut, last.number + 1, &described) else { return Ok(pending("")) };
             served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::plan_key(), &plan));
+            let event = if plan.kind() == ReshapeKind::Merge { "merge begun" } else { "split begun" };
+            tracing::info!(target: "audit", event, what = format!("ranges {} and {}", plan.left, plan.right));
             Ok(Administered { plan: plan.number, ..pending("") })
         }
     }

@@ -15,13 +15,14 @@
 //!    range. The log restarts after the data is in place, never before: a crash in between leaves data ahead of the
 //!    log, which is a normal start.
 //! 3. A node sends one snapshot at a time, and a range receives one at a time.
+//! 4. A snapshot of keys is not older than its receiver's membership. Otherwise a merge might follow it that has not waited for this node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
-use dstore_range::{Applied, Shape, entry_id, spans_of};
+use dstore_range::{Applied, SYSTEM_RANGE, Shape, entry_id, spans_of};
 use dstore_rpc::{Code, Execution, Status};
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::{Export, Install, Spans};
@@ -118,6 +119,10 @@ impl SnapshotQueue {
             applied = Applied::decode(ranges.engine().get_persisted(&Applied::key(range))?.as_deref())?;
         }
         let configuration = metadata::members(export.reader(), range)?.ok_or(NodeError::Members { range })?;
+        if range != SYSTEM_RANGE && !configuration.is_member(to) {
+            ranges.get_mut(range).into_iter().for_each(|replica| replica.snapshot_sent(to, false));
+            return Ok(());
+        }
         let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
         if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
             tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);

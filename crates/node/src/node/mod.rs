@@ -262,7 +262,10 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::Overdue { id, parties, is_committed } => {
-                    let is_orphan = self.cluster.has_ended(now, id.node, id.incarnation);
+                    let is_orphan = self.cluster.is_orphan(id, &parties, &self.ranges).unwrap_or_else(|error| {
+                        self.process.fail(error);
+                        false
+                    });
                     self.transactions.coordinator.recover(now.mono, id, parties, is_committed, is_orphan);
                     continue;
                 }

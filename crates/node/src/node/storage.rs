@@ -22,7 +22,7 @@ impl<E: Engine> Node<E> {
     pub fn handle_flushed(&mut self, now: Now, persisted: &[(RangeId, LogIndex)]) {
         for (range, index) in persisted {
             if let Some(replica) = self.ranges.get_mut(*range) {
-                replica.handle_flushed(now.mono, *index);
+                replica.handle_flushed(now.mono, *index, self.backups.is_archiving(now.mono));
             }
         }
         match self.ranges.delete_retired_logs() {

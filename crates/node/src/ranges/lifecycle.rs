@@ -18,7 +18,7 @@ use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{LIBRARY_RANGE, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, retirement, stored_shape};
 use dstore_storage::layout::{local, tag};
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, WriteOp};
-use dstore_wire::Now;
+use dstore_wire::{Now, planted};
 
 use super::{Place, Ranges};
 use crate::directory::Described;
@@ -212,6 +212,9 @@ impl<E: Engine> Ranges<E> {
             if fits && is_free && replica.is_boundary_durable() { self.split(now, id, child) } else { Ok(false) }
         } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
             let (right, seal) = (RangeId(absorbed.range), EntryId::from(absorbed.seal));
+            if planted!(self, AbsorbBeforeSeal) && self.all.contains_key(&right) {
+                return self.merge(id, right);
+            }
             let Some(Place { range: replica, .. }) = self.all.get_mut(&right) else { return Ok(false) };
             if replica.applied().position.index < seal.index {
                 if replica.learn_commit(seal) {
@@ -314,7 +317,8 @@ impl<E: Engine> Ranges<E> {
                 || incoming.contains_key(other)
         };
         let other = incoming.iter().find(is_ahead).map(|(other, _)| *other);
-        let other = other.or_else(|| self.overlapped_by(id, shape).into_iter().find(is_needed))?;
+        let other = other.or_else(|| self.overlapped_by(id, shape).into_iter().find(is_needed));
+        let other = other.filter(|_| !planted!(self, InstallOverlapping))?;
         mark!(SnapshotRefusedOverlap);
         Some(format!("range {other} has some of its keys here"))
     }

@@ -159,6 +159,8 @@ fn spawn(
     scheduler.spawn(range, token, move || {
         match read(&OverlayView::frozen(range, &*data).within(ownership.as_deref()), frozen_at) {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(Read::Nothing),
+            // The engine alone may lack the split that has given this range its counts. The loop will find real damage.
+            Err(ViewError::Corrupt { .. }) => Ok(Read::Nothing),
             read => Ok(read?),
         }
     });

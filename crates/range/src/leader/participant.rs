@@ -89,9 +89,13 @@ impl Participant {
         prepared.map(|(id, (record, overdue_at))| PreparedPart { id: *id, part: &record.part, overdue_at: *overdue_at })
     }
 
+    pub(super) fn is_ahead_of_fence(&self, id: Id) -> bool {
+        self.fences.get(&id.node).map_or(self.fences.len() < FENCES_MAX, |fence| *fence < id)
+    }
+
     /// Records a vote. True if it is the first on this id or a later one.
     pub(super) fn raise_fence(&mut self, id: Id) -> bool {
-        let is_first = self.fences.get(&id.node).map_or(self.fences.len() < FENCES_MAX, |fence| *fence < id);
+        let is_first = self.is_ahead_of_fence(id);
         if is_first {
             self.fences.insert(id.node, id);
         }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::{Change, View, ViewError};
 use dstore_raft::Time;
-use dstore_storage::layout::{Head, Kind, Stamp, key};
+use dstore_storage::layout::{Head, Kind, Stamp, key, local};
 use dstore_storage::{Engine, WriteOp};
 use dstore_transaction::messages::{
     Action, Answer, Basis, Followers, Grant, Id, Part, Party, Record, Refusal, Step, Subject, Verdict, Versions, Wait,
@@ -91,6 +91,9 @@ impl Leader {
         }
         let send = match action {
             _ if term > self.proposals.term().0 => Response::Now(Verdict::NotLeader(())),
+            Action::Probe(()) | Action::Prepare(_) if self.may_be_forgotten(from, id, &action, replica)? => {
+                Response::Nothing
+            }
             Action::Probe(()) => {
                 if !planted!(replica, PrepareBehindFence) {
                     self.participant.raise_fence(id);
@@ -138,6 +141,21 @@ impl Leader {
         };
         self.respond(now, (from, subject), send, replica, scheduler);
         Ok(())
+    }
+
+    /// Whether a step asks for a vote that may be forgotten, so that a No would be wrong. Records do not wait for a coordinator that is removed.
+    fn may_be_forgotten(
+        &self,
+        from: u64,
+        id: Id,
+        action: &Action,
+        replica: &Replica<impl Engine>,
+    ) -> Result<bool, ViewError> {
+        let is_first_vote = matches!(action, Action::Prepare(_)) && self.participant.is_ahead_of_fence(id);
+        if from != id.node || is_first_vote || self.participant.has(id) {
+            return Ok(false);
+        }
+        Ok(self.proposals.view(IoMode::Blocking, replica).get(&local::removed_key(replica.id(), from))?.is_some())
     }
 
     /// The node is congested. Returns the refusal of a step that would add to that, or lead to such a step.

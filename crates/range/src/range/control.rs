@@ -203,9 +203,9 @@ impl<E: Engine> Range<E> {
         self.replica.retention().unneeded(now, &self.status(), has_room)
     }
 
-    /// The data on disk includes everything up to `persisted`.
-    pub fn handle_flushed(&mut self, now: Time, persisted: LogIndex) {
-        self.replica.handle_flushed(now, persisted);
+    /// The data on disk includes everything up to `persisted`. More log is kept if a backup archives it.
+    pub fn handle_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
+        self.replica.handle_flushed(now, persisted, is_archived);
     }
 
     /// The leader reports that no member needs the log up to `index`.

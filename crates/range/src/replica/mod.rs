@@ -355,7 +355,8 @@ impl<E: Engine> Replica<E> {
     }
 
     /// The data on disk includes everything up to `persisted`.
-    pub(crate) fn handle_flushed(&mut self, now: Time, persisted: LogIndex) {
+    pub(crate) fn handle_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
+        self.retention.set_archived(is_archived);
         self.retention.note_flushed(persisted);
         self.cut(now);
     }

@@ -31,6 +31,9 @@ const FLUSHES_FOR_SLOW: usize = 10;
 /// would need another one, and so on under a steady write load.
 const FLUSHES_FOR_SNAPSHOT: usize = 50;
 
+/// The same while a backup archives the logs of several ranges: it reads them only up to its latest point.
+const FLUSHES_FOR_BACKUP: usize = 3;
+
 /// What is known about who needs the log.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
@@ -38,6 +41,8 @@ pub(crate) struct Retention {
     unneeded: LogIndex,
     /// How far the data was durable after each of the last flushes, oldest first. Never decreases.
     flushed: VecDeque<LogIndex>,
+    /// Whether a backup was reading this node's logs at the last flush.
+    is_archived: bool,
 }
 
 impl Retention {
@@ -46,6 +51,10 @@ impl Retention {
         if self.flushed.len() > FLUSHES_MAX {
             self.flushed.pop_front();
         }
+    }
+
+    pub(crate) fn set_archived(&mut self, is_archived: bool) {
+        self.is_archived = is_archived;
     }
 
     /// On the leader: the index up to which no member needs the log, or may still need it.
@@ -70,9 +79,10 @@ impl Retention {
         self.ago(1)
     }
 
-    /// The index up to which the log is not kept for other members.
+    /// The index up to which the log is not kept for other members, or for a backup.
     pub(crate) fn released(&self) -> LogIndex {
-        self.unneeded.max(self.ago(FLUSHES_MAX))
+        let released = self.unneeded.max(self.ago(FLUSHES_MAX));
+        if self.is_archived { released.min(self.ago(FLUSHES_FOR_BACKUP)) } else { released }
     }
 
     /// How far the data was durable `flushes` flushes ago.
@@ -94,6 +104,17 @@ mod tests {
         }
         let ago = |flushes| retention.ago(flushes).0;
         assert_eq!([ago(1), ago(2), ago(3), ago(4), ago(5), ago(6)], [9, 9, 9, 5, 3, 0]);
+    }
+
+    #[test]
+    fn a_backup_keeps_the_log_of_two_more_flushes() {
+        let mut retention = Retention::default();
+        (1..=9).for_each(|index| retention.note_flushed(LogIndex(index)));
+        retention.note_unneeded(LogIndex(9));
+        retention.set_archived(true);
+        assert_eq!(retention.released(), LogIndex(7));
+        retention.set_archived(false);
+        assert_eq!(retention.released(), LogIndex(9));
     }
 
     #[test]

@@ -17,8 +17,8 @@ use dstore_wire::{Batch, Command, Done, Item, Origin, Outcome, Refused, Request,
 const MEMBERS_MAX: usize = 128;
 const MEMBER_BYTES_MAX: usize = 4 << 10;
 
-/// Groups have the connection ids from here on. No client has such a lane.
-const FIRST_ID: u64 = 0xff << 56;
+/// Groups have the connection ids from here on. No client has such a lane, or such a `CLIENT ID`.
+const FIRST_ID: u64 = 0x1ff << 55;
 
 pub(super) fn is_group(connection: u64) -> bool {
     connection >= FIRST_ID

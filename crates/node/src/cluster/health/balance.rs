@@ -49,11 +49,11 @@ fn next_handover(me: NodeId, seats: &[Seat]) -> Option<(RangeId, NodeId)> {
 #[derive(Debug, Default)]
 pub(super) struct Balance {
     next_look: Time,
-    /// The successor that the last look chose.
-    chosen: Option<NodeId>,
+    /// Whether the last look called for a handover.
+    was_uneven: bool,
     /// The range that was last handed over, until the result is known.
     moving: Option<RangeId>,
-    /// The end of the pause that an operator has caused at this node, and that of the pauses at all nodes.
+    /// The end of the pause that an operator has caused at this node, and that of all pauses.
     own_pause_end: Time,
     pause_end: Time,
     /// Since when this node is fit to lead more; none while it is not.
@@ -106,19 +106,18 @@ impl Balance {
     /// Looks at the leaders. Returns a handover that the caller must begin.
     pub(super) fn look(&mut self, now: Time, me: NodeId, seats: &[Seat]) -> Option<(RangeId, NodeId)> {
         self.next_look = now + LOOK_INTERVAL;
-        let before = self.chosen.take();
+        let was_uneven = std::mem::take(&mut self.was_uneven);
         if let Some(seat) = seats.iter().find(|seat| Some(seat.range) == self.moving && seat.leader == Some(me)) {
             // It has successors again once the handover is given up.
             if !seat.successors.is_empty() {
-                (self.moving, self.next_look) = (None, now + PAUSE_AFTER_FAILURE);
+                (self.moving, self.pause_end) = (None, self.pause_end.max(now + PAUSE_AFTER_FAILURE));
             }
             return None;
         }
         self.moving = None;
         let (range, to) = next_handover(me, seats).filter(|_| now >= self.pause_end && !self.is_stopping)?;
-        self.chosen = Some(to);
-        self.moving = before.map(|_| range);
-        before.map(|_| (range, to))
+        (self.was_uneven, self.moving) = (true, was_uneven.then_some(range));
+        was_uneven.then_some((range, to))
     }
 }
 
@@ -197,7 +196,9 @@ mod tests {
         let (mut balance, later) = (Balance::default(), START + LOOK_INTERVAL * 2);
         assert!(hands_over(&mut balance, START));
         assert_eq!(balance.look(later, NodeId(1), &seats(&[1, 1], &[2])), None);
-        assert!(!balance.is_due(later + PAUSE_AFTER_FAILURE / 2) && balance.is_due(later + PAUSE_AFTER_FAILURE));
+        assert!(balance.is_due(later + LOOK_INTERVAL), "the looks also tell whether this node is fit");
+        assert!(!hands_over(&mut balance, later + PAUSE_AFTER_FAILURE / 2));
+        assert!(hands_over(&mut balance, later + PAUSE_AFTER_FAILURE));
     }
 
     #[test]

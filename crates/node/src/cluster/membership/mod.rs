@@ -164,7 +164,12 @@ impl Membership {
     /// Whether a removed node has left a range for good: the range has recorded the removal, so no leader adds the node
     /// again, and its members do not include the node. Both are applied, hence committed. So this stays true, and any
     /// copy of the range may report it, however old.
-    fn is_removal_applied(&self, node: u64, range: RangeId, ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
+    pub(super) fn is_removal_applied(
+        &self,
+        node: u64,
+        range: RangeId,
+        ranges: &Ranges<impl Engine>,
+    ) -> Result<bool, NodeError> {
         let planted = planted!(ranges, LetGoUnwritten) && self.registry.is_removed(node);
         if !planted && ranges.engine().get(&local::removed_key(range, node))?.is_none() {
             return Ok(false);

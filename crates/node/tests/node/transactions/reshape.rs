@@ -221,6 +221,26 @@ fn a_feed_has_each_change_once_across_the_first_split_and_a_merge() {
 }
 
 #[test]
+fn the_transactions_of_a_removed_node_neither_prevent_a_merge_nor_count_as_refused() {
+    let mut cluster = cut_cluster();
+    withhold_steps(&mut cluster);
+    begin(&mut cluster, 3, "MSET a 1 z 2");
+    let prepares = take_steps(&mut cluster);
+    deliver(&mut cluster, 1, &prepares);
+    cluster.machine(3).away = true;
+    assert_eq!(cluster.remove(3, false).error, "");
+    cluster.until("the records are forgotten", |cluster| records(cluster, 1) == (0, 0));
+
+    cluster.withheld.clear();
+    cluster.withholds = |_, to, method, _| (to, method) == (3, TRANSACT);
+    let probes = prepares.iter().map(|step| Step { action: Some(Action::Probe(())), ..step.clone() });
+    deliver(&mut cluster, 1, &Vec::from_iter(probes.chain(prepares.clone())));
+    assert!(cluster.withheld.is_empty(), "any answer would be a No");
+    merge(&mut cluster, "p");
+    assert_eq!(run(&mut cluster, 2, "MGET a z"), "*2 $1 1 $1 2");
+}
+
+#[test]
 fn a_split_waits_for_a_prepared_part_with_keys_of_the_child() {
     let mut cluster = cut_cluster();
     withhold_steps(&mut cluster);

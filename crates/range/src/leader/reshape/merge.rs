@@ -4,8 +4,10 @@
 //! and the left one from then on. So they never decide differently.
 
 use dstore_raft::{ProgressState, Time};
+use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, LogIndex, Position, RangeId};
 use dstore_wire::plan::Plan;
+use dstore_wire::planted;
 
 use super::{Around, Job, Leader, entries};
 use crate::error::NodeError;
@@ -54,7 +56,7 @@ impl Leader {
         let is_good_moment = |leader: &Leader| !leader.has_long_work() && have_all(LogIndex(1), at);
         match (sealing, &shape.phase) {
             (Sealing::Waiting { plan, .. } | Sealing::Draining { plan, .. }, _)
-                if self.participant.is_empty() && is_good_moment(self) =>
+                if (self.participant.is_empty() || planted!(at.replica, SealPastPrepared)) && is_good_moment(self) =>
             {
                 self.pause(at);
                 self.log_shape(
@@ -142,7 +144,8 @@ impl Leader {
         let (id, left) = (RangeId(absorbed.range), at.shape());
         let applied =
             Applied::decode(dstore_storage::Reader::get(at.replica.state().engine(), &Applied::key(id))?.as_deref())?;
-        self.proposals.begin_above(at.now, applied.stamp, at.replica);
+        let above = if planted!(at.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
+        self.proposals.begin_above(at.now, above, at.replica);
         let feeds = LocalFeeds { view: &at.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
         let first = self.proposals.reserve(at.now, feeds + 1, at.replica);
         let view = self.proposals.view(IoMode::Blocking, at.replica);

@@ -81,7 +81,7 @@ impl Leader {
         };
         let (changed, tally) = (std::mem::take(division.changed()), division.tally().cloned());
         if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(at.replica, CopyNothing)) {
-            if !changed.is_empty() {
+            if !changed.is_empty() && !planted!(at.replica, CopyOnce) {
                 let ops = mover.copy_again(&changed, &self.proposals.view(IoMode::Blocking, at.replica))?;
                 self.log_moved(ops, at);
             }
