@@ -1,6 +1,6 @@
 //! [`KeySet`]: keys that were read, changed or locked; and [`KeyBag`]: many such sets, to be searched at once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
@@ -25,6 +25,17 @@ impl KeySet {
     pub fn everything() -> KeySet {
         let all = Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::LIBRARY + 1]);
         KeySet { keys: BTreeSet::new(), spans: vec![all] }
+    }
+
+    /// The keys that these records belong to. It shares their bytes.
+    pub(crate) fn of_records(records: &[Bytes]) -> KeySet {
+        let mut set = KeySet::default();
+        if records.len() <= KEYS_MAX {
+            set.keys = records.iter().filter_map(|record| Some(record.slice(..name_of(record)?.len()))).collect();
+        } else {
+            records.iter().for_each(|record| set.add(record));
+        }
+        set
     }
 
     /// The single keys, in order.
@@ -176,7 +187,7 @@ impl From<Range<Bytes>> for KeySet {
 #[derive(Clone, Debug, Default)]
 pub struct KeyBag {
     /// How many sets have each key.
-    keys: BTreeMap<Bytes, usize>,
+    keys: HashMap<Bytes, usize, foldhash::fast::RandomState>,
     spans: Vec<Range<Bytes>>,
 }
 
@@ -199,10 +210,8 @@ impl KeyBag {
     /// If it was not added.
     pub fn remove(&mut self, set: &KeySet) {
         for head in &set.keys {
-            match self.keys.get_mut(head).expect("the set was added") {
-                1 => _ = self.keys.remove(head),
-                count => *count -= 1,
-            }
+            let (head, count) = self.keys.remove_entry(head).expect("the set was added");
+            self.keys.extend((count > 1).then_some((head, count - 1)));
         }
         for span in &set.spans {
             let at = self.spans.iter().position(|known| known == span).expect("the set was added");
@@ -218,11 +227,13 @@ impl KeyBag {
 
     /// Whether it has a key with records in this span.
     pub fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
-        let heads = || (Bound::Included(name_of(start).unwrap_or(start)), Bound::Excluded(end));
+        let has_key = || match key::head(start).ok() {
+            Some(head) if *end <= *behind(head) => self.keys.contains_key(head),
+            head => self.keys.keys().any(|key| (head.unwrap_or(start)..end).contains(&&key[..])),
+        };
         !self.is_empty()
             && start < end
-            && (self.keys.range::<[u8], _>(heads()).next().is_some()
-                || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..]))
+            && (has_key() || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..]))
     }
 
     /// Whether it has a key of this set.
@@ -302,6 +313,21 @@ mod tests {
         assert!(inside.is_changed_by(&Change::Emptied { db: None }));
         assert!(!inside.is_changed_by(&Change::Emptied { db: Some(2) }));
         assert!(KeySet::everything().meets(&inside));
+    }
+
+    #[test]
+    fn a_bag_meets_the_spans_that_its_set_meets() {
+        let (set, mut bag) = (KeySet::of_records(&[member(b"k").into()]), KeyBag::default());
+        (0..2).for_each(|_| bag.add(&set));
+        bag.remove(&set);
+        let bounds = [b"j", b"k", b"l"].map(|name| [key::encode(0, name).to_vec(), member(name)]).concat();
+        for (at, start) in bounds.iter().enumerate() {
+            for (to, end) in bounds.iter().enumerate().skip(at + 1) {
+                assert_eq!([bag.meets_span(start, end), set.meets_span(start, end)], [at <= 3 && to >= 3; 2]);
+            }
+        }
+        bag.remove(&set);
+        assert!(bag.is_empty());
     }
 
     #[test]

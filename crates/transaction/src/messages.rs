@@ -518,8 +518,7 @@ impl From<&KeySet> for WireKeys {
 
 impl From<&WireKeys> for KeySet {
     fn from(wire: &WireKeys) -> KeySet {
-        let mut set = KeySet::default();
-        wire.keys.iter().for_each(|key| set.add(key));
+        let mut set = KeySet::of_records(&wire.keys);
         wire.bounds.as_chunks::<2>().0.iter().for_each(|[start, end]| set.add_span(start, end));
         set
     }
