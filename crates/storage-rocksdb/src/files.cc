@@ -57,7 +57,7 @@ extern "C" char* dstore_list_files(rocksdb_t* db, rocksdb_column_family_handle_t
 extern "C" char* dstore_compact_tables(rocksdb_t* db, rocksdb_column_family_handle_t* family, const uint64_t* numbers, size_t count,
                                        int32_t level, uint64_t file_bytes, bool* fits) noexcept {
   std::vector<std::string> names;
-  for (size_t i = 0; i < count; i++) names.push_back("/" + std::to_string(numbers[i]) + ".sst");
+  for (size_t i = 0; i < count; i++) names.emplace_back("/").append(std::to_string(numbers[i])).append(".sst");
   CompactionOptions options;
   options.compression = kDisableCompressionOption;  // that of the level
   options.output_file_size_limit = file_bytes;
