@@ -54,7 +54,7 @@ pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::level::{LEVEL, ORDERED_MESSAGES, SHARDING, decode_level, encode_level};
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
-pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, library_span, spans_of};
+pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, library_span, spans_of};
 pub use format::transaction_record::is_prepared;
 pub use job::{ReadDone, Reading};
 pub use leader::check::CheckStatus;

@@ -129,6 +129,11 @@ fn a_prefetch_from_before_a_split_stops_no_node() {
     assert_good(3_000_336, "--churn always", &run(Options { narrow: churn(), ..options(3_000_336, epoch()) }));
 }
 
+#[test]
+fn a_snapshot_that_skips_the_first_split_leaves_no_old_feeds() {
+    assert_good(3_000_689, "--churn always", &run(Options { narrow: churn(), ..options(3_000_689, epoch()) }));
+}
+
 /// A watched key has expired by the coordinator's clock, and not yet by its leader's.
 #[test]
 fn exec_fails_if_its_draft_finds_a_watched_key_expired() {

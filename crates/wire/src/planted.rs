@@ -187,16 +187,10 @@ planted_bugs! {
     SealPastPrepared,
     /// A sealed range goes on serving.
     ServeWhileSealed,
-    /// A merged range goes on from the left range's stamp.
-    KeepLeftStamp,
     /// A merged range does not take over the records of the right range.
     InheritNothing,
     /// A node absorbs its replica of the right range before that has applied its seal.
     AbsorbBeforeSeal,
-    /// A snapshot is installed although it overlaps a replica that is still needed.
-    InstallOverlapping,
     /// A leader goes on with the span from before its split, and so serves gateways whose maps are stale.
     ServeOldSpan,
-    /// A leader that has split or merged takes drafts from before that for current.
-    TrustOldDrafts,
 }

@@ -15,7 +15,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
-use dstore_range::{LIBRARY_RANGE, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, retirement, stored_shape};
+use dstore_range::{
+    LIBRARY_RANGE, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, UNSHARDED, retirement, stored_shape,
+};
 use dstore_storage::layout::{local, tag};
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, WriteOp};
 use dstore_wire::{Now, planted};
@@ -317,8 +319,7 @@ impl<E: Engine> Ranges<E> {
                 || incoming.contains_key(other)
         };
         let other = incoming.iter().find(is_ahead).map(|(other, _)| *other);
-        let other = other.or_else(|| self.overlapped_by(id, shape).into_iter().find(is_needed));
-        let other = other.filter(|_| !planted!(self, InstallOverlapping))?;
+        let other = other.or_else(|| self.overlapped_by(id, shape).into_iter().find(is_needed))?;
         mark!(SnapshotRefusedOverlap);
         Some(format!("range {other} has some of its keys here"))
     }
@@ -377,6 +378,10 @@ impl<E: Engine> Ranges<E> {
             return Ok(());
         }
         let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
+        // A snapshot has skipped the first split, which would have moved the feeds of the only range.
+        if self.get(USER_RANGE).and_then(Range::shape).is_some() && !annexes.contains(&UNSHARDED) {
+            self.lifecycle.has_leftovers = self.delete_portion(vec![tag::FEED]..vec![tag::FEED + 1])?;
+        }
         for id in metadata::ranges_with_records(self.engine())? {
             let Lifecycle { unborn, doomed, .. } = &self.lifecycle;
             let is_in_use = self.all.contains_key(&id) || unborn.contains_key(&id) || doomed.contains(&id);
@@ -386,11 +391,21 @@ impl<E: Engine> Ranges<E> {
             self.lifecycle.has_leftovers = true;
             if self.is_gone(id) && !annexes.contains(&id) {
                 // The marker is the last of them.
-                let delete = |key: &[u8], _: &[u8]| Some(WriteOp::Delete { key: Bytes::copy_from_slice(key) });
-                write(self.engine(), metadata::scan(self.engine(), local::span(id), LEFTOVERS_MAX, delete)?)?;
+                self.delete_portion(local::span(id))?;
             }
         }
         Ok(())
+    }
+
+    /// Deletes the first records of a span. False if it has none.
+    fn delete_portion(&self, span: std::ops::Range<Vec<u8>>) -> Result<bool, NodeError> {
+        let delete = |key: &[u8], _: &[u8]| Some(WriteOp::Delete { key: Bytes::copy_from_slice(key) });
+        let ops = metadata::scan(self.engine(), span, LEFTOVERS_MAX, delete)?;
+        if ops.is_empty() {
+            return Ok(false);
+        }
+        write(self.engine(), ops)?;
+        Ok(true)
     }
 }
 

@@ -16,7 +16,7 @@ pub const SYSTEM_RANGE: RangeId = RangeId(0);
 pub const LIBRARY_RANGE: RangeId = RangeId(2);
 
 /// As an annex, or as the range of feeds: the place where a cluster without cuts has its feeds.
-pub(crate) const UNSHARDED: RangeId = SYSTEM_RANGE;
+pub const UNSHARDED: RangeId = SYSTEM_RANGE;
 
 /// The span of the library.
 pub fn library_span() -> Range<Bytes> {

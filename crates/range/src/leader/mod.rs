@@ -86,12 +86,7 @@ impl Leader {
         }
         let (mut locks, mut participant) = (LockTable::default(), Participant::default());
         if let Some(ownership) = replica.state().ownership() {
-            let trusts_all = if ownership.shape().phase.is_some() {
-                planted!(replica, TrustOldDrafts)
-            } else {
-                planted!(replica, HistoryFromZero)
-            };
-            let begins = if trusts_all { Stamp::ZERO } else { replica.state().last_stamp() };
+            let begins = if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { replica.state().last_stamp() };
             let mut ownership = Arc::unwrap_or_clone(ownership.clone());
             if planted!(replica, ServeOldSpan)
                 && let Some((_, child)) = ownership.shape().child().filter(|(id, _)| *id != LIBRARY_RANGE)

@@ -78,10 +78,12 @@ impl World {
     pub(super) fn reshaped(&mut self) {
         let answer = self.machines[self.reshaping_machine()].asker.as_ref().and_then(|asker| asker.answer());
         let is_done = answer.is_some_and(|answer| answer.error.is_empty());
+        // The reply to an earlier copy of a merge was lost.
+        let was_done = answer.is_some_and(|answer| answer.error.starts_with("no range begins"));
         let Some(reshapes) = &mut self.reshapes else { return };
         let Some(asked) = reshapes.asked.take() else { return };
         reshapes.churn.answered(&asked, is_done);
-        if is_done {
+        if is_done || was_done {
             reshapes.owed.pop_front();
         }
         let next = self.now + reshapes.churn.pause();

@@ -4,7 +4,6 @@
 //! and the left one from then on. So they never decide differently.
 
 use dstore_raft::{ProgressState, Time};
-use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, LogIndex, Position, RangeId};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
@@ -144,8 +143,7 @@ impl Leader {
         let (id, left) = (RangeId(absorbed.range), at.shape());
         let applied =
             Applied::decode(dstore_storage::Reader::get(at.replica.state().engine(), &Applied::key(id))?.as_deref())?;
-        let above = if planted!(at.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
-        self.proposals.begin_above(at.now, above, at.replica);
+        self.proposals.begin_above(at.now, applied.stamp, at.replica);
         let feeds = LocalFeeds { view: &at.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
         let first = self.proposals.reserve(at.now, feeds + 1, at.replica);
         let view = self.proposals.view(IoMode::Blocking, at.replica);
