@@ -1,6 +1,6 @@
 //! [`KeySet`]: keys that were read, changed or locked; and [`KeyBag`]: many such sets, to be searched at once.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
@@ -187,7 +187,7 @@ impl From<Range<Bytes>> for KeySet {
 #[derive(Clone, Debug, Default)]
 pub struct KeyBag {
     /// How many sets have each key.
-    keys: HashMap<Bytes, usize, foldhash::fast::RandomState>,
+    keys: BTreeMap<Bytes, usize>,
     spans: Vec<Range<Bytes>>,
 }
 
@@ -210,8 +210,10 @@ impl KeyBag {
     /// If it was not added.
     pub fn remove(&mut self, set: &KeySet) {
         for head in &set.keys {
-            let (head, count) = self.keys.remove_entry(head).expect("the set was added");
-            self.keys.extend((count > 1).then_some((head, count - 1)));
+            match self.keys.get_mut(head).expect("the set was added") {
+                1 => _ = self.keys.remove(head),
+                count => *count -= 1,
+            }
         }
         for span in &set.spans {
             let at = self.spans.iter().position(|known| known == span).expect("the set was added");
@@ -227,13 +229,11 @@ impl KeyBag {
 
     /// Whether it has a key with records in this span.
     pub fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
-        let has_key = || match key::head(start).ok() {
-            Some(head) if *end <= *behind(head) => self.keys.contains_key(head),
-            head => self.keys.keys().any(|key| (head.unwrap_or(start)..end).contains(&&key[..])),
-        };
+        let heads = || (Bound::Included(name_of(start).unwrap_or(start)), Bound::Excluded(end));
         !self.is_empty()
             && start < end
-            && (has_key() || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..]))
+            && (self.keys.range::<[u8], _>(heads()).next().is_some()
+                || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..]))
     }
 
     /// Whether it has a key of this set.
