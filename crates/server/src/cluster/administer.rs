@@ -3,6 +3,7 @@
 //! Any node can be asked; it names the node that is responsible. Long operations continue by themselves once they have
 //! begun, and are polled until they are done. In the meantime nodes may stop answering, including the one being removed.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
@@ -51,8 +52,6 @@ const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Rounds without any answer before an operation in progress is given up. A new leader is elected within seconds.
 const SILENT_ROUNDS_MAX: usize = 50;
-/// How often a comparison begins before it is given up because ranges change.
-const CHECK_ROUNDS_MAX: usize = 3;
 
 /// Rounds to wait for a new leader if the reported one does not answer.
 const ELECTION_ROUNDS_MAX: usize = 50;
@@ -140,34 +139,21 @@ impl Operator {
     ///
     /// # Errors
     ///
-    /// No node answers, replicas differ, or ranges keep splitting or merging.
+    /// No node answers, or replicas differ.
     pub fn check(&mut self, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
-        for _ in 0..CHECK_ROUNDS_MAX {
-            if let Some(outcomes) = self.check_once(&mut tell)? {
-                return Ok(outcomes);
-            }
-            tell("ranges were split or merged meanwhile, so the comparison begins again");
-        }
-        bail!("not all keys were compared, because ranges keep splitting or merging; try again when that has ended")
-    }
-
-    /// None if the list of ranges has changed, so that keys may have been missed.
-    fn check_once(&mut self, mut tell: impl FnMut(&str)) -> anyhow::Result<Option<String>> {
-        let (mut outcomes, mut ranges) = (Vec::new(), vec![SYSTEM_RANGE.0]);
-        while let Some(&range) = ranges.get(outcomes.len()) {
+        let (mut outcomes, mut ranges) = (Vec::new(), BTreeSet::from([SYSTEM_RANGE.0]));
+        while let Some(range) = ranges.pop_first() {
             let ask = |id| Administer { check: Some(Check { range, id }), ..Administer::default() };
             let answer = self.until_done(ask, &mut tell)?;
+            // Only the first list counts: while ranges split, later ones might never end.
+            ranges.extend(answer.ranges.iter().filter(|other| range == SYSTEM_RANGE.0 && **other > range));
             if answer.error == format!("there is no range {range}") {
-                return Ok(None);
-            }
-            outcomes.push(done(&answer)?);
-            if range == SYSTEM_RANGE.0 {
-                ranges.extend(answer.ranges.iter().filter(|other| **other > range));
-            } else if answer.ranges.iter().any(|other| !ranges.contains(other)) {
-                return Ok(None);
+                outcomes.push(format!("range {range}: not compared, since it was merged or split meanwhile"));
+            } else {
+                outcomes.push(done(&answer)?);
             }
         }
-        Ok(Some(outcomes.join("\n")))
+        Ok(outcomes.join("\n"))
     }
 
     /// Repeats a request until it is done. Later requests use the id from the first answer.
