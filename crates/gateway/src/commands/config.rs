@@ -100,6 +100,14 @@ pub(crate) fn set(
     Ok(is_shared.then_some(command))
 }
 
+/// Whether this node has the values that these arguments of KV.SETTING store.
+pub(crate) fn is_in_force(env: Env<'_>, args: &[Bytes]) -> bool {
+    let known = env.node.shared();
+    let mut wanted = known.clone();
+    args[1..].chunks_exact(2).for_each(|pair| _ = wanted.set(&String::from_utf8_lossy(&pair[0]), &pair[1]));
+    wanted.list() == known.list()
+}
+
 /// Why a setting cannot be changed.
 fn why_fixed(name: &str) -> String {
     let why = match name {

@@ -243,7 +243,7 @@ impl Gateway {
     /// CONFIG SET. If the range must store something, the reply follows.
     fn set_config(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes], in_exec: bool) -> OrError<Option<Reply>> {
         let stored = config::set(env, &mut self.settings, &self.auth, &args[2..], in_exec, &mut self.out)?;
-        let mut expects = Expects::Reply;
+        let mut expects = Expects::Setting;
         if stored.as_ref().is_some_and(|stored| stored.spec.id == CommandId::KvUser) {
             expects = Expects::Users { what: text_of(args) };
         } else if let Some(session) = self.sessions.get(id) {

@@ -1,12 +1,16 @@
 //! The way back: outcomes become replies in request order, and blocked sessions go on.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::Status;
 use dstore_wire::{Command, Done, Item, Now, Refused, SessionId, Work};
 
 use super::Gateway;
 use crate::auth::{Refusal, audit, unpack_change};
+use crate::commands::config;
 use crate::env::Env;
 use crate::output::Output;
 use crate::pubsub::ACK_TIMEOUT;
@@ -14,6 +18,8 @@ use crate::reply::{WRONG_OUTCOME, error_text};
 use crate::router::{Answered, Finished};
 use crate::session::{Blocked, Expects, Pending, Ready, Session, Wait};
 use crate::tracking::Invalidations;
+
+const SETTING_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Gateway {
     /// A range on this node returns the result of a session's batch, which begins with number `first`.
@@ -121,7 +127,12 @@ impl Gateway {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let Pending { expects, version, .. } = session.pop_pending();
         let reply = match (expects, outcome) {
-            (Expects::Reply | Expects::Unblocked | Expects::Exec(_), Done::Reply(reply)) => reply,
+            (Expects::Setting, Done::Reply(reply)) if error_text(&reply).is_none() => {
+                let change = Box::new((work.commands()[0].args.clone(), env.now.mono + ACK_TIMEOUT));
+                let Some(reply) = self.poll_setting(env, id, change) else { return };
+                reply
+            }
+            (Expects::Reply | Expects::Unblocked | Expects::Exec(_) | Expects::Setting, Done::Reply(reply)) => reply,
             (Expects::Versions { transaction }, outcome) => {
                 session.transaction.end_watch(transaction, || self.router.is_unsent(id, transaction), work, outcome)
             }
@@ -217,12 +228,23 @@ impl Gateway {
                 None
             }
             Blocked::UserChange => self.auth.take_reply(id),
+            Blocked::Setting(change) => self.poll_setting(env, id, change),
             Blocked::ClientQuery => self.queries.finish(id),
             Blocked::Sleep => Some(Reply::OK),
             Blocked::Wait(wait) => self.poll_wait(env, id, wait),
         };
         reply.into_iter().for_each(|reply| self.answer(id, reply));
         self.resume(env, id);
+    }
+
+    /// The reply to a CONFIG SET that the cluster has stored, once this node has the new values too. Else the session is blocked.
+    fn poll_setting(&mut self, env: Env<'_>, id: SessionId, change: Box<(Vec<Bytes>, Time)>) -> Option<Reply> {
+        // Another client may have changed them again.
+        if config::is_in_force(env, &change.0) || env.now.mono >= change.1 {
+            return Some(Reply::OK);
+        }
+        self.sessions.block(id, Blocked::Setting(change), env.now.mono + SETTING_POLL_INTERVAL);
+        None
     }
 
     /// The reply to a WAIT if it is over. Else the session is blocked, and looked at again soon.

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_acl::User;
+use dstore_raft::Time;
 use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
 use dstore_wire::{SessionId, bytes_of};
 
@@ -53,6 +54,8 @@ pub(crate) enum Blocked {
     UsersUnknown,
     /// Its change of users is not in force on all nodes yet.
     UserChange,
+    /// This node lacks its change of the cluster's settings, which are these arguments of KV.SETTING. It waits until that time at most.
+    Setting(Box<(Vec<Bytes>, Time)>),
     /// Its subscription is not known to all nodes yet.
     Subscribing,
     /// Other nodes have not answered its CLIENT LIST, KILL or UNBLOCK yet.
@@ -138,6 +141,8 @@ pub(crate) enum Expects {
     Unblocked,
     /// The result of a change of users, and the request without its passwords, for the audit log.
     Users { what: String },
+    /// The result of a change of the cluster's settings.
+    Setting,
     /// The replies of an EXEC; some of its commands may run on the gateway.
     Exec(Vec<Step>),
     /// The versions of watched keys, for the transaction with this number.
@@ -149,7 +154,7 @@ impl Expects {
     fn is_barrier(&self) -> bool {
         match self {
             Expects::Reply | Expects::Versions { .. } => false,
-            Expects::Unblocked | Expects::Users { .. } => true,
+            Expects::Unblocked | Expects::Users { .. } | Expects::Setting => true,
             Expects::Exec(steps) => steps.iter().any(|step| matches!(step, Step::Here(_) | Step::Users { .. })),
         }
     }

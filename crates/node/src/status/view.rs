@@ -43,7 +43,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn refuses(&self, range: RangeId, command: &CommandSpec) -> Option<String> {
-        self.ranges.get(range)?.refuses(command)
+        self.ranges.get(range)?.refuses(command, self.ranges.library()?)
     }
 
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {

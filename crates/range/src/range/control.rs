@@ -312,9 +312,10 @@ impl<E: Engine> Range<E> {
         self.executor.settings_mut().state.growth = growth;
     }
 
-    /// The error reply for a command that must not run because disks are full.
-    pub fn refuses(&self, spec: &CommandSpec) -> Option<String> {
-        self.executor.settings().state.refusal(spec)
+    /// The error reply for a command that must not run for lack of space. Only the node's `library` has the newest `maxmemory`.
+    pub fn refuses(&self, spec: &CommandSpec, library: &Range<E>) -> Option<String> {
+        let for_disks = || self.executor.settings().state.growth.as_ref()?.refusal(spec);
+        library.executor.settings().state.refusal(spec).or_else(for_disks)
     }
 
     /// Turns reports of changed keys on or off: [`Told::Changed`](dstore_wire::Told::Changed).
