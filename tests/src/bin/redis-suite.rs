@@ -31,7 +31,10 @@ const UNITS: &str = "type/string type/incr type/list type/list-2 type/list-3 typ
 const PASSED_MIN: usize = 97;
 
 /// The suite gives up when nothing has happened for so many seconds.
-const PATIENCE_S: &str = "60";
+const PATIENCE_S: u32 = 60;
+
+/// The same on three nodes. Stress tests send up to 200,000 writes one by one, and each waits for a commit.
+const PATIENCE_OF_CLUSTER_S: u32 = 900;
 
 /// The suite empties the server and sets settings before each group of tests, and all tests of the group are lost if the server refuses one.
 /// Not every setting means something here.
@@ -134,7 +137,7 @@ impl Suite {
 
     /// Runs a unit on a new server. A test in which nothing happens any more has failed, and the others are run again without it, on
     /// another new server.
-    fn run(&self, unit: &str, skipped: &[&str], start: impl Fn() -> Running) -> Outcome {
+    fn run(&self, unit: &str, skipped: &[&str], patience_s: u32, start: impl Fn() -> Running) -> Outcome {
         let mut hung = BTreeMap::<String, String>::new();
         loop {
             let (server, _running) = start();
@@ -142,7 +145,14 @@ impl Suite {
             command.current_dir(&self.directory).env("TERM", "dumb").stdin(Stdio::null());
             command.args(["--host", &server.ip().to_string(), "--port", &server.port().to_string()]);
             // Later versions have other encodings for lists and sets. The tests beside Valkey compare them.
-            command.args(["--ignore-encoding", "--durable", "--tags", "-needs:debug", "--timeout", PATIENCE_S]);
+            command.args([
+                "--ignore-encoding",
+                "--durable",
+                "--tags",
+                "-needs:debug",
+                "--timeout",
+                &patience_s.to_string(),
+            ]);
             command.args(["--single", &format!("unit/{unit}")]);
             for test in hung.keys().map(String::as_str).chain(skipped.iter().copied()) {
                 command.arg("--skiptest").arg(test);
@@ -151,7 +161,7 @@ impl Suite {
             let (mut outcome, hanging) = Outcome::parse(&String::from_utf8_lossy(&output.stdout));
             match hanging {
                 Some(test) if !hung.contains_key(&test) => {
-                    hung.insert(test, format!("nothing happened for {PATIENCE_S} s"));
+                    hung.insert(test, format!("nothing happened for {patience_s} s"));
                 }
                 _ => {
                     outcome.failed.append(&mut hung);
@@ -181,9 +191,11 @@ fn main() -> ExitCode {
     let one = || Dstore::on(&directory()).start(&scratch).unwrap_or_else(|refused| panic!("{refused:?}"));
     let churns = std::env::var("CHURN").is_ok_and(|value| value == "1");
     let node = || if churns { churning() } else { alone(one()) };
+    let patience_s = if churns { PATIENCE_OF_CLUSTER_S } else { PATIENCE_S };
     let (mut all, mut passed) = (0, 0);
     for unit in units {
-        let (theirs, ours) = (suite.run(&unit, &OUTDATED, redis), suite.run(&unit, &SPOILING, node));
+        let (theirs, ours) =
+            (suite.run(&unit, &OUTDATED, PATIENCE_S, redis), suite.run(&unit, &SPOILING, patience_s, node));
         let missed: Vec<&String> = theirs.passed.difference(&ours.passed).collect();
         println!("{unit}: {} of {} pass", theirs.passed.len() - missed.len(), theirs.passed.len());
         for test in &missed {
