@@ -202,6 +202,9 @@ impl Controller {
         if let Some(leader) = ranges.served_mut(SYSTEM_RANGE) {
             self.invitations.expire(now, leader);
         }
+        if self.registry().is_removed(ranges.me().0) {
+            plans::hand_over_sealed(now, ranges);
+        }
         self.membership.probe_peers(now, ranges, out);
         self.event_log.log_lost_quorum(now, &self.connected, &self.membership, ranges);
         // Which peers a range needs can change with consensus alone.

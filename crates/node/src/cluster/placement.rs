@@ -12,6 +12,7 @@ use dstore_range::SYSTEM_RANGE;
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Position, RangeId, WriteOp};
 use dstore_wire::messages::NodeRecord;
+use dstore_wire::plan::ReshapeKind;
 use dstore_wire::{Now, planted};
 
 use super::membership::Membership;
@@ -77,12 +78,13 @@ impl Placement {
         ranges: &mut Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
+        let plan = ranges.described().running().cloned();
         let mut target = Target {
             nodes: records.iter().map(|record| NodeId(record.node)).collect(),
             removed: record_removals(now, range, records, ranges)?,
             kept: Vec::new(),
             // A node that has left the ranges of a plan never sees how it ends.
-            needs_other_leader: ranges.described().running().is_some(),
+            needs_other_leader: plan.is_some(),
             voters_max: ranges.resources().limits.voters_max,
         };
         let removed = records.iter().filter(|record| record.is_removed());
@@ -90,11 +92,13 @@ impl Placement {
         for record in removed.clone().filter(|record| range == SYSTEM_RANGE && ranges.has_member(range, record.node)) {
             // A running split gives the node a vote in one more range.
             let others = BTreeSet::from_iter(ranges.known().copied().filter(|other| *other != SYSTEM_RANGE));
-            if membership.ranges_to_leave(record.node, others, ranges, out)? > 0
-                || ranges.described().running().is_some()
-            {
+            if membership.ranges_to_leave(record.node, others, ranges, out)? > 0 || plan.is_some() {
                 target.kept.push(NodeId(record.node));
             }
+        }
+        // Any member of a sealed range may lead it, and must then see what the left range decides.
+        if plan.is_some_and(|plan| plan.kind() == ReshapeKind::Merge && plan.left == range.0) {
+            target.kept.extend(target.removed.iter().copied().map(NodeId));
         }
         let Some(replica) = ranges.get_mut(range) else { return Ok(()) };
         let status = &replica.status();

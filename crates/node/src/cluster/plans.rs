@@ -3,7 +3,7 @@
 //! All state is in the replicas of this node. See `docs/internals/ranges.md`.
 
 use bytes::Bytes;
-use dstore_range::{LIBRARY_RANGE, SHARDING, SYSTEM_RANGE, library_span};
+use dstore_range::{LIBRARY_RANGE, SHARDING, SYSTEM_RANGE, Shape, library_span};
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_wire::messages::{Administered, Descriptor};
@@ -119,6 +119,15 @@ pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -
         ops.into_iter().chain([ended]).for_each(|op| leader.put(now, op));
     }
     Ok(())
+}
+
+/// Hands over the right range of a merge, on a node that is being removed. A leader of the left range that does not know the plan may have
+/// removed it there.
+pub(super) fn hand_over_sealed(now: Now, ranges: &mut Ranges<impl Engine>) {
+    let Some(right) = ranges.described().running().map(|plan| RangeId(plan.right)) else { return };
+    if ranges.get(right).is_some_and(|range| range.leads() && range.shape().is_some_and(Shape::is_sealed)) {
+        _ = ranges.hand_over(now, right, None);
+    }
 }
 
 /// The changes to the descriptors, once this node's replicas show how a plan has ended.

@@ -76,6 +76,10 @@ impl SnapshotQueue {
         disks: &Disks,
         ranges: &mut Ranges<impl Engine>,
     ) -> Result<(), NodeError> {
+        // A replica that was merged away never produces the opening message.
+        if self.export.is_some() && self.sending.is_some_and(|(range, _)| ranges.get(range).is_none()) {
+            (self.sending, self.export) = (None, None);
+        }
         while now >= self.not_before
             && self.sending.is_none()
             && let Some((range, to)) = self.waiting.pop_front()

@@ -1,6 +1,6 @@
 //! Splits and merges while clients work.
 
-use dstore_node::{ReshapeKind, SYSTEM_RANGE, USER_RANGE, ranges_in, stored_shape};
+use dstore_node::{Remove, ReshapeKind, SYSTEM_RANGE, USER_RANGE, ranges_in, stored_shape};
 use dstore_storage::Log;
 use dstore_storage::layout::key;
 
@@ -252,4 +252,38 @@ fn a_split_waits_for_a_prepared_part_with_keys_of_the_child() {
     assert_eq!(layout(&cluster, 1).len(), 3);
     heal(&mut cluster);
     assert_layout(&mut cluster, &[("", 1), ("h", 0), ("l", 1), ("p", 0)]);
+}
+
+/// Begins to merge the ranges 3 and 4. Node 2 leads the first, and does not learn that the second is ready. Node 3 leads the second.
+fn merge_undecided() -> Cluster {
+    let mut cluster = Cluster::cut_at(&["h", "p"], &NODES);
+    (1..=3).for_each(|node| cluster.back(node));
+    cluster.pass(400);
+    assert_eq!([3, 4].map(|range| cluster.leader(RangeId(range))), [Some(2), Some(3)]);
+    cluster.withholds = |_, to, _, body| {
+        let members = [1u64, 2, 3].map(u64::to_le_bytes).concat();
+        to == 2 && body.windows(members.len()).any(|bytes| bytes == members)
+    };
+    cluster.ask_to_reshape(ReshapeKind::Merge, "p", 0);
+    cluster.until("the range is ready", |cluster| !cluster.withheld.is_empty());
+    cluster
+}
+
+fn ask_to_remove(cluster: &mut Cluster, node: u64) {
+    let remove = Administer { remove: Some(Remove { node, ..Remove::default() }), ..Administer::default() };
+    assert!(cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &remove).pending);
+}
+
+#[test]
+fn a_merge_ends_although_the_leader_of_the_sealed_range_is_replaced() {
+    let mut cluster = merge_undecided();
+    cluster.join(4, "four:1");
+    cluster.pass(300);
+    ask_to_remove(&mut cluster, 3);
+    cluster.pass(500);
+    assert!(status(&cluster, 2, RangeId(3)).replicas.contains(&3), "it must see what that range decides");
+    assert_eq!(status(&cluster, 1, RangeId(4)).leader, Some(1));
+    cluster.withholds = |_, _, _, _| false;
+    assert_eq!(cluster.remove(3, false).error, "");
+    assert_eq!(run(&mut cluster, 4, "MSET k 1 z 2"), "+OK");
 }

@@ -1,7 +1,7 @@
 //! The leaders of the two ranges of a merge. Each reads the other's shape from its own node's replica.
 //!
 //! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may do that until it is ready,
-//! and the left one from then on. So they never decide differently.
+//! and later only after the left one. The left one absorbs only a ready range. So they never decide differently.
 
 use dstore_raft::{ProgressState, Time};
 use dstore_storage::{Engine, LogIndex, Position, RangeId};
@@ -44,7 +44,7 @@ impl Leader {
                 let until = at.now.mono + WAITS_FOR * at.election_timeout();
                 Some(Job::Seal(Sealing::Waiting { plan: plan.number, until }))
             }
-            Some(Job::Seal(Sealing::Sealed(..))) if left.generation == plan.number => self.decline(plan.number, at),
+            None | Some(Job::Seal(_)) if left.generation == plan.number => self.decline(plan.number, at),
             _ => return Ok(false),
         };
         Ok(true)
@@ -105,9 +105,15 @@ impl Leader {
         at: &mut Around<'_, impl Engine>,
     ) -> Result<bool, NodeError> {
         let (right, now) = (RangeId(plan.right), at.now.mono);
+        let shape = stored_shape(at.replica.state().engine(), right)?;
+        // A sealed range adds no members, so this node might never get it.
+        if shape.is_none() && self.reshaper.job.is_none() && at.shape().phase.is_none() {
+            self.reshaper.job = self.decline(plan.number, at);
+            return Ok(true);
+        }
         let Some(Shape {
             span, phase: Some(Phase::Sealed(Sealed { plan: number, seal: Some(seal), members })), ..
-        }) = stored_shape(at.replica.state().engine(), right)?
+        }) = shape
         else {
             return Ok(false);
         };
