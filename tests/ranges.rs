@@ -83,6 +83,33 @@ fn ranges_are_split_listed_and_merged_through_any_node() {
 }
 
 #[test]
+fn a_check_compares_each_range_once() {
+    let cluster = Plan::new("ranges-check").cuts("m,d,1/a").start();
+    let (printed, keys) = (cluster.check(), listed(cluster.address(0), "id"));
+    let compared = Vec::from_iter(printed.lines().filter(|line| line.matches(" has ").count() == 3));
+    let ids =
+        Vec::from_iter(compared.iter().map(|line| json!(line.split(' ').nth(1).unwrap().parse::<u64>().unwrap())));
+    // The system range, the keys in their order, and the library.
+    assert_eq!(ids[1..ids.len() - 1], keys, "{printed}");
+}
+
+#[test]
+fn a_node_obeys_a_setting_as_soon_as_it_has_confirmed_it() {
+    let cluster = Plan::new("ranges-settings").cuts("h,p").start();
+    for node in cluster.addresses(cluster.nodes()).repeat(10) {
+        let mut connection = connect(node);
+        for limit in ["1", "0"] {
+            redis::cmd("CONFIG").arg(&["SET", "maxmemory", limit]).exec(&mut connection).unwrap();
+            redis::cmd("MULTI").exec(&mut connection).unwrap();
+            let queued = redis::cmd("SET").arg(&["k", "v"]).exec(&mut connection);
+            assert_eq!(queued.as_ref().err().and_then(|error| error.code()), (limit == "1").then_some("OOM"));
+            redis::cmd("DISCARD").exec(&mut connection).unwrap();
+            assert_eq!(query::<Vec<String>>(node, "CONFIG GET maxmemory"), ["maxmemory", limit]);
+        }
+    }
+}
+
+#[test]
 fn changes_need_rights_consent_and_a_key_that_can_be_a_cut() {
     let scratch = Scratch::new("ranges-rights");
     let audit = scratch.path().join("audit");

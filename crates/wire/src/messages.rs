@@ -164,6 +164,9 @@ pub struct Check {
     /// The comparison whose result is wanted; 0 to start one.
     #[prost(uint64, tag = "2")]
     pub id: u64,
+    /// A data key. Unless it is empty, the range that has it is meant instead.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: bytes::Bytes,
 }
 
 /// The error of a client that `CLIENT UNBLOCK ... ERROR` has unblocked.
@@ -312,6 +315,9 @@ pub struct Administered {
     /// For a split or a merge in progress: the number of its plan; 0 while it waits for another plan.
     #[prost(uint64, tag = "11")]
     pub plan: u64,
+    /// For a comparison of replicas: the first data key behind those compared; empty if there is none.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub next_key: bytes::Bytes,
 }
 
 /// A replica's checksum at the entry of a check.

@@ -1,7 +1,7 @@
 //! Requests from operators and from nodes that join. The caller repeats a request while its answer is *pending*.
 
 use bytes::Bytes;
-use dstore_range::{HandOverError, Range, SYSTEM_RANGE};
+use dstore_range::{CheckStatus, HandOverError, Range, SYSTEM_RANGE, library_span};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::system;
 use dstore_storage::{Engine, LogIndex, RangeId, Reader};
@@ -236,8 +236,12 @@ fn invite(now: Now, wanted: &Invite, invitations: &Invitations, ranges: &mut Ran
 
 /// Starts a comparison of a range's replicas, or returns the result of one.
 fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
-    let (range, ids) = (RangeId(wanted.range), ranges.ids());
-    if !ids.contains(&range) {
+    let (mut range, ids) = (RangeId(wanted.range), ranges.ids());
+    let has_key = |span: Option<&std::ops::Range<Bytes>>| span.is_some_and(|span| span.contains(&wanted.key));
+    if !wanted.key.is_empty() {
+        let Some(owner) = ranges.user_ranges().find(|replica| has_key(replica.span())) else { return Ok(pending("")) };
+        range = owner.id();
+    } else if !ids.contains(&range) {
         return refuse(format!("there is no range {range}"));
     }
     let leader = served(range, ranges)?;
@@ -245,15 +249,23 @@ fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
         let Some(check) = leader.begin_check(now) else { return Ok(pending("")) };
         return Ok(Administered { check, ..pending(format!("range {range}: replicas sum up their data")) });
     }
-    // Leadership may have moved in the meantime.
-    let Some(check) = leader.check_status().filter(|check| check.id == wanted.id) else { return Ok(pending("")) };
+    // Leadership or the key may have moved in the meantime.
+    let is_wanted =
+        |check: &&CheckStatus| check.id == wanted.id && (wanted.key.is_empty() || has_key(check.span.as_ref()));
+    let Some(check) = leader.check_status().filter(is_wanted) else { return Ok(pending("")) };
+    let next_key = check.span.as_ref().map(|span| span.end.clone()).filter(|end| *end < library_span().end);
     let text = check.describe(range);
     let answer = match (check.finished, check.differing().is_empty()) {
         (false, _) => pending(text),
         (true, true) => done(text),
         (true, false) => error(format!("REPLICAS DIFFER: {text}"), ""),
     };
-    Ok(Administered { check: check.id, ranges: ids.iter().map(|range| range.0).collect(), ..answer })
+    Ok(Administered {
+        check: check.id,
+        next_key: next_key.unwrap_or_default(),
+        ranges: ids.iter().map(|range| range.0).collect(),
+        ..answer
+    })
 }
 
 fn addresses(registry: &Registry) -> Vec<MemberAddress> {

@@ -473,8 +473,10 @@ fn a_check_does_not_wait_for_one_that_is_away() {
 #[test]
 fn a_new_leaders_check_ends_although_a_replica_still_sums_for_the_old_one() {
     let mut cluster = Cluster::of_three();
-    let check =
-        |id| Administer { check: Some(dstore_node::Check { range: USER_RANGE.0, id }), ..Administer::default() };
+    let check = |id| Administer {
+        check: Some(dstore_node::Check { range: USER_RANGE.0, id, ..Default::default() }),
+        ..Administer::default()
+    };
     cluster.machines.values_mut().for_each(|machine| machine.reads_stand_still = true);
     let old = cluster.leader(USER_RANGE).unwrap();
     assert!(cluster.administer(old, &check(0)).pending);

@@ -43,6 +43,8 @@ pub struct CheckStatus {
     pub missing: BTreeSet<u64>,
     /// Whether the check has ended.
     pub finished: bool,
+    /// The keys that are compared; None for all.
+    pub span: Option<std::ops::Range<Bytes>>,
     begun: Time,
 }
 
@@ -55,7 +57,8 @@ impl CheckStatus {
         proposals.put(now, WriteOp::Put { key: local::check_key(replica.id()), value }, replica);
         proposals.seal(replica);
         let missing = replica.raft().configuration().members().into_iter().map(|node| node.0).collect();
-        CheckStatus { id, index: 0, sums: BTreeMap::new(), missing, finished: false, begun: now.mono }
+        let span = replica.state().span().cloned();
+        CheckStatus { id, index: 0, sums: BTreeMap::new(), missing, finished: false, span, begun: now.mono }
     }
 
     /// Takes in a replica's checksum.
@@ -141,6 +144,7 @@ mod tests {
         CheckStatus {
             id: 1,
             index: 5,
+            span: None,
             sums: sums.iter().map(|(node, crc32c)| (*node, sum(*crc32c))).collect(),
             missing: BTreeSet::new(),
             finished: true,

@@ -3,14 +3,13 @@
 //! Any node can be asked; it names the node that is responsible. Long operations continue by themselves once they have
 //! begun, and are polled until they are done. In the meantime nodes may stop answering, including the one being removed.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::bail;
 use bytes::Bytes;
-use dstore_node::{Administer, Administered, Check, HandOver, Invite, Remove, SYSTEM_RANGE};
+use dstore_node::{Administer, Administered, Check, HandOver, Invite, Remove, SYSTEM_RANGE, USER_RANGE};
 
 use crate::config::PeerAddress;
 use crate::non_member::{NonMember, Silence};
@@ -141,17 +140,14 @@ impl Operator {
     ///
     /// No node answers, or replicas differ.
     pub fn check(&mut self, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
-        let (mut outcomes, mut ranges) = (Vec::new(), BTreeSet::from([SYSTEM_RANGE.0]));
-        while let Some(range) = ranges.pop_first() {
-            let ask = |id| Administer { check: Some(Check { range, id }), ..Administer::default() };
+        let mut outcomes = Vec::new();
+        // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
+        let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
+        while let Some(check) = next.pop() {
+            let ask = |id| Administer { check: Some(Check { id, ..check.clone() }), ..Administer::default() };
             let answer = self.until_done(ask, &mut tell)?;
-            // Only the first list counts: while ranges split, later ones might never end.
-            ranges.extend(answer.ranges.iter().filter(|other| range == SYSTEM_RANGE.0 && **other > range));
-            if answer.error == format!("there is no range {range}") {
-                outcomes.push(format!("range {range}: not compared, since it was merged or split meanwhile"));
-            } else {
-                outcomes.push(done(&answer)?);
-            }
+            outcomes.push(done(&answer)?);
+            next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
         }
         Ok(outcomes.join("\n"))
     }

@@ -600,7 +600,7 @@ impl Cluster {
         let mut id = 0;
         for _ in 0..6000 {
             if let Some(leader) = self.leader(range) {
-                let check = Check { range: range.0, id };
+                let check = Check { range: range.0, id, ..Check::default() };
                 let answer = self.administer(leader, &Administer { check: Some(check), ..Administer::default() });
                 if !answer.pending {
                     return answer;
