@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_range::{CheckStatus, HandOverError, Range, SYSTEM_RANGE, library_span};
 use dstore_rpc::NodeId;
-use dstore_storage::layout::system;
+use dstore_storage::layout::{key, system};
 use dstore_storage::{Engine, LogIndex, RangeId, Reader};
 use dstore_wire::Now;
 use dstore_wire::messages::{
@@ -253,7 +253,7 @@ fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
     let is_wanted =
         |check: &&CheckStatus| check.id == wanted.id && (wanted.key.is_empty() || has_key(check.span.as_ref()));
     let Some(check) = leader.check_status().filter(is_wanted) else { return Ok(pending("")) };
-    let next_key = check.span.as_ref().map(|span| span.end.clone()).filter(|end| *end < library_span().end);
+    let next_key = check.span.as_ref().and_then(|span| key_behind(&span.end));
     let text = check.describe(range);
     let answer = match (check.finished, check.differing().is_empty()) {
         (false, _) => pending(text),
@@ -266,6 +266,14 @@ fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
         ranges: ids.iter().map(|range| range.0).collect(),
         ..answer
     })
+}
+
+/// The first key of the range behind the one that ends here. The library follows the keys of clients, and is the last.
+fn key_behind(end: &Bytes) -> Option<Bytes> {
+    if *end == key::user_span().end {
+        return Some(library_span().start);
+    }
+    key::is_users(end).then(|| end.clone())
 }
 
 fn addresses(registry: &Registry) -> Vec<MemberAddress> {
