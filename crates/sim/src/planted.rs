@@ -5,12 +5,13 @@ use std::fmt;
 use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
-/// Seeds seldom meet the order of messages that these need. The scenarios in `node/tests/node/transactions/protocol.rs` catch them instead.
-const SCRIPTED: [CoreBug; 4] = [
+/// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/transactions/protocol.rs` catch them instead.
+const SCRIPTED: [CoreBug; 5] = [
     CoreBug::NotLeaderCountsAsNo,
     CoreBug::ForgetBeforeCoordinator,
     CoreBug::ValidatePastPrepared,
     CoreBug::HistoryFromZero,
+    CoreBug::KeepLeftStamp,
 ];
 
 /// A planted bug of every node.

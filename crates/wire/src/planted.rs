@@ -193,4 +193,8 @@ planted_bugs! {
     AbsorbBeforeSeal,
     /// A leader goes on with the span from before its split, and so serves gateways whose maps are stale.
     ServeOldSpan,
+    /// A merged range does not count the keys that it gains.
+    DropRightCounts,
+    /// A merged range goes on from the left range's stamp.
+    KeepLeftStamp,
 }

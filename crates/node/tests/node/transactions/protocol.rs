@@ -1,5 +1,9 @@
 //! The rules of atomic commit, each with an order of messages that needs it. Node 3 coordinates.
 
+use std::time::Duration;
+
+use dstore_node::Applied;
+
 use super::*;
 
 /// Makes a test of each scenario. With the feature `planted`, the scenario must also fail with each of its bugs.
@@ -29,6 +33,7 @@ scenarios! {
     a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader: SkipReadLocks, ForgetPrepared;
     a_new_leader_refuses_a_draft_from_before_its_history: HistoryFromZero;
     a_draft_is_not_trusted_after_its_hold_has_ended: TrustEndedHold;
+    the_time_of_a_key_does_not_go_back_in_a_merge: KeepLeftStamp;
 }
 
 /// Begins to increment `a` and `z`. Returns the two Prepares, which have not arrived.
@@ -140,4 +145,24 @@ fn a_repeated_prepare_changes_nothing_before_or_after_its_record_is_forgotten() 
     assert_ends_with(cluster, 1, 1);
     deliver(cluster, 1, &prepares);
     assert_eq!(records(cluster, 1), (0, 0));
+}
+
+fn the_time_of_a_key_does_not_go_back_in_a_merge(cluster: &mut Cluster) {
+    let stamp = |cluster: &Cluster, range| {
+        let machine = &cluster.machines[&1];
+        machine.node.write_back_all().unwrap();
+        Applied::decode(machine.engine.get(&Applied::key(RangeId(range))).unwrap().as_deref()).unwrap().stamp
+    };
+    // A leader believes its clock once it has heard the others.
+    let set_clocks = |cluster: &mut Cluster, ahead_s| {
+        cluster.machines.values_mut().for_each(|machine| machine.ahead = Duration::from_secs(ahead_s));
+        cluster.pass(300);
+    };
+    set_clocks(cluster, 60);
+    assert_eq!(run(cluster, 1, "SET z 1"), "+OK");
+    set_clocks(cluster, 0);
+    let before = stamp(cluster, 4);
+    assert!(stamp(cluster, 3) < before);
+    assert_eq!(cluster.merge("p").error, "");
+    assert!(stamp(cluster, 3) > before);
 }

@@ -4,6 +4,7 @@
 //! and later only after the left one. The left one absorbs only a ready range. So they never decide differently.
 
 use dstore_raft::{ProgressState, Time};
+use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, LogIndex, Position, RangeId};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
@@ -149,11 +150,13 @@ impl Leader {
         let (id, left) = (RangeId(absorbed.range), at.shape());
         let applied =
             Applied::decode(dstore_storage::Reader::get(at.replica.state().engine(), &Applied::key(id))?.as_deref())?;
-        self.proposals.begin_above(at.now, applied.stamp, at.replica);
+        let above = if planted!(at.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
+        self.proposals.begin_above(at.now, above, at.replica);
         let feeds = LocalFeeds { view: &at.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
         let first = self.proposals.reserve(at.now, feeds + 1, at.replica);
         let view = self.proposals.view(IoMode::Blocking, at.replica);
         let ops = entries::of_merge((at.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
+        let ops = if planted!(at.replica, DropRightCounts) { Vec::new() } else { ops };
         ops.into_iter().for_each(|op| self.proposals.put(at.now, op, at.replica));
         let span = left.span.start..right.span.end.clone();
         self.log_shape(&Shape { span, generation: plan, phase: Some(Phase::Absorbed(absorbed)) }, at);
