@@ -87,7 +87,7 @@ impl KeySet {
         }
         self.spans.push(Bytes::copy_from_slice(start)..Bytes::copy_from_slice(end));
         if self.spans.len() > SPANS_MAX {
-            let all = self.spans.drain(..).reduce(|a, b| a.start.min(b.start)..a.end.max(b.end));
+            let all = self.spans.drain(..).reduce(hull);
             self.spans.extend(all);
         }
     }
@@ -127,6 +127,20 @@ impl KeySet {
             part.add_records(start.max(&span.start), end.min(&span.end));
         }
         part
+    }
+
+    pub(crate) fn is_within(&self, span: &Range<Bytes>) -> bool {
+        self.keys.first().into_iter().chain(self.keys.last()).all(|key| span.contains(key))
+            && self.spans.iter().all(|own| span.start <= own.start && own.end <= span.end)
+    }
+
+    /// If it has spans, one span takes the place of all that it has. That covers the same keys however they are summarized.
+    pub(crate) fn close_gaps(&mut self) {
+        if !self.spans.is_empty() {
+            let keys = std::mem::take(&mut self.keys);
+            let ends = keys.first().zip(keys.last()).map(|(first, last)| first.clone()..behind(last).into());
+            self.spans = Vec::from_iter(self.spans.drain(..).chain(ends).reduce(hull));
+        }
     }
 
     /// True only if it has all keys of the other set.
@@ -241,6 +255,10 @@ impl KeyBag {
         set.keys.iter().any(|head| self.has(head))
             || set.spans.iter().any(|span| self.meets_span(&span.start, &span.end))
     }
+}
+
+fn hull(a: Range<Bytes>, b: Range<Bytes>) -> Range<Bytes> {
+    a.start.min(b.start)..a.end.max(b.end)
 }
 
 /// Whether a span may hold records of the key with this head.

@@ -3,7 +3,9 @@
 //! A plain write that meets a lock waits and holds nothing. After each release it is evaluated again, in order.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
+use bytes::Bytes;
 use dstore_kv::Change;
 
 use crate::key_set::{KeyBag, KeySet};
@@ -32,6 +34,10 @@ impl Locks {
     pub(crate) fn join(&mut self, other: &Locks) {
         self.reads.join(&other.reads);
         self.writes.join(&other.writes);
+    }
+
+    pub(crate) fn are_within(&self, span: &Range<Bytes>) -> bool {
+        self.reads.is_within(span) && self.writes.is_within(span)
     }
 
     /// Whether two owners cannot have these locks at the same time.

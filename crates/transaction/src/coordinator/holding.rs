@@ -62,13 +62,44 @@ impl Holding {
         subject.id == self.id && self.asked.contains_key(&RangeId(subject.range))
     }
 
-    /// A range has other keys now. If it matters here, the next draft must show anew which holds it needs. True if so.
-    pub(super) fn forget_if_about(&mut self, range: RangeId) -> bool {
-        let is_about = self.wanted.contains_key(&range) || self.asked.contains_key(&range);
-        if is_about {
-            (self.wanted, self.growths) = Default::default();
+    /// Whether it wants or has a hold in a range.
+    pub(super) fn concerns(&self, range: RangeId) -> bool {
+        self.wanted.contains_key(&range) || self.asked.contains_key(&range)
+    }
+
+    /// Moves wanted keys to the ranges that have them after splits and merges. Otherwise a draft that takes longer than the time between two
+    /// of these would never run under its holds. Fails with a range whose keys may have no replica here yet.
+    fn regroup(&mut self, post: &Post) -> Result<(), RangeId> {
+        // A change of the library needs the same hold in every range. Its next draft names them.
+        if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
+            if !self.wanted.keys().eq(post.replicas.keys()) {
+                (self.wanted, self.growths) = Default::default();
+            }
+            return Ok(());
         }
-        is_about
+        let is_outdated = |range: &RangeId, locks: &mut Locks| {
+            post.replicas.get(range).is_none_or(|replica| !locks.are_within(&replica.span))
+        };
+        let Some(first) = self.wanted.iter_mut().find_map(|(range, locks)| is_outdated(range, locks).then_some(*range))
+        else {
+            return Ok(());
+        };
+        if post.has_gap() {
+            return Err(first);
+        }
+        self.growths = 0;
+        for (_, locks) in Vec::from_iter(self.wanted.extract_if(.., is_outdated)) {
+            for (range, replica) in &post.replicas {
+                let part =
+                    Locks { reads: locks.reads.within(&replica.span), writes: locks.writes.within(&replica.span) };
+                if part != Locks::default() {
+                    let wanted = self.wanted.entry(*range).or_default();
+                    wanted.join(&part);
+                    [&mut wanted.reads, &mut wanted.writes].into_iter().for_each(KeySet::close_gaps);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Whether the wanted holds include all keys of a draft.
@@ -87,9 +118,10 @@ impl Holding {
         }
         self.growths += 1;
         if self.growths < GROWTHS_MAX {
-            // A range may have been merged away since the draft. It would never get a leader.
-            let parts = draft.parts.iter().filter(|(range, _)| post.replicas.contains_key(*range));
-            return parts.for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
+            return draft
+                .parts
+                .iter()
+                .for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
         }
         for (range, replica) in &post.replicas {
             let reads = KeySet::from(replica.span.clone());
@@ -109,6 +141,11 @@ impl Holding {
 
     /// Asks for the next hold once the one before it is granted. None if a draft may begin.
     pub(super) fn advance(&mut self, post: &mut Post) -> Option<Awaits> {
+        if self.asked.is_empty()
+            && let Err(range) = self.regroup(post)
+        {
+            return Some(Awaits::Replica(range));
+        }
         let is_granted = |range: &RangeId| matches!(self.asked.get(range), Some((_, Some(_))));
         let Some((&range, locks)) = self.wanted.iter().find(|(range, _)| !is_granted(range)) else {
             let mut lagging =

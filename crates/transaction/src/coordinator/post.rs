@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::{Outcome, Told};
 
@@ -44,6 +44,14 @@ pub(super) struct Post {
 }
 
 impl Post {
+    /// Whether some keys have no replica here, as in the middle of a split or a merge.
+    pub(super) fn has_gap(&self) -> bool {
+        let (all, spans) = (key::user_span(), self.replicas.values().map(|replica| &replica.span));
+        let is_continued = |end: &Bytes| *end >= all.end || spans.clone().any(|span| span.contains(end));
+        !is_continued(&all.start.clone().into())
+            || !spans.clone().filter(|span| !span.is_empty()).all(|span| is_continued(&span.end))
+    }
+
     pub(super) fn next_id(&mut self) -> Id {
         self.last_id.number += 1;
         self.last_id

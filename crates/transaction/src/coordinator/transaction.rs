@@ -141,7 +141,7 @@ impl Transaction {
 
     /// A range has split or merged. Its leader has dropped all holds and waits, and finds no earlier draft current.
     pub(super) fn handle_reshaped(&mut self, range: RangeId, context: &mut Context) {
-        let had_holds = self.holding.forget_if_about(range);
+        let had_holds = self.holding.concerns(range);
         // Its goal may be that of a parent, which lacks the later changes of the child.
         self.following = Following::default();
         let begins_anew = match &self.phase {
@@ -230,7 +230,11 @@ impl Transaction {
             Drafted::Unavailable => self.back_off(Obstacle::Replicas, context),
             // It begins again, on other data than what was validated.
             Drafted::Frozen(_) if is_validated => self.phase = Phase::Drafting,
-            Drafted::Frozen(basis) => self.validate_holds(&basis, context),
+            Drafted::Frozen(basis) => {
+                self.validate_holds(&basis, context);
+                // Splits and merges wait for holds that were renewed.
+                self.holding.renew(&mut context.post);
+            }
             Drafted::Done(draft) if draft.feed.is_some() => {
                 // If a message is lost, the attempt is repeated then.
                 (self.draft, self.timer) = (Some(draft), self.deadline.min(context.now + context.election_timeout));

@@ -287,3 +287,28 @@ fn a_merge_ends_although_the_leader_of_the_sealed_range_is_replaced() {
     assert_eq!(cluster.remove(3, false).error, "");
     assert_eq!(run(&mut cluster, 4, "MSET k 1 z 2"), "+OK");
 }
+
+#[test]
+fn long_work_ends_although_ranges_change_during_each_of_its_drafts() {
+    for request in ["KEYS *k", "EVAL redis.call('set','a',1)return(redis.call('keys','*k')) 0"] {
+        let mut cluster = cut_cluster();
+        for first in ["k", "m", "z"] {
+            let pairs = String::from_iter((0..3000).map(|number| format!(" {first}{number} v")));
+            run(&mut cluster, 1, &format!("MSET k v{pairs}"));
+        }
+        cluster.machine(3).reads_stand_still = true;
+        begin(&mut cluster, 3, request);
+        let answered = [ReshapeKind::Split, ReshapeKind::Merge].repeat(3).into_iter().find_map(|kind| {
+            cluster.until("a draft runs on another thread", |cluster| !cluster.machines[&3].readings.is_empty());
+            cluster.ask_to_reshape(kind, "l", 0);
+            cluster.pass(10);
+            let now = cluster.now;
+            for reading in std::mem::take(&mut cluster.machine(3).readings) {
+                cluster.machine(3).node.handle_read(now, reading.run()).unwrap();
+            }
+            cluster.pass(5);
+            cluster.take_replies(3).pop()
+        });
+        assert_eq!(answered.as_deref(), Some("*1 $1 k"), "{request}");
+    }
+}
