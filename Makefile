@@ -15,13 +15,14 @@ TEST_PACKAGES := $(CHECK_PACKAGES) iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
-.PHONY: lint check e2e test-upgrade check-packages
+.PHONY: lint check golden e2e test-upgrade check-packages
 .PHONY: test-disks bench-reads bench-instructions bench-ranges bench-split
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
 	@echo "make fmt                  format Rust and Python"
 	@echo "make check                format, lints and the quick tests; make lint leaves the tests out"
+	@echo "make golden [UPDATE=1]    run the scripts of requests and answers; UPDATE=1 writes the present answers into them"
 	@echo "make e2e TEST=name        build the server and run one end-to-end test"
 	@echo "make test                 format, lints, docs, and all tests"
 	@echo "make test-upgrade [OLD=PROGRAM]   upgrade three nodes of the last release one by one, under load"
@@ -124,6 +125,9 @@ check: lint
 test: lint
 	@$(MAKE) --no-print-directory test-packages
 	@scripts/count-skipped scripts/tests
+
+golden: packages
+	@scripts/some-tests golden
 
 # TEST is the name of a test in `tests/`, or a part of it. ARGS are flags of the test program, such as --nocapture.
 e2e: check-packages
