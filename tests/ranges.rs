@@ -70,6 +70,11 @@ fn ranges_are_split_listed_and_merged_through_any_node() {
     assert!(done(first, &["ranges"]).contains("\"\" (db 2)"));
     assert_eq!(query::<Vec<u64>>(second, "MGET a b n z"), [1, 2, 3, 4]);
     assert!(status(&cluster).contains("healthy: 3 of 3"));
+    until("the status names the leaders of all ranges", || {
+        let printed = status(&cluster);
+        let leaders = printed.split_once("ranges led: ").unwrap().1.lines().next().unwrap().split(", ");
+        (leaders.map(|led| led.split(' ').next().unwrap().parse::<u32>().unwrap()).sum::<u32>() == 4).then_some(())
+    });
 
     done(first, &["merge", "x\\x00\\xff\\x0a"]);
     refused(&attempt(first, &["merge", "x\\x00\\xff\\x0a"]), "no range begins at that key");
@@ -91,6 +96,7 @@ fn a_check_compares_each_range_once() {
         Vec::from_iter(compared.iter().map(|line| json!(line.split(' ').nth(1).unwrap().parse::<u64>().unwrap())));
     // The system range, the keys in their order, and the library.
     assert_eq!(ids[1..ids.len() - 1], keys, "{printed}");
+    assert!(printed.ends_with("\nall replicas agree\n"), "{printed}");
 }
 
 #[test]

@@ -247,7 +247,7 @@ fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
     let leader = served(range, ranges)?;
     if wanted.id == 0 {
         let Some(check) = leader.begin_check(now) else { return Ok(pending("")) };
-        return Ok(Administered { check, ..pending(format!("range {range}: replicas sum up their data")) });
+        return Ok(Administered { check, ..pending(format!("range {range}: replicas compute their checksums")) });
     }
     // Leadership or the key may have moved in the meantime.
     let is_wanted =

@@ -22,8 +22,7 @@ const RANGES_MAX: usize = 512;
 
 const NEEDS_CONSENT: &str =
     "this cluster keeps one range until its operator allows more: dstore cluster enable-sharding";
-const DECLINED: &str =
-    "the ranges are not merged: a node is down or lags, or work on their keys does not end; try again";
+const DECLINED: &str = "the ranges are not merged: a node is down or lags, or work on their keys does not end; see `dstore cluster status`";
 
 /// The record that allows sharding in a cluster with these ranges.
 pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
@@ -69,7 +68,10 @@ pub(super) fn administer(
         }
         ReshapeKind::Merge if has_begun && exists => refuse(DECLINED),
         ReshapeKind::Merge if has_begun => Ok(done("the ranges are merged")),
-        ReshapeKind::Merge if !exists => refuse("no range begins at that key, except perhaps the first"),
+        ReshapeKind::Merge if is_first => refuse("no range begins before that key, so there is no cut to remove"),
+        ReshapeKind::Merge if !exists => {
+            refuse("no range begins at that key, so there is no cut to remove; see `dstore cluster ranges`")
+        }
         // A node that leaves must know all ranges that it votes in.
         _ if registry.all().any(|node| node.is_removed() && ranges.has_member(SYSTEM_RANGE, node.node)) => {
             refuse("a node is being removed; try again when it has left")

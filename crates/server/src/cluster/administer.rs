@@ -149,6 +149,11 @@ impl Operator {
             outcomes.push(done(&answer)?);
             next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
         }
+        let lacks_some = outcomes.iter().any(|outcome| outcome.contains("did not answer"));
+        outcomes.push(
+            if lacks_some { "the replicas that answered agree; others were left out" } else { "all replicas agree" }
+                .to_owned(),
+        );
         Ok(outcomes.join("\n"))
     }
 

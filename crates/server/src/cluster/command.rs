@@ -61,7 +61,9 @@ pub enum ClusterCommand {
     /// Transfer leadership to another node
     #[command(
         long_about = "Have the leader hand its leadership to another node, before its machine is taken away for a while.\n\n\
-            Clients notice nothing. A node that is stopped with SIGTERM does so by itself.",
+            Clients notice nothing. A node that is stopped with SIGTERM does so by itself.\n\n\
+            With several ranges, the node at --peer hands over all that it leads. If it leads none and --to is given, the leader of the \
+            first range does.",
         after_help = "Example:\n  dstore cluster transfer-leader --peer 10.0.0.1:6379 --cluster-secret-file secret"
     )]
     TransferLeader(TransferLeader),
@@ -124,7 +126,7 @@ const CONSEQUENCES: &str = "From the first split on, also after all cuts are rem
 #[derive(Args)]
 pub struct Connect {
     /// Addresses of nodes for clients; any node that answers will do
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6379")]
+    #[arg(long, alias = "node", value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6379")]
     connect: Vec<String>,
 
     #[command(flatten)]
@@ -165,7 +167,7 @@ pub struct AtKey {
 #[derive(Args)]
 pub struct Access {
     /// Addresses of cluster nodes, either their client or their peer ports; any node that answers will do
-    #[arg(long, alias = "node", value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
+    #[arg(long, aliases = ["node", "connect"], value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
     peer: Vec<String>,
 
     /// File with the cluster's secret
@@ -226,7 +228,7 @@ pub struct CheckReplicas {
 pub struct Status {
     /// Addresses of nodes to ask, either their client or their peer ports; by default those of a local node and of
     /// `dstore demo`, whichever answers first
-    #[arg(long, alias = "peer", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(long, aliases = ["peer", "connect"], value_name = "HOST:PORT,...", value_delimiter = ',')]
     node: Vec<String>,
 
     /// Print JSON instead of a table

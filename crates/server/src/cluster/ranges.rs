@@ -200,7 +200,12 @@ impl Sharding {
             };
             self.disconnect();
             if Instant::now() >= until {
-                return Err(silence.context("no answer; a change that has begun continues by itself"));
+                let changes = args != [b"RANGES"];
+                return Err(silence.context(if changes {
+                    "no answer; if the change has begun, it continues by itself"
+                } else {
+                    "no answer"
+                }));
             }
             std::thread::sleep(PAUSE_MAX);
         }

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::bail;
-use dstore_node::RangeState;
+use dstore_node::{LIBRARY_RANGE, RangeState};
 use serde::Serialize;
 
 use super::access::Credentials;
@@ -122,6 +122,15 @@ impl ClusterStatus {
             ]);
         }
         let mut text = aligned(&rows);
+        let leaders = Vec::from_iter(self.nodes.iter().filter_map(|node| {
+            let with_keys = node.info.as_ref().filter(|info| !info.ranges.is_empty())?.ranges.iter();
+            let led = with_keys.filter(|replica| replica.role == "leader" && replica.range != LIBRARY_RANGE.0);
+            Some(format!("{} by {}", led.count(), node.address))
+        }));
+        if !leaders.is_empty() {
+            let _ =
+                writeln!(text, "\nroles and indexes are those of the first range; ranges led: {}", leaders.join(", "));
+        }
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
         text
