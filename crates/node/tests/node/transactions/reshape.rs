@@ -300,10 +300,16 @@ fn long_work_ends_although_ranges_change_during_each_of_its_drafts() {
         begin(&mut cluster, 3, request);
         let answered = [ReshapeKind::Split, ReshapeKind::Merge].repeat(3).into_iter().find_map(|kind| {
             cluster.until("a draft runs on another thread", |cluster| !cluster.machines[&3].readings.is_empty());
-            cluster.ask_to_reshape(kind, "l", 0);
+            let drafts = std::mem::take(&mut cluster.machine(3).readings);
+            if request.starts_with("KEYS") {
+                assert_eq!(cluster.reshape(kind, "l").error, "");
+            } else {
+                // It waits if the write has its holds.
+                cluster.ask_to_reshape(kind, "l", 0);
+            }
             cluster.pass(10);
             let now = cluster.now;
-            for reading in std::mem::take(&mut cluster.machine(3).readings) {
+            for reading in drafts {
                 cluster.machine(3).node.handle_read(now, reading.run()).unwrap();
             }
             cluster.pass(5);
