@@ -88,8 +88,8 @@ fn ranges_are_split_listed_and_merged_through_any_node() {
 }
 
 #[test]
-fn a_check_compares_each_range_once() {
-    let cluster = Plan::new("ranges-check").cuts("m,d,1/a").start();
+fn a_check_compares_each_range_once_and_says_if_replicas_are_left_out() {
+    let mut cluster = Plan::new("ranges-check").cuts("m,d,1/a").start();
     let (printed, keys) = (cluster.check(), listed(cluster.address(0), "id"));
     let compared = Vec::from_iter(printed.lines().filter(|line| line.matches(" has ").count() == 3));
     let ids =
@@ -97,6 +97,9 @@ fn a_check_compares_each_range_once() {
     // The system range, the keys in their order, and the library.
     assert_eq!(ids[1..ids.len() - 1], keys, "{printed}");
     assert!(printed.ends_with("\nall replicas agree\n"), "{printed}");
+    cluster.kill(2);
+    let printed = cluster.check();
+    assert!(printed.ends_with("; others were left out\n"), "{printed}");
 }
 
 #[test]

@@ -318,6 +318,9 @@ pub struct Administered {
     /// For a comparison of replicas: the first data key behind those compared; empty if there is none.
     #[prost(bytes = "bytes", tag = "12")]
     pub next_key: bytes::Bytes,
+    /// For a comparison of replicas: how many have sent no checksum. Older versions say that only in `done`.
+    #[prost(uint64, optional, tag = "13")]
+    pub replicas_missing: Option<u64>,
 }
 
 /// A replica's checksum at the entry of a check.

@@ -262,6 +262,7 @@ fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
     };
     Ok(Administered {
         check: check.id,
+        replicas_missing: Some(check.missing.len() as u64),
         next_key: next_key.unwrap_or_default(),
         ranges: ids.iter().map(|range| range.0).collect(),
         ..answer

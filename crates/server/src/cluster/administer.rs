@@ -3,6 +3,7 @@
 //! Any node can be asked; it names the node that is responsible. Long operations continue by themselves once they have
 //! begun, and are polled until they are done. In the meantime nodes may stop answering, including the one being removed.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
@@ -134,22 +135,22 @@ impl Operator {
         done(&self.until_done(request, |_| {})?)
     }
 
-    /// Compares the replicas of each range and waits for the results. `tell` is called with each.
+    /// Compares the replicas of each range and waits for the results. `tell` is called with the progress.
     ///
     /// # Errors
     ///
     /// No node answers, or replicas differ.
-    pub fn check(&mut self, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
-        let mut outcomes = Vec::new();
+    pub fn check(&mut self, tell: impl FnMut(&str)) -> anyhow::Result<String> {
+        let (mut outcomes, mut lacks_some, mut tell) = (Vec::new(), false, without_repeats(tell));
         // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
         while let Some(check) = next.pop() {
             let ask = |id| Administer { check: Some(Check { id, ..check.clone() }), ..Administer::default() };
             let answer = self.until_done(ask, &mut tell)?;
             outcomes.push(done(&answer)?);
+            lacks_some |= lacks_replicas(&answer);
             next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
         }
-        let lacks_some = outcomes.iter().any(|outcome| outcome.contains("did not answer"));
         outcomes.push(
             if lacks_some { "the replicas that answered agree; others were left out" } else { "all replicas agree" }
                 .to_owned(),
@@ -260,9 +261,42 @@ fn done(answer: &Administered) -> anyhow::Result<String> {
     if answer.error.is_empty() { Ok(answer.done.clone()) } else { bail!("{}", answer.error) }
 }
 
+/// Whether a comparison has left out replicas. Older nodes say that only in their text.
+fn lacks_replicas(answer: &Administered) -> bool {
+    answer.replicas_missing.map_or_else(|| answer.done.contains("did not answer"), |missing| missing > 0)
+}
+
+/// Passes each line on once. A comparison that begins again reports the same steps again.
+fn without_repeats(mut tell: impl FnMut(&str)) -> impl FnMut(&str) {
+    let mut told = BTreeSet::new();
+    move |line: &str| {
+        if told.insert(line.to_owned()) {
+            tell(line);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_text_of_an_older_node_is_searched_for_missing_replicas() {
+        let lacks = |replicas_missing: Option<u64>, text: &str| {
+            lacks_replicas(&Administered { replicas_missing, done: text.to_owned(), ..Administered::default() })
+        };
+        assert!(lacks(Some(1), "node 3 is silent"));
+        assert!(!lacks(Some(0), "node 3 did not answer at first"));
+        assert!(lacks(None, "node 3 did not answer"));
+        assert!(!lacks(None, "node 3 has 7 records"));
+    }
+
+    #[test]
+    fn a_line_of_progress_is_told_once() {
+        let mut told = String::new();
+        ["a", "b", "a", "c", "c"].into_iter().for_each(without_repeats(|line| told.push_str(line)));
+        assert_eq!(told, "abc");
+    }
 
     #[test]
     fn a_node_is_named_by_its_id_the_beginning_of_that_or_an_address() {
