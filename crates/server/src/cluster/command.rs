@@ -303,9 +303,14 @@ impl AtKey {
 
 impl ListRanges {
     fn text(&self) -> anyhow::Result<String> {
-        let mut all = self.connect.sharding()?.ranges()?;
+        let mut sharding = self.connect.sharding()?;
+        let mut all = sharding.ranges()?;
         all.retain(|range| self.db.is_none_or(|db| range.reaches(db)));
-        Ok(if self.json { serde_json::to_string_pretty(&all)? } else { ranges::table(&all).trim_end().to_owned() })
+        Ok(if self.json {
+            serde_json::to_string_pretty(&all)?
+        } else {
+            ranges::table(&all, &sharding.addresses()).trim_end().to_owned()
+        })
     }
 }
 

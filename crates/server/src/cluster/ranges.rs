@@ -1,5 +1,6 @@
 //! Lists, splits and merges the ranges of a cluster, as a user of it: with `KV.SHARDING`, at any node.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use dstore_resp::Reply;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
+use super::info::NodeInfo;
 use crate::console::{aligned, printable};
 
 /// Time for a node to accept a connection, and for each answer. No request waits for a change.
@@ -121,9 +123,9 @@ impl Range {
     }
 }
 
-/// The ranges for people.
-pub fn table(ranges: &[Range]) -> String {
-    let head = ["range", "start", "end", "keys", "size", "leader", "replicas", "state"].map(str::to_owned);
+/// The ranges for people. `addresses` has those of the nodes, by their ids.
+pub fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
+    let head = ["range", "start", "end", "keys", "size", "leader", "address", "replicas", "state"].map(str::to_owned);
     let row = |range: &Range| {
         [
             range.id.to_string(),
@@ -132,6 +134,7 @@ pub fn table(ranges: &[Range]) -> String {
             HumanCount(range.keys).to_string(),
             HumanBytes(range.bytes).to_string(),
             range.leader.clone().unwrap_or("-".to_owned()),
+            range.leader.as_ref().and_then(|leader| addresses.get(leader)).cloned().unwrap_or("-".to_owned()),
             range.replicas.len().to_string(),
             range.state.clone(),
         ]
@@ -219,6 +222,19 @@ impl Sharding {
     pub fn ranges(&mut self) -> anyhow::Result<Vec<Range>> {
         let Reply::Array(rows) = self.ask(&[b"RANGES"])? else { bail!("the node's answer is no list of ranges") };
         rows.iter().map(Range::parse).collect::<Option<_>>().context("the node tells of a malformed range")
+    }
+
+    /// The nodes' addresses for clients, by their ids. Empty if INFO fails: the user may lack the right to it.
+    pub fn addresses(&mut self) -> BTreeMap<String, String> {
+        let info = self.client().and_then(|client| {
+            let sections = [client.call_text(&["INFO", "server"])?, client.call_text(&["INFO", "raft"])?];
+            NodeInfo::parse(&sections.join("\r\n"))
+        });
+        let Ok(info) = info else {
+            self.disconnect();
+            return BTreeMap::new();
+        };
+        info.members.iter().filter_map(|member| Some((member.node.clone(), member.address()?))).collect()
     }
 
     /// Gives the consent to splits.
