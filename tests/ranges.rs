@@ -162,11 +162,13 @@ fn a_split_needs_a_majority_a_merge_all_nodes_and_a_list_only_one() {
     let mut cluster = Plan::new("ranges-down").start();
     let (leader, all) = (cluster.leader(), cluster.addresses(cluster.nodes()));
     let [first, second] = cluster.others(leader)[..] else { panic!("there are three nodes") };
-    let address = all[leader].to_string();
+    let (id, address) = (cluster.id(leader), all[leader].to_string());
     until("the table has the leader's address", || done(all[first], &["ranges"]).contains(&address).then_some(()));
     cluster.kill(leader);
     run(&mut command(&all, &["split", "m"]), b"");
-    assert_eq!(attempt(all[first], &["merge", "m"]).status.code(), Some(1));
+    let merge = attempt(all[first], &["merge", "m"]);
+    assert_eq!(merge.status.code(), Some(1));
+    refused(&merge, &format!("no answer from node {id} at {address}"));
     query::<()>(all[first], "MSET a 1 z 2");
     cluster.restart(leader);
     until("the node has caught up", || attempt(all[leader], &["merge", "m"]).status.success().then_some(()));

@@ -270,7 +270,10 @@ impl ClusterCommand {
             ClusterCommand::Check(check) => check.access.operator()?.check(progress)?,
             ClusterCommand::Ranges(list) => list.text()?,
             ClusterCommand::Split(at) => at.connect.sharding()?.split(&at.cut())?,
-            ClusterCommand::Merge(at) => at.connect.sharding()?.merge(&at.cut())?,
+            ClusterCommand::Merge(at) => {
+                let (mut sharding, cut) = (at.connect.sharding()?, at.cut());
+                sharding.merge(&cut).map_err(|error| sharding.name_silent_nodes(&cut, error))?
+            }
             ClusterCommand::EnableSharding(connect) => format!("{}\n{CONSEQUENCES}", connect.sharding()?.enable()?),
             ClusterCommand::Churn(connect) => {
                 let tell = |line: &str| say(&format!("{line}\n"));

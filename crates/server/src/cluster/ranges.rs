@@ -271,6 +271,25 @@ impl Sharding {
         self.wait_settled(cut).map(|()| done)
     }
 
+    /// Adds the nodes that do not answer to the error of a merge, if the cluster has kept the cut.
+    pub fn name_silent_nodes(&mut self, cut: &Cut, error: anyhow::Error) -> anyhow::Error {
+        if self.client.is_none() || !self.has_cut(cut).unwrap_or(false) {
+            return error;
+        }
+        let mut silent = Vec::new();
+        for (node, address) in self.addresses() {
+            // NOAUTH is an answer too, so no login is needed.
+            let reply = (self.target.dial)(&address, ANSWER_WITHIN).and_then(|mut client| {
+                client.put(&["PING"]);
+                client.reply()
+            });
+            if reply.is_err() {
+                silent.push(format!("node {node} at {address}"));
+            }
+        }
+        if silent.is_empty() { error } else { anyhow!("{error:#}; no answer from {}", printable(&silent.join(", "))) }
+    }
+
     fn has_cut(&mut self, cut: &Cut) -> anyhow::Result<bool> {
         Ok(self.ranges()?.iter().any(|range| range.start() == *cut))
     }
