@@ -139,6 +139,11 @@ impl Store {
     pub fn route(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
         let route = self.route_until_gap(backup, until_ms)?;
         let Some(next) = &route.gap else { return Ok(route) };
+        // A writer's first point has the time of the last write before its backup. That may lie between two points of another writer,
+        // and then only the later of these shows that no entry is missing.
+        if self.route_until_gap(backup, u64::MAX)?.end_ms().is_some_and(|end_ms| end_ms >= until_ms) {
+            return Ok(route);
+        }
         let end_ms = route.end_ms().unwrap_or(0).max(backup.state_ms());
         Err(StoreError::Interrupted { end_ms, path: self.files().shown(next) })
     }

@@ -200,6 +200,28 @@ fn another_writer_continues_a_run_only_if_no_entry_is_missing_between_them() {
 }
 
 #[test]
+fn a_restarted_writer_makes_no_gap_between_two_points_of_the_first() {
+    let (kept, mut model) = (Kept::new(), Model::new());
+    let first = model.backup();
+    let mut one = kept.follow(&first);
+    model.run(9);
+    let before_ms = model.archive(&mut one);
+    model.run(9);
+    // Nothing is written from here on, so the second backup has this stamp.
+    let last_write = model.backup();
+    model.now_ms += 5;
+    let stopped_ms = model.archive(&mut one);
+    model.now_ms += 5;
+    let mut other = kept.follow(&Manifest { began_ms: model.now_ms, ..last_write });
+    let end_ms = model.archive(&mut other);
+    assert_eq!(kept.store.archived_until(std::slice::from_ref(&first)).unwrap(), [end_ms]);
+    for ms in before_ms..=end_ms {
+        let point_ms = [end_ms, stopped_ms, before_ms].into_iter().find(|point_ms| *point_ms <= ms).unwrap();
+        assert_eq!(kept.restore(&first, ms).unwrap(), (Some(point_ms), model.history(&first, point_ms)), "{ms}");
+    }
+}
+
+#[test]
 fn an_interruption_leaves_an_earlier_point_and_damage_is_named() {
     let (kept, mut model) = (Kept::new(), Model::new());
     let backups @ [backup] = &[model.backup()];
