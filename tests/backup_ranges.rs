@@ -20,6 +20,7 @@ use dstore_testkit::seed::seed;
 use redis::FromRedisValue;
 
 use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::ranges::{self, Closing, act};
 
 const CUTS: &str = "h,p,1/h";
 const ACCOUNTS: [&str; 9] = ["a", "b", "c", "i", "j", "k", "q", "r", "s"];
@@ -170,6 +171,41 @@ fn money_adds_up_in_every_backup_and_at_every_restored_time() {
     let program = valkey_server(&Path::new(env!("CARGO_MANIFEST_DIR")).join("requirements.txt"));
     let valkey = start_redis_like(&program, cluster.scratch(), cluster.scratch().path(), &[]);
     assert!(states[1].2.contains(&audit(valkey.address())));
+}
+
+#[test]
+fn fifty_clients_keep_the_sum_of_ten_ranges_in_every_read_backup_and_restored_time() {
+    let plan = Plan::new("backup-fifty").flags(&FILES).flags(&["--election-timeout-ms", "3000"]);
+    // Each account has a range of its own.
+    let mut cluster = plan.cuts("c,e,g,i,k,m,o,q,s").start();
+    let address = cluster.address(0);
+    ranges::ACCOUNTS.iter().for_each(|account| query(address, &["SET", account, "100"]));
+    let following = Following(follow(&path(&cluster, "backups"), &address.to_string()));
+    let (transfers, is_over, mut states) = (&AtomicU64::new(0), &AtomicBool::new(false), Vec::new());
+    thread::scope(|scope| {
+        let _closing = Closing(is_over);
+        for client in 0..50_usize {
+            let (mut connection, mut random) = (connect(cluster.address(client % 3)), Random(seed() + client as u64));
+            scope.spawn(move || {
+                while !is_over.load(Ordering::Relaxed) {
+                    transfers.fetch_add(act(&mut connection, &mut random).into(), Ordering::Relaxed);
+                }
+            });
+        }
+        for _ in 0..3 {
+            let goal = transfers.load(Ordering::Relaxed) + 100;
+            until("more transfers", || (transfers.load(Ordering::Relaxed) >= goal).then_some(()));
+            states.extend([("--to", next_point(&cluster)), ("--at", back_up(&cluster))]);
+        }
+    });
+    following.stop();
+    cluster.kill_all();
+    for (flag, state) in &states {
+        let node = restore(&cluster, &[flag, state]);
+        let balances = ranges::ACCOUNTS.map(|account| query::<i64>(node.address(), &["GET", account]));
+        assert_eq!(balances.iter().sum::<i64>(), 1000, "{flag} {state}: {balances:?}");
+        assert_ne!(balances, [100; 10], "{flag} {state} has no transfer");
+    }
 }
 
 #[test]

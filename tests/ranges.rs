@@ -200,11 +200,11 @@ fn leaders_spread_again_when_a_node_is_back_but_not_against_an_operator() {
     assert_eq!(led(&cluster, 0), 0);
 }
 
-const ACCOUNTS: [&str; 10] = ["a", "c", "e", "g", "i", "k", "m", "o", "q", "s"];
+pub(crate) const ACCOUNTS: [&str; 10] = ["a", "c", "e", "g", "i", "k", "m", "o", "q", "s"];
 const TRANSFER: &str = "redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', ARGV[2], ARGV[1])";
 
 /// Moves money by MULTI, by WATCH or by a script, or checks the sum. True if money was moved.
-fn act(connection: &mut Connection, random: &mut Random) -> bool {
+pub(crate) fn act(connection: &mut Connection, random: &mut Random) -> bool {
     let (from, step, amount) = (random.below(10) as usize, 1 + random.below(9) as usize, random.below(50) as i64);
     let (from, to) = (ACCOUNTS[from], ACCOUNTS[(from + step) % 10]);
     let mut block = redis::pipe();
@@ -227,7 +227,7 @@ fn act(connection: &mut Connection, random: &mut Random) -> bool {
 }
 
 /// Ends the clients, also if the test fails.
-struct Closing<'a>(&'a AtomicBool);
+pub(crate) struct Closing<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
