@@ -11,8 +11,8 @@ use dstore_wire::large_answer::{Fetch, Fetched, KeptAnswer, take_front};
 use dstore_wire::messages::Awaited;
 use dstore_wire::{Done, Executed, NodeLimits, Origin, Outcome, ReplyBudget};
 
-/// An answer of which nothing is fetched is dropped after so many request timeouts, even if its gateway still waits. After a change
-/// of leader, two nodes could each wait for the memory that they keep for the other.
+/// An answer of which nothing is fetched is dropped after so many request timeouts, even if its gateway still waits. So one
+/// gateway that lacks memory cannot keep this node's from all others.
 const UNFETCHED_TIMEOUTS_MAX: u32 = 12;
 
 /// See the [module](self).
@@ -59,7 +59,7 @@ impl Answers {
         mark!(AnswerKept);
         self.last.number += 1;
         let (answer, pieces) = Executed::encode_kept(&batch, done, self.last);
-        let pieces = pieces.into_iter().map(|piece| self.budget.charged(piece)).collect();
+        let pieces = pieces.into_iter().map(|piece| self.budget.kept(piece)).collect();
         self.kept.insert(self.last.number, Kept { origin, offset: 0, pieces, fetched_at: now, awaited_at: now });
         answer
     }

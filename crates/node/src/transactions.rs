@@ -158,8 +158,7 @@ impl Transactions {
 
 fn take_step(now: Now, from: u64, step: Step, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
     // Requests that wait in the gateway do not count: they may wait for this step.
-    let load = ranges.load();
-    let is_congested = load.inflight_bytes.max(load.led_unwritten_bytes) > ranges.resources().limits.inflight_bytes_max;
+    let is_congested = ranges.is_congested();
     let replica = ranges.get_mut(RangeId(step.subject.range));
     replica.map_or(Ok(()), |replica| replica.handle_step(now, from, step, is_congested))
 }

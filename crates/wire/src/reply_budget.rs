@@ -9,6 +9,9 @@
 //! | medium | up to a sixteenth of the budget | while the budget is not used up |
 //! | large | more | one at a time, in order, while less than half of the budget is used |
 //!
+//! Two leaders can each keep an answer that the other must fetch. So a fetch never waits for kept answers alone: if they stop the queue,
+//! and all else takes less than a quarter of the budget, it passes.
+//!
 //! Clients that do not read could make the others wait for ever. The driver closes them: see [`ReplyBudget::shortage`].
 
 use std::collections::BTreeSet;
@@ -36,6 +39,8 @@ struct Account {
     bytes_max: usize,
     small_bytes_max: usize,
     used_bytes: AtomicUsize,
+    /// The part of them that waits until another node fetches it.
+    kept_bytes: AtomicUsize,
     queues: Mutex<Queues>,
 }
 
@@ -71,6 +76,7 @@ impl ReplyBudget {
             bytes_max: limits.replies_bytes_max,
             small_bytes_max: limits.small_reply_bytes_max,
             used_bytes: AtomicUsize::new(0),
+            kept_bytes: AtomicUsize::new(0),
             queues: Mutex::default(),
         }))
     }
@@ -110,9 +116,24 @@ impl ReplyBudget {
         Bytes::from_owner(Charged { _charge: self.charge(bytes.len()), bytes })
     }
 
+    /// The same for bytes that wait until another node fetches them.
+    pub fn kept(&self, bytes: Bytes) -> Bytes {
+        self.0.kept_bytes.fetch_add(bytes.len(), Relaxed);
+        Bytes::from_owner(KeptBytes { charge: self.charge(bytes.len()), bytes })
+    }
+
     /// The claim of a reply that is still empty.
     pub fn claim(&self) -> Claim {
-        Claim(Arc::new(Mutex::new(Claimed { charge: self.charge(0), granted: Size::Small, wanted: None })))
+        self.new_claim(false)
+    }
+
+    /// The claim of an answer that another node keeps.
+    pub fn claim_for_fetch(&self) -> Claim {
+        self.new_claim(true)
+    }
+
+    fn new_claim(&self, is_fetch: bool) -> Claim {
+        Claim(Arc::new(Mutex::new(Claimed { charge: self.charge(0), granted: Size::Small, wanted: None, is_fetch })))
     }
 
     /// The claim that waits for memory, if any. One that only waits for its turn does not count.
@@ -178,6 +199,23 @@ impl AsRef<[u8]> for Charged {
     }
 }
 
+struct KeptBytes {
+    bytes: Bytes,
+    charge: Charge,
+}
+
+impl AsRef<[u8]> for KeptBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+impl Drop for KeptBytes {
+    fn drop(&mut self) {
+        self.charge.budget.0.kept_bytes.fetch_sub(self.bytes.len(), Relaxed);
+    }
+}
+
 /// The memory of a reply that is being built, or its place in the queue. The loop and the building thread each have a clone.
 #[derive(Clone, Debug)]
 pub struct Claim(Arc<Mutex<Claimed>>);
@@ -188,6 +226,7 @@ struct Claimed {
     granted: Size,
     /// The size that it waits for, and its ticket.
     wanted: Option<(Size, u64)>,
+    is_fetch: bool,
 }
 
 impl Claim {
@@ -238,10 +277,12 @@ impl Claimed {
         let budget = &self.charge.budget;
         let mut queues = budget.queues();
         let others = budget.used_bytes() - self.charge.bytes;
+        let (half, kept) = (budget.0.bytes_max / 2, budget.0.kept_bytes.load(Relaxed));
+        let passes = self.is_fetch && others >= half && others < kept + half / 2;
         let is_granted = if size == Size::Large {
-            others < budget.0.bytes_max / 2 && !queues.builds_large && queues.large.first() == Some(&ticket)
+            !queues.builds_large && (passes || (others < half && queues.large.first() == Some(&ticket)))
         } else {
-            others < budget.0.bytes_max
+            passes || others < budget.0.bytes_max
         };
         if is_granted {
             queues.of(size).remove(&ticket);
@@ -282,6 +323,20 @@ mod tests {
         assert!(!third.try_grant() && second.try_grant() && !third.try_grant());
         drop(second);
         assert!(third.try_grant());
+    }
+
+    #[test]
+    fn one_fetch_at_a_time_passes_the_answers_that_are_kept_for_other_nodes() {
+        let budget = budget();
+        let kept = budget.kept(vec![0; 1600].into());
+        let (built, first, second) = (budget.claim(), budget.claim_for_fetch(), budget.claim_for_fetch());
+        assert!(!budget.claim().hold(100) && budget.claim_for_fetch().hold(100));
+        assert!(!built.hold(101) && first.hold(101) && !second.hold(101));
+        let unread = budget.charge(400);
+        drop(first);
+        assert!(!second.try_grant());
+        drop((unread, kept));
+        assert!(!second.try_grant() && built.try_grant(), "the queue has its order again");
     }
 
     #[test]

@@ -240,7 +240,7 @@ impl Router {
         match result {
             Ok(Ok(executed @ Executed { kept: Some(answer), .. })) => {
                 part.place = Place::Kept(answer);
-                self.fetches.add(id, answer, executed, out.budget().claim());
+                self.fetches.add(id, answer, executed, out.budget().claim_for_fetch());
             }
             Ok(Ok(executed)) if executed.refused() == Refused::No => {
                 return self.take_answer(now, id, executed.done(), out);

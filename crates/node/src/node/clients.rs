@@ -98,9 +98,13 @@ impl<E: Engine> Node<E> {
 
     /// Whether so many bytes are in flight that no further requests should be read for now.
     pub fn is_congested(&self) -> bool {
-        let load = self.ranges.load();
-        let most = load.inflight_bytes.max(load.led_unwritten_bytes).max(self.gateway.waiting_bytes());
-        most > self.ranges.resources().limits.inflight_bytes_max
+        self.ranges.is_congested() || self.gateway.waiting_bytes() > self.ranges.resources().limits.inflight_bytes_max
+    }
+
+    /// Whether the leaders on this node take no further work. With cuts, the gateway's requests do not count: they may wait for another
+    /// leader, whose own wait for this one.
+    pub(super) fn are_leaders_congested(&self) -> bool {
+        if self.transactions.has_cuts() { self.ranges.is_congested() } else { self.is_congested() }
     }
 
     /// The memory of replies.

@@ -412,7 +412,7 @@ impl<E: Engine> Node<E> {
     /// Runs everything that is due. The caller then calls [`Node::end_turn`].
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
-        let is_congested = self.is_congested();
+        let is_congested = self.are_leaders_congested();
         self.ranges.catch_up()?;
         for range in self.ranges.due(now.mono) {
             if let Some(replica) = self.ranges.get_mut(range) {

@@ -181,7 +181,7 @@ impl<E: Engine> Node<E> {
     fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
         let range = RangeId(execute.range);
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, .. } = execute;
-        let is_congested = self.is_congested();
+        let is_congested = self.are_leaders_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
         let has_left = self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(range, from.node.0);
         let refused = if has_left || !self.admits(from.node) {

@@ -460,6 +460,12 @@ impl<E: Engine> Ranges<E> {
         !self.summary.behind.is_empty()
     }
 
+    /// Whether the log or the engine lags too far behind the writes.
+    pub(crate) fn is_congested(&self) -> bool {
+        let load = self.load();
+        load.inflight_bytes.max(load.led_unwritten_bytes) > self.resources.limits.inflight_bytes_max
+    }
+
     /// Data in flight to the log and the engine, all ranges together.
     pub(crate) fn load(&self) -> Load {
         self.summary.load

@@ -3,6 +3,7 @@
 mod blocked;
 mod commands;
 mod contention;
+mod crosswise;
 mod failures;
 mod large;
 mod protocol;
