@@ -155,7 +155,8 @@ impl Drafts {
             return Some((request, None));
         }
         let running = || self.jobs.values().filter(|job| job.claim.is_some()).count();
-        if self.long.is_empty() || running() + Arc::strong_count(&self.staging) > LONG_MAX {
+        let staging = || Arc::strong_count(&self.staging) - 1;
+        if self.long.is_empty() || running() + staging() >= LONG_MAX {
             return None;
         }
         let at = self.long.iter().position(|(_, claim)| claim.try_grant())?;

@@ -10,8 +10,8 @@
 //! If it creates a large collection or string, the records of that are logged first, in [portions](crate::eval::staged). Its keys are locked
 //! meanwhile.
 //!
-//! Work that changes a locked key waits, in order. Other keys are unaffected, and locked keys can still be read. Only
-//! one long write runs at a time.
+//! Work that changes a locked key waits, in order. Other keys are unaffected, and locked keys can still be read. A range
+//! runs one long write at a time.
 //!
 //! Invariants:
 //!

@@ -318,3 +318,24 @@ fn long_work_ends_although_ranges_change_during_each_of_its_drafts() {
         assert_eq!(answered.as_deref(), Some("*1 $1 k"), "{request}");
     }
 }
+
+#[test]
+fn a_split_does_not_wait_for_ever_for_a_long_write_which_then_runs_once() {
+    let mut cluster = cut_cluster();
+    cluster.machine(1).reads_stand_still = true;
+    begin(&mut cluster, 1, "EVAL for\ti=1,30000\tdo\tredis.call('incr',KEYS[1])end\treturn(1) 1 m");
+    let stuck = std::mem::take(&mut cluster.machine(1).readings);
+    assert_eq!(stuck.len(), 1, "it runs on another thread");
+    cluster.read(1);
+    cluster.ask_to_reshape(ReshapeKind::Split, "l", 0);
+    let ranges = |cluster: &Cluster| cluster.machines[&1].node.status().unwrap().ranges.len();
+    let before = ranges(&cluster);
+    cluster.pass(20 * ELECTION_TIMEOUT);
+    assert_eq!(ranges(&cluster), before);
+    cluster.pass(12 * ELECTION_TIMEOUT);
+    assert_eq!(ranges(&cluster), before + 1);
+    let now = cluster.now;
+    stuck.into_iter().for_each(|reading| cluster.machine(1).node.handle_read(now, reading.run()).unwrap());
+    assert_eq!(replies(&mut cluster, 1, 1), [":1"]);
+    assert_eq!(run(&mut cluster, 1, "INCR m"), ":30001");
+}

@@ -20,6 +20,9 @@ use crate::format::shape::{Divided, Phase, Shape};
 use crate::format::spans::LIBRARY_RANGE;
 use crate::job::Read;
 
+/// A split waits for long work for so many election timeouts. Then that begins again: it may never pause, and all later plans wait too.
+const YIELD_TIMEOUTS: u32 = 30;
+
 /// A split until its entry is logged.
 #[derive(Debug)]
 pub(super) struct Split {
@@ -32,6 +35,8 @@ pub(super) struct Split {
     drains_until: Option<Time>,
     /// If they did not, the next attempt waits until this time.
     rests_until: Time,
+    /// Set when it first meets long work.
+    yields_until: Option<Time>,
 }
 
 impl Split {
@@ -61,8 +66,15 @@ impl Leader {
             }
             _ => return false,
         };
-        let split =
-            Split { plan: plan.number, child, counted, mover: None, drains_until: None, rests_until: at.now.mono };
+        let split = Split {
+            plan: plan.number,
+            child,
+            counted,
+            mover: None,
+            drains_until: None,
+            rests_until: at.now.mono,
+            yields_until: None,
+        };
         at.replica.state_mut().end_division();
         self.reshaper.job = Some(Job::Split(Box::new(split)));
         true
@@ -106,7 +118,8 @@ impl Leader {
     fn drain_for_split(&mut self, split: &mut Split, at: &mut Around<'_, impl Engine>) {
         let (now, timeout) = (at.now.mono, at.election_timeout());
         let is_changing = at.replica.raft().configuration().is_joint();
-        if now < split.rests_until || self.has_long_work() || is_changing {
+        let yields = self.has_long_work() && now < *split.yields_until.get_or_insert(now + YIELD_TIMEOUTS * timeout);
+        if now < split.rests_until || yields || is_changing {
             split.drains_until = None;
         } else if !self.participant.prepared().any(|prepared| split.locks().conflict_with(&Locks::of(prepared.part)))
             || planted!(at.replica, SplitPastPrepared)
