@@ -169,7 +169,7 @@ pub struct Machine {
     pub crash_at: Option<(CrashAt, Death)>,
     /// Its terms when the crash was planned.
     pub terms_then: Vec<u64>,
-    /// With churn: the applied state of each replica when it was last looked at.
+    /// The applied state of each replica when it was last looked at.
     pub sampled: BTreeMap<RangeId, Applied>,
     /// The number of its engine's changes at that time.
     pub sampled_changes: Option<u64>,
@@ -429,8 +429,8 @@ impl Machine {
 
     /// Terminates the process, with everything that was not synced, except for a random part.
     pub fn crash(&mut self) {
-        if self.has_leader() {
-            // Once it has found a leader, the contacts' addresses are known. Until then, each start passes them again.
+        if self.has_leader() && self.contacts.iter().any(|contact| contact.moved) && self.is_recorded() {
+            // The others know its address now. Until then, each start passes theirs again.
             self.contacts.iter_mut().for_each(|contact| contact.moved = false);
         }
         (self.process, self.asker) = (None, None);
@@ -479,6 +479,10 @@ impl Machine {
     fn has_leader(&self) -> bool {
         let status = self.process.as_ref().and_then(|process| process.core().status().ok());
         status.is_some_and(|status| status.ranges.iter().all(|range| range.leader.is_some()))
+    }
+
+    fn is_recorded(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.core().is_recorded().unwrap_or(false))
     }
 
     /// Permanently destroys the disks and their data.

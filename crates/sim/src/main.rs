@@ -18,6 +18,10 @@ use dstore_sim::time::SECOND;
 use dstore_sim::total::Total;
 use indicatif::{ProgressBar, ProgressStyle};
 
+/// The system's allocator takes a tenth of a seed's time.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Runs simulated clusters, one per seed, and checks the answers of their clients.
 #[derive(Parser)]
 #[command(name = "dstore-sim", version)]

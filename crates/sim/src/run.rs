@@ -175,7 +175,7 @@ fn run_to_verdict(options: Options) -> Outcome {
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };
-    let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits);
+    let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let settings = ClusterSettings {
         founders,
@@ -309,7 +309,7 @@ fn stopped_clocks(options: &Options, clocks_lie: bool) -> Option<Stopped> {
 }
 
 /// The limits of a seed's nodes.
-fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habits) -> NodeLimits {
+fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habits, temper: &Temper) -> NodeLimits {
     let mut limits = NodeLimits {
         request_timeout: Duration::from_millis(*random.pick(&[500, 1000, 3000, 5000])),
         inflight_bytes_max: *random.pick(&[64 << 20, 64 << 20, 64 << 20, 1 << 10]),
@@ -341,7 +341,9 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
     if Random::new(!seed.rotate_left(5)).one_in(4) {
         // So little that usual replies wait for memory, and are fetched in parts. Each part takes a round trip.
         let has_long_values = habits.values.long || habits.values.token_bytes > 100 || habits.workers > 0;
-        limits.answer_part_bytes = if has_long_values { 32 << 10 } else { 200 };
+        // On slow links, a list of 4 KB in twenty parts would take longer than clients wait.
+        let least = if temper.quality.jitter_mean > 5 * MILLI { 1000 } else { 200 };
+        limits.answer_part_bytes = if has_long_values { 32 << 10 } else { least };
         (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
     }
     limits.commands.measures_scripts = false;

@@ -26,9 +26,9 @@ impl Trace {
     #[allow(clippy::print_stdout)]
     pub fn note(&mut self, now: Moment, what: fmt::Arguments<'_>) {
         self.line.clear();
-        write!(self.line, "{} {what}", seconds(now)).expect("a string takes everything");
+        self.line.write_fmt(what).expect("a string takes everything");
         // FNV-1a (Fowler, Noll, Vo), eight bytes at a time.
-        self.hash ^= self.line.len() as u64;
+        self.hash = (self.hash ^ now).wrapping_mul(FNV_PRIME) ^ self.line.len() as u64;
         for chunk in self.line.as_bytes().chunks(8) {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
@@ -36,7 +36,7 @@ impl Trace {
         }
         self.lines += 1;
         if self.print {
-            println!("{}", self.line);
+            println!("{} {}", seconds(now), self.line);
         }
     }
 

@@ -596,9 +596,7 @@ impl Poller for SimPoller {
         assert!(!buffer.is_empty(), "a read into nothing looks like the end of the stream");
         let stream = state.open(socket).stream();
         let count = stream.inbound.len().min(buffer.len());
-        for (slot, byte) in buffer.iter_mut().zip(stream.inbound.drain(..count)) {
-            *slot = byte;
-        }
+        io::Read::read_exact(&mut stream.inbound, &mut buffer[..count])?;
         match (count, stream.error, stream.inbound_ended) {
             (0, Some(errno), _) => {
                 stream.error = None;

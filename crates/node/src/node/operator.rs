@@ -33,6 +33,11 @@ impl<E: Engine> Node<E> {
         own.announced_tls = announced.tls.map(|(_, address)| address).unwrap_or_default();
     }
 
+    /// Whether the cluster has committed this node's addresses, so that its peers find it after any restart.
+    pub fn is_recorded(&self) -> Result<bool, NodeError> {
+        self.cluster.membership.is_recorded(&self.ranges)
+    }
+
     /// Starts to transfer the leadership of every range that this node leads to the best candidate. It completes in later turns, or is given up
     /// after an election timeout. False if there is nothing to wait for.
     pub fn hand_over(&mut self, now: Now) -> bool {

@@ -235,14 +235,14 @@ impl World {
     fn sample(&mut self, number: MachineId) {
         let (has_churn, machine) = (self.reshapes.is_some(), &mut self.machines[number]);
         let changes = machine.engine.changes();
-        if has_churn && machine.sampled_changes.replace(changes) == Some(changes) {
+        if machine.sampled_changes.replace(changes) == Some(changes) {
             return;
         }
         let ranges = if has_churn { self.checked_ranges(number) } else { self.ranges() };
         for range in ranges {
             let machine = &mut self.machines[number];
             let Some(applied) = machine.applied(range) else { continue };
-            if has_churn && machine.sampled.insert(range, applied) == Some(applied) {
+            if machine.sampled.insert(range, applied) == Some(applied) {
                 continue;
             }
             let applied = applied.encode();

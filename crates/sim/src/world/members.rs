@@ -233,7 +233,7 @@ impl World {
         self.push(until, Event::End(Ending::Crash(number)));
     }
 
-    /// If a node has moved and has not found a leader since, its restart passes the current addresses of the others.
+    /// If a node has moved and the cluster has not recorded that, its restart passes the current addresses of the others.
     pub(super) fn say_where_others_are(&mut self, number: MachineId) {
         let mut contacts = std::mem::take(&mut self.machines[number].contacts);
         for contact in contacts.iter_mut().filter(|contact| contact.moved) {

@@ -116,6 +116,12 @@ impl Membership {
         out.extend(changes.map(|(node, address)| Output::Peer { node: NodeId(node), address }));
     }
 
+    /// Whether this node's copy of the system range has its current record.
+    pub(crate) fn is_recorded(&self, ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
+        let own = self.registry.own();
+        Ok(ranges.engine().get(&system::node_key(own.node))?.is_some_and(|stored| stored == own.encode_to_vec()))
+    }
+
     /// Announces this node's record, unless the system range has it.
     pub(super) fn announce(
         &self,
@@ -124,13 +130,12 @@ impl Membership {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         let own = self.registry.own();
-        let body = Bytes::from(own.encode_to_vec());
-        if own.client_address.is_empty() || ranges.engine().get(&system::node_key(own.node))?.as_ref() == Some(&body) {
+        if own.client_address.is_empty() || self.is_recorded(ranges)? {
             return Ok(());
         }
         match ranges.leader(SYSTEM_RANGE) {
             Some(leader) if leader == ranges.me() => self.record_node(now, own, ranges)?,
-            Some(to) => out.push_back(Output::Send { to, method: ANNOUNCE.number, body }),
+            Some(to) => out.push_back(Output::Send { to, method: ANNOUNCE.number, body: own.encode_to_vec().into() }),
             None => {}
         }
         Ok(())
