@@ -161,6 +161,8 @@ enum Ranges {
     Cut(&'static str),
     /// They split and merge all the time.
     Churn,
+    /// The same on three nodes. All connections use one that leads nothing at first.
+    ChurnAtFollower,
 }
 
 impl Servers {
@@ -174,14 +176,17 @@ impl Servers {
         }
         let redis = start_redis_like(&program, scratch, &scratch.directory("redis"), &flags);
         let flags = ["--value-bytes-max", ours];
-        // Requests about the server, such as WAIT, would tell three nodes from one Redis.
-        if let (Ranges::Cut(_) | Ranges::Churn, About::Collections(_)) = (ranges, about) {
+        if let (Ranges::Cut(_) | Ranges::Churn, About::Collections(_)) | (Ranges::ChurnAtFollower, _) = (ranges, about)
+        {
             // An election would fail the next EXEC that watches an absent key.
             let plan = Plan::new("differential-nodes").flags(&flags).flags(&["--election-timeout-ms", "3000"]);
             let cluster = if let Ranges::Cut(cuts) = ranges { plan.cuts(cuts) } else { plan }.start();
             let leader = cluster.leader();
-            let ours = cluster.addresses(cluster.others(leader).into_iter().chain([leader]));
-            let churn = matches!(ranges, Ranges::Churn).then(|| Churn::start(&ours[2..], scratch));
+            let mut ours = cluster.addresses(cluster.others(leader).into_iter().chain([leader]));
+            let churn = (!matches!(ranges, Ranges::Cut(_))).then(|| Churn::start(&ours[2..], scratch));
+            if matches!(ranges, Ranges::ChurnAtFollower) {
+                ours.truncate(1);
+            }
             return Servers { redis, ours, churn, _nodes: Box::new(cluster) };
         }
         let node = Dstore::on(&scratch.directory("data")).flags(&flags).start(scratch);
@@ -291,6 +296,11 @@ fn run(name: &str, requests: u64, about: About, ranges: Ranges) {
         while turn.len() < most || turn.last().is_some_and(|request: &Request| !request.answered) {
             conversation.request(connection, &mut turn);
         }
+        if matches!(ranges, Ranges::ChurnAtFollower) {
+            // WAIT counts the replicas, and this Redis has none.
+            let waits = turn.iter_mut().filter(|request| request.is("WAIT") && request.args.len() == 3);
+            waits.for_each(|request| request.args = Request::words("PING").args);
+        }
         let within = compared + turn.len() as u64;
         let told = |difference: String| {
             panic!("within {within} requests of DSTORE_SEED={seed}, connection {connection}:\n{difference}")
@@ -356,6 +366,11 @@ fn three_nodes_with_many_ranges_answer_about_collections_as_valkey_does() {
 #[test]
 fn a_node_answers_as_redis_does_under_churn() {
     run("differential-churn", setting("DIFFERENTIAL", REQUESTS / 4), About::Strings, Ranges::Churn);
+}
+
+#[test]
+fn a_follower_answers_as_redis_does_under_churn() {
+    run("differential-follower", setting("DIFFERENTIAL", REQUESTS / 4), About::Strings, Ranges::ChurnAtFollower);
 }
 
 #[test]
