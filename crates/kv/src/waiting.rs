@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply};
 
 use crate::evaluation::{Command, Evaluation};
 use crate::list::List;
@@ -24,7 +24,12 @@ pub struct Wait<'a> {
 
 impl<'a> Wait<'a> {
     /// What a request waits for if there is no data. None if it never waits or is invalid.
+    #[inline]
     pub fn of(spec: &CommandSpec, args: &'a [Bytes]) -> Option<Wait<'a>> {
+        if spec.flags.has(CommandFlags::BLOCKING) { Wait::parse(spec, args) } else { None }
+    }
+
+    fn parse(spec: &CommandSpec, args: &'a [Bytes]) -> Option<Wait<'a>> {
         let (keys, timeout) = match spec.id {
             CommandId::BLPop | CommandId::BRPop | CommandId::BZPopMin | CommandId::BZPopMax => {
                 let (last, keys) = args.get(1..)?.split_last()?;

@@ -346,10 +346,12 @@ impl<A: Application> Net<A> {
         self.now = self.now.max(self.poller.now());
     }
 
+    #[inline]
     pub(crate) fn connection(&self, id: ConnectionId) -> Option<&Connection<Box<dyn Handler<A>>>> {
         self.connections.get(id.index as usize).filter(|connection| connection.generation == id.generation)
     }
 
+    #[inline]
     pub(crate) fn connection_mut(&mut self, id: ConnectionId) -> Option<&mut Connection<Box<dyn Handler<A>>>> {
         self.connections.get_mut(id.index as usize).filter(|connection| connection.generation == id.generation)
     }

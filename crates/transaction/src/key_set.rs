@@ -145,7 +145,7 @@ impl KeySet {
 
     /// True only if it has all keys of the other set.
     pub fn covers(&self, other: &KeySet) -> bool {
-        other.keys.iter().all(|head| self.keys.contains(head) || self.covers_span(head, &behind(head)))
+        other.keys.iter().all(|head| self.spans.iter().any(|span| has_all_of(span, head)) || self.keys.contains(head))
             && other.spans.iter().all(|span| self.covers_span(&span.start, &span.end))
     }
 
@@ -224,9 +224,9 @@ impl KeyBag {
     /// If it was not added.
     pub fn remove(&mut self, set: &KeySet) {
         for head in &set.keys {
-            match self.keys.get_mut(head).expect("the set was added") {
-                1 => _ = self.keys.remove(head),
-                count => *count -= 1,
+            // Mostly no other set has the key, so one search is enough.
+            if let (head, count @ 2..) = self.keys.remove_entry(head).expect("the set was added") {
+                self.keys.insert(head, count - 1);
             }
         }
         for span in &set.spans {
@@ -264,6 +264,11 @@ fn hull(a: Range<Bytes>, b: Range<Bytes>) -> Range<Bytes> {
 /// Whether a span may hold records of the key with this head.
 fn has_part_of(span: &Range<Bytes>, head: &[u8]) -> bool {
     (span.start[..] < *head || span.start.starts_with(head)) && *head < span.end[..]
+}
+
+/// Whether a span holds all records of the key with this head.
+fn has_all_of(span: &Range<Bytes>, head: &[u8]) -> bool {
+    span.start[..] <= *head && *head < span.end[..] && !span.end.starts_with(head)
 }
 
 /// The record that names a key. None for internal records such as the count of scripts.

@@ -94,11 +94,13 @@ impl Done {
 }
 
 impl Command {
+    #[inline]
     fn writes(&self) -> bool {
         self.spec.writes()
     }
 
     /// What it waits for if it is a blocking command.
+    #[inline]
     pub fn waits(&self) -> Option<Wait<'_>> {
         Wait::of(self.spec, &self.args)
     }
@@ -111,6 +113,7 @@ impl Command {
 
 impl Work {
     /// Whether it may change data.
+    #[inline]
     pub fn writes(&self) -> bool {
         match self {
             Work::One(command) => command.writes(),
@@ -126,6 +129,7 @@ impl Work {
 
     /// Whether it may be answered from the applied state. WATCH may not: versions include logged writes. Blocking
     /// commands may not: they wait on the leader, which sees every write.
+    #[inline]
     pub fn only_reads(&self) -> bool {
         !self.writes()
             && match self {
@@ -166,6 +170,7 @@ impl Work {
 
 impl Batch {
     /// The blocking command in it, if any. Such a command is alone in its batch.
+    #[inline]
     pub fn waiting_command(&self) -> Option<&Command> {
         match &self.items.first()?.work {
             Work::One(command) if command.waits().is_some() => Some(command),
@@ -174,11 +179,13 @@ impl Batch {
     }
 
     /// Whether any item may change data.
+    #[inline]
     pub fn writes(&self) -> bool {
         self.items.iter().any(|item| item.work.writes())
     }
 
     /// Whether all items may be answered from the applied state.
+    #[inline]
     pub fn only_reads(&self) -> bool {
         self.items.iter().all(|item| item.work.only_reads())
     }

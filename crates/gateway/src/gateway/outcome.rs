@@ -189,6 +189,7 @@ impl Gateway {
     }
 
     /// Sends what only waited for earlier replies.
+    #[inline]
     fn flush(&mut self, id: SessionId) {
         while let Some(ready) = self.sessions.get_mut(id).and_then(Session::pop_ready) {
             match ready {

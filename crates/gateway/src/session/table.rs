@@ -95,10 +95,12 @@ impl Sessions {
         }
     }
 
+    #[inline]
     pub(crate) fn get(&self, id: SessionId) -> Option<&Session> {
         self.slots.get(id.slot()).filter(|session| session.id == id)
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, id: SessionId) -> Option<&mut Session> {
         self.slots.get_mut(id.slot()).filter(|session| session.id == id)
     }
@@ -255,11 +257,13 @@ pub(crate) struct PerSession<T> {
 }
 
 impl<T: Default> PerSession<T> {
+    #[inline]
     pub(crate) fn get(&self, id: SessionId) -> Option<&T> {
         let (owner, value) = self.slots.get(id.slot())?.as_ref()?;
         (owner.client() == id.client()).then_some(value)
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, id: SessionId) -> Option<&mut T> {
         let (owner, value) = self.slots.get_mut(id.slot())?.as_mut()?;
         (owner.client() == id.client()).then_some(value)

@@ -160,6 +160,7 @@ impl Head {
     }
 
     /// Encodes the part before `value`.
+    #[inline]
     fn encode_head(&self, value: &[u8]) -> SmallVec<[u8; HEAD_BYTES_MAX]> {
         assert!(self.version != 0, "a record needs a version");
         assert!(self.chunked.is_none() || (self.generation.is_some() && value.is_empty()), "chunks belong elsewhere");
@@ -182,6 +183,7 @@ impl Head {
     ///
     /// # Errors
     /// If the record was not written in the format of this build; see [`HeadError`].
+    #[inline]
     pub fn decode(record: &[u8]) -> Result<Head, HeadError> {
         let truncated = |needed| HeadError::Truncated { len: record.len(), needed };
         let (&[kind, flags], mut rest) = record.split_first_chunk::<2>().ok_or(truncated(FIXED_BYTES))?;
