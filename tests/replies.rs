@@ -26,8 +26,12 @@ const SLOW_FOR: Duration = Duration::from_secs(5);
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
 
 fn start(memory_mib: usize) -> Cluster {
+    plan(memory_mib).start()
+}
+
+fn plan(memory_mib: usize) -> Plan {
     let (memory, value) = (format!("{memory_mib}MiB"), VALUE_BYTES_MAX.to_string());
-    Plan::new("replies").flags(&["--memory-bytes-max", &memory, "--value-bytes-max", &value]).start()
+    Plan::new("replies").flags(&["--memory-bytes-max", &memory, "--value-bytes-max", &value])
 }
 
 /// No node was ever above the documented bound.
@@ -117,6 +121,26 @@ fn twelve_clients_get_a_list_that_fills_the_budget_of_all() {
         }
         assert_bounded(&cluster, 128, "LRANGE");
     }
+}
+
+#[test]
+fn three_leaders_give_their_clients_the_largest_replies_of_each_other() {
+    let _alone = process::alone();
+    let memory_mib = number("REPLIES_MEMORY_MIB", 128);
+    let (cluster, keys) = (&plan(memory_mib).cuts("h,p").start(), ["a", "k", "z"]);
+    let count = (memory_mib << 18).min(256 << 20) / 5_200;
+    keys.iter().for_each(|key| fill(cluster.address(0), &format!("RPUSH {key} @"), count, 5_000));
+    cluster.wait_balanced();
+    std::thread::scope(|scope| {
+        for (node, key) in cluster.nodes().flat_map(|node| keys.map(|key| (node, key))) {
+            let address = cluster.address(node);
+            scope.spawn(move || {
+                let (bytes, start) = read(address, &format!("LRANGE {key} 0 -1"), Duration::ZERO).unwrap();
+                assert_eq!(bytes, format!("*{count}\r\n+OK\r\n").len() + count * 5_009, "{start}");
+            });
+        }
+    });
+    assert_bounded(cluster, memory_mib, "LRANGE");
 }
 
 #[test]
