@@ -179,11 +179,18 @@ fn attempt(
     limits: Limits,
     mailbox: &Mailbox<Mail>,
 ) -> Result<Reclaimed, NodeError> {
+    // Limits do not change during an attempt, so its flush could wait for ever for compactions that do not fit.
+    if !limits.held {
+        engine.limit_compactions(Limits { held: true, ..limits });
+    }
     if conditions.level != Space::Ample {
         let _ = mailbox.post(Mail::Flushed(Ok(dstore_driver::flush(engine)?)));
     } else if has_removals {
         // Not reported: the log is kept for a number of flushes, so absent members would lose their entries.
         engine.flush()?;
+    }
+    if !limits.held {
+        engine.limit_compactions(limits);
     }
     let free_bytes = engine.stats().free_bytes.unwrap_or(conditions.free_bytes);
     let reclaimed = engine.reclaim(free_bytes, limits)?;

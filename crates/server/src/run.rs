@@ -113,8 +113,10 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     if let Some(Fatal::Removed { cluster }) = fatal {
         founding::note_removed(&mut dir, cluster)?;
     }
-    if let Some(fatal) = &fatal {
-        end_soon(fatal);
+    match &fatal {
+        Some(fatal) => end_soon(fatal),
+        // Without the watcher, nothing else would end a flush's wait for compactions that do not fit.
+        None => engine.stop_compacting(),
     }
     machine.workers.end(fatal.is_some());
     if let Some(fatal) = fatal {

@@ -2,8 +2,8 @@
 
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Mutex, OnceLock};
 
 use bytes::Bytes;
 use dstore_storage::EngineError;
@@ -49,6 +49,8 @@ pub(crate) struct Database {
     pub(crate) ranges_removed: AtomicU64,
     pub(crate) file_bytes: u64,
     pub(crate) reserve_bytes: u64,
+    /// Automatic compactions are held for good. Locked while their limits change.
+    pub(crate) has_stopped_compacting: Mutex<bool>,
     /// Last, so that it is dropped after `db`.
     pub(crate) guard: Guard,
 }
@@ -113,6 +115,7 @@ impl Database {
             ranges_removed: AtomicU64::new(0),
             file_bytes: options.file_bytes(),
             reserve_bytes: options.reserve_bytes,
+            has_stopped_compacting: Mutex::new(false),
             guard,
         })
     }

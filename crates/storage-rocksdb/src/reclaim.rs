@@ -4,9 +4,13 @@
 //! its input. The guard aborts a compaction that does not fit (`guard`). That wastes its work, so [`RocksEngine::limits`] holds
 //! RocksDB's own compactions when they are unlikely to fit. [`RocksEngine::reclaim`] then runs those that free space (`purge`).
 //!
+//! Unless they are held, a flush waits for compactions when level 0 is full, even if each of them is aborted. So whoever sets the
+//! limits must hold compactions before it waits for a flush, and before it ends.
+//!
 //! Long values are in blob files. A blob file is deleted when none of its values is alive. Before that, a compaction can only move
 //! the live ones elsewhere, which needs space for them.
 
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use dstore_storage::{Engine, EngineError};
@@ -153,6 +157,12 @@ impl RocksEngine {
         self.database().guard.stop_waiting();
     }
 
+    /// Holds automatic compactions, whatever limits are set later, so that no flush waits for them. Blocks on the disk.
+    pub fn stop_compacting(&self) {
+        *self.database().has_stopped_compacting.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.limit_compactions(Limits { held: true, moved: 0.0, deletes_slowly: false });
+    }
+
     /// Whether a flush has failed because of [`RocksEngine::stop_waiting`].
     pub fn has_given_up_flush(&self) -> bool {
         self.database().guard.has_given_up()
@@ -171,8 +181,9 @@ impl RocksEngine {
     /// Sets what the compactions may do that RocksDB starts itself, until the engine is closed.
     pub fn limit_compactions(&self, limits: Limits) {
         let database = self.database();
+        let has_stopped = database.has_stopped_compacting.lock().unwrap_or_else(PoisonError::into_inner);
         database.trash.empty_slowly(limits.deletes_slowly);
-        let (held, moved) = (limits.held.to_string(), limits.moved.to_string());
+        let (held, moved) = ((limits.held || *has_stopped).to_string(), limits.moved.to_string());
         let options = [("disable_auto_compactions", &*held), ("blob_garbage_collection_age_cutoff", &moved)];
         // RocksDB first applies options, and then saves them in a file, which nothing reads. A full disk must not prevent this.
         if let Err(error) = database.db.set_options_cf(database.data(), &options) {

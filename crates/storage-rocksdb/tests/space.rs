@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)] // In helpers of tests, too.
 
 use std::ops::Range;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Bytes, Caching, Engine, EngineError, Reader, WriteOp};
@@ -93,6 +93,33 @@ fn an_automatic_compaction_that_does_not_fit_is_aborted_and_succeeds_with_more_s
         small.verify(0..keys, bytes);
         assert_eq!(small.engine.stats().background_errors, 0);
     }
+}
+
+#[test]
+fn after_a_stop_no_flush_waits_for_compactions_that_do_not_fit() {
+    let Some(small) = Small::new().map(Arc::new) else { return };
+    // Level 0 stays full even if some tables move down without being written again.
+    (0..48).for_each(|_| small.flush(0..1_500, 2_000));
+    small.engine.write(&[WriteOp::Put { key: key(3_000), value: value(3_000, 2_000) }]).unwrap();
+    small.disk.leave(RESERVE + MIB).unwrap();
+    small.engine.limit_compactions(Limits::default());
+    let flush = || {
+        let small = small.clone();
+        std::thread::spawn(move || small.engine.flush().unwrap())
+    };
+    let waiting = flush();
+    until("an abort", || small.engine.take_aborted().then_some(()));
+    std::thread::sleep(std::time::Duration::from_millis(200));
+    assert!(!waiting.is_finished() && !small.engine.is_flush_waiting(), "it waits, and not for space");
+
+    small.engine.stop_compacting();
+    // As an attempt to reclaim space does when it ends.
+    small.engine.limit_compactions(Limits::default());
+    for thread in [waiting, flush()] {
+        until("the flush ends", || thread.is_finished().then_some(()));
+        thread.join().unwrap();
+    }
+    assert!(small.engine.get_persisted(&key(3_000)).unwrap().is_some());
 }
 
 #[test]
