@@ -322,8 +322,11 @@ fn long_work_ends_although_ranges_change_during_each_of_its_drafts() {
 #[test]
 fn a_split_does_not_wait_for_ever_for_a_long_write_which_then_runs_once() {
     let mut cluster = cut_cluster();
+    // A new script would run as a transaction with the library, and not at the range's leader.
+    let script = "for\ti=1,30000\tdo\tredis.call('incr',KEYS[1])end\treturn(1)";
+    assert_eq!(run(&mut cluster, 1, &format!("EVAL {script} 1 n")), ":1");
     cluster.machine(1).reads_stand_still = true;
-    begin(&mut cluster, 1, "EVAL for\ti=1,30000\tdo\tredis.call('incr',KEYS[1])end\treturn(1) 1 m");
+    begin(&mut cluster, 1, &format!("EVAL {script} 1 m"));
     let stuck = std::mem::take(&mut cluster.machine(1).readings);
     assert_eq!(stuck.len(), 1, "it runs on another thread");
     cluster.read(1);
@@ -331,6 +334,7 @@ fn a_split_does_not_wait_for_ever_for_a_long_write_which_then_runs_once() {
     let ranges = |cluster: &Cluster| cluster.machines[&1].node.status().unwrap().ranges.len();
     let before = ranges(&cluster);
     cluster.pass(20 * ELECTION_TIMEOUT);
+    assert_eq!(RANGES.map(|range| cluster.leader(range)), [Some(1); 4]);
     assert_eq!(ranges(&cluster), before);
     cluster.pass(12 * ELECTION_TIMEOUT);
     assert_eq!(ranges(&cluster), before + 1);
