@@ -11,6 +11,9 @@ use prost::Message;
 /// Maximum length of a status message on the wire; longer ones are cut.
 const MESSAGE_BYTES_MAX: usize = 256;
 
+/// The message of a call that was not sent because of its size.
+pub const BODY_TOO_LARGE: &str = "the body exceeds what the peer accepts";
+
 /// The kind of error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]

@@ -26,6 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_resp::Reply;
+use dstore_rpc::status::BODY_TOO_LARGE;
 use dstore_rpc::{Code, Execution, Identity, Status};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::DISCARD;
@@ -252,7 +253,13 @@ impl Router {
                 if execution != Execution::NotExecuted {
                     return self.give_up_unreadable(id, &message, out);
                 }
-                let text = format!("ERR not executed: the leader does not take it: {message}");
+                let why = match &*message {
+                    BODY_TOO_LARGE => {
+                        "the command or MULTI is larger than half of log_segment_bytes; send less at once"
+                    }
+                    other => other,
+                };
+                let text = format!("ERR not executed: the leader does not take it: {why}");
                 return self.give_up(id, &text, false, out);
             }
             Err(status) => {

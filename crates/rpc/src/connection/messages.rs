@@ -11,7 +11,7 @@ use super::requests::Answering;
 use super::{Connection, Phase};
 use crate::frame::{BODY_BYTES_MAX, Header, Kind};
 use crate::identity::Lane;
-use crate::status::{Code, Execution, Status};
+use crate::status::{BODY_TOO_LARGE, Code, Execution, Status};
 
 impl Connection {
     /// Calls `method`. The call ends with exactly one [`Event::Completed`], which may be ready at once.
@@ -42,7 +42,7 @@ impl Connection {
         } else if deadline.is_some_and(|deadline| deadline <= now) {
             Some((Code::DeadlineExceeded, "the deadline had passed before the call"))
         } else if body.len() > self.body_bytes_max() {
-            Some((Code::InvalidRequest, "the body exceeds what the peer accepts"))
+            Some((Code::InvalidRequest, BODY_TOO_LARGE))
         } else if self.calls.len() >= limits.calls_inflight_max {
             Some((Code::Overloaded, "too many calls in flight to this peer"))
         } else if self.output.queued_bytes() >= limits.output_bytes_max {
