@@ -103,6 +103,47 @@ fn a_check_compares_each_range_once_and_says_if_replicas_are_left_out() {
 }
 
 #[test]
+fn a_check_prints_checksums_once_and_gives_up_without_a_majority() {
+    let mut cluster = Plan::new("ranges-check-minority").start();
+    cluster.kill(2);
+    let output = run_to_end(&mut cluster.check_command(), b"");
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success() && printed.matches("range 0 at entry").count() == 1, "{printed}");
+    cluster.kill(1);
+    let output = run_to_end(&mut cluster.check_command(), b"");
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("needs a majority of the nodes"), "{output:?}");
+}
+
+#[test]
+fn a_key_with_a_mistyped_escape_is_wrong_usage() {
+    let scratch = Scratch::new("ranges-escape");
+    let node = Dstore::on(&scratch.directory("node")).start(&scratch).unwrap();
+    for words in [["split", r"x\xZZ"], ["split", r"\x41\x4"], ["merge", r"x\x"]] {
+        let output = attempt(node.address(), &words);
+        assert_eq!(output.status.code(), Some(2));
+        assert!(String::from_utf8_lossy(&output.stderr).contains("two hexadecimal digits"), "{output:?}");
+    }
+    done(node.address(), &["split", r"a\b\x5cxZZ"]);
+}
+
+#[test]
+fn a_multi_that_is_too_large_to_forward_names_its_limit() {
+    let flags = ["--value-bytes-max", "1MiB", "--request-bytes-max", "32MiB", "--memory-bytes-max", "1GiB"];
+    let (cluster, value) = (Plan::new("ranges-large-multi").flags(&flags).start(), "v".repeat(1_000_000));
+    let send = |node| {
+        let mut connection = connect(node);
+        redis::cmd("MULTI").exec(&mut connection).unwrap();
+        (0..20).for_each(|_| redis::cmd("SET").arg("key").arg(&value).exec(&mut connection).unwrap());
+        redis::cmd("EXEC").exec(&mut connection).err().map(|error| error.to_string())
+    };
+    let errors = Vec::from_iter(cluster.addresses(cluster.nodes()).into_iter().filter_map(send));
+    let text =
+        "not executed: the leader does not take it: the command or MULTI is larger than half of log_segment_bytes";
+    assert!(errors.iter().any(|error| error.contains(text)), "{errors:?}");
+}
+
+#[test]
 fn a_node_obeys_a_setting_as_soon_as_it_has_confirmed_it() {
     let cluster = Plan::new("ranges-settings").cuts("h,p").start();
     for node in cluster.addresses(cluster.nodes()).repeat(10) {

@@ -316,10 +316,16 @@ impl Cluster {
     ///
     /// If they differ, or a node does not answer.
     pub fn check(&self) -> String {
+        run(&mut self.check_command(), b"")
+    }
+
+    /// `dstore cluster check`, at the living nodes.
+    pub fn check_command(&self) -> Command {
         let peers =
             self.living().into_iter().map(|node| self.members[node].peer.to_string()).collect::<Vec<_>>().join(",");
         let mut command = Command::new(dstore_program());
-        run(command.args(["cluster", "check", "--peer", &peers, "--cluster-secret-file"]).arg(&self.secret), b"")
+        command.args(["cluster", "check", "--peer", &peers, "--cluster-secret-file"]).arg(&self.secret);
+        command
     }
 
     /// The numbers of the nodes that were not removed.

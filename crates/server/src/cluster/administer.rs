@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
@@ -55,6 +55,9 @@ const SILENT_ROUNDS_MAX: usize = 50;
 
 /// Rounds to wait for a new leader if the reported one does not answer.
 const ELECTION_ROUNDS_MAX: usize = 50;
+
+/// How long a comparison waits for a range to have a leader.
+const LEADERLESS_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum number of redirections in a row.
 const HOPS_MAX: usize = 4;
@@ -139,7 +142,7 @@ impl Operator {
     ///
     /// # Errors
     ///
-    /// No node answers, or replicas differ.
+    /// No node answers, a range has no leader, or replicas differ.
     pub fn check(&mut self, tell: impl FnMut(&str)) -> anyhow::Result<String> {
         let (mut outcomes, mut lacks_some, mut tell) = (Vec::new(), false, without_repeats(tell));
         // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
@@ -165,15 +168,26 @@ impl Operator {
         mut tell: impl FnMut(&str),
     ) -> anyhow::Result<Administered> {
         let (mut name, mut last, mut silent) = (0, String::new(), None);
+        let (is_check, mut led_at) = (request(0).check.is_some(), Instant::now());
         loop {
             match (self.ask(&request(name)), silent) {
                 (Ok(answer), _) if !answer.pending => return Ok(answer),
                 (Ok(answer), _) => {
                     silent = Some(0);
+                    if !(is_check && lacks_leader(&answer)) {
+                        led_at = Instant::now();
+                    } else if led_at.elapsed() >= LEADERLESS_MAX {
+                        bail!(
+                            "{}: a comparison needs a majority of the nodes; see `dstore cluster status`",
+                            answer.done
+                        );
+                    }
                     // A comparison ends with its leader's term, and must then begin again.
-                    let kept = if request(name).check.is_some() { 0 } else { name };
+                    let kept = if is_check { 0 } else { name };
                     name = [answer.check, answer.node].into_iter().find(|told| *told != 0).unwrap_or(kept);
-                    if answer.done != last && !answer.done.is_empty() {
+                    // The result repeats the checksums that have arrived so far.
+                    let has_checksums = answer.replicas_missing.is_some();
+                    if answer.done != last && !answer.done.is_empty() && !has_checksums {
                         tell(&answer.done);
                         last = answer.done;
                     }
@@ -259,6 +273,11 @@ impl Operator {
 
 fn done(answer: &Administered) -> anyhow::Result<String> {
     if answer.error.is_empty() { Ok(answer.done.clone()) } else { bail!("{}", answer.error) }
+}
+
+/// Whether a pending comparison waits for a leader. A leader names the comparison, or says nothing until it can begin one.
+fn lacks_leader(answer: &Administered) -> bool {
+    answer.check == 0 && !answer.done.is_empty()
 }
 
 /// Whether a comparison has left out replicas. Older nodes say that only in their text.

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_node::DATABASES;
 
@@ -72,7 +73,8 @@ pub enum ClusterCommand {
     #[command(
         long_about = "Compare the copies of the data on all nodes, as they are at one entry of the log, while they serve.\n\n\
             Nodes do so by themselves once a day. Copies that differ are a bug, or a disk that lies: the nodes are named.",
-        after_help = "Exit codes:\n  0  alike\n  1  they differ, or nobody answers\n  2  wrong usage\n\nExample:\n  \
+        after_help = "Exit codes:\n  0  those that answer are alike, even if a node is down: the last line says so\n  \
+            1  they differ, nobody answers, or there is no majority for 15 seconds\n  2  wrong usage\n\nExample:\n  \
             dstore cluster check --peer 10.0.0.1:6379 --cluster-secret-file secret"
     )]
     Check(CheckReplicas),
@@ -152,7 +154,7 @@ pub struct ListRanges {
 #[derive(Args)]
 pub struct AtKey {
     /// The key; \xNN stands for a byte, as in the output of `dstore cluster ranges`
-    #[arg(value_name = "KEY")]
+    #[arg(value_name = "KEY", value_parser = OsStringValueParser::new().try_map(check_escapes))]
     key: OsString,
 
     /// The key's database
@@ -295,6 +297,16 @@ impl Access {
 impl Connect {
     fn sharding(&self) -> anyhow::Result<Sharding> {
         Sharding::connect(self.login.target(self.connect.clone())?)
+    }
+}
+
+/// Refuses a mistyped `\xNN`, which would name another key.
+fn check_escapes(key: OsString) -> Result<OsString, &'static str> {
+    let is_byte = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
+    if key.to_string_lossy().split("\\x").skip(1).all(is_byte) {
+        Ok(key)
+    } else {
+        Err("\\x needs two hexadecimal digits; write \\x5c for a backslash")
     }
 }
 
