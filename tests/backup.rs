@@ -267,6 +267,12 @@ fn the_time_of_a_stop_is_restored_and_one_before_the_next_run_is_refused() {
     assert!(said.contains(&format!("{stopped} UTC is restored: 0 keys")), "{said}");
     let listed = run(&mut dstore(&["backup", "list", &backups]), b"");
     assert!(listed.lines().next().unwrap().ends_with(&format!(" to {stopped} UTC")), "{listed}");
+
+    let refusal = String::from_utf8(refusal.stderr).unwrap();
+    let resumes = refusal.split_once("; the archive resumes at ").unwrap().1.split_once(" UTC").unwrap().0;
+    std::fs::remove_dir_all(&data).unwrap();
+    let said = run(&mut restore(resumes), b"");
+    assert!(said.contains(&format!("{resumes} UTC is restored: 1 key")), "{said}");
 }
 
 #[test]

@@ -230,13 +230,15 @@ impl Source {
         names.reverse();
         let shown = &self.place;
         if let Some(until_ms) = self.to {
+            let mut resumes_ms = None;
             for name in names {
                 let manifest = store.manifest(&name)?;
                 // A restored cluster may have taken a backup here: its data is older than the backup, and follows another history.
                 if manifest.state_ms() <= until_ms {
-                    check_archived(store, &manifest, until_ms)?;
+                    check_archived(store, &manifest, until_ms, resumes_ms)?;
                     return Choice::new(store, name, manifest, Some(until_ms));
                 }
+                resumes_ms = Some(manifest.state_ms().min(resumes_ms.unwrap_or(u64::MAX)));
             }
             bail!("there is no backup in {shown} from before {} UTC", time(until_ms));
         }
@@ -252,11 +254,17 @@ impl Source {
     }
 }
 
-/// Checks that the archived log goes on until a time, before anything is written.
-fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64) -> anyhow::Result<()> {
+/// Checks that the archived log goes on until a time, before anything is written. `resumes_ms` is the time of the next backup.
+fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64, resumes_ms: Option<u64>) -> anyhow::Result<()> {
+    let resumes = resumes_ms.map(|ms| format!("; the archive resumes at {} UTC", time(ms))).unwrap_or_default();
     if manifest.has_points() {
         let end_ms = store.archived_until(std::slice::from_ref(manifest))?[0].max(manifest.state_ms());
-        ensure!(end_ms >= until_ms, "{} UTC is not archived: the log ends at {} UTC", time(until_ms), time(end_ms));
+        ensure!(
+            end_ms >= until_ms,
+            "{} UTC is not archived: the log ends at {} UTC{resumes}",
+            time(until_ms),
+            time(end_ms)
+        );
         return Ok(());
     }
     for range in &manifest.ranges {
@@ -272,7 +280,7 @@ fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64) -> anyhow::
         };
         ensure!(
             is_passed || covered_ms >= until_ms,
-            "{} UTC is not archived: the log ends at {} UTC{cause}",
+            "{} UTC is not archived: the log ends at {} UTC{cause}{resumes}",
             time(until_ms),
             time(covered_ms.max(Stamp::from_u64(range.stamp).ms()))
         );
