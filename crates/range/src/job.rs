@@ -1,5 +1,6 @@
 //! [`Reading`]: a job for a thread that may block on the disk; and the results of such jobs.
 
+use bytes::Bytes;
 use dstore_cache::EngineWrites;
 use dstore_kv::{Cursors, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
@@ -44,6 +45,8 @@ pub(crate) enum Read {
     Size(u64),
     /// The keys of a range's future child.
     Tally(Box<Tally>),
+    /// Where to split a range; empty if there is no good cut.
+    Cut(Bytes),
     /// The log entries from this index on, or the error.
     Entries(LogIndex, Result<Vec<Entry>, LogError>),
 }

@@ -13,7 +13,7 @@ use dstore_storage::Direction;
 use dstore_wire::overview::KeyFigure;
 
 /// On average, one of this many commands is counted.
-const ONE_OF: u32 = 16;
+pub(super) const ONE_OF: u32 = 16;
 /// The time over which commands are counted.
 const PERIOD: Duration = Duration::from_secs(10);
 /// Minimum time between two measurements.

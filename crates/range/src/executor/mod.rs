@@ -8,6 +8,7 @@
 //! ```
 
 pub(crate) mod hot_keys;
+mod load;
 pub(crate) mod long_reads;
 pub(crate) mod prefetch;
 pub(crate) mod preload;
@@ -19,9 +20,11 @@ use dstore_kv::{Changes, Cursors, Meter, Mode, RangeState, ScriptCalls, Shared, 
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, Reader};
+use dstore_transaction::messages::{Action, Step};
 use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Work, planted};
 
 use self::hot_keys::{Estimate, HotKeySampler};
+use self::load::{LoadMeter, Period};
 use self::preload::preload_for;
 use crate::error::NodeError;
 use crate::eval::ownership::library_version;
@@ -50,6 +53,7 @@ pub(crate) struct Executor {
     pool: NodePool,
     cursors: Cursors,
     hot_keys: HotKeySampler,
+    load: LoadMeter,
     /// Whether eviction needs to know which keys are used.
     notes_key_use: bool,
     /// What scripts of the current batch have called.
@@ -70,6 +74,7 @@ impl Executor {
             pool,
             cursors: Cursors::new(seed),
             hot_keys: HotKeySampler::default(),
+            load: LoadMeter::default(),
             notes_key_use: false,
             script_calls: None,
             spare: Changes::new(),
@@ -94,6 +99,19 @@ impl Executor {
 
     pub(crate) fn hot_keys(&self) -> &HotKeySampler {
         &self.hot_keys
+    }
+
+    pub(crate) fn load(&self) -> &LoadMeter {
+        &self.load
+    }
+
+    /// Counts the part of a transaction as load, if the step has one.
+    pub(crate) fn note_step(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
+        if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
+            && self.hot_keys.is_next()
+        {
+            self.load.count_part(now.mono, period_of(replica), part);
+        }
     }
 
     /// Sets whether the data has reached `maxmemory`.
@@ -185,15 +203,15 @@ impl Executor {
         if let Some(refusal) = self.settings.has_no_room(work) {
             return Ok(Tried::Done(refusal, false));
         }
-        if let Work::One(command) = work {
-            if self.notes_key_use {
-                for name in command.spec.keys(&command.args) {
-                    self.pool.key_use.note_use(now.mono, &key::encode_buf(command.db, name));
-                }
+        if let Work::One(command) = work
+            && self.notes_key_use
+        {
+            for name in command.spec.keys(&command.args) {
+                self.pool.key_use.note_use(now.mono, &key::encode_buf(command.db, name));
             }
-            if self.hot_keys.is_next() {
-                self.sample(now, command, replica);
-            }
+        }
+        if self.hot_keys.is_next() {
+            self.sample(now, work, replica);
         }
         let meter = loop_meter(&self.settings.limits, work);
         let tried = match run(self, replica, &meter) {
@@ -275,9 +293,11 @@ impl Executor {
         })
     }
 
-    /// Counts a command on its first key. Now and then it measures a key, unless that needs the disk.
+    /// Counts work as load, and a command on its first key. Now and then it measures a key, unless that needs the disk.
     #[inline(never)]
-    fn sample(&mut self, now: Now, command: &Command, replica: &Replica<impl Engine>) {
+    fn sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
+        self.load.count_work(now.mono, period_of(replica), work);
+        let Work::One(command) = work else { return };
         let Some(name) = command.spec.keys(&command.args).next() else { return };
         let Some((db, name)) = self.hot_keys.count(now.mono, (command.db, name)) else { return };
         let args = vec![Bytes::from_static(b"MEMORY"), Bytes::from_static(b"USAGE"), name.clone()];
@@ -292,6 +312,11 @@ impl Executor {
             _ => {}
         }
     }
+}
+
+/// The period that load is counted in now.
+pub(crate) fn period_of(replica: &Replica<impl Engine>) -> Period {
+    (replica.state().shape().map_or(0, |shape| shape.generation), replica.raft().term().0)
 }
 
 /// The meter for a piece of work on the loop.

@@ -1,9 +1,11 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
 //! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, `reshape.rs` splits and merges,
-//! and `control.rs` what the node asks and sets besides.
+//! `load.rs` what the planner asks, and `control.rs` what the node asks and sets besides.
 
 mod control;
+mod cut;
+mod load;
 mod requests;
 mod reshape;
 
@@ -35,6 +37,7 @@ pub struct Range<E> {
     scheduler: Scheduler,
     long_reads: LongReads,
     unresolved: Unresolved,
+    cut_search: Option<load::CutSearch>,
     /// When long work that waits for memory is tried again.
     claims_at: Option<Time>,
     /// The first comparison of replicas is due an interval after this date.
@@ -61,6 +64,7 @@ impl<E: Engine> Range<E> {
             scheduler: Scheduler::default(),
             long_reads: LongReads::default(),
             unresolved: Unresolved::default(),
+            cut_search: None,
             claims_at: None,
             opened_ms: now.wall_ms(),
             #[cfg(feature = "planted")]

@@ -78,6 +78,7 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn handle_step(&mut self, now: Now, from: u64, step: Step, is_congested: bool) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
+        executor.note_step(now, &step, replica);
         match serving(leader, replica).filter(|leader| leader.proposals().ownership().is_some()) {
             Some(leader) => match is_congested.then(|| leader.refuse_for_load(from, &step)).flatten() {
                 Some(refusal) => scheduler.push(refusal),
@@ -303,6 +304,7 @@ impl<E: Engine> Range<E> {
                 long_reads.cancel(token, Refused::Elsewhere, scheduler)
             }
             Read::Tally(tally) => replica.state_mut().division().into_iter().for_each(|own| own.counted(token, &tally)),
+            Read::Cut(cut) => self.found_cut(now, token, cut),
             Read::Draft(_) => unreachable!("drafts belong to no range"),
             Read::Elsewhere | Read::Nothing | Read::Prefetched(_) | Read::Written(_) | Read::Size(_) => {
                 if let Some(leader) = leader {

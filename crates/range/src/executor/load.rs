@@ -1,0 +1,148 @@
+//! [`LoadMeter`]: how many commands a range serves, and on which keys. It sees only the commands that the hot-key sampler counts.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::layout::key;
+use dstore_transaction::messages::Part;
+use dstore_wire::Work;
+
+use super::hot_keys::ONE_OF;
+
+/// Rates are means over so many complete seconds.
+const SECONDS: usize = 5;
+/// Minimum time between two samples of a kind. So the samples cover two seconds or more.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(8);
+/// The median of so many keys misses the middle by about 3 %.
+const SAMPLES_MAX: usize = 256;
+/// Older samples are ignored.
+const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
+/// Longer names are shortened.
+const NAME_BYTES_MAX: usize = 256;
+
+/// The range's generation and term. Counts from other ones say nothing about its load.
+pub(crate) type Period = (u64, u64);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct LoadMeter {
+    period: Option<Period>,
+    since: Time,
+    /// A ring: the second after `since`, its reads and its writes.
+    counts: [(u64, [u64; 2]); SECONDS + 1],
+    keys: Samples<Bytes>,
+    groups: Samples<(Bytes, Bytes)>,
+}
+
+impl LoadMeter {
+    /// Counts a sampled piece of work.
+    pub(super) fn count_work(&mut self, now: Time, period: Period, work: &Work) {
+        self.count(now, period, work.writes(), work.commands().len());
+        let names = || work.commands().iter().flat_map(|one| one.spec.keys(&one.args).map(|name| (one.db, &name[..])));
+        self.keys.offer(now, || names().next().map(head));
+        if work.commands().len() > 1 || work.runs_script() {
+            let ends = || names().min().zip(names().max()).filter(|(first, last)| first != last);
+            self.groups.offer(now, || ends().map(|(first, last)| (head(first), head(last))));
+        }
+    }
+
+    /// Counts a sampled part of a transaction, as one command for each key.
+    pub(super) fn count_part(&mut self, now: Time, period: Period, part: &Part) {
+        let writes = !part.changes.is_empty();
+        let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };
+        self.count(now, period, writes, keys.len());
+        self.keys.offer(now, || {
+            // They are sorted, so the first would not be typical.
+            let any = (part.basis.date_ms as usize).checked_rem(keys.len())?;
+            key::decode(&keys[any]).ok().map(|name| head((name.db, &name.key)))
+        });
+    }
+
+    fn count(&mut self, now: Time, period: Period, writes: bool, commands: usize) {
+        if self.period.replace(period) != Some(period) {
+            (self.since, self.counts) = (now, Default::default());
+        }
+        let second = now.since(self.since).as_secs();
+        let slot = &mut self.counts[second as usize % (SECONDS + 1)];
+        if slot.0 != second {
+            *slot = (second, [0; 2]);
+        }
+        slot.1[usize::from(writes)] += commands.max(1) as u64;
+    }
+
+    /// Reads and writes a second. Zero in the first second of a period.
+    pub(crate) fn rates(&self, now: Time, period: Period) -> (u64, u64) {
+        let end = now.since(self.since).as_secs();
+        if self.period != Some(period) || end == 0 {
+            return (0, 0);
+        }
+        let start = end.saturating_sub(SECONDS as u64);
+        let rate = |kind: usize| {
+            let counts = self.counts.iter().filter(|(second, _)| (start..end).contains(second));
+            counts.map(|(_, counts)| counts[kind]).sum::<u64>() * u64::from(ONE_OF) / (end - start)
+        };
+        (rate(0), rate(1))
+    }
+
+    /// The head keys of recent requests, oldest first.
+    pub(crate) fn keys(&self, now: Time) -> impl Iterator<Item = &Bytes> {
+        self.keys.recent(now)
+    }
+
+    /// The lowest and the highest head key of recent scripts and MULTIs.
+    pub(crate) fn groups(&self, now: Time) -> impl Iterator<Item = &(Bytes, Bytes)> {
+        self.groups.recent(now)
+    }
+}
+
+fn head((db, name): (u8, &[u8])) -> Bytes {
+    key::encode(db, &name[..name.len().min(NAME_BYTES_MAX)])
+}
+
+/// The last samples of a kind, oldest first.
+#[derive(Debug, Default)]
+struct Samples<T>(VecDeque<(Time, T)>);
+
+impl<T> Samples<T> {
+    fn offer(&mut self, now: Time, sample: impl FnOnce() -> Option<T>) {
+        if self.0.back().is_none_or(|(at, _)| now.since(*at) >= SAMPLE_INTERVAL)
+            && let Some(sample) = sample()
+        {
+            if self.0.len() == SAMPLES_MAX {
+                self.0.pop_front();
+            }
+            self.0.push_back((now, sample));
+        }
+    }
+
+    fn recent(&self, now: Time) -> impl Iterator<Item = &T> {
+        self.0.iter().filter(move |(at, _)| now.since(*at) < SAMPLE_AGE_MAX).map(|(_, sample)| sample)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_are_right_after_a_second_and_end_with_the_load_or_the_period() {
+        let mut meter = LoadMeter::default();
+        for tick in 0..1000 {
+            let now = Time::from_millis(500 + 10 * tick);
+            meter.count(now, (1, 1), tick % 4 == 0, 1);
+            assert_eq!(meter.rates(now, (1, 1)), if tick < 100 { (0, 0) } else { (1200, 400) });
+        }
+        assert_eq!(meter.rates(Time::from_millis(10_500), (2, 1)), (0, 0));
+        assert_eq!(meter.rates(Time::from_millis(15_500), (1, 1)), (0, 0));
+    }
+
+    #[test]
+    fn samples_are_few_and_recent() {
+        let mut samples = Samples::default();
+        (0..10_000).for_each(|ms| samples.offer(Time::from_millis(ms), || Some(ms)));
+        assert_eq!(samples.recent(Time::from_millis(10_000)).count(), SAMPLES_MAX);
+        assert_eq!(samples.recent(Time::from_millis(70_000)).count(), 0);
+    }
+}

@@ -1,0 +1,189 @@
+//! [`Choice`]: where to cut a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
+//!
+//! A cut never parts keys whose common prefix has a `{tag}`. Among the others, the best parts no keys that are used together, then
+//! is near the middle, then is short.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::format::feeds::span_of;
+
+/// The tag and the database, before the name in a data key.
+const NAME_AT: usize = 2;
+/// The longest name of a cut.
+const NAME_BYTES_MAX: usize = 1024;
+/// A cut is at most so far from the middle, in thousandths of the weight. So each side gets a tenth.
+const DISTANCE_MAX: u64 = 400;
+/// Within a step of so many thousandths, the shorter cut wins.
+const DISTANCE_STEP: u64 = 20;
+/// Fewer sampled requests say too little.
+const SAMPLES_MIN: usize = 32;
+
+/// Lower is better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    parts_group: bool,
+    steps: u64,
+    length: usize,
+    distance: u64,
+}
+
+/// See the [module](self).
+pub(super) struct Choice {
+    /// Spans whose keys are used together: ascending and disjoint.
+    groups: Vec<Range<Bytes>>,
+    total: u64,
+    /// The weight up to and including `last`.
+    passed: u64,
+    last: Vec<u8>,
+    best: Option<Rank>,
+    cut: Vec<u8>,
+}
+
+impl Choice {
+    /// `total` is the weight of all keys.
+    pub(super) fn new(total: u64, mut groups: Vec<Range<Bytes>>) -> Choice {
+        groups.sort_by(|a, b| a.start.cmp(&b.start));
+        groups.dedup_by(|next, kept| {
+            let overlaps = next.start < kept.end;
+            if overlaps && kept.end < next.end {
+                kept.end = next.end.clone();
+            }
+            overlaps
+        });
+        Choice { groups, total: total.max(1), passed: 0, last: Vec::new(), best: None, cut: Vec::new() }
+    }
+
+    /// Takes the next head key, which may equal the last. False once no better cut can follow.
+    pub(super) fn push(&mut self, head: &[u8], weight: u64) -> bool {
+        let position = self.passed.saturating_mul(1000) / self.total;
+        let distance = position.abs_diff(500);
+        if head != self.last {
+            if distance <= DISTANCE_MAX {
+                self.consider(&head[..=common_length(&self.last, head)], distance);
+            }
+            head.clone_into(&mut self.last);
+        }
+        self.passed += weight;
+        let may_improve = self.best.is_none_or(|best| best.parts_group || distance / DISTANCE_STEP <= best.steps);
+        position < 500 || (distance <= DISTANCE_MAX && may_improve)
+    }
+
+    fn consider(&mut self, cut: &[u8], distance: u64) {
+        let before = &self.groups[..self.groups.partition_point(|group| group.start[..] < *cut)];
+        let parts_group = before.last().is_some_and(|group| *cut < group.end[..]);
+        let rank = Rank { parts_group, steps: distance / DISTANCE_STEP, length: cut.len(), distance };
+        if self.best.is_none_or(|best| rank < best)
+            && cut.len() <= NAME_AT + NAME_BYTES_MAX
+            && !cut.get(NAME_AT..cut.len() - 1).is_some_and(has_tag)
+        {
+            self.best = Some(rank);
+            cut.clone_into(&mut self.cut);
+        }
+    }
+
+    /// The best cut; empty if there is none.
+    pub(super) fn finish(self) -> Bytes {
+        self.cut.into()
+    }
+}
+
+/// The cut that halves these requests, which are head keys, oldest first. Empty if there is none.
+pub(super) fn by_requests(keys: &[Bytes], groups: Vec<Range<Bytes>>) -> Bytes {
+    let (mut sorted, mut choice) = (keys.to_vec(), Choice::new(keys.len() as u64, groups));
+    sorted.sort();
+    sorted.iter().for_each(|head| _ = choice.push(head, 1));
+    let cut = choice.finish();
+    // With a rising key, the older requests are on one side and the newer ones on the other.
+    let divides = |keys: &[Bytes]| {
+        let left = keys.iter().filter(|head| **head < cut).count();
+        left.min(keys.len() - left) * 6 >= keys.len()
+    };
+    let (older, newer) = keys.split_at(keys.len() / 2);
+    if keys.len() >= SAMPLES_MIN && divides(older) && divides(newer) { cut } else { Bytes::new() }
+}
+
+/// The span to keep whole for a script or MULTI with these lowest and highest head keys. Scripts also build names from a prefix
+/// such as `bull:mail:`, so it is all of a common prefix that ends with a colon.
+pub(super) fn group_of((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
+    match first[..common_length(first, last)].iter().rposition(|byte| *byte == b':') {
+        Some(colon) => span_of(&first.slice(..=colon)),
+        None => first.clone()..last.clone(),
+    }
+}
+
+fn common_length(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+}
+
+/// By the rule of Redis Cluster: something stands between the first `{` and the next `}`.
+fn has_tag(name: &[u8]) -> bool {
+    name.iter().skip_while(|byte| **byte != b'{').position(|byte| *byte == b'}').is_some_and(|at| at > 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::layout::key;
+
+    use super::*;
+
+    fn head(name: &str) -> Bytes {
+        key::encode(0, name.as_bytes())
+    }
+
+    fn prefix(name: &str) -> Bytes {
+        key::encode_prefix(0, name.as_bytes()).into()
+    }
+
+    /// The cut for so many keys of equal size under each prefix.
+    fn cut(families: &[(&str, u64)], groups: Vec<Range<Bytes>>) -> Bytes {
+        let mut choice = Choice::new(families.iter().map(|(_, count)| count).sum(), groups);
+        let mut names = families.iter().flat_map(|(name, count)| (0..*count).map(move |at| format!("{name}{at:03}")));
+        _ = names.all(|name| choice.push(&head(&name), 1));
+        choice.finish()
+    }
+
+    #[test]
+    fn a_cut_is_short_and_near_the_middle() {
+        assert_eq!(cut(&[("key:", 980)], vec![]), prefix("key:5"));
+        assert_eq!(cut(&[("cart:", 490), ("user:", 510)], vec![]), prefix("u"));
+        assert_eq!(cut(&[("one", 1)], vec![]), "");
+        assert_eq!(cut(&[(&"x".repeat(NAME_BYTES_MAX), 100)], vec![]), "");
+    }
+
+    #[test]
+    fn a_cut_is_a_prefix_between_any_two_keys() {
+        for (db, name, expected) in [(0, "a\0b", "a\0"), (0, "abc", "ab"), (3, "a", "")] {
+            let mut choice = Choice::new(2, vec![]);
+            choice.push(&head("a"), 1);
+            choice.push(&key::encode(db, name.as_bytes()), 1);
+            assert_eq!(choice.finish(), key::encode_prefix(db, expected.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn keys_with_one_tag_stay_together() {
+        assert_eq!(cut(&[("u{a}", 800), ("u{b}", 200)], vec![]), prefix("u{b"));
+        assert_eq!(cut(&[("u{a}", 1000)], vec![]), "");
+        assert_eq!(cut(&[("u{}", 1000)], vec![]), prefix("u{}5"));
+    }
+
+    #[test]
+    fn keys_that_are_used_together_stay_together_while_another_cut_will_do() {
+        let queue = || vec![group_of(&(head("bull:a:active"), head("bull:a:wait"))), span_of(&prefix("bull:a:1"))];
+        assert_eq!(cut(&[("bull:a:", 800), ("bull:b:", 200)], queue()), prefix("bull:b"));
+        assert_eq!(cut(&[("bull:a:", 1000)], queue()), prefix("bull:a:5"));
+    }
+
+    #[test]
+    fn requests_are_halved_unless_their_key_rises_or_is_one() {
+        let cut = |number: fn(u64) -> u64| {
+            by_requests(&(0..200).map(|at| head(&format!("{:03}", number(at)))).collect::<Vec<_>>(), vec![])
+        };
+        assert_eq!(cut(|at| at * 77 % 200), prefix("1"));
+        assert_eq!(cut(|at| at), "");
+        assert_eq!(cut(|at| if at % 7 == 0 { at * 77 % 200 } else { 100 }), "");
+        assert_eq!(by_requests(&[], vec![]), "");
+    }
+}

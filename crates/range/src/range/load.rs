@@ -1,0 +1,93 @@
+//! What the planner asks of a range: its load, and where to cut it.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::{has_size, size_of_record};
+use dstore_raft::Time;
+use dstore_storage::layout::key;
+use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError};
+use dstore_wire::Now;
+
+use super::Range;
+use super::cut::{self, Choice};
+use crate::eval::view::OverlayView;
+use crate::executor::period_of;
+use crate::format::feeds::{LocalFeeds, span_of};
+use crate::job::{Read, Token};
+
+/// A cut is outdated after this time.
+const CUT_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// The last search for a cut.
+pub(super) struct CutSearch {
+    token: Token,
+    generation: u64,
+    /// The job ends when this is dropped.
+    _wanted: Arc<()>,
+    found: Option<(Time, Bytes)>,
+}
+
+impl<E: Engine> Range<E> {
+    /// The reads and writes a second that this replica has served in the last seconds. Both begin at zero after a split, a merge
+    /// or an election.
+    pub fn request_rates(&self, now: Now) -> (u64, u64) {
+        self.executor.load().rates(now.mono, period_of(&self.replica))
+    }
+
+    /// On the leader: begins to search a cut that halves the bytes or the requests, unless a search runs or has a fresh result.
+    pub fn find_cut(&mut self, now: Now, by_load: bool) {
+        if self.serving().is_none() || self.current_search(now).is_some() {
+            return;
+        }
+        let Some(span) = self.span().cloned() else { return };
+        let (range, token, wanted) = (self.id(), self.scheduler.next_token(), Arc::new(()));
+        let (state, load, is_wanted) = (self.replica.state(), self.executor.load(), Arc::downgrade(&wanted));
+        let (data, bytes) = (state.engine().freeze(Caching::Pass), state.stored_size().bytes());
+        let keys: Vec<Bytes> = load.keys(now.mono).filter(|head| span.contains(*head)).cloned().collect();
+        let mut groups: Vec<_> = load.groups(now.mono).map(cut::group_of).collect();
+        self.scheduler.spawn(range, token, move || {
+            groups.extend(LocalFeeds { view: &OverlayView::frozen(range, &*data), range }.all()?.keys().map(span_of));
+            // Every cut parts such a group, and it would hide the smaller ones.
+            groups.retain(|group| span.start < group.start || group.end < span.end);
+            if by_load {
+                return Ok(Read::Cut(cut::by_requests(&keys, groups)));
+            }
+            let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
+            Ok(Read::Cut(by_bytes(&mut *cursor, Choice::new(bytes, groups), &is_wanted)?))
+        });
+        self.cut_search = Some(CutSearch { token, generation: self.generation(), _wanted: wanted, found: None });
+    }
+
+    /// The result of that search, while it is fresh: a [prefix](key::encode_prefix) strictly inside the span, or empty if there is
+    /// no good cut.
+    pub fn cut(&self, now: Now) -> Option<Bytes> {
+        self.current_search(now)?.found.as_ref().map(|(_, cut)| cut.clone())
+    }
+
+    /// Takes the result of a search, unless it is that of an earlier one.
+    pub(super) fn found_cut(&mut self, now: Now, token: Token, cut: Bytes) {
+        if let Some(search) = self.cut_search.as_mut().filter(|search| search.token == token) {
+            search.found = Some((now.mono, cut));
+        }
+    }
+
+    fn current_search(&self, now: Now) -> Option<&CutSearch> {
+        let search = self.cut_search.as_ref().filter(|search| search.generation == self.generation())?;
+        search.found.as_ref().is_none_or(|(at, _)| now.mono.since(*at) < CUT_AGE_MAX).then_some(search)
+    }
+}
+
+/// Reads records until the choice is made: usually a little more than half of them.
+fn by_bytes(cursor: &mut dyn Cursor, mut choice: Choice, is_wanted: &Weak<()>) -> Result<Bytes, EngineError> {
+    while let Some((data_key, stored)) = cursor.entry().filter(|_| is_wanted.strong_count() > 0) {
+        if has_size(data_key)
+            && key::head(data_key).is_ok_and(|head| !choice.push(head, size_of_record(data_key, stored)))
+        {
+            break;
+        }
+        cursor.advance()?;
+    }
+    Ok(choice.finish())
+}
