@@ -41,6 +41,7 @@ help:
 	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
 	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
 	@echo "make sim-planted          plants known bugs into simulated clusters, and sees each caught"
+	@echo "make sim-placement        the planner with 200 simulated nodes and 50,000 ranges"
 	@echo "make sim-porcupine [SEEDS=n]   make sim, and a second checker judges the histories of the registers"
 	@echo "make model [SEARCHES=\"holds read\"]   model-check the protocol for transactions across ranges, with Spin"
 	@echo "make chaos [MINUTES=m] [SEED=s]    five real nodes under real faults, 5 minutes by default"
@@ -153,6 +154,10 @@ sim: packages
 
 sim-planted: packages
 	cargo run $(CARGO_FLAGS) -p dstore-sim --features planted -- --planted all --seeds 6000 --seed $(or $(SEED),1)
+
+.PHONY: sim-placement
+sim-placement: packages
+	cargo test $(CARGO_FLAGS) -p dstore-placement --test planner -- --ignored --nocapture
 
 # Our checker and `porcupine-rs` judge the same histories.
 .PHONY: sim-porcupine

@@ -1,0 +1,207 @@
+//! The moves that the policy demands: first assignments, repair, drain, the number of copies, and places.
+
+use std::cmp::Reverse;
+
+use dstore_wire::placement::Reason;
+
+use crate::round::{LEARNER, MOVES_MAX, Members, ROLES, Round, VOTER};
+
+/// A move is withdrawn once its target is silent for so long. A restart takes less, and the move then goes on.
+const WITHDRAW_AFTER_MS: u64 = 10_000;
+
+/// What the policy demands of the members in one role.
+#[derive(Clone, Copy)]
+struct Goal {
+    role: usize,
+    count: usize,
+    /// The best that places allow.
+    penalty: u64,
+}
+
+impl Goal {
+    fn new(round: &Round<'_>, role: usize, count: usize) -> Goal {
+        // Dead nodes count: they keep their copies until others can take them.
+        let count = count.min(round.nodes().iter().filter(|node| node.role == role && !node.is_leaving).count());
+        let open: Vec<usize> = round.pool(role).collect();
+        Goal { role, count, penalty: round.places.best(&open, count) }
+    }
+}
+
+/// The result of the search for a node.
+enum Target {
+    Ready(usize),
+    /// The right nodes are busy or silent.
+    Later,
+    None,
+}
+
+pub(crate) fn plan(round: &mut Round<'_>) {
+    let (policy, is_steady) = (&round.cluster.policy, round.is_steady());
+    let core_goal = Goal::new(round, VOTER, round.cluster.core_voters.max(1));
+    revise(round, round.core(), &[core_goal], is_steady);
+
+    let counts = [policy.replicas.max(1), policy.far_replicas];
+    let goals = ROLES.map(|role| Goal::new(round, role, counts[role] as usize));
+    let mut due: Vec<usize> = (0..round.core()).filter(|at| !is_in_order(round, *at, &goals)).collect();
+    due.sort_by_cached_key(|at| {
+        let voters = round.range(*at).members[VOTER].iter().map(|node| round.node(*node));
+        (voters.clone().filter(|node| node.is_heard()).count(), voters.filter(|node| node.is_up()).count())
+    });
+    due.into_iter().for_each(|at| revise(round, at, &goals, is_steady));
+}
+
+/// A quick test that nearly all ranges pass.
+fn is_in_order(round: &Round<'_>, at: usize, goals: &[Goal]) -> bool {
+    let range = round.range(at);
+    let meets = |(goal, nodes): (&Goal, &Vec<usize>)| {
+        nodes.len() == goal.count
+            && nodes.iter().all(|node| round.node(*node).stays() && round.node(*node).role == goal.role)
+            && round.places.penalty(nodes.iter().copied()) <= goal.penalty
+    };
+    range.state.assignment.is_some() && !range.is_moving && goals.iter().zip(&range.members).all(meets)
+}
+
+/// Gives a range a new assignment if it needs one.
+fn revise(round: &mut Round<'_>, at: usize, goals: &[Goal], is_steady: bool) {
+    let (range, is_core, is_paused) = (round.range(at), at == round.core(), round.cluster.policy.is_paused);
+    let is_unassigned = range.state.assignment.is_none();
+    if range.state.is_reshaping || range.state.voters.is_empty() {
+        return;
+    }
+    let (mut members, mut reason) = (range.members.clone(), None);
+    for goal in goals.iter().filter(|_| range.leader.is_some()) {
+        let withdrawn = withdraw(round, at, goal.role, &mut members);
+        let revised = replace(round, at, *goal, &members).or_else(|| {
+            let may_move = is_steady && !is_paused && (if is_core { round.is_healthy(at) } else { round.may_move(at) });
+            may_move.then(|| spread(round, at, *goal, &members)).flatten()
+        });
+        reason = reason.or(revised.as_ref().map(|(_, reason)| *reason)).or(withdrawn);
+        if let Some((nodes, _)) = revised {
+            members[goal.role] = nodes;
+        }
+        let [voters, learners] = &mut members;
+        learners.retain(|node| !voters.contains(node));
+    }
+    match reason {
+        // The core does these by itself.
+        None | Some(Reason::Copies | Reason::Drain) if is_core && is_unassigned => {}
+        None if !is_unassigned => {}
+        _ => round.assign(at, members, reason.unwrap_or(Reason::Copies)),
+    }
+}
+
+/// Takes back the moves whose targets have failed.
+fn withdraw(round: &Round<'_>, at: usize, role: usize, members: &mut Members) -> Option<Reason> {
+    let range = round.range(at);
+    let present = [&range.state.voters, &range.state.learners][role];
+    let is_active = !round.cluster.policy.is_paused || range.has_reason(Reason::Drain);
+    let has_failed = |node: &usize| {
+        let node = round.node(*node);
+        let is_unfit = node.is_dead || node.is_full || node.silent_ms >= WITHDRAW_AFTER_MS;
+        !present.contains(&node.id) && (node.is_leaving || (is_active && is_unfit))
+    };
+    let nodes = &members[role];
+    nodes.iter().find(|node| has_failed(node))?;
+    let sources = present.iter().filter_map(|id| round.index_of(*id)).filter(|node| !nodes.contains(node));
+    let kept: Vec<usize> =
+        nodes.iter().copied().filter(|node| !has_failed(node)).chain(sources).take(nodes.len()).collect();
+    (role == LEARNER || !kept.is_empty()).then(|| {
+        members[role] = kept;
+        Reason::Repair
+    })
+}
+
+/// Replaces the members that cannot stay, and corrects their number. None if nothing can change now.
+fn replace(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Option<(Vec<usize>, Reason)> {
+    let (range, before, is_paused) = (round.range(at), &members[goal.role], round.cluster.policy.is_paused);
+    let is_fixed = is_paused || range.is_operators();
+    let fault = |node: usize| match round.node(node) {
+        node if node.is_leaving => Some(Reason::Drain),
+        node if node.is_dead && !is_paused => Some(Reason::Repair),
+        node if node.role != goal.role && !is_fixed => Some(Reason::Place),
+        _ => None,
+    };
+    let (mut nodes, mut faulty): (Vec<usize>, Vec<usize>) = before.iter().partition(|node| fault(**node).is_none());
+    let count = if is_fixed { goal.count.clamp(nodes.len(), before.len()) } else { goal.count };
+    let is_urgent = faulty.iter().any(|node| !round.node(*node).stays());
+    let mut waits = false;
+    while nodes.len() < count && !waits {
+        match target(round, at, goal.role, (&nodes, members), MOVES_MAX + usize::from(is_urgent)) {
+            Target::Ready(node) => nodes.push(node),
+            Target::Later => waits = true,
+            Target::None => break,
+        }
+    }
+    // Without a replacement, a copy stays where it is. Only a leaving node cannot wait for ever.
+    faulty.retain(|node| waits || !round.node(*node).is_leaving);
+    faulty.sort_by_key(|node| !round.node(*node).is_heard());
+    nodes.extend(faulty.into_iter().take(count.saturating_sub(nodes.len())));
+    while nodes.len() > count {
+        let surplus = least_useful(round, at, &nodes)?;
+        nodes.retain(|node| *node != surplus);
+    }
+    let has_quorum = nodes.iter().filter(|node| round.node(**node).is_heard()).count() * 2 > nodes.len();
+    let is_same = nodes.len() == before.len() && nodes.iter().all(|node| before.contains(node));
+    let reason = before.iter().filter(|node| !nodes.contains(node)).filter_map(|node| fault(*node)).min();
+    (!is_same && (has_quorum || goal.role == LEARNER)).then(|| (nodes, reason.unwrap_or(Reason::Copies)))
+}
+
+/// Moves one member to a better place.
+fn spread(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Option<(Vec<usize>, Reason)> {
+    let before = &members[goal.role];
+    let penalty = round.places.penalty(before.iter().copied());
+    if penalty <= goal.penalty {
+        return None;
+    }
+    let moves = before.iter().filter_map(|from| {
+        let mut nodes: Vec<usize> = before.iter().copied().filter(|node| node != from).collect();
+        let Target::Ready(to) = target(round, at, goal.role, (&nodes, members), MOVES_MAX) else { return None };
+        nodes.push(to);
+        let leads = round.range(at).leader == Some(*from);
+        Some((round.places.penalty(nodes.iter().copied()), Reverse(round.node(*from).weight), leads, nodes))
+    });
+    moves.min().filter(|(after, ..)| *after < penalty).map(|(.., nodes)| (nodes, Reason::Place))
+}
+
+/// The node to add to `chosen`: in the best place, then with a copy, then with the least data.
+fn target(
+    round: &Round<'_>,
+    at: usize,
+    role: usize,
+    (chosen, members): (&[usize], &Members),
+    moves_max: usize,
+) -> Target {
+    let (range, is_core) = (round.range(at), at == round.core());
+    let mut open = round.pool(role).filter(|index| {
+        let node = round.node(*index);
+        let fits = if range.has_copy(node) { !node.is_full } else { !is_core && node.has_room(range.state.bytes) };
+        fits && !chosen.contains(index) && !members[VOTER].contains(index)
+    });
+    if !is_core && !range.is_moving && range.leader.is_some_and(|leader| round.node(leader).sends >= moves_max) {
+        return open.next().map_or(Target::None, |_| Target::Later);
+    }
+    let ranked = open.map(|index| {
+        let node = round.node(index);
+        let has_copy = range.has_copy(node);
+        let is_ready =
+            node.is_up() && (has_copy || (node.receives < moves_max && node.has_room_now(range.state.bytes)));
+        (round.places.penalty_after(chosen, None, Some(index)), !is_ready, !has_copy, node.weight, index)
+    });
+    ranked.min().map_or(Target::None, |(_, waits, .., node)| if waits { Target::Later } else { Target::Ready(node) })
+}
+
+/// The member that a range with too many gives up.
+fn least_useful(round: &Round<'_>, at: usize, nodes: &[usize]) -> Option<usize> {
+    let range = round.range(at);
+    nodes.iter().copied().min_by_key(|index| {
+        let (node, penalty) = (round.node(*index), round.places.penalty_after(nodes, Some(*index), None));
+        (
+            node.is_heard(),
+            penalty,
+            range.has_copy(node),
+            !node.is_full,
+            range.leader == Some(*index),
+            Reverse(node.weight),
+        )
+    })
+}

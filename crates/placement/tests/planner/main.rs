@@ -1,0 +1,6 @@
+//! The planner in a simulated cluster.
+
+mod rules;
+mod scale;
+mod scenarios;
+mod world;

@@ -1,0 +1,101 @@
+//! Single decisions.
+
+use dstore_placement::{Step, plan};
+use dstore_wire::placement::Reason;
+
+use crate::world::{Counts, GIB, MIB, World};
+
+/// A cluster with one small range on the first three nodes.
+fn small(nodes: u64) -> World {
+    let mut world = World::new(1, nodes, 0);
+    world.add(1, &[1, 2, 3], 10 * MIB);
+    world
+}
+
+fn voters_after(world: &mut World, seconds: u64) -> &[u64] {
+    world.run(seconds);
+    &world.cluster.ranges[0].voters
+}
+
+#[test]
+fn three_nodes_keep_one_range_until_it_is_too_large() {
+    let mut cluster = World::new(1, 3, 0).cluster;
+    (cluster.core.bytes, cluster.core.writes) = (4 * GIB, 100_000);
+    assert_eq!(plan(&cluster), []);
+    cluster.core.bytes += 1;
+    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Size)]);
+    cluster.may_reshape = false;
+    assert_eq!(plan(&cluster), []);
+}
+
+#[test]
+fn a_first_assignment_drops_extra_copies_unless_paused() {
+    for is_paused in [false, true] {
+        let mut world = World::new(1, 6, 0);
+        world.add(1, &[1, 2, 3, 4, 5], MIB);
+        (world.cluster.ranges[0].assignment, world.cluster.ranges[0].learners) = (None, vec![6]);
+        world.cluster.policy.is_paused = is_paused;
+        assert_eq!(world.run(5), Counts { moves: 1, ..Counts::default() });
+        let range = &world.cluster.ranges[0];
+        assert_eq!((range.voters.len(), range.learners.len()), if is_paused { (5, 1) } else { (3, 0) });
+        assert_eq!(range.leader, Some(1));
+    }
+}
+
+#[test]
+fn without_a_replacement_a_dead_node_stays_and_a_leaving_one_goes() {
+    let mut world = small(4);
+    world.node(4).free_bytes = Some(20 * MIB);
+    world.down.insert(3);
+    assert_eq!(voters_after(&mut world, 400), [1, 2, 3]);
+    world.node(2).is_leaving = true;
+    assert_eq!(voters_after(&mut world, 5), [1, 2, 3], "the others have no quorum");
+    world.down.clear();
+    assert_eq!(voters_after(&mut world, 5), [1, 3]);
+}
+
+#[test]
+fn a_paused_planner_drains_and_replaces_a_silent_target() {
+    let mut world = small(5);
+    world.cluster.policy.is_paused = true;
+    world.cluster.nodes.remove(&3);
+    world.down.insert(4);
+    assert_eq!(voters_after(&mut world, 9), [1, 2, 3]);
+    assert_eq!(voters_after(&mut world, 3), [1, 2, 5]);
+}
+
+#[test]
+fn a_full_node_is_relieved_once_a_pin_has_ended() {
+    for (reason, seconds) in [(Reason::Operator, 600), (Reason::Merge, 60), (Reason::Copies, 0)] {
+        let mut world = small(4);
+        let assignment = world.cluster.ranges[0].assignment.as_mut().unwrap();
+        (assignment.reason, assignment.since_ms) = (reason as i32, world.cluster.now_ms);
+        world.node(2).is_full = true;
+        assert_eq!(voters_after(&mut world, seconds), [1, 2, 3]);
+        assert_eq!(voters_after(&mut world, 1), [1, 3, 4]);
+    }
+}
+
+#[test]
+fn repair_goes_before_drain_and_few_ranges_move_at_a_time() {
+    let mut world = World::new(1, 5, 0);
+    world.add(10, &[1, 2, 4], GIB);
+    world.add(10, &[1, 2, 5], GIB);
+    world.node(4).is_leaving = true;
+    world.node(5).silent_ms = 300_000;
+    world.cluster.may_move_leaders = false;
+    let steps = plan(&world.cluster);
+    assert!(matches!(steps[..], [Step::Assign(12, _), Step::Assign(13, _), Step::Assign(14, _)]), "{steps:?}");
+}
+
+#[test]
+fn the_newest_range_goes_to_a_fit_node_unless_it_was_just_tried() {
+    let mut world = small(3);
+    world.add(2, &[1, 2, 3], 0);
+    world.node(2).takes_leadership = false;
+    assert_eq!(plan(&world.cluster), [Step::Lead(4, 3, Reason::Balance)]);
+    world.cluster.ranges[2].led_ms = 500;
+    assert_eq!(plan(&world.cluster), []);
+    world.cluster.ranges[2].led_ms = 1000;
+    assert_eq!(plan(&world.cluster), [Step::Lead(3, 3, Reason::Balance)]);
+}
