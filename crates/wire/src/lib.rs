@@ -18,6 +18,7 @@ mod limits;
 pub mod messages;
 mod now;
 pub mod overview;
+pub mod placement;
 pub mod plan;
 #[cfg(feature = "planted")]
 mod planted;

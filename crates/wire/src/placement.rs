@@ -1,0 +1,237 @@
+//! Which nodes hold which ranges: the operator's [`Policy`], each range's [`Assignment`], and the [`News`] by which nodes learn of the
+//! ranges that they lack. See `docs/internals/placement.md`.
+
+use bytes::Bytes;
+use dstore_rpc::service::MessageMethod;
+
+/// What a node tells all others about itself and the ranges that it leads.
+pub const NEWS: MessageMethod<News> = MessageMethod::new(23, "news");
+/// See [`Order`].
+pub const ORDER: MessageMethod<Order> = MessageMethod::new(24, "order");
+/// See [`Vacancy`].
+pub const VACANCY: MessageMethod<Vacancy> = MessageMethod::new(25, "vacancy");
+/// See [`Invalidation`].
+pub const INVALIDATION: MessageMethod<Invalidation> = MessageMethod::new(26, "invalidation");
+
+/// How the cluster places its ranges. The system range stores it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Policy {
+    /// Voting copies of each range.
+    #[prost(uint32, tag = "1", default = "3")]
+    pub replicas: u32,
+    /// The planner only drains nodes that are removed.
+    #[prost(bool, tag = "2")]
+    pub is_paused: bool,
+    /// The replicas of a node that is silent for so long are copied elsewhere.
+    #[prost(uint64, tag = "3", default = "300000")]
+    pub repair_after_ms: u64,
+    /// A larger range is split.
+    #[prost(uint64, tag = "4", default = "4294967296")]
+    pub range_bytes_max: u64,
+    /// No split for balance makes a smaller range.
+    #[prost(uint64, tag = "5", default = "33554432")]
+    pub range_bytes_min: u64,
+    /// What each node may send in snapshots; 0 is no limit.
+    #[prost(uint64, tag = "6", default = "134217728")]
+    pub move_bytes_per_second: u64,
+    /// Leaders stay on nodes with this label, such as `zone=a`; empty for anywhere.
+    #[prost(string, tag = "7")]
+    pub leader_place: String,
+    /// Nodes with this label hold only copies without a vote; empty for none.
+    #[prost(string, tag = "8")]
+    pub far_place: String,
+    /// How many of these each range has.
+    #[prost(uint32, tag = "9", default = "1")]
+    pub far_replicas: u32,
+}
+
+/// The nodes that a range should be on. Its leader makes them its members.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Assignment {
+    /// Ascending.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub voters: Vec<u64>,
+    /// Those with a copy but no vote, ascending.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub learners: Vec<u64>,
+    /// Why it was last changed: see [`Reason`].
+    #[prost(enumeration = "Reason", tag = "3")]
+    pub reason: i32,
+    /// When, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+}
+
+impl Assignment {
+    /// Whether a node should have a replica.
+    pub fn has(&self, node: u64) -> bool {
+        self.voters.contains(&node) || self.learners.contains(&node)
+    }
+}
+
+/// Why a range is moved, split or merged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
+#[repr(i32)]
+pub enum Reason {
+    /// It has more or fewer copies than the policy says.
+    Copies = 0,
+    /// A node with a copy is dead.
+    Repair = 1,
+    /// A node with a copy is being removed.
+    Drain = 2,
+    /// Its copies or its leader are in the wrong places.
+    Place = 3,
+    /// A node holds more than its share, or its disk is nearly full.
+    Balance = 4,
+    /// A node serves more than its share.
+    Load = 5,
+    /// It is too large.
+    Size = 6,
+    /// It is merged with its neighbour.
+    Merge = 7,
+    /// An operator has asked for it.
+    Operator = 8,
+}
+
+/// The body of [`NEWS`]. None of it is logged.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct News {
+    /// Ranges that the sender leads.
+    #[prost(message, repeated, tag = "1")]
+    pub ranges: Vec<RangeNews>,
+    /// Whether these are all of them.
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
+    /// The last entry of the system range that it has applied.
+    #[prost(uint64, tag = "3")]
+    pub system_index: u64,
+    /// The free space on its disk, if measured.
+    #[prost(uint64, optional, tag = "4")]
+    pub free_bytes: Option<u64>,
+}
+
+/// The applied state of a range, as its leader tells it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RangeNews {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The leader's term.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The index of the last applied entry. It is of that term.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    /// The record of its shape; none if the key space is not cut.
+    #[prost(bytes = "bytes", optional, tag = "4")]
+    pub shape: Option<Bytes>,
+    /// The nodes that vote, ascending. During a change: before or after it.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub voters: Vec<u64>,
+    /// All other members, ascending.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub learners: Vec<u64>,
+    /// Its size as `maxmemory` counts it; an estimate if the key space is not cut.
+    #[prost(uint64, tag = "7")]
+    pub bytes: u64,
+    /// Whether eviction has found no key.
+    #[prost(bool, tag = "8")]
+    pub is_exhausted: bool,
+    /// The number of keys in each database, without zeros at the end.
+    #[prost(uint64, repeated, tag = "9")]
+    pub keys: Vec<u64>,
+    /// Commands a second that only read.
+    #[prost(uint64, tag = "10")]
+    pub reads: u64,
+    /// Commands a second that may write.
+    #[prost(uint64, tag = "11")]
+    pub writes: u64,
+    /// The answer to an [`Order`] to find a cut; empty if there is none.
+    #[prost(bytes = "bytes", optional, tag = "12")]
+    pub cut: Option<Bytes>,
+}
+
+impl RangeNews {
+    /// Whether a node is a member.
+    pub fn has(&self, node: u64) -> bool {
+        self.voters.contains(&node) || self.learners.contains(&node)
+    }
+
+    /// Whether the members are as assigned.
+    pub fn fulfils(&self, assignment: &Assignment) -> bool {
+        self.voters == assignment.voters && self.learners == assignment.learners
+    }
+}
+
+/// The planner's word to the leader of a range. It may be lost, and ignored.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Order {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The voter that should lead it; 0 to find a cut instead.
+    #[prost(fixed64, tag = "2")]
+    pub successor: u64,
+    /// See [`Reason`]. A cut for `Load` halves the requests, any other the bytes.
+    #[prost(enumeration = "Reason", tag = "3")]
+    pub reason: i32,
+}
+
+/// A node that a range is assigned to tells its leader that it has an empty replica, and room. Only then is it added.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Vacancy {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// That of the last [`RangeNews`] at the sender.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The same.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+}
+
+/// Changed keys, for a node whose clients cache keys of ranges that it lacks. Also renews the sender's own subscription.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Invalidation {
+    /// Counts the messages since the receiver has subscribed, from 1; 0 if it has not.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The keys.
+    #[prost(message, repeated, tag = "2")]
+    pub keys: Vec<ChangedKey>,
+    /// Whether any key may have changed.
+    #[prost(bool, tag = "3")]
+    pub all: bool,
+    /// Whether the sender subscribes.
+    #[prost(bool, tag = "4")]
+    pub subscribes: bool,
+    /// Whether it has done so before: if that is news to the receiver, changes were missed.
+    #[prost(bool, tag = "5")]
+    pub renews: bool,
+}
+
+/// A key in an [`Invalidation`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ChangedKey {
+    /// The key of its head record.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// The receiver's start and connection, if that alone has changed it.
+    #[prost(uint64, repeated, tag = "2")]
+    pub writer: Vec<u64>,
+}
+
+/// An operator's request to the leader of the system range to move a replica. Repeated until the answer is not `pending`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Move {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The node that gives it up: the start of its id, or its address in all possible forms.
+    #[prost(string, repeated, tag = "2")]
+    pub from: Vec<String>,
+    /// The node that gets it.
+    #[prost(string, repeated, tag = "3")]
+    pub to: Vec<String>,
+}
