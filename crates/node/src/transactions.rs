@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{Drafts, Range, ReadDone, SYSTEM_RANGE};
-use dstore_storage::{Engine, RangeId};
+use dstore_storage::{Engine, RangeId, Term};
 use dstore_transaction::messages::{Answer, Envelope, Step};
 use dstore_transaction::{Coordinator, Drafted, Output as FromCoordinator};
 use dstore_wire::messages::TRANSACT;
@@ -53,6 +54,18 @@ impl Transactions {
             let leader = replica.leader().map(|(leader, term)| (leader.0, term));
             self.coordinator.set_replica(now, replica.id(), span, leader, replica.applied().stamp);
         }
+    }
+
+    /// Takes in what is known of a range that has no usable replica here.
+    pub(crate) fn note_remote(
+        &mut self,
+        now: Time,
+        range: RangeId,
+        span: &std::ops::Range<Bytes>,
+        leader: Option<(u64, Term)>,
+    ) {
+        self.has_cuts = true;
+        self.coordinator.set_replica(now, range, span, leader, Default::default());
     }
 
     /// Whether the key space is cut.
