@@ -210,10 +210,9 @@ impl IncomingSnapshot {
 
     /// Gives the complete snapshot to its range, unless the replicas have changed meanwhile so that it no longer fits.
     pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
-        // The install passes the write buffer, which may have the split that has made room for it.
-        let may_follow_split = self.shape.as_ref().is_some_and(|shape| shape.generation > 1);
+        // The install passes the write buffer, which may have the split or the drop that has made room for it.
         if ranges.objection_to_snapshot(self.range, self.shape.as_ref()).is_none()
-            && (!may_follow_split || ranges.engine().write_back_all().is_ok())
+            && (self.shape.is_none() || ranges.engine().write_back_all().is_ok())
             && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_being_replaced())
         {
             replica.handle_snapshot(now, (&self.meta, self.shape.as_ref()), self.message, install);
