@@ -3,7 +3,7 @@
 //! - [`scratch`]: directories that are kept when a test fails.
 //! - [`process`]: starts servers and waits until they are ready; runs tools.
 //! - [`cluster`]: several nodes that can be killed, paused, disconnected and restarted.
-//! - [`ranges`]: splits and merges.
+//! - [`ranges`]: splits and merges; [`spread`]: nodes that hold only some ranges.
 //! - [`namespaces`]: a private network whose packets can be dropped.
 //! - [`babble`]: messages from a faulty or malicious node.
 //! - [`requests`], [`collections`] and [`streams`]: random requests for comparisons; [`answer`]: the exact answers.
@@ -38,4 +38,5 @@ pub mod scratch;
 pub mod seed;
 pub mod skipped;
 pub mod small_disk;
+pub mod spread;
 pub mod streams;
