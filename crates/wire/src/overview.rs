@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use dstore_rpc::service::CallMethod;
 
+use crate::placement::{Assignment, Policy};
+
 /// Asks a node for its [`Overview`].
 pub const OVERVIEW: CallMethod<OverviewAsked, Overview> = CallMethod::new(20, "overview");
 
@@ -77,6 +79,95 @@ pub struct Overview {
     /// Its transactions across ranges; none if the key space is not cut.
     #[prost(message, optional, tag = "19")]
     pub transactions: Option<TransactionOverview>,
+    /// Where the cluster's ranges are. It is long, so only a few nodes tell it.
+    #[prost(message, optional, tag = "20")]
+    pub placement: Option<PlacementOverview>,
+}
+
+/// Where the ranges of a cluster are, as one node knows it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PlacementOverview {
+    /// The operator's settings.
+    #[prost(message, required, tag = "1")]
+    pub policy: Policy,
+    /// The nodes, by id.
+    #[prost(message, repeated, tag = "2")]
+    pub nodes: Vec<PlacedNode>,
+    /// The ranges with keys of clients, in the order of these. Empty if the key space is not cut.
+    #[prost(message, repeated, tag = "3")]
+    pub ranges: Vec<PlacedRange>,
+    /// The voting copies that each range should have: as the policy says, if there are enough nodes.
+    #[prost(uint64, tag = "4")]
+    pub copies: u64,
+    /// The last entry of the system range that the node has applied.
+    #[prost(uint64, tag = "5")]
+    pub system_index: u64,
+}
+
+/// A node in a [`PlacementOverview`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PlacedNode {
+    /// Its id.
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    /// Its labels, such as `zone=a`.
+    #[prost(string, repeated, tag = "2")]
+    pub place: Vec<String>,
+    /// The size of its replicas once all moves have ended.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// Its equal part of all replicas; 0 if it is dead or leaving.
+    #[prost(uint64, tag = "4")]
+    pub share_bytes: u64,
+    /// The time since its last news, if it seems to be down.
+    #[prost(uint64, optional, tag = "5")]
+    pub silent_ms: Option<u64>,
+}
+
+/// A range in a [`PlacementOverview`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PlacedRange {
+    /// Its id.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// Its keys.
+    #[prost(message, required, tag = "2")]
+    pub share: Share,
+    /// Its leader; 0 if unknown.
+    #[prost(fixed64, tag = "3")]
+    pub leader: u64,
+    /// The nodes that vote, ascending. During a change: before or after it.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub voters: Vec<u64>,
+    /// All other members, ascending.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub learners: Vec<u64>,
+    /// Where it should be.
+    #[prost(message, optional, tag = "6")]
+    pub assignment: Option<Assignment>,
+    /// Commands a second that only read.
+    #[prost(uint64, tag = "7")]
+    pub reads: u64,
+    /// Commands a second that may write.
+    #[prost(uint64, tag = "8")]
+    pub writes: u64,
+    /// `active`, `moving`, `splitting`, `merging` or `no-leader`.
+    #[prost(string, tag = "9")]
+    pub state: String,
+}
+
+impl PlacedRange {
+    /// The nodes with a replica, ascending.
+    pub fn members(&self) -> Vec<u64> {
+        let mut members = [&self.voters[..], &self.learners].concat();
+        members.sort_unstable();
+        members
+    }
+
+    /// Its assignment, while its members differ from that.
+    pub fn destination(&self) -> Option<&Assignment> {
+        self.assignment.as_ref().filter(|to| to.voters != self.voters || to.learners != self.learners)
+    }
 }
 
 /// The transactions across ranges of a node's clients.
@@ -135,6 +226,9 @@ pub struct RangeOverview {
     /// `active`, `splitting`, `merging` or `no-leader`.
     #[prost(string, tag = "10")]
     pub state: String,
+    /// Those of its nodes that vote.
+    #[prost(fixed64, repeated, tag = "11")]
+    pub voters: Vec<u64>,
 }
 
 /// The keys of clients that a range owns.

@@ -91,6 +91,8 @@ pub struct RangeStatus {
     pub share: Option<Share>,
     /// The nodes with a replica.
     pub replicas: Vec<u64>,
+    /// Those of them that vote.
+    pub voters: Vec<u64>,
     /// What it is doing.
     pub state: RangeState,
 }

@@ -49,8 +49,9 @@ fn transaction_figures(TransactionStatus { counts, open, waiting, .. }: Transact
 pub(crate) fn range(range: &RangeStatus) -> RangeOverview {
     let (role, leader, suspects) = (range.role.to_owned(), range.leader.unwrap_or(0), range.suspects.clone());
     let (share, replicas, state) = (range.share.clone(), range.replicas.clone(), range.state.name().to_owned());
+    let voters = range.voters.clone();
     let RangeStatus { range, term, commit, applied, .. } = *range;
-    RangeOverview { range: range.0, role, term, leader, commit, applied, suspects, share, replicas, state }
+    RangeOverview { range: range.0, role, term, leader, commit, applied, suspects, share, replicas, state, voters }
 }
 
 fn member(member: MemberStatus) -> MemberOverview {

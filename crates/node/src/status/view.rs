@@ -192,6 +192,7 @@ impl<E: Engine> NodeView<'_, E> {
             suspects: replica.suspects()?.into_iter().collect(),
             share: share(replica)?,
             replicas: replica.members().members().into_iter().map(|node| node.0).collect(),
+            voters: replica.members().voters().iter().map(|node| node.0).collect(),
             state: RangeState::of(replica),
         })
     }
