@@ -83,6 +83,11 @@ impl NodeLog {
         self.log.submit(ops, Box::new(move |result| done(tickets, result)))
     }
 
+    /// Makes the next flush due.
+    pub(crate) fn request_flush(&mut self) {
+        self.unflushed_bytes = self.unflushed_bytes.max(self.unflushed_bytes_max);
+    }
+
     /// Whether the caller must start a flush: the log has grown enough, and none is running.
     pub(crate) fn poll_flush(&mut self, now: Instant) -> bool {
         let is_due = self.flushing_since.is_none() && self.unflushed_bytes >= self.unflushed_bytes_max;
@@ -191,7 +196,7 @@ impl Replay {
         }
         let (mut done, mut left) = (0, 0);
         for behind in &self.ranges {
-            let (applied, last) = reach(behind.range).unwrap_or((behind.applied, behind.last));
+            let Some((applied, last)) = reach(behind.range) else { continue };
             // Another leader may have truncated uncommitted entries.
             let last = behind.last.min(last);
             done += applied.min(last).0.saturating_sub(behind.applied.0);

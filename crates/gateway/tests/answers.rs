@@ -115,7 +115,7 @@ fn what_a_browser_sends_is_not_answered_and_closes_its_connection() {
 #[test]
 fn a_leader_learns_that_a_client_is_gone_that_only_reads_and_was_blocked_there() {
     let (mut gateway, env) = (gateway(), Env { now: NOW, node: &Alone });
-    gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false, generation: 0 });
+    gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false, ..Route::default() });
     let client = gateway.connect(NOW, ClientAddress::default());
     gateway.handle_request(env, client, words("XREAD BLOCK 0 STREAMS s 0"));
     gateway.begin_turn(env);
@@ -160,7 +160,7 @@ fn an_answer_that_is_late_for_one_command_does_not_end_the_next() {
 #[test]
 fn a_killed_client_no_longer_waits_at_another_node() {
     let (mut gateway, env) = (gateway(), Env { now: NOW, node: &Alone });
-    gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false, generation: 0 });
+    gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false, ..Route::default() });
     let (waiting, other) =
         (gateway.connect(NOW, ClientAddress::default()), gateway.connect(NOW, ClientAddress::default()));
     gateway.handle_request(env, waiting, words("BLPOP queue 0"));

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_storage::layout::{system, tag};
-use dstore_storage::{EngineError, RangeId, Reader};
+use dstore_storage::{LogIndex, RangeId, Reader};
 use dstore_wire::messages::Descriptor;
+use dstore_wire::placement::{Assignment, Policy};
 use dstore_wire::plan::Plan;
 use prost::Message as _;
 
@@ -14,22 +15,43 @@ use crate::metadata::{self, USER_RANGE};
 /// The ranges and the plan in a copy of the system range.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Described {
+    /// The last entry that the copy has applied.
+    pub(crate) index: LogIndex,
     pub(crate) ranges: BTreeMap<RangeId, Descriptor>,
     /// None until sharding is allowed.
     pub(crate) plan: Option<Plan>,
+    /// None until the planner first runs.
+    pub(crate) policy: Option<Policy>,
 }
 
 impl Described {
-    pub(crate) fn read(data: &dyn Reader) -> Result<Described, EngineError> {
+    pub(crate) fn read(data: &dyn Reader) -> Result<Described, crate::NodeError> {
         let all =
             metadata::scan(data, system::descriptors_span(), usize::MAX, |_, value| Descriptor::decode(value).ok())?;
         let ranges = all.into_iter().map(|descriptor| (RangeId(descriptor.range), descriptor)).collect();
-        Ok(Described { ranges, plan: metadata::decode(data.get(&system::plan_key())?) })
+        let policy = metadata::decode(data.get(&system::policy_key())?);
+        let index = metadata::applied(data, dstore_range::SYSTEM_RANGE)?.position.index;
+        Ok(Described { index, ranges, policy, plan: metadata::decode(data.get(&system::plan_key())?) })
     }
 
     /// A range's first data key; empty for the first range.
     pub(crate) fn start_of(&self, id: RangeId) -> Option<&Bytes> {
-        self.ranges.get(&id).map(|descriptor| &descriptor.start)
+        let of_child = || self.running().filter(|plan| plan.right == id.0).map(|plan| &plan.cut);
+        self.ranges.get(&id).map(|descriptor| &descriptor.start).or_else(of_child)
+    }
+
+    /// The range of clients that every node holds: the library, or the only range.
+    pub(crate) fn core(&self) -> RangeId {
+        if self.ranges.len() > 1 { dstore_range::LIBRARY_RANGE } else { USER_RANGE }
+    }
+
+    pub(crate) fn assignment(&self, id: RangeId) -> Option<&Assignment> {
+        self.ranges.get(&id)?.assignment.as_ref()
+    }
+
+    /// Whether a range takes part in the running plan.
+    pub(crate) fn is_reshaping(&self, id: RangeId) -> bool {
+        self.running().is_some_and(|plan| [plan.left, plan.right].contains(&id.0))
     }
 
     /// The range that has a data key.
@@ -54,7 +76,7 @@ impl Described {
     }
 }
 
-/// The newest known owner of each key, from descriptors and from this node's replicas. Either may lag.
+/// The newest known owner of each key, from descriptors, news and this node's replicas. Each may lag.
 ///
 /// A range leaves it only when a later one has its first key. That one has its request records, so the gateway may resend batches there.
 /// Keys without a known owner count for the range before them, which refuses them.
@@ -62,8 +84,10 @@ impl Described {
 pub(crate) struct Directory {
     /// By the first data key, which is empty for the first range.
     owners: BTreeMap<Bytes, Owner>,
-    generations: BTreeMap<RangeId, u64>,
-    has_changed: bool,
+    /// The generation and the first key of each.
+    ranges: BTreeMap<RangeId, (u64, Bytes)>,
+    /// Ranges that have come, changed or gone.
+    changed: Vec<RangeId>,
 }
 
 #[derive(Debug)]
@@ -76,7 +100,7 @@ struct Owner {
 impl Default for Directory {
     fn default() -> Directory {
         let owners = [(Bytes::new(), Owner { range: USER_RANGE, end: Bytes::new() })].into();
-        Directory { owners, generations: [(USER_RANGE, 0)].into(), has_changed: false }
+        Directory { owners, ranges: [(USER_RANGE, (0, Bytes::new()))].into(), changed: Vec::new() }
     }
 }
 
@@ -84,7 +108,16 @@ impl Directory {
     /// The highest known generation of a range; 0 if it has none.
     #[inline]
     pub(crate) fn generation(&self, range: RangeId) -> u64 {
-        self.generations.get(&range).copied().unwrap_or(0)
+        self.ranges.get(&range).map_or(0, |(generation, _)| *generation)
+    }
+
+    /// The keys that a range is known to own, if the key space is cut.
+    pub(crate) fn span(&self, range: RangeId) -> Option<std::ops::Range<Bytes>> {
+        let start = &self.ranges.get(&range)?.1;
+        let mut owners = self.owners.range::<Bytes, _>(start..);
+        let end = owners.next().map(|(_, owner)| &owner.end).filter(|end| !end.is_empty())?;
+        let end = owners.next().map_or(end, |(next, _)| end.min(next)).clone();
+        Some(if start.is_empty() { Bytes::from_static(&[tag::USER]) } else { start.clone() }..end)
     }
 
     /// Takes in that a range had these keys in this generation.
@@ -99,20 +132,24 @@ impl Directory {
         if overlapped.iter().any(|(_, old)| self.generation(*old) >= generation) {
             return;
         }
+        self.changed.extend(overlapped.iter().map(|(_, old)| *old).chain([range]));
         for (from, old) in overlapped.into_iter().filter(|(from, _)| *from >= start) {
             self.owners.remove(&from);
-            self.generations.remove(&old);
+            self.ranges.remove(&old);
         }
-        self.owners.insert(start, Owner { range, end: end.clone() });
-        self.generations.insert(range, generation);
-        self.has_changed = true;
+        self.owners.insert(start.clone(), Owner { range, end: end.clone() });
+        self.ranges.insert(range, (generation, start));
     }
 
-    /// The ranges by their first keys, if they have changed since the last call.
+    /// The ranges that have come, changed or gone since the last call, if any.
     #[inline]
-    pub(crate) fn take_changed(&mut self) -> Option<BTreeMap<Bytes, RangeId>> {
-        let starts = || self.owners.iter().map(|(start, owner)| (start.clone(), owner.range)).collect();
-        std::mem::take(&mut self.has_changed).then(starts)
+    pub(crate) fn take_changed(&mut self) -> Option<Vec<RangeId>> {
+        (!self.changed.is_empty()).then(|| std::mem::take(&mut self.changed))
+    }
+
+    /// The ranges by their first keys.
+    pub(crate) fn starts(&self) -> BTreeMap<Bytes, RangeId> {
+        self.owners.iter().map(|(start, owner)| (start.clone(), owner.range)).collect()
     }
 }
 
@@ -126,7 +163,8 @@ mod tests {
         for (range, start, end, generation) in news {
             directory.learn(RangeId(*range), (&Bytes::from(*start), &Bytes::from(*end)), *generation);
         }
-        let starts = directory.take_changed().unwrap();
+        directory.take_changed().unwrap();
+        let starts = directory.starts();
         starts.iter().map(|(start, range)| format!("{}{range} ", start.escape_ascii())).collect()
     }
 

@@ -16,6 +16,9 @@
 //! |---|---|
 //! | `ranges`, `group_commit` | the replicas, what they share, which of them have work; when entries are sealed |
 //! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
+//! | `cluster::gossip`, `atlas` | what leaders tell all nodes about their ranges |
+//! | `cluster::steering` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
+//! | `invalidations` | changed keys, for clients that cache keys of ranges which their node lacks |
 //! | `cluster::placement`, `cluster::planner` | whom a range adds, promotes or removes |
 //! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
@@ -35,11 +38,13 @@ macro_rules! mark {
 }
 
 mod answers;
+mod atlas;
 mod backups;
 mod cluster;
 mod directory;
 mod group_commit;
 mod host;
+mod invalidations;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod metadata;
@@ -58,8 +63,8 @@ pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, ServerInfo, Viewer};
 pub use dstore_range::{
     Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, NodeError, Phase,
-    ReadDone, Reading, SYSTEM_RANGE, Seal, Shape, decode_level, is_prepared, library_span, spans_of, stored_shape,
-    stored_span,
+    ReadDone, Reading, SYSTEM_RANGE, Seal, Shape, decode_level, departed_at, is_prepared, library_span, spans_of,
+    stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
@@ -71,6 +76,7 @@ pub use dstore_wire::overview::{
     Cut, KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, RangeOverview, SAMPLE_S, Sample, Share,
     SlowCommand, TransactionOverview,
 };
+pub use dstore_wire::placement::{Assignment, LABELS_MAX, Move, Policy, PolicyChange, Reason, is_label};
 pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};

@@ -63,6 +63,8 @@ pub enum Event {
     Lost,
     /// This node leads and has begun to execute commands.
     Serving,
+    /// A change of members is committed.
+    Members,
     /// A follower needs entries that the log no longer has.
     SnapshotWanted(NodeId),
     /// A snapshot must be sent to this node, opened with this message.

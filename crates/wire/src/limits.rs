@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use dstore_kv::Limits;
 
+use crate::placement::Policy;
+
 /// Number of databases for SELECT.
 pub const DATABASES: u8 = 16;
 
@@ -71,6 +73,10 @@ pub struct NodeLimits {
     pub allows_sharding: bool,
     /// Records of the expiry index, of requests and of feeds that a split or a merge moves in one entry.
     pub moved_records_max: usize,
+    /// This node's [labels](crate::placement::is_label), from the widest place to the narrowest.
+    pub place: Vec<String>,
+    /// The policy that a cluster without one gets from this node. 0 replicas stand for `voters_max`.
+    pub policy: Policy,
 }
 
 impl Default for NodeLimits {
@@ -105,6 +111,8 @@ impl Default for NodeLimits {
             check_interval: Duration::from_secs(86_400),
             allows_sharding: true,
             moved_records_max: 1_000,
+            place: Vec::new(),
+            policy: Policy { replicas: 0, ..Policy::default() },
         }
     }
 }

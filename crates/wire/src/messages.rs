@@ -117,6 +117,12 @@ pub struct Administer {
     /// Split or merge ranges, or allow that.
     #[prost(message, optional, tag = "6")]
     pub reshape: Option<crate::plan::Reshape>,
+    /// Move a replica.
+    #[prost(message, optional, tag = "7")]
+    pub relocate: Option<crate::placement::Move>,
+    /// Read or change the policy of placement.
+    #[prost(message, optional, tag = "8")]
+    pub policy: Option<crate::placement::PolicyChange>,
 }
 
 impl Administer {
@@ -321,6 +327,12 @@ pub struct Administered {
     /// For a comparison of replicas: how many have sent no checksum. Older versions say that only in `done`.
     #[prost(uint64, optional, tag = "13")]
     pub replicas_missing: Option<u64>,
+    /// The policy of placement, if that was asked for.
+    #[prost(message, optional, tag = "14")]
+    pub policy: Option<crate::placement::Policy>,
+    /// The size of the replicas that a removal, a move or a merge has yet to move.
+    #[prost(uint64, tag = "15")]
+    pub bytes_left: u64,
 }
 
 /// A replica's checksum at the entry of a check.
@@ -426,6 +438,9 @@ pub struct NodeRecord {
     /// The address that clients with TLS are told; empty unless the node has a plain port too.
     #[prost(string, tag = "11")]
     pub announced_tls: String,
+    /// Its labels, from the widest place to the narrowest.
+    #[prost(string, repeated, tag = "12")]
+    pub place: Vec<String>,
 }
 
 impl NodeRecord {
@@ -444,6 +459,8 @@ impl NodeRecord {
         self.node != 0
             && self.proof.is_empty()
             && (self.key.is_empty() || self.public_key().is_some())
+            && self.place.len() <= crate::placement::LABELS_MAX
+            && self.place.iter().all(|label| crate::placement::is_label(label))
             && is_short(&self.announced)
             && is_short(&self.announced_tls)
             && [&self.peer_address, &self.client_address, &self.version].into_iter().all(|text| is_short(text))
@@ -483,6 +500,12 @@ pub struct Descriptor {
     /// The number of the plan that last changed its keys; 1 at first.
     #[prost(uint64, tag = "5")]
     pub generation: u64,
+    /// Where it should be; none until the planner first says so.
+    #[prost(message, optional, tag = "6")]
+    pub assignment: Option<crate::placement::Assignment>,
+    /// Whether the planner has made the cut at its start.
+    #[prost(bool, tag = "7")]
+    pub has_planned_cut: bool,
 }
 
 /// Closed connections of a gateway, whose request records can be deleted.

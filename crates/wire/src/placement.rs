@@ -10,8 +10,23 @@ pub const NEWS: MessageMethod<News> = MessageMethod::new(23, "news");
 pub const ORDER: MessageMethod<Order> = MessageMethod::new(24, "order");
 /// See [`Vacancy`].
 pub const VACANCY: MessageMethod<Vacancy> = MessageMethod::new(25, "vacancy");
+/// See [`Subscription`].
+pub const SUBSCRIPTION: MessageMethod<Subscription> = MessageMethod::new(29, "subscription");
 /// See [`Invalidation`].
 pub const INVALIDATION: MessageMethod<Invalidation> = MessageMethod::new(26, "invalidation");
+
+/// The most labels that a node has.
+pub const LABELS_MAX: usize = 8;
+
+/// The most voting copies of a range, and the most far ones.
+pub const REPLICAS_MAX: u32 = 15;
+
+/// Whether a text is a label: `name=value`, each of 1 to 63 letters, digits, and `-._/`.
+pub fn is_label(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte);
+    let is_word = |word: &str| (1..=63).contains(&word.len()) && word.bytes().all(is_allowed);
+    text.split_once('=').is_some_and(|(name, value)| is_word(name) && is_word(value))
+}
 
 /// How the cluster places its ranges. The system range stores it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -43,6 +58,70 @@ pub struct Policy {
     /// How many of these each range has.
     #[prost(uint32, tag = "9", default = "1")]
     pub far_replicas: u32,
+}
+
+impl Policy {
+    /// Why no cluster can follow it, if so.
+    pub fn objection(&self) -> Option<String> {
+        let is_place = |place: &String| place.is_empty() || is_label(place);
+        let why = if ![self.replicas, self.far_replicas].iter().all(|count| (1..=REPLICAS_MAX).contains(count)) {
+            &format!("replicas and far_replicas must be between 1 and {REPLICAS_MAX}")
+        } else if self.repair_after_ms < 2_000 {
+            "repair_after must be at least 2 seconds"
+        } else if self.range_bytes_min == 0 || self.range_bytes_max / 2 < self.range_bytes_min {
+            "range_bytes_min must be above 0, and at most half of range_bytes_max"
+        } else if self.range_bytes_max > 1 << 40 {
+            "range_bytes_max must be at most 1 TiB"
+        } else if !is_place(&self.leader_place) || !is_place(&self.far_place) {
+            "a place is one label, such as zone=a"
+        } else if !self.far_place.is_empty() && self.far_place == self.leader_place {
+            "leader_place and far_place must differ: far copies do not vote"
+        } else {
+            return None;
+        };
+        Some(why.to_owned())
+    }
+}
+
+/// An operator's request to the leader of the system range: new values for some fields of the [`Policy`]. Repeated while `pending`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[allow(missing_docs, reason = "the fields are those of `Policy`")]
+pub struct PolicyChange {
+    #[prost(uint32, optional, tag = "1")]
+    pub replicas: Option<u32>,
+    #[prost(bool, optional, tag = "2")]
+    pub is_paused: Option<bool>,
+    #[prost(uint64, optional, tag = "3")]
+    pub repair_after_ms: Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub range_bytes_max: Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub range_bytes_min: Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub move_bytes_per_second: Option<u64>,
+    #[prost(string, optional, tag = "7")]
+    pub leader_place: Option<String>,
+    #[prost(string, optional, tag = "8")]
+    pub far_place: Option<String>,
+    #[prost(uint32, optional, tag = "9")]
+    pub far_replicas: Option<u32>,
+}
+
+impl PolicyChange {
+    /// A policy after this change.
+    pub fn applied_to(self, old: Policy) -> Policy {
+        Policy {
+            replicas: self.replicas.unwrap_or(old.replicas),
+            is_paused: self.is_paused.unwrap_or(old.is_paused),
+            repair_after_ms: self.repair_after_ms.unwrap_or(old.repair_after_ms),
+            range_bytes_max: self.range_bytes_max.unwrap_or(old.range_bytes_max),
+            range_bytes_min: self.range_bytes_min.unwrap_or(old.range_bytes_min),
+            move_bytes_per_second: self.move_bytes_per_second.unwrap_or(old.move_bytes_per_second),
+            leader_place: self.leader_place.unwrap_or(old.leader_place),
+            far_place: self.far_place.unwrap_or(old.far_place),
+            far_replicas: self.far_replicas.unwrap_or(old.far_replicas),
+        }
+    }
 }
 
 /// The nodes that a range should be on. Its leader makes them its members.
@@ -191,10 +270,18 @@ pub struct Vacancy {
     pub index: u64,
 }
 
-/// Changed keys, for a node whose clients cache keys of ranges that it lacks. Also renews the sender's own subscription.
+/// A node asks for [`Invalidation`]s, since its clients cache keys of ranges that it lacks. It repeats this each second.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Subscription {
+    /// Whether this is a repetition. If it is news to the receiver, changes were missed.
+    #[prost(bool, tag = "1")]
+    pub renews: bool,
+}
+
+/// Keys that have changed in ranges which the sender leads, and in which the receiver does not vote.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Invalidation {
-    /// Counts the messages since the receiver has subscribed, from 1; 0 if it has not.
+    /// Counts these messages between two starts of the two nodes, from 1.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The keys.
@@ -203,12 +290,6 @@ pub struct Invalidation {
     /// Whether any key may have changed.
     #[prost(bool, tag = "3")]
     pub all: bool,
-    /// Whether the sender subscribes.
-    #[prost(bool, tag = "4")]
-    pub subscribes: bool,
-    /// Whether it has done so before: if that is news to the receiver, changes were missed.
-    #[prost(bool, tag = "5")]
-    pub renews: bool,
 }
 
 /// A key in an [`Invalidation`].

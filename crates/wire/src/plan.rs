@@ -49,4 +49,7 @@ pub struct Plan {
     /// False once the descriptors show its result.
     #[prost(bool, tag = "6")]
     pub is_running: bool,
+    /// Whether the planner has begun it, not an operator.
+    #[prost(bool, tag = "7")]
+    pub is_planned: bool,
 }

@@ -197,4 +197,25 @@ planted_bugs! {
     DropRightCounts,
     /// A merged range goes on from the left range's stamp.
     KeepLeftStamp,
+    // The simulator moves replicas for the bugs from here on.
+    /// A node drops a replica although its log is ahead of the news that lacks it.
+    DropOnStaleNews,
+    /// A node drops a replica that is assigned elsewhere, before the range has removed it.
+    DropWhenUnassigned,
+    /// The log of a dropped replica is deleted before its marker is durable.
+    DeleteLogBeforeMarker,
+    /// The keys of a dropped replica stay.
+    KeepDroppedKeys,
+    /// A founder that has dropped the first range founds it again at its next start.
+    RefoundDroppedRange,
+    /// Lost invalidations go unnoticed.
+    IgnoreInvalidationGap,
+    /// Clients keep their caches when a range that their node lacks gets another leader.
+    KeepCachesAtNewLeader,
+    /// Leaders tell nodes without a replica of no changed key.
+    NoRemoteInvalidations,
+    /// A draft takes records that were fetched at different moments for those of the latest.
+    MixFetchedStates,
+    /// A leader answers a fetch for keys that it does not own.
+    FetchPastSpan,
 }

@@ -448,6 +448,9 @@ impl<P: Platform> Application for Driver<P> {
         if let Some(cache_bytes) = self.clients.enforce_budget(net, requests, in_core) {
             self.node.set_cache_bytes(cache_bytes);
         }
+        if self.node.poll_flush() {
+            self.log.request_flush();
+        }
         if self.log.poll_flush(net.now()) {
             self.start(net, Job::Flush(self.node.engine().clone()));
         }

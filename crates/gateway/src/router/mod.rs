@@ -118,7 +118,10 @@ impl Router {
         let mut router =
             Router { node, incarnation, timeout, follower_reads: limits.follower_reads, ..Router::default() };
         router.map.set_spans(spans);
-        router.map.set_route(COORDINATOR, Route { leader: Some((node, Term(0))), is_served_here: true, generation: 0 });
+        router.map.set_route(
+            COORDINATOR,
+            Route { leader: Some((node, Term(0))), is_served_here: true, is_remote: false, generation: 0 },
+        );
         router
     }
 
@@ -148,8 +151,8 @@ impl Router {
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
         let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
-        let Route { leader, is_served_here, generation } = self.map.route(part.range);
-        let may_follow = self.follower_reads && !part.needs_leader && leader.is_some();
+        let Route { leader, is_served_here, is_remote, generation } = self.map.route(part.range);
+        let may_follow = self.follower_reads && !is_remote && !part.needs_leader && leader.is_some();
         if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
             part.place = Place::Here;
             let (is_remembered, batch) = (part.is_recorded, part.batch.clone());
@@ -604,7 +607,7 @@ mod tests {
         let (id, mut out, item) = (SessionId::new(0, 1), Outbox::default(), queue::tests::item(line));
         router.set_spans(Time::default(), [(Bytes::new(), RangeId(1))].into());
         let leader = has_leader.then_some((9, dstore_storage::Term(1)));
-        router.set_route(NOW, RangeId(1), Route { leader, is_served_here: false, generation: 0 });
+        router.set_route(NOW, RangeId(1), Route { leader, is_served_here: false, ..Route::default() });
         router.submit(id, item.clone(), None, item.work.bytes());
         assert!(router.cut(id, &mut Transaction::default()) == Some(id) && router.route(NOW, id, &mut out).is_none());
         (router, id, out)
@@ -628,7 +631,7 @@ mod tests {
         router.set_route(
             NOW,
             RangeId(1),
-            Route { leader: Some((0, dstore_storage::Term(2))), is_served_here: true, generation: 0 },
+            Route { leader: Some((0, dstore_storage::Term(2))), is_served_here: true, ..Route::default() },
         );
         assert_eq!(router.pop_retry(), Some(id));
         let (_, request) = router.route(NOW, id, &mut out).unwrap();

@@ -34,6 +34,8 @@ pub struct Route {
     pub leader: Option<(u64, Term)>,
     /// Whether this node leads the range and executes commands.
     pub is_served_here: bool,
+    /// Whether this node lacks a replica that it could read from.
+    pub is_remote: bool,
     /// The highest known generation of the range; 0 if the key space is not cut.
     pub generation: u64,
 }

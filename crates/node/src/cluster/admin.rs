@@ -1,5 +1,7 @@
 //! Requests from operators and from nodes that join. The caller repeats a request while its answer is *pending*.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use dstore_range::{CheckStatus, HandOverError, Range, SYSTEM_RANGE, library_span};
 use dstore_rpc::NodeId;
@@ -79,12 +81,12 @@ impl Controller {
             Administer { join: Some(wanted), .. } => {
                 join(now, from, wanted, self.level, &self.membership, host, ranges)
             }
-            Administer { remove: Some(wanted), .. } => remove(now, wanted, &mut self.membership, ranges, out),
+            Administer { remove: Some(wanted), .. } => remove(now, wanted, self, ranges, out),
             Administer { check: Some(wanted), .. } => check(now, wanted, ranges),
             Administer { invite: Some(wanted), .. } => invite(now, wanted, &self.invitations, ranges),
-            Administer { reshape: Some(wanted), .. } => {
-                super::plans::administer(now, wanted, (self.level, self.registry()), ranges)
-            }
+            Administer { reshape: Some(wanted), .. } => super::plans::administer(now, wanted, self, ranges),
+            Administer { relocate: Some(wanted), .. } => self.relocate(now, wanted, ranges),
+            Administer { policy: Some(wanted), .. } => self.change_policy(now, wanted, ranges),
             _ => refuse("this version does not know what is asked"),
         };
         answer.or_else(|failure| match failure {
@@ -116,8 +118,11 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Rang
         to => to.and_then(Result::ok).map(NodeId),
     };
     // Another node's ranges could only come back here.
-    if led.is_none() && !is_named && ranges.user_ranges().any(|replica| replica.span().is_some()) {
+    if led.is_none() && !is_named && ranges.is_cut() {
         return Ok(done(format!("node {me:016x} leads no range with keys")));
+    }
+    if led.is_some() && ranges.is_cut() {
+        return hand_over_each(now, to, ranges);
     }
     // If this node leads no user range, the error says which node does.
     let first = led.or(ranges.user_ranges().next()).map(Range::id);
@@ -134,6 +139,28 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Rang
         Err(why @ HandOverError::NotLeader { leader: Some(id) }) => Ok(error(why.to_string(), registry.address(id))),
         Err(why) => refuse(why.to_string()),
     }
+}
+
+/// The same if ranges may have different voters. Those in which `to` does not vote go to the best voter.
+fn hand_over_each(now: Now, to: Option<NodeId>, ranges: &mut Ranges<impl Engine>) -> Answer {
+    let votes =
+        |range: &RangeId| to.zip(ranges.get(*range)).is_some_and(|(to, replica)| replica.members().is_voter(to));
+    let (named, others): (Vec<_>, Vec<_>) = ranges.led().into_iter().partition(votes);
+    if let Some(to) = to.filter(|_| named.is_empty()) {
+        return refuse(format!("node {:016x} votes in no range that this node leads", to.0));
+    }
+    let (mut successors, mut kept) = (Vec::new(), None);
+    for (range, to) in named.into_iter().map(|range| (range, to)).chain(others.into_iter().map(|range| (range, None))) {
+        match ranges.hand_over(now, range, to).map(|to| format!("node {to:016x}")) {
+            Ok(to) if !successors.contains(&to) => successors.push(to),
+            Err(why) if range != SYSTEM_RANGE => kept = Some(format!("range {range} stays here, try again: {why}")),
+            _ => {}
+        }
+    }
+    kept.map_or_else(
+        || Ok(done(format!("node {:016x} hands its leadership to {}", ranges.me().0, successors.join(", ")))),
+        refuse,
+    )
 }
 
 fn join(
@@ -193,22 +220,26 @@ fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -
 fn remove(
     now: Now,
     wanted: &Remove,
-    membership: &mut Membership,
+    controller: &mut Controller,
     ranges: &mut Ranges<impl Engine>,
     out: &mut Outbox,
 ) -> Answer {
     let status = &served(SYSTEM_RANGE, ranges)?.status();
-    let node = membership.registry().find(wanted.node, &wanted.names).map_err(Failure::Refused)?;
-    let (record, members) = (applied_record(node, ranges)?, addresses(membership.registry()));
+    let node = controller.registry().find(wanted.node, &wanted.names).map_err(Failure::Refused)?;
+    let (record, members) = (applied_record(node, ranges)?, addresses(controller.registry()));
     if record.is_none() && !ranges.has_member(SYSTEM_RANGE, node) {
         return refuse(format!("there is no node {node:016x} in this cluster"));
     }
     if record.as_ref().is_some_and(NodeRecord::is_removed) {
-        let progress = match membership.ranges_to_leave(node, ranges.ids(), ranges, out)? {
+        let all = BTreeSet::from_iter(ranges.known().copied());
+        let held =
+            ranges.atlas().iter().filter(|it| it.news.has(node) && !ranges.is_everywhere(RangeId(it.news.range)));
+        let bytes_left = held.map(|sighting| sighting.news.bytes).sum();
+        let progress = match controller.membership.ranges_to_leave(node, all.iter().copied(), ranges, out)? {
             0 => done(format!("node {node:016x} is removed")),
-            left => pending(format!("node {node:016x} leaves, {left} of {} ranges to go", ranges.ids().len())),
+            left => pending(format!("node {node:016x} leaves, {left} of {} ranges to go", all.len())),
         };
-        return Ok(Administered { members, node, ..progress });
+        return Ok(Administered { members, node, bytes_left, ..progress });
     }
     // Any learner that follows the log counts: it has time to catch up.
     let target = &Target { voters_max: ranges.resources().limits.voters_max, ..Target::default() };
@@ -217,7 +248,10 @@ fn remove(
         mark!(RemovalRefused);
         return refuse(why);
     }
-    let known = record.or_else(|| membership.registry().get(node).cloned()).unwrap_or_default();
+    if !wanted.force {
+        controller.check_removal(now, node, ranges)?;
+    }
+    let known = record.or_else(|| controller.registry().get(node).cloned()).unwrap_or_default();
     let removed = NodeRecord { node, removed_at_ms: now.wall_ms().max(1), ..known };
     store_record(now, &removed, served(SYSTEM_RANGE, ranges)?)?;
     tracing::info!(target: "audit", event = "node removed", what = format!("{node:016x}"));
@@ -236,11 +270,12 @@ fn invite(now: Now, wanted: &Invite, invitations: &Invitations, ranges: &mut Ran
 
 /// Starts a comparison of a range's replicas, or returns the result of one.
 fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
-    let (mut range, ids) = (RangeId(wanted.range), ranges.ids());
+    let (mut range, ids) = (RangeId(wanted.range), BTreeSet::from_iter(ranges.known().copied()));
     let has_key = |span: Option<&std::ops::Range<Bytes>>| span.is_some_and(|span| span.contains(&wanted.key));
     if !wanted.key.is_empty() {
-        let Some(owner) = ranges.user_ranges().find(|replica| has_key(replica.span())) else { return Ok(pending("")) };
-        range = owner.id();
+        let owners = ids.iter().filter_map(|id| Some((*id, ranges.shape(*id).filter(|it| has_key(Some(&it.span)))?)));
+        let Some((owner, _)) = owners.max_by_key(|(_, shape)| shape.generation) else { return Ok(pending("")) };
+        range = owner;
     } else if !ids.contains(&range) {
         return refuse(format!("there is no range {range}"));
     }

@@ -2,14 +2,17 @@
 
 mod admin;
 mod event_log;
+mod gossip;
 pub(crate) mod health;
 mod invitations;
 mod level;
 pub(crate) mod membership;
+mod moves;
 mod placement;
 mod planner;
 mod plans;
 pub(crate) mod snapshots;
+mod steering;
 #[cfg(test)]
 mod testing;
 
@@ -24,13 +27,16 @@ use dstore_storage::{Engine, LogIndex, RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Party};
 use dstore_wire::Now;
 use dstore_wire::messages::{Descriptor, RETAIN, Retain};
+use dstore_wire::placement::{News, VACANCY, Vacancy};
 
 use self::event_log::EventLog;
+use self::gossip::Gossip;
 use self::health::{Health, Space};
 use self::invitations::Invitations;
 use self::membership::{Membership, Registry};
 use self::placement::Placement;
 use self::snapshots::SnapshotQueue;
+use self::steering::Steering;
 use crate::NodeError;
 use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE};
@@ -46,6 +52,8 @@ pub(crate) struct Controller {
     pub(crate) membership: Membership,
     pub(crate) health: Health,
     pub(crate) snapshots: SnapshotQueue,
+    pub(crate) gossip: Gossip,
+    steering: Steering,
     placement: Placement,
     invitations: Invitations,
     event_log: EventLog,
@@ -83,17 +91,24 @@ impl Controller {
     }
 
     /// Whether the records of a transaction need not wait for its coordinator: that has restarted, or has left its ranges for good.
-    pub(crate) fn is_orphan(&self, id: Id, parties: &[Party], ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
+    pub(crate) fn is_orphan(
+        &mut self,
+        id: Id,
+        parties: &[Party],
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<bool, NodeError> {
         let Some(record) = self.registry().get(id.node) else { return Ok(false) };
         if record.incarnation > id.incarnation || !record.is_removed() {
             return Ok(record.incarnation > id.incarnation);
         }
-        for range in parties.iter().map(|party| RangeId(party.range)).chain([SYSTEM_RANGE]) {
-            if !ranges.is_gone(range) && !self.membership.is_removal_applied(id.node, range, ranges)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        let parts = parties.iter().map(|party| RangeId(party.range)).filter(|range| !ranges.is_gone(*range));
+        Ok(self.membership.ranges_to_leave(id.node, parts.chain([SYSTEM_RANGE]), ranges, out)? == 0)
+    }
+
+    #[cfg(feature = "planted")]
+    pub(crate) fn founders(&self) -> &[NodeId] {
+        &self.founders
     }
 
     pub(crate) fn is_connected(&self, node: u64) -> bool {
@@ -109,6 +124,7 @@ impl Controller {
         out: &mut Outbox,
     ) {
         self.connected.insert(peer.0);
+        self.gossip.hurry_all();
         // Report first, so that the peer has it before any election message.
         out.extend([self.health.report_to(now, peer), self.membership.greet(peer, ranges)]);
         // In a new cluster a founder starts the election at once instead of waiting for a timeout: the first for the first user
@@ -125,6 +141,7 @@ impl Controller {
 
     pub(crate) fn handle_link_down(&mut self, now: Now, peer: NodeId, ranges: &mut Ranges<impl Engine>) {
         self.connected.remove(&peer.0);
+        ranges.atlas_mut().doubt(|sighting| sighting.leader == peer);
         ranges.touch_all().for_each(|replica| replica.peer_lost(now.mono, peer));
     }
 
@@ -146,10 +163,19 @@ impl Controller {
             }
             Event::Serving => {
                 self.health.update_refusals(now, registry, ranges);
+                self.gossip.hurry(range);
+                self.placement.hurry(now.mono);
                 if range == SYSTEM_RANGE {
+                    self.steering.begin(now.mono, ranges.resources().limits.election_timeout);
                     bootstrap(now, self.membership.pass(), ranges)?;
                 } else if let Some(replica) = ranges.get_mut(range) {
                     replica.follow_level(now, self.level)?;
+                }
+            }
+            Event::Members => {
+                self.gossip.hurry(range);
+                if let Some((before, after)) = ranges.get_mut(range).and_then(|replica| replica.take_members_news()) {
+                    event_log::log_members(range, &before, &after, registry);
                 }
             }
             Event::SnapshotWanted(to) => {
@@ -180,7 +206,8 @@ impl Controller {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         self.health.check(now, self.membership.registry(), ranges, out);
-        if let Some(records) = self.placement.begin_round(now, ranges)? {
+        self.steer(now, ranges, out);
+        if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(ranges), ranges)? {
             for range in ranges.served() {
                 self.placement.step(now, range, &records, &mut self.membership, ranges, out)?;
                 ranges.get_mut(range).map_or(Ok(()), |replica| replica.follow_level(now, self.level))?;
@@ -188,6 +215,63 @@ impl Controller {
             level::raise(now, self.level, &records, ranges);
         }
         Ok(())
+    }
+
+    /// Sends the news of the ranges that are led here, if any is due.
+    #[inline]
+    pub(crate) fn tell_news(
+        &mut self,
+        now: Now,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
+        if !self.gossip.is_due(now.mono) || !(ranges.is_cut() || self.is_placing(ranges)) {
+            return Ok(());
+        }
+        self.gossip.tell(
+            now,
+            &self.membership.registry().peers(),
+            self.health.disks().status(None).free_bytes,
+            ranges,
+            out,
+        )
+    }
+
+    pub(crate) fn handle_news(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        news: News,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
+        let told = news.ranges.iter().map(|range| RangeId(range.range)).collect();
+        self.gossip.hear(now.mono, from, news, ranges);
+        self.follow_news(now, told, ranges, out)
+    }
+
+    /// Drops those of these ranges that have moved away, and offers room for those that are to come.
+    fn follow_news(
+        &self,
+        now: Now,
+        ids: Vec<RangeId>,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
+        for id in ids {
+            if let Some((to, vacancy)) =
+                ranges.follow_news(now, id)?.filter(|_| self.health.disks().space() == Space::Ample)
+            {
+                out.push_back(Output::Send { to, method: VACANCY.number, body: VACANCY.encode(&vacancy) });
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn handle_vacancy(&mut self, now: Now, from: NodeId, vacancy: Vacancy, ranges: &Ranges<impl Engine>) {
+        if ranges.get(RangeId(vacancy.range)).is_some_and(|replica| replica.leads()) {
+            self.placement.note_vacancy(now.mono, from, vacancy);
+        }
     }
 
     /// The periodic work, once a second.
@@ -220,12 +304,19 @@ impl Controller {
 
     /// Reads the descriptors and the plan again, if the system range has changed. True if so.
     #[inline]
-    pub(crate) fn refresh_ranges(&mut self, ranges: &mut Ranges<impl Engine>) -> Result<bool, NodeError> {
+    pub(crate) fn refresh_ranges(
+        &mut self,
+        now: Now,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<bool, NodeError> {
         let system = ranges.get(SYSTEM_RANGE).filter(|system| !system.is_being_replaced());
         let applied = system.map(|system| system.applied().position.index);
         let is_new = applied.is_some() && std::mem::replace(&mut self.described_at, applied) != applied;
         if is_new {
             ranges.set_described(Described::read(ranges.engine())?);
+            self.placement.hurry(now.mono);
+            self.follow_news(now, ranges.described().ranges.keys().copied().collect(), ranges, out)?;
         }
         Ok(is_new)
     }
@@ -238,11 +329,6 @@ impl Controller {
 
     /// Takes in what the turn has applied.
     pub(crate) fn end_turn(&mut self, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) -> Result<(), NodeError> {
-        for replica in ranges.iter_mut() {
-            if let Some((before, after)) = replica.take_members_news() {
-                event_log::log_members(replica.id(), &before, &after, self.registry());
-            }
-        }
         let applied = ranges.get(SYSTEM_RANGE).map(|replica| replica.applied().position.index);
         if self.refreshed_at == applied {
             return Ok(());
@@ -256,7 +342,7 @@ impl Controller {
     }
 }
 
-/// Writes the first records of a cluster, if the system range lacks them: the descriptors, the consent to sharding, the level and the pass.
+/// Writes the first records of a cluster, if the system range lacks them: the descriptors, the consent to sharding, the policy, the level and the pass.
 fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
     let mut descriptors = Vec::new();
     for replica in ranges.user_ranges() {
@@ -272,6 +358,7 @@ fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<
     }
     let allows_sharding = ranges.resources().limits.allows_sharding || descriptors.len() > 1;
     let consent = allows_sharding.then(|| plans::consent(ranges.ids().into_iter()));
+    let policy = allows_sharding.then(|| metadata::put(system::policy_key(), &steering::policy(ranges)));
     let Some(leader) = ranges.served_mut(SYSTEM_RANGE) else { return Ok(()) };
     if leader.get(&system::descriptor_key(USER_RANGE))?.is_none() {
         for mut descriptor in descriptors {
@@ -279,7 +366,7 @@ fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<
             leader.put(now, metadata::put(system::descriptor_key(RangeId(descriptor.range)), &descriptor));
         }
         leader.put(now, encode_level(system::level_key(), LEVEL));
-        consent.into_iter().for_each(|op| leader.put(now, op));
+        consent.into_iter().chain(policy).for_each(|op| leader.put(now, op));
     }
     if leader.get(&system::pass_key())?.is_none() {
         leader.put(now, WriteOp::Put { key: system::pass_key(), value: pass });

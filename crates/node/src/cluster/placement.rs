@@ -1,4 +1,5 @@
-//! [`Placement`]: moves the members of the ranges that are served here towards the node records, one step of the [`Planner`] at a time.
+//! [`Placement`]: moves the members of the ranges that are served here towards their assignments and the node records,
+//! one step of the [`Planner`] at a time.
 //!
 //! A removed node runs until it has left every range *for good*. A range's leader may have an old copy of the system range in which the
 //! node is still a member, and would add it again. So each range records removed nodes itself, and no later leader adds them again.
@@ -8,15 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::SYSTEM_RANGE;
+use dstore_range::{LIBRARY_RANGE, Range, SYSTEM_RANGE};
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Position, RangeId, WriteOp};
 use dstore_wire::messages::NodeRecord;
+use dstore_wire::placement::Vacancy;
 use dstore_wire::plan::ReshapeKind;
 use dstore_wire::{Now, planted};
 
 use super::membership::Membership;
-use super::planner::{Planner, Step, Target};
+use super::planner::{Goal, Planner, Step, Target};
 use crate::output::Outbox;
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
@@ -33,21 +35,65 @@ const REMEMBERED_MS: u64 = 3_600_000;
 #[derive(Debug, Default)]
 pub(super) struct Placement {
     next_round: Time,
-    /// The commit index of each range in the last round.
-    commits: BTreeMap<RangeId, LogIndex>,
+    /// Whether this round may follow the assignments: no peer has later ones.
+    is_informed: bool,
+    led: BTreeMap<RangeId, Led>,
+}
+
+/// A range that is led here.
+#[derive(Debug, Default)]
+struct Led {
+    /// Its commit index in the last round.
+    commit: LogIndex,
+    /// The term and the entry of its last change of members. An older vacancy may have been filled and left since.
+    changed_at: (u64, u64),
+    vacancies: BTreeMap<NodeId, Vacancy>,
 }
 
 impl Placement {
+    /// Something has happened that may call for a step.
+    pub(super) fn hurry(&mut self, now: Time) {
+        self.next_round = self.next_round.min(now + ROUND_INTERVAL_BUSY / 2);
+    }
+
+    pub(super) fn note_vacancy(&mut self, now: Time, from: NodeId, vacancy: Vacancy) {
+        self.led.entry(RangeId(vacancy.range)).or_default().vacancies.insert(from, vacancy);
+        self.hurry(now);
+    }
+
+    /// Which nodes a range should have now.
+    fn goal<E: Engine>(&self, replica: &Range<E>, ranges: &Ranges<E>) -> Goal {
+        let (id, described) = (replica.id(), ranges.described());
+        let ids = |nodes: &[u64]| Vec::from_iter(nodes.iter().copied().map(NodeId));
+        // This node's copy of the system range may not show the plan yet.
+        let is_at_rest =
+            replica.shape().is_none_or(|shape| shape.phase.is_none() && shape.generation < described.horizon());
+        let may_change = self.is_informed && is_at_rest && !described.is_reshaping(id);
+        if replica.shape().is_none() || id == LIBRARY_RANGE {
+            let assignment = described.assignment(described.core()).filter(|_| may_change);
+            return Goal::Everywhere { voters: assignment.map_or(Vec::new(), |it| ids(&it.voters)) };
+        }
+        let Some(assignment) = described.assignment(id).filter(|_| may_change) else { return Goal::Unchanged };
+        let term = replica.applied().position.term.0;
+        let vacancies = self.led.get(&id).into_iter().flat_map(|led| {
+            led.vacancies.iter().filter(move |(_, it)| it.term == term && (it.term, it.index) >= led.changed_at)
+        });
+        let vacant = vacancies.map(|(node, _)| *node).collect();
+        Goal::Assigned { voters: ids(&assignment.voters), learners: ids(&assignment.learners), vacant }
+    }
+
     /// Begins a round, if one is due and this node serves a range. Returns the node records.
     pub(super) fn begin_round(
         &mut self,
         now: Now,
+        is_informed: bool,
         ranges: &mut Ranges<impl Engine>,
     ) -> Result<Option<Vec<NodeRecord>>, NodeError> {
         if now.mono < self.next_round {
             return Ok(None);
         }
-        self.next_round = now.mono + ROUND_INTERVAL;
+        (self.next_round, self.is_informed) = (now.mono + ROUND_INTERVAL, is_informed);
+        self.led.retain(|id, _| ranges.get(*id).is_some_and(Range::leads));
         let served = ranges.served();
         if served.is_empty() {
             return Ok(None);
@@ -79,7 +125,13 @@ impl Placement {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         let plan = ranges.described().running().cloned();
+        let Some(goal) = ranges.get(range).map(|replica| self.goal(replica, ranges)) else { return Ok(()) };
+        let is_far = |record: &&NodeRecord| {
+            ranges.described().policy.as_ref().is_some_and(|it| record.place.contains(&it.far_place))
+        };
         let mut target = Target {
+            goal,
+            far: records.iter().filter(is_far).map(|record| NodeId(record.node)).collect(),
             nodes: records.iter().map(|record| NodeId(record.node)).collect(),
             removed: record_removals(now, range, records, ranges)?,
             kept: Vec::new(),
@@ -102,7 +154,8 @@ impl Placement {
         }
         let Some(replica) = ranges.get_mut(range) else { return Ok(()) };
         let status = &replica.status();
-        let caught_up_at = self.commits.insert(range, status.commit).unwrap_or_default();
+        let led = self.led.entry(range).or_default();
+        let caught_up_at = std::mem::replace(&mut led.commit, status.commit);
         let step = Planner { now: now.mono, status, target: &target, caught_up_at }.next_step();
         if step != Step::Nothing || !target.kept.is_empty() {
             self.next_round = now.mono + ROUND_INTERVAL_BUSY;
@@ -112,12 +165,13 @@ impl Placement {
             Step::HandOver(to) => {
                 if let Ok(to) = ranges.hand_over(now, range, Some(to)) {
                     tracing::info!(
-                        "range {range}: this node is being removed and transfers leadership to node {to:016x}"
+                        "range {range}: this node gives up its vote and transfers leadership to node {to:016x}"
                     );
                 }
             }
             Step::Change(changes) => match replica.change_members(&changes) {
                 Ok(()) => {
+                    led.changed_at = (status.term.0, replica.last_index().0);
                     tracing::debug!("range {range}: members are to change: {changes:016x?}");
                     membership.sync_peers(ranges, out);
                 }

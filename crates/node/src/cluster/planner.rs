@@ -4,6 +4,8 @@
 //!  (no member) ──has a record──> learner ──has caught up, room among the voters──> voter ──marked as removed──> (no member)
 //! ```
 //!
+//! That is the way of a range that every node holds. Any other follows its assignment, and adds only nodes that have told of a vacancy.
+//!
 //! A leader that is being removed transfers its leadership first. If a learner can replace a leaving voter, both change
 //! in one joint configuration change, so the number of voters never drops.
 //!
@@ -29,9 +31,24 @@ pub(super) enum Step {
     Change(Vec<Change>),
 }
 
+/// Which nodes should hold a range.
+#[derive(Debug, Default)]
+pub(super) enum Goal {
+    /// Those that do.
+    #[default]
+    Unchanged,
+    /// All. The `voters` are preferred, if any are named.
+    Everywhere { voters: Vec<NodeId> },
+    /// These. The `vacant` ones can be added.
+    Assigned { voters: Vec<NodeId>, learners: Vec<NodeId>, vacant: Vec<NodeId> },
+}
+
 /// Where a range's members should be.
 #[derive(Debug, Default)]
 pub(super) struct Target {
+    pub(super) goal: Goal,
+    /// The nodes that should not vote.
+    pub(super) far: Vec<NodeId>,
     /// The nodes with a record in the system range.
     pub(super) nodes: Vec<NodeId>,
     /// Nodes that were removed, by those records or by the range's own.
@@ -54,10 +71,66 @@ pub(super) struct Planner<'a> {
 
 impl Planner<'_> {
     pub(super) fn next_step(&self) -> Step {
-        let configuration = &self.status.configuration;
-        if configuration.is_joint() {
+        if self.status.configuration.is_joint() {
             return Step::Wait;
         }
+        let successor = self.successor().filter(|_| self.is_removed(self.status.id));
+        match (&self.target.goal, successor) {
+            (Goal::Everywhere { voters }, _) => match self.step_to_all_nodes() {
+                Step::Nothing if self.may_prefer(voters) => self.step_to_voters(voters, &self.target.nodes),
+                step => step,
+            },
+            (_, Some(to)) => Step::HandOver(to),
+            (Goal::Assigned { voters, learners, vacant }, None) => self.step_to_assigned(voters, learners, vacant),
+            (Goal::Unchanged, None) => Step::Nothing,
+        }
+    }
+
+    /// Whether these voters can replace the present ones of a range that every node holds, without a step that undoes it.
+    fn may_prefer(&self, voters: &[NodeId]) -> bool {
+        let near = self.target.nodes.iter().filter(|node| !self.is_removed(**node) && !self.target.far.contains(node));
+        voters.len() >= near.count().min(self.target.voters_max).max(1)
+            && !voters.iter().any(|node| self.is_removed(*node))
+    }
+
+    fn step_to_assigned(&self, voters: &[NodeId], learners: &[NodeId], vacant: &[NodeId]) -> Step {
+        let configuration = &self.status.configuration;
+        let is_assigned = |node: &NodeId| voters.contains(node) || learners.contains(node);
+        let old = configuration.learners().iter().filter(|node| !is_assigned(node));
+        let new = vacant
+            .iter()
+            .filter(|node| is_assigned(node) && !self.is_removed(**node) && !configuration.is_member(**node));
+        let changes = Vec::from_iter(old.copied().map(Change::Remove).chain(new.copied().map(Change::AddLearner)));
+        if changes.is_empty() { self.step_to_voters(voters, learners) } else { Step::Change(changes) }
+    }
+
+    /// Promotes, replaces or dismisses one voter. A dismissed one stays if it is among the `learners`.
+    fn step_to_voters(&self, wanted: &[NodeId], learners: &[NodeId]) -> Step {
+        let (me, configuration) = (self.status.id, &self.status.configuration);
+        let (voters, promoted) = (configuration.voters(), self.ready_learners().find(|node| wanted.contains(node)));
+        let surplus = voters.iter().copied().filter(|node| !wanted.contains(node));
+        let dismissed = surplus.min_by_key(|node| (self.answers(*node), *node == me));
+        let dismissed = dismissed.filter(|_| voters.len() + usize::from(promoted.is_some()) > wanted.len());
+        if let Some(to) = self.successor().filter(|_| dismissed == Some(me)) {
+            return Step::HandOver(to);
+        }
+        let dismissed = dismissed.filter(|node| {
+            let remaining = voters.iter().copied().filter(|voter| voter != node).chain(promoted);
+            *node != me && 2 * remaining.clone().filter(|voter| self.answers(*voter)).count() > remaining.count()
+        });
+        let dismissal = dismissed
+            .map(|node| if learners.contains(&node) { Change::AddLearner(node) } else { Change::Remove(node) });
+        let changes = Vec::from_iter(dismissal.into_iter().chain(promoted.map(Change::AddVoter)));
+        let catches_up = configuration.learners().iter().any(|node| wanted.contains(node) && self.answers(*node));
+        match changes.is_empty() {
+            false => Step::Change(changes),
+            true if catches_up => Step::Wait,
+            true => Step::Nothing,
+        }
+    }
+
+    fn step_to_all_nodes(&self) -> Step {
+        let configuration = &self.status.configuration;
         let members = configuration.members();
         let mut ready = self.ready_learners();
         let leaving = members.iter().copied().filter(|node| self.must_leave(*node));
@@ -80,7 +153,8 @@ impl Planner<'_> {
             return Step::Change(new);
         }
         let room = self.target.voters_max.saturating_sub(configuration.voters().len());
-        let promoted: Vec<Change> = ready.take(room).map(Change::AddVoter).collect();
+        let promoted: Vec<Change> =
+            ready.filter(|node| !self.target.far.contains(node)).take(room).map(Change::AddVoter).collect();
         if promoted.is_empty() { Step::Nothing } else { Step::Change(promoted) }
     }
 
@@ -116,7 +190,11 @@ impl Planner<'_> {
     /// The learner that gets a node's vote, in the step that removes the node.
     fn replacement(&self, node: NodeId) -> Option<NodeId> {
         let voters = self.status.configuration.voters();
-        self.ready_learners().next().filter(|_| voters.contains(&node) && voters.len() <= self.target.voters_max)
+        let is_preferred =
+            |node: &NodeId| matches!(&self.target.goal, Goal::Everywhere { voters } if voters.contains(node));
+        let near = self.ready_learners().filter(|node| !self.target.far.contains(node));
+        near.min_by_key(|node| !is_preferred(node))
+            .filter(|_| voters.contains(&node) && voters.len() <= self.target.voters_max)
     }
 
     /// How many voters answer after a node's removal, and how many there are.
@@ -168,7 +246,13 @@ mod tests {
     /// Asks the planner in a cluster of the nodes 1 to 4, with three voters at most.
     fn plan<T>(status: &Status, removed: &[u64], ask: impl Fn(Planner<'_>) -> T) -> T {
         let (nodes, removed) = ((1..=4).map(NodeId).collect(), removed.iter().copied().collect());
-        let target = &Target { nodes, removed, voters_max: 3, ..Target::default() };
+        let target = &Target {
+            goal: Goal::Everywhere { voters: Vec::new() },
+            nodes,
+            removed,
+            voters_max: 3,
+            ..Target::default()
+        };
         ask(Planner { now: NOW, status, target, caught_up_at: status.commit })
     }
 
@@ -192,6 +276,23 @@ mod tests {
         assert_eq!(step(&enough, &[3]), Step::Change(vec![Remove(NodeId(3)), AddVoter(NodeId(4))]));
         assert_eq!(step(&too_few, &[3]), Step::Nothing);
         assert!(!objects(&enough) && objects(&too_few));
+    }
+
+    fn step_to(status: &Status, voters: &[u64], vacant: &[u64]) -> Step {
+        let [voters, vacant] = [voters, vacant].map(|nodes| nodes.iter().copied().map(NodeId).collect());
+        let target = &Target { goal: Goal::Assigned { voters, learners: Vec::new(), vacant }, ..Target::default() };
+        Planner { now: NOW, status, target, caught_up_at: status.commit }.next_step()
+    }
+
+    #[test]
+    fn a_move_waits_for_a_vacancy_and_swaps_two_voters_at_once() {
+        let (before, learning) = (leader_of(&[1, 2, 3], &[], &[]), leader_of(&[1, 2, 3], &[4], &[]));
+        assert_eq!(step_to(&before, &[1, 2, 4], &[5]), Step::Nothing);
+        assert_eq!(step_to(&before, &[1, 2, 4], &[4]), Step::Change(vec![AddLearner(NodeId(4))]));
+        assert_eq!(step_to(&learning, &[1, 2, 4], &[]), Step::Change(vec![Remove(NodeId(3)), AddVoter(NodeId(4))]));
+        assert_eq!(step_to(&learning, &[2, 3, 4], &[]), Step::HandOver(NodeId(3)));
+        assert_eq!(step_to(&learning, &[1, 2, 3], &[]), Step::Change(vec![Remove(NodeId(4))]));
+        assert_eq!(step_to(&leader_of(&[1, 2, 3], &[], &[2]), &[1, 2], &[]), Step::Nothing, "no majority would remain");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Splits and merges, one [`Plan`] at a time: the leader of the system range begins and ends them, and the leaders of the ranges carry them out.
 //!
-//! All state is in the replicas of this node. See `docs/internals/ranges.md`.
+//! All state is in the replicas. See `docs/internals/ranges.md`.
 
 use bytes::Bytes;
 use dstore_range::{LIBRARY_RANGE, SHARDING, SYSTEM_RANGE, Shape, library_span};
@@ -10,6 +10,7 @@ use dstore_wire::messages::{Administered, Descriptor};
 use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 use dstore_wire::{DATABASES, Now};
 
+use super::Controller;
 use super::admin::{Answer, done, pending, refuse, served};
 use super::membership::Registry;
 use crate::NodeError;
@@ -17,10 +18,10 @@ use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE};
 use crate::ranges::Ranges;
 
-/// Each range sends its own heartbeats, and each transaction looks at all ranges.
-const RANGES_MAX: usize = 512;
+/// Each node hears of all ranges, and each transaction looks at all of them.
+const RANGES_MAX: usize = 4096;
 
-const NEEDS_CONSENT: &str =
+pub(super) const NEEDS_CONSENT: &str =
     "this cluster keeps one range until its operator allows more: dstore cluster enable-sharding";
 const DECLINED: &str = "the ranges are not merged: a node is down or lags, or work on their keys does not end; see `dstore cluster status`";
 
@@ -34,7 +35,7 @@ pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
 pub(super) fn administer(
     now: Now,
     wanted: &Reshape,
-    (level, registry): (u32, &Registry),
+    controller: &Controller,
     ranges: &mut Ranges<impl Engine>,
 ) -> Answer {
     let logged: Option<Plan> = metadata::decode(served(SYSTEM_RANGE, ranges)?.get(&system::plan_key())?);
@@ -45,7 +46,9 @@ pub(super) fn administer(
         (Some(_), ReshapeKind::Allow) => return Ok(done("sharding is on")),
         (Some(last), _) => last,
         (None, _) if logged.is_some() || described.ranges.is_empty() => return Ok(pending("")),
-        (None, _) if level < SHARDING => return refuse("not all nodes run a version that can split ranges"),
+        (None, _) if controller.level() < SHARDING => {
+            return refuse("not all nodes run a version that can split ranges");
+        }
         (None, ReshapeKind::Allow) => {
             served(SYSTEM_RANGE, ranges)?.put(now, consent(described.ranges.keys().copied()));
             tracing::info!(target: "audit", event = "sharding enabled", what = "");
@@ -62,8 +65,15 @@ pub(super) fn administer(
     let has_begun = (1..=last.number).contains(&wanted.plan);
     match kind {
         _ if is_waiting => Ok(Administered { plan: wanted.plan, ..pending("") }),
+        ReshapeKind::Split if described.ranges.values().any(|range| begins_range(range) && range.has_planned_cut) => {
+            // The cut is the operator's from now on: the planner must not remove it.
+            if let Some(range) = described.owner_of(&wanted.cut).filter(|_| super::steering::is_settled(ranges)) {
+                served(SYSTEM_RANGE, ranges)?.put(now, put(&Descriptor { has_planned_cut: false, ..range.clone() }));
+            }
+            Ok(pending(""))
+        }
         ReshapeKind::Split if exists || is_first => Ok(done("a range begins at that key")),
-        ReshapeKind::Split if described.ranges.len() > RANGES_MAX => {
+        ReshapeKind::Split if has_most_ranges(&described) => {
             refuse(format!("the cluster has {RANGES_MAX} ranges, which is the maximum"))
         }
         ReshapeKind::Merge if has_begun && exists => refuse(DECLINED),
@@ -72,18 +82,52 @@ pub(super) fn administer(
         ReshapeKind::Merge if !exists => {
             refuse("no range begins at that key, so there is no cut to remove; see `dstore cluster ranges`")
         }
-        // A node that leaves must know all ranges that it votes in.
-        _ if registry.all().any(|node| node.is_removed() && ranges.has_member(SYSTEM_RANGE, node.node)) => {
+        _ if is_node_leaving(controller.registry(), ranges) => {
             refuse("a node is being removed; try again when it has left")
         }
         _ => {
             let Some(plan) = plan_for(kind, &wanted.cut, last.number + 1, &described) else { return Ok(pending("")) };
+            if kind == ReshapeKind::Merge
+                && let Some(moving) = controller.gather(now, [plan.left, plan.right].map(RangeId), ranges)?
+            {
+                return Ok(moving);
+            }
             served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::plan_key(), &plan));
             let event = if plan.kind() == ReshapeKind::Merge { "merge begun" } else { "split begun" };
             tracing::info!(target: "audit", event, what = format!("ranges {} and {}", plan.left, plan.right));
             Ok(Administered { plan: plan.number, ..pending("") })
         }
     }
+}
+
+pub(super) fn has_most_ranges(described: &Described) -> bool {
+    described.ranges.len() > RANGES_MAX
+}
+
+/// No plan begins then: a node that leaves must know all ranges that it votes in.
+pub(super) fn is_node_leaving(registry: &Registry, ranges: &Ranges<impl Engine>) -> bool {
+    registry.all().any(|node| node.is_removed() && ranges.has_member(SYSTEM_RANGE, node.node))
+}
+
+/// Begins the planner's split of a range, or its merge into its left neighbour. False if the range's leader has yet to find a cut.
+pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges: &mut Ranges<impl Engine>) -> bool {
+    let (described, key_bytes_max) = (ranges.described(), ranges.resources().limits.commands.key_bytes_max);
+    let cut = if kind == ReshapeKind::Merge || range == described.core() {
+        described.start_of(range)
+    } else {
+        let is_inside =
+            |cut: &Bytes| described.owner_of(cut).is_some_and(|owner| owner.range == range.0 && owner.start < cut);
+        ranges
+            .atlas()
+            .get(range)
+            .and_then(|it| it.news.cut.as_ref())
+            .filter(|cut| is_cut(cut, key_bytes_max) && is_inside(cut))
+    };
+    let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, described.horizon(), described)) else { return false };
+    if let Some(system) = ranges.served_mut(SYSTEM_RANGE) {
+        system.put(now, metadata::put(system::plan_key(), &Plan { is_planned: true, ..plan }));
+    }
+    true
 }
 
 /// Whether a range may begin at these bytes: they are the prefix of a key.
@@ -104,13 +148,14 @@ fn plan_for(kind: ReshapeKind, cut: &Bytes, number: u64, described: &Described) 
     } else {
         (cut.clone(), described.ranges.values().find(|left| left.end == cut)?.range, owner)
     };
-    Some(Plan { number, kind: kind.into(), cut, left, right, is_running: true })
+    Some(Plan { number, kind: kind.into(), cut, left, right, is_running: true, is_planned: false })
 }
 
 /// Takes the steps of the running plan that are due at this node.
 pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+    let left = ranges.shape(RangeId(plan.left)).cloned();
     for id in [plan.left, plan.right].map(RangeId) {
-        ranges.touch_if(id, |replica| replica.follow_plan(now, plan))?;
+        ranges.touch_if(id, |replica| replica.follow_plan(now, plan, left.as_ref()))?;
     }
     let Some(leader) = ranges.get(SYSTEM_RANGE).filter(|system| system.serving().is_some()) else { return Ok(()) };
     let Some(ops) = result_of(plan, ranges) else { return Ok(()) };
@@ -132,21 +177,31 @@ pub(super) fn hand_over_sealed(now: Now, ranges: &mut Ranges<impl Engine>) {
     }
 }
 
-/// The changes to the descriptors, once this node's replicas show how a plan has ended.
+/// The changes to the descriptors, once replicas or news show how a plan has ended.
 fn result_of(plan: &Plan, ranges: &Ranges<impl Engine>) -> Option<Vec<WriteOp>> {
     let (left, right, described) = (RangeId(plan.left), RangeId(plan.right), &ranges.described().ranges);
-    let after = |id| ranges.get(id)?.shape().filter(|shape| shape.generation >= plan.number);
+    let after = |id| ranges.shape(id).filter(|shape| shape.generation >= plan.number);
     if plan.kind() == ReshapeKind::Merge && after(right).is_some() {
         return Some(Vec::new());
     }
     let (shape, before) = (after(left)?, described.get(&left)?);
-    let put = |range: Descriptor| metadata::put(system::descriptor_key(RangeId(range.range)), &range);
-    let left = Descriptor { end: shape.span.end.clone(), generation: plan.number, ..before.clone() };
+    let mut left = Descriptor { end: shape.span.end.clone(), generation: plan.number, ..before.clone() };
     if plan.kind() == ReshapeKind::Merge {
         // If the left range has declined, the right one must see that first.
-        return (left.end > plan.cut).then(|| vec![put(left), WriteOp::Delete { key: system::descriptor_key(right) }]);
+        return (left.end > plan.cut).then(|| vec![put(&left), WriteOp::Delete { key: system::descriptor_key(right) }]);
     }
+    // News proves that a majority has the child. Before that, no node may drop the parent.
+    ranges.atlas().get(right)?;
     let end = if plan.cut[..] == [tag::LIBRARY] { library_span().end } else { before.end.clone() };
-    let child = Descriptor { range: right.0, start: plan.cut.clone(), end, ..left.clone() };
-    Some(vec![put(left), put(child)])
+    let child =
+        Descriptor { range: right.0, start: plan.cut.clone(), end, has_planned_cut: plan.is_planned, ..left.clone() };
+    if right == LIBRARY_RANGE {
+        // The assignment of the only range has named its voters, not its copies.
+        left.assignment = None;
+    }
+    Some(vec![put(&left), put(&child)])
+}
+
+fn put(range: &Descriptor) -> WriteOp {
+    metadata::put(system::descriptor_key(RangeId(range.range)), range)
 }

@@ -18,6 +18,7 @@ macro_rules! at {
 mod clients;
 mod operator;
 mod peers;
+mod routes;
 mod storage;
 
 use std::sync::Arc;
@@ -25,14 +26,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_cache::{Cached, WriteBufferLimits};
-use dstore_gateway::{BackupStep, Gateway, GatewayParts, Notice, Route, ServerInfo};
+use dstore_gateway::{BackupStep, Gateway, GatewayParts, Notice, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE, Shape};
+use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey};
 use dstore_storage::{Engine, Log, RangeId};
-use dstore_wire::messages::{Descriptor, NodeRecord};
+use dstore_wire::messages::NodeRecord;
 use dstore_wire::{
-    COORDINATOR, Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId,
+    COORDINATOR, Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId, Told,
 };
 
 use crate::NodeError;
@@ -42,6 +43,7 @@ use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
 use crate::directory::Directory;
 use crate::host::{Host, Process};
+use crate::invalidations::Invalidations;
 use crate::metadata::USER_RANGE;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources};
@@ -98,6 +100,7 @@ pub struct Node<E> {
     transactions: Transactions,
     cluster: Controller,
     directory: Directory,
+    invalidations: Invalidations,
     backups: Backups,
     answers: Answers,
     sharding: ShardingCalls,
@@ -137,6 +140,7 @@ impl<E: Engine> Node<E> {
             client_address: facts.client_address.clone(),
             version: facts.version.to_owned(),
             level: LEVEL,
+            place: limits.place.clone(),
             key: Bytes::copy_from_slice(&parts.key.0),
             ..NodeRecord::default()
         };
@@ -150,6 +154,7 @@ impl<E: Engine> Node<E> {
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,
             directory: Directory::default(),
+            invalidations: Invalidations::default(),
             backups: Backups::default(),
             sharding: ShardingCalls::default(),
             process: Process::new(parts.host, now),
@@ -190,6 +195,7 @@ impl<E: Engine> Node<E> {
             for (range, event) in std::mem::take(&mut self.events) {
                 self.cluster.handle_event(now, range, event, &mut self.ranges, &mut self.outputs)?;
             }
+            self.cluster.tell_news(now, &mut self.ranges, &mut self.outputs)?;
             if !has_more && !self.ranges.is_any_touched() {
                 break;
             }
@@ -253,6 +259,10 @@ impl<E: Engine> Node<E> {
                     self.events.push((range, event));
                     continue;
                 }
+                FromRange::Tell(Told::Changed(touched)) => {
+                    self.tell_changes(now, range, touched);
+                    continue;
+                }
                 FromRange::Tell(told) => {
                     self.gateway.hear_range(at!(self, now), told);
                     continue;
@@ -262,18 +272,25 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::Overdue { id, parties, is_committed } => {
-                    let is_orphan = self.cluster.is_orphan(id, &parties, &self.ranges).unwrap_or_else(|error| {
-                        self.process.fail(error);
-                        false
-                    });
+                    let is_orphan =
+                        self.cluster.is_orphan(id, &parties, &self.ranges, &mut self.outputs).unwrap_or_else(|error| {
+                            self.process.fail(error);
+                            false
+                        });
                     self.transactions.coordinator.recover(now.mono, id, parties, is_committed, is_orphan);
                     continue;
                 }
                 FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
                 FromRange::Send { to, method, body } => Output::Send { to, method, body },
                 FromRange::Install(install) => Output::Install { range, install },
-                FromRange::Checksum(checksum) => Output::Checksum { range, checksum },
-                FromRange::Read(reading) => Output::Read(reading),
+                FromRange::Checksum(checksum) => {
+                    self.ranges.begin_job(range);
+                    Output::Checksum { range, checksum }
+                }
+                FromRange::Read(reading) => {
+                    self.ranges.begin_job(range);
+                    Output::Read(reading)
+                }
             };
             self.outputs.push_back(output);
         }
@@ -297,40 +314,6 @@ impl<E: Engine> Node<E> {
         if let ReplyTo::Session(session) = reply_to {
             self.gateway.handle_outcome(at!(self, now), session, first, result);
         }
-    }
-
-    /// Tells gateway and coordinator which node leads a range.
-    fn update_route(&mut self, now: Now, range: RangeId) {
-        let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE) else {
-            return self.transactions.coordinator.remove_replica(now.mono, range);
-        };
-        let (leader, mut route) = (replica.leader().map(|(leader, term)| (leader.0, term)), Route::default());
-        if let Some(Shape { span, generation, .. }) = replica.shape() {
-            self.directory.learn(range, (&span.start, &span.end), *generation);
-        }
-        // The one range of a cluster without cuts has no generation.
-        if self.ranges.described().ranges.len() > 1 || replica.shape().is_some() {
-            route.generation = self.directory.generation(range);
-        }
-        let is_served_here = replica.serving().is_some() && replica.generation() >= route.generation;
-        self.gateway.set_route(now, range, Route { leader, is_served_here, ..route });
-        self.transactions.note_replica(now.mono, replica);
-    }
-
-    /// Takes in splits and merges that the turn has applied, and goes on with the running plan.
-    #[inline]
-    fn follow_ranges(&mut self, now: Now) -> Result<(), NodeError> {
-        if self.cluster.refresh_ranges(&mut self.ranges)? {
-            for (range, Descriptor { start, end, generation, .. }) in &self.ranges.described().ranges {
-                self.directory.learn(*range, (start, end), *generation);
-            }
-        }
-        if let Some(starts) = self.directory.take_changed() {
-            // The generations first: a batch must not reach a range that lacks the records of one that it has absorbed.
-            starts.values().for_each(|range| self.update_route(now, *range));
-            self.gateway.set_ranges(now, starts);
-        }
-        self.cluster.follow_plan(now, &mut self.ranges)
     }
 
     /// Carries out the gateway's outputs.
@@ -366,7 +349,8 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromGateway::ReportChanges(wanted) => {
-                    self.ranges.report_changes(wanted);
+                    self.invalidations.set_wanted(wanted);
+                    self.follow_changes(false);
                     continue;
                 }
                 FromGateway::AskForFollowers => {
@@ -430,6 +414,8 @@ impl<E: Engine> Node<E> {
             self.backups.end_silent(now.mono);
             self.ranges.engine().tick();
             self.gateway.tick(now);
+            self.invalidations.tick(now.mono, &mut self.outputs);
+            self.follow_changes(true);
             self.answers.expire(now.mono);
         }
         self.drain_gateway(now);
@@ -455,6 +441,10 @@ impl<E: Engine> Node<E> {
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.ranges.plant(bug);
         self.gateway.plant(bug);
+        self.invalidations.planted = Some(bug);
+        if bug == dstore_wire::Planted::RefoundDroppedRange {
+            self.ranges.refound(self.now, self.cluster.founders());
+        }
         self.transactions.coordinator.plant(bug);
     }
 }

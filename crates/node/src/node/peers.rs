@@ -14,7 +14,8 @@ use dstore_wire::channels::CLIENTS;
 use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::overview::OVERVIEW;
-use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request};
+use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
+use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request, Told};
 use prost::Message as _;
 
 use super::Node;
@@ -91,6 +92,27 @@ impl<E: Engine> Node<E> {
             number if number == WORKING.number => self.gateway.handle_working(now, &decode(body)),
             number if number == DISCARD.number => self.answers.discard(from.0, decode(body)),
             _ if self.gateway.handle_message(now, peer, method, &body) => self.drain_gateway(now),
+            _ => self.handle_placement(now, peer, method, body)?,
+        }
+        Ok(())
+    }
+
+    /// Handles the messages that exist because a node holds only some ranges.
+    fn handle_placement(&mut self, now: Now, peer: Identity, method: u32, body: Bytes) -> Result<(), NodeError> {
+        let (from, ranges, out) = (peer.node, &mut self.ranges, &mut self.outputs);
+        match method {
+            number if number == NEWS.number => self.cluster.handle_news(now, from, decode(body), ranges, out)?,
+            number if number == ORDER.number => self.cluster.handle_order(now, decode(body), ranges),
+            number if number == VACANCY.number => self.cluster.handle_vacancy(now, from, decode(body), ranges),
+            number if number == SUBSCRIPTION.number => {
+                self.invalidations.handle_subscription(now.mono, peer, decode(body), out);
+                self.follow_changes(false);
+            }
+            number if number == INVALIDATION.number => {
+                let touched = self.invalidations.receive(ranges.me(), peer, decode(body));
+                self.gateway.hear_range(at!(self, now), Told::Changed(touched));
+                self.drain_gateway(now);
+            }
             _ => {
                 mark!(UnknownMessage);
                 tracing::debug!("node {from} sent message {method}, which this version does not know");
@@ -183,7 +205,8 @@ impl<E: Engine> Node<E> {
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, .. } = execute;
         let is_congested = self.are_leaders_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
-        let has_left = self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(range, from.node.0);
+        let home = if self.ranges.is_cut() { SYSTEM_RANGE } else { range };
+        let has_left = self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(home, from.node.0);
         let refused = if has_left || !self.admits(from.node) {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
@@ -278,7 +301,7 @@ impl<E: Engine> Node<E> {
     }
 }
 
-/// Decodes a message about batches or transactions. An invalid one names none.
+/// Decodes a message about batches, transactions or ranges. An invalid one names none.
 fn decode<M: prost::Message + Default>(body: Bytes) -> M {
     M::decode(body).unwrap_or_default()
 }

@@ -18,6 +18,12 @@ impl<E: Engine> Node<E> {
         self.ranges.handle_durable(now, range, ticket);
     }
 
+    /// True once when the engine should be flushed, however little was logged: the log of a dropped replica waits for that.
+    #[inline]
+    pub fn poll_flush(&mut self) -> bool {
+        self.ranges.poll_flush()
+    }
+
     /// The engine was flushed: after a power loss each range has at least these entries. Cuts the log up to where no member needs it.
     pub fn handle_flushed(&mut self, now: Now, persisted: &[(RangeId, LogIndex)]) {
         for (range, index) in persisted {
@@ -34,7 +40,7 @@ impl<E: Engine> Node<E> {
     /// The read that [`Output::Read`] asked for has finished or failed.
     pub fn handle_read(&mut self, now: Now, done: ReadDone) -> Result<(), NodeError> {
         let range = done.range();
-        if let Some(replica) = self.ranges.get_mut(range) {
+        if let Some(replica) = self.ranges.end_job(range) {
             replica.handle_read(now, done)?;
         } else if range == COORDINATOR {
             // The coordinator may have cancelled it.
@@ -47,7 +53,7 @@ impl<E: Engine> Node<E> {
 
     /// The checksum that [`Output::Checksum`] asked for has finished.
     pub fn handle_checksum(&mut self, range: RangeId, result: Result<SpanSum, EngineError>) -> Result<(), NodeError> {
-        self.ranges.get_mut(range).map_or(Ok(()), |replica| replica.handle_checksum(result))
+        self.ranges.end_job(range).map_or(Ok(()), |replica| replica.handle_checksum(result))
     }
 
     /// A staged snapshot has replaced the data of a range.

@@ -245,7 +245,14 @@ impl Recovery {
         }
         for (range, Shape { span, generation, .. }) in shapes.iter().cloned() {
             let start = if range == USER_RANGE { Bytes::new() } else { span.start };
-            let descriptor = Descriptor { range: range.0, start, end: span.end, replicas: vec![node], generation };
+            let descriptor = Descriptor {
+                range: range.0,
+                start,
+                end: span.end,
+                replicas: vec![node],
+                generation,
+                ..Descriptor::default()
+            };
             ops.push(metadata::put(system::descriptor_key(range), &descriptor));
         }
         let plan: Option<Plan> = metadata::decode(data.get(&system::plan_key())?);

@@ -9,14 +9,14 @@
 //!
 //! 1. Replicas with data never overlap.
 //! 2. If a replica's log has an entry that absorbs a range, this node has that range up to its seal, or has passed the entry.
-//! 3. A replica that has a log never begins again without it.
+//! 3. A replica that has a log begins again without it only after its range has removed this node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
-    LIBRARY_RANGE, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, UNSHARDED, retirement, stored_shape,
+    LIBRARY_RANGE, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, departed_at, retirement, stored_shape,
 };
 use dstore_storage::layout::{local, tag};
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, WriteOp};
@@ -35,9 +35,6 @@ const EARLY_MESSAGES_MAX: usize = 16;
 /// The log of a removed replica stays for so many flushes, so that a backup can archive its end.
 const RETIRED_FLUSHES: u8 = 2;
 
-/// Leftover records of one removed replica that are deleted in a second.
-const LEFTOVERS_MAX: usize = 10_000;
-
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
@@ -52,8 +49,10 @@ pub(super) struct Lifecycle {
     doomed: BTreeSet<RangeId>,
     /// Removed replicas that still have a log, and the flushes since their markers became durable.
     retired: BTreeMap<RangeId, u8>,
-    /// Whether the engine may have records of ranges that are gone.
-    has_leftovers: bool,
+    /// Whether a dropped replica's log waits for a flush.
+    wants_flush: bool,
+    /// The highest id of a dropped replica.
+    newest_dropped: u64,
     early: VecDeque<(RangeId, Message)>,
     /// The splits and the merges that this node has applied since its start.
     splits: u64,
@@ -63,7 +62,7 @@ pub(super) struct Lifecycle {
 }
 
 /// The shape of a replica with data. The only range of a cluster without cuts has all keys.
-fn extent(shape: Option<&Shape>) -> Shape {
+pub(super) fn extent(shape: Option<&Shape>) -> Shape {
     let all = || Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::FEED + 1]);
     shape.cloned().unwrap_or_else(|| Shape { span: all(), ..Shape::default() })
 }
@@ -82,6 +81,9 @@ impl<E: Engine> Ranges<E> {
         let mut first = first_ranges(if founders.is_empty() || !is_new { &[] } else { cuts });
         // Last, so that all others exist if it does.
         first.sort_by_key(|(id, _)| *id == USER_RANGE);
+        if departed_at(&engine, USER_RANGE)?.is_some() {
+            first.retain(|(id, _)| *id == SYSTEM_RANGE);
+        }
         for (id, span) in first {
             ids.remove(&id);
             self.add(now, id, founders, span)?;
@@ -96,13 +98,19 @@ impl<E: Engine> Ranges<E> {
             |old: &Shape| shapes.iter().any(|(_, new)| new.overlaps(old) && new.generation > old.generation);
         self.lifecycle.doomed = shapes.iter().filter(|(_, shape)| is_replaced(shape)).map(|(id, _)| *id).collect();
         for id in ids {
-            if engine.get(&local::retired_key(id))?.is_some() {
+            if departed_at(&engine, id)?.is_some() {
+                log.status(id).into_iter().for_each(|_| self.retire_dropped(id));
+            } else if engine.get(&local::retired_key(id))?.is_some() {
                 self.lifecycle.retired.insert(id, 0);
             } else if !self.lifecycle.unborn.contains_key(&id) && !self.lifecycle.doomed.contains(&id) {
                 self.add(now, id, &[], None)?;
             }
         }
-        self.lifecycle.has_leftovers = true;
+        for id in metadata::ranges_with_records(&engine)? {
+            if departed_at(&engine, id)?.is_some() {
+                (self.lifecycle.newest_dropped, self.is_cut) = (id.0, true);
+            }
+        }
         Ok(())
     }
 
@@ -121,23 +129,64 @@ impl<E: Engine> Ranges<E> {
         Ok(())
     }
 
-    /// Not while a replica here has its first key: that one will create it, or shrink.
-    fn needs_empty_replica(&self, id: RangeId) -> Result<bool, NodeError> {
-        let Lifecycle { described, unborn, doomed, .. } = &self.lifecycle;
-        let Some(start) = described.start_of(id) else { return Ok(false) };
-        let has_start = |replica: &Range<E>| {
-            let span = extent(replica.shape()).span;
-            replica.has_data() && span.start < start && *start < span.end
+    /// Whether a range that is missing here may begin empty. After a drop, only when it is wanted again, and nothing of the old replica is left.
+    pub(super) fn needs_empty_replica(&self, id: RangeId) -> Result<bool, NodeError> {
+        if self.described().start_of(id).is_none()
+            || self.all.len() >= RANGES_MAX
+            || self.has_log(id)
+            || self.jobs.contains_key(&id)
+        {
+            return Ok(false);
+        }
+        let may_begin = match departed_at(self.engine(), id)? {
+            Some(_) => self.is_assigned(id) || self.atlas.get(id).is_some_and(|it| it.news.has(self.me().0)),
+            None => self.engine().get(&local::retired_key(id))?.is_none(),
         };
-        Ok(self.all.len() < RANGES_MAX
-            && !unborn.contains_key(&id)
-            && !doomed.contains(&id)
-            && !self.user_ranges().any(has_start)
-            && self.engine().get(&local::retired_key(id))?.is_none())
+        Ok(may_begin && !self.is_covered(id))
+    }
+
+    /// Whether another replica here has a range's first key: that one will create it, or shrink.
+    pub(super) fn is_covered(&self, id: RangeId) -> bool {
+        let Some(start) = self.described().start_of(id) else { return false };
+        let mut spans = self.user_ranges().filter(|replica| replica.has_data()).map(Range::span);
+        spans.any(|span| span.map_or(id != USER_RANGE, |span| span.start < start && *start < span.end))
+    }
+
+    /// Whether this node has a log of a range, with or without a replica.
+    pub(super) fn has_log(&self, id: RangeId) -> bool {
+        let Lifecycle { unborn, doomed, retired, .. } = &self.lifecycle;
+        self.all.contains_key(&id) || unborn.contains_key(&id) || doomed.contains(&id) || retired.contains_key(&id)
+    }
+
+    /// Whether no split or snapshot that is under way here can depend on a replica.
+    pub(super) fn may_drop(&self, id: RangeId) -> bool {
+        self.lifecycle.unborn.is_empty() && self.lifecycle.incoming.is_empty() && !self.is_covered(id)
+    }
+
+    /// A dropped replica's marker is written. Its log is deleted after the next flush.
+    pub(super) fn retire_dropped(&mut self, id: RangeId) {
+        self.close(id);
+        self.lifecycle.retired.insert(id, RETIRED_FLUSHES);
+        self.lifecycle.newest_dropped = self.lifecycle.newest_dropped.max(id.0);
+        self.lifecycle.wants_flush = true;
+        if planted!(self, DeleteLogBeforeMarker) {
+            self.lifecycle.retired.insert(id, u8::MAX);
+            self.lifecycle.outputs.push_back(delete_log(id));
+        }
+    }
+
+    /// True once after a drop.
+    #[inline]
+    pub(crate) fn poll_flush(&mut self) -> bool {
+        std::mem::take(&mut self.lifecycle.wants_flush)
     }
 
     /// Takes in this node's copy of the system range.
     pub(crate) fn set_described(&mut self, described: Described) {
+        self.atlas.forget(|sighting| described.is_gone(RangeId(sighting.news.range)));
+        self.reshaped.extend(self.all.keys().filter(|id| described.is_gone(**id)));
+        self.is_cut |= described.ranges.len() > 1;
+        self.has_leftovers |= described.horizon() != self.described().horizon();
         self.lifecycle.described = described;
     }
 
@@ -181,6 +230,8 @@ impl<E: Engine> Ranges<E> {
             }
             if self.get(id).is_some_and(Range::is_being_replaced) {
                 self.lifecycle.incoming.insert(id, shape);
+            } else {
+                self.reshaped.push(id);
             }
         }
         if !self.lifecycle.incoming.is_empty() {
@@ -302,6 +353,12 @@ impl<E: Engine> Ranges<E> {
             return Some(format!("range {id} has other keys here"));
         } else if !unborn.is_empty() || !doomed.is_empty() {
             return Some("this node is completing a split or a merge".to_owned());
+        } else if own.is_none_or(|own| extent(own.shape()).span.end < new.span.end)
+            && new.generation < self.lifecycle.newest_dropped
+            && self.described().ranges.get(&id).is_some_and(|latest| new.generation < latest.generation)
+        {
+            // Its next entries might create a child anew that this node has dropped.
+            return Some(format!("range {id} has split or merged since"));
         }
         let is_ahead =
             |(other, shape): &(&RangeId, &Option<Shape>)| **other != id && extent(shape.as_ref()).overlaps(&new);
@@ -328,7 +385,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn expect_install(&mut self, id: RangeId, shape: Option<Shape>) {
         if id != SYSTEM_RANGE {
             self.lifecycle.incoming.insert(id, shape);
-            self.lifecycle.has_leftovers = true;
+            self.has_leftovers = true;
         }
     }
 
@@ -349,8 +406,7 @@ impl<E: Engine> Ranges<E> {
                 deleted.extend((*flushes > RETIRED_FLUSHES).then_some(range));
             }
         }
-        let delete = |range| (range, Output::Write { ticket: u64::MAX, ops: vec![LogOp::RemoveRange { range }] });
-        self.lifecycle.outputs.extend(deleted.iter().copied().map(delete));
+        self.lifecycle.outputs.extend(deleted.iter().copied().map(delete_log));
         Ok(deleted)
     }
 
@@ -358,59 +414,19 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn handle_durable(&mut self, now: Now, id: RangeId, ticket: u64) {
         if ticket == u64::MAX {
             self.lifecycle.retired.remove(&id);
-            self.lifecycle.has_leftovers = true;
+            self.has_leftovers = true;
         } else if let Some(replica) = self.get_mut(id) {
             replica.handle_durable(now.mono, ticket);
         }
     }
+}
 
-    /// Once a second: removes empty replicas of ranges that are gone, and the records that removed replicas have left.
-    pub(crate) fn remove_leftovers(&mut self) -> Result<(), NodeError> {
-        if self.is_reshaping() {
-            return Ok(());
-        }
-        let empty = self.user_ranges().filter(|replica| !replica.has_data() && self.is_gone(replica.id()));
-        for id in Vec::from_iter(empty.map(Range::id)) {
-            self.close(id);
-            self.lifecycle.doomed.insert(id);
-        }
-        if !std::mem::take(&mut self.lifecycle.has_leftovers) {
-            return Ok(());
-        }
-        let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
-        // A snapshot has skipped the first split, which would have moved the feeds of the only range.
-        if self.get(USER_RANGE).and_then(Range::shape).is_some() && !annexes.contains(&UNSHARDED) {
-            self.lifecycle.has_leftovers = self.delete_portion(vec![tag::FEED]..vec![tag::FEED + 1])?;
-        }
-        for id in metadata::ranges_with_records(self.engine())? {
-            let Lifecycle { unborn, doomed, .. } = &self.lifecycle;
-            let is_in_use = self.all.contains_key(&id) || unborn.contains_key(&id) || doomed.contains(&id);
-            if is_in_use || self.lifecycle.retired.contains_key(&id) {
-                continue;
-            }
-            self.lifecycle.has_leftovers = true;
-            if self.is_gone(id) && !annexes.contains(&id) {
-                // The marker is the last of them.
-                self.delete_portion(local::span(id))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Deletes the first records of a span. False if it has none.
-    fn delete_portion(&self, span: std::ops::Range<Vec<u8>>) -> Result<bool, NodeError> {
-        let delete = |key: &[u8], _: &[u8]| Some(WriteOp::Delete { key: Bytes::copy_from_slice(key) });
-        let ops = metadata::scan(self.engine(), span, LEFTOVERS_MAX, delete)?;
-        if ops.is_empty() {
-            return Ok(false);
-        }
-        write(self.engine(), ops)?;
-        Ok(true)
-    }
+fn delete_log(range: RangeId) -> (RangeId, Output) {
+    (range, Output::Write { ticket: u64::MAX, ops: vec![LogOp::RemoveRange { range }] })
 }
 
 /// Writes records of this node that no log has. False if the engine is busy.
-fn write(engine: &dstore_cache::Cached<impl Engine>, ops: Vec<WriteOp>) -> Result<bool, EngineError> {
+pub(super) fn write(engine: &dstore_cache::Cached<impl Engine>, ops: Vec<WriteOp>) -> Result<bool, EngineError> {
     let written = match engine.make_room(ops.len(), 0) {
         Ok(true) => {
             engine.buffer(ops.into_iter());

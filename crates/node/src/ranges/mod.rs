@@ -1,6 +1,8 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
+mod leftovers;
 mod lifecycle;
+mod residence;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +19,7 @@ use dstore_storage::{Engine, EngineError, Log, RangeId};
 use dstore_wire::{NodeLimits, Now};
 
 use self::lifecycle::Lifecycle;
+use crate::atlas::Atlas;
 use crate::group_commit::GroupCommit;
 use crate::metadata::USER_RANGE;
 
@@ -36,9 +39,17 @@ pub(crate) struct Ranges<E> {
     group_commit: GroupCommit,
     resources: Resources<E>,
     lifecycle: Lifecycle,
-    /// Replicas that splits, merges and snapshots have changed, created or removed in this turn.
+    atlas: Atlas,
+    is_cut: bool,
+    /// The size of the ranges that have no data here.
+    remote_size: DataSize,
+    /// Whether the engine may have records that belong to no replica.
+    has_leftovers: bool,
+    /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
+    jobs: BTreeMap<RangeId, usize>,
+    /// Replicas that were reshaped, created or removed in this turn.
     reshaped: Vec<RangeId>,
-    /// Whether clients of this node need to know which keys change, to invalidate their caches.
+    /// Whether clients need to know which keys change, to invalidate their caches.
     reports_changes: bool,
     /// When a batch that the busy engine refused is next submitted.
     next_write_back: Time,
@@ -139,6 +150,11 @@ impl<E: Engine> Ranges<E> {
             group_commit: GroupCommit::new(limits.group_commit_max),
             resources,
             lifecycle: Lifecycle::default(),
+            atlas: Atlas::default(),
+            is_cut: false,
+            remote_size: DataSize::default(),
+            has_leftovers: true,
+            jobs: BTreeMap::new(),
             reshaped: Vec::new(),
             reports_changes: false,
             next_write_back: now.mono,
@@ -163,6 +179,7 @@ impl<E: Engine> Ranges<E> {
         let seed = seed.wrapping_add(id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let parts = RangeParts { range: id, me: identity.node, founders, span, engine, log, limits, pool, seed };
         let mut range = Range::open(parts, now)?;
+        self.is_cut |= range.shape().is_some();
         range.tell_changes(self.reports_changes);
         #[cfg(feature = "planted")]
         self.planted.into_iter().for_each(|bug| range.plant(bug));
@@ -263,7 +280,12 @@ impl<E: Engine> Ranges<E> {
 
     /// The range with scripts, functions, users and settings.
     pub(crate) fn library(&self) -> Option<&Range<E>> {
-        self.get(USER_RANGE).filter(|first| first.span().is_none()).or_else(|| self.get(LIBRARY_RANGE))
+        if self.is_cut
+            && let Some(library) = self.get(LIBRARY_RANGE)
+        {
+            return Some(library);
+        }
+        self.get(USER_RANGE).filter(|first| first.span().is_none())
     }
 
     /// The ranges with the data of clients, the library included.
@@ -279,10 +301,6 @@ impl<E: Engine> Ranges<E> {
     /// The ranges that this node leads and serves.
     pub(crate) fn served(&self) -> Vec<RangeId> {
         self.iter().filter(|range| range.serving().is_some()).map(Range::id).collect()
-    }
-
-    pub(crate) fn leader(&self, id: RangeId) -> Option<NodeId> {
-        Some(self.get(id)?.leader()?.0)
     }
 
     /// Whether a range has a node as a member, also by entries that are not applied yet.
@@ -302,10 +320,11 @@ impl<E: Engine> Ranges<E> {
         begun.map(|to| to.0).inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
     }
 
-    /// Turns reports of changed keys on or off, as clients of this node need them.
+    /// Turns reports of changed keys on or off, as clients need them.
     pub(crate) fn report_changes(&mut self, wanted: bool) {
-        self.reports_changes = wanted;
-        self.iter_mut().for_each(|range| range.tell_changes(wanted));
+        if std::mem::replace(&mut self.reports_changes, wanted) != wanted {
+            self.iter_mut().for_each(|range| range.tell_changes(wanted));
+        }
     }
 
     pub(crate) fn set_command_limits(&mut self, limits: &dstore_kv::Limits) {
@@ -318,6 +337,13 @@ impl<E: Engine> Ranges<E> {
         self.planted = Some(bug);
         self.resources.engine.plant(bug);
         self.iter_mut().for_each(|range| range.plant(bug));
+    }
+
+    #[cfg(feature = "planted")]
+    pub(crate) fn refound(&mut self, now: Now, founders: &[NodeId]) {
+        if !founders.is_empty() && !self.has_log(USER_RANGE) {
+            _ = self.add(now, USER_RANGE, founders, None);
+        }
     }
 
     /// A range's next output. After its last one, the range's load and deadline are taken in.
@@ -362,10 +388,11 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether a range has work in this turn.
     pub(crate) fn is_any_touched(&self) -> bool {
-        !self.touched.is_empty()
+        !self.touched.is_empty() || self.atlas.has_changed() || !self.reshaped.is_empty()
     }
 
-    /// Ends the turn of each range with new input since the last call. Returns these ranges in order, then those that were reshaped.
+    /// Ends the turn of each range with new input since the last call. Returns these ranges in order, then those that were reshaped
+    /// or have news.
     pub(crate) fn end_turn(&mut self, now: Now) -> Result<Vec<RangeId>, NodeError> {
         let seals = self.decide_to_seal(now.mono);
         let mut visited = std::mem::take(&mut self.touched);
@@ -389,9 +416,33 @@ impl<E: Engine> Ranges<E> {
         self.writing.extend(&visited);
         if self.is_reshaping() {
             self.reshape(now)?;
-            visited.append(&mut self.reshaped);
+        }
+        if self.atlas.has_changed() || !self.reshaped.is_empty() {
+            self.take_changed(&mut visited);
         }
         Ok(visited)
+    }
+
+    #[cold]
+    fn take_changed(&mut self, changed: &mut Vec<RangeId>) {
+        changed.extend(self.reshaped.drain(..).chain(self.atlas.take_changed()));
+        self.is_cut |= changed.iter().any(|id| self.shape(*id).is_some());
+        if self.is_cut {
+            self.count_remote_size();
+        }
+    }
+
+    /// A job of a range goes to another thread.
+    pub(crate) fn begin_job(&mut self, id: RangeId) {
+        *self.jobs.entry(id).or_default() += 1;
+    }
+
+    /// It has ended. Returns the replica for its result.
+    pub(crate) fn end_job(&mut self, id: RangeId) -> Option<&mut Range<E>> {
+        if let Some(running @ 2..) = self.jobs.remove(&id) {
+            self.jobs.insert(id, running - 1);
+        }
+        self.get_mut(id)
     }
 
     /// Whether all open entries are sealed in this turn. If so, their ranges are visited.

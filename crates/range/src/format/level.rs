@@ -7,6 +7,7 @@
 //! level 4    members of sorted sets that are counted late
 //! level 5    SCAN cursors of 53 bits; the record of replicas that differ
 //! level 6    several ranges: shapes, plans and transactions
+//! level 7    nodes with only some ranges: the policy, assignments, and markers of dropped replicas
 //! ```
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 6;
+pub const LEVEL: u32 = 7;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -40,6 +41,9 @@ pub(crate) const SUSPECTS: u32 = 5;
 
 /// The level that adds splits, merges and transactions across ranges. They also need the operator's consent.
 pub const SHARDING: u32 = 6;
+
+/// The level that adds the placement of ranges on some of the nodes.
+pub const PLACEMENT: u32 = 7;
 
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {

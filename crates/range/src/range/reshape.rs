@@ -34,13 +34,14 @@ impl<E: Engine> Range<E> {
     }
 
     /// On the leader of one of a plan's ranges: takes the next step that depends on the plan or on the other range. True if there was one.
+    /// `left` is the newest known shape of the plan's left range.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn follow_plan(&mut self, now: Now, plan: &Plan) -> Result<bool, NodeError> {
+    pub fn follow_plan(&mut self, now: Now, plan: &Plan, left: Option<&Shape>) -> Result<bool, NodeError> {
         let Range { replica, leader: Some(leader), executor, scheduler, .. } = self else { return Ok(false) };
-        leader.follow_plan(plan, &mut Around { now, replica, executor, scheduler })
+        leader.follow_plan(plan, left, &mut Around { now, replica, executor, scheduler })
     }
 
     /// The shape in the next committed entry, if that moves the boundary. It is applied only by [`Range::cross_boundary`].
@@ -90,7 +91,7 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Ends a replica whose range is gone. Returns what is left for the gateways: results, and the batches that waited here.
+    /// Ends a replica whose range is gone, or has moved away. Returns what is left for the gateways: results, and the batches that waited here.
     pub fn close(mut self) -> impl Iterator<Item = Output> {
         if let Some(mut leader) = self.leader.take() {
             leader.proposals_mut().release(&self.replica, &mut self.scheduler);

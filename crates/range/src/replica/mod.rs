@@ -12,6 +12,7 @@ pub(crate) mod applied;
 pub(crate) mod boundary;
 pub(crate) mod commits;
 pub(crate) mod date;
+pub(crate) mod departure;
 pub(crate) mod log;
 mod log_writes;
 mod members;
@@ -82,6 +83,8 @@ pub(crate) struct Replica<E> {
     writes: LogWrites,
     retention: Retention,
     installation: Installation,
+    /// Its [marker](departure), while it has one.
+    departed: Option<dstore_raft::EntryId>,
     members: MemberChanges,
     commits: Commits,
     lease_reads: bool,
@@ -121,6 +124,7 @@ impl<E: Engine> Replica<E> {
             writes: LogWrites::default(),
             retention: Retention::default(),
             installation: Installation::None,
+            departed: departure::departed_at(engine, range)?,
             members,
             commits: Commits::default(),
             lease_reads: limits.lease_reads,
@@ -237,11 +241,16 @@ impl<E: Engine> Replica<E> {
 
     /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
     pub(crate) fn handle_message(&mut self, now: Now, message: Message) {
-        if self.validator.accepts(self.state.applied(), &message)
+        if !self.ignores(&message)
+            && self.validator.accepts(self.state.applied(), &message)
             && let Err(error) = self.raft.step(now.mono, message)
         {
             tracing::warn!("range {}: {error}", self.id());
         }
+    }
+
+    fn ignores(&self, message: &Message) -> bool {
+        self.departed.is_some_and(|departed| departure::ignores(departed, message))
     }
 
     /// The writes up to `ticket` are durable.
@@ -340,6 +349,7 @@ impl<E: Engine> Replica<E> {
             && let Some(members) = Configuration::decode(&entry.data).ok().filter(|members| !members.is_joint())
         {
             self.members.note(members, self.state.is_replayed(at.index));
+            self.tell(Event::Members);
         }
         Ok(())
     }

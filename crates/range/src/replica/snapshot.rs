@@ -56,7 +56,7 @@ impl<E: Engine> Replica<E> {
         message: Message,
         install: Install,
     ) {
-        if self.is_being_replaced() {
+        if self.is_being_replaced() || self.ignores(&message) {
             return;
         }
         let range = self.id();
@@ -108,6 +108,7 @@ impl<E: Engine> Replica<E> {
             self.state.restart(applied)?;
         }
         mark!(SnapshotInstalled);
+        self.departed = None;
         self.members.note(self.raft.configuration().clone(), true);
         self.installation = Installation::None;
         self.writes.let_go(&mut self.outputs);

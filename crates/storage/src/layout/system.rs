@@ -7,6 +7,7 @@
 //! table 0x04 | 0 (u64)                              the cluster's level (u32)
 //! table 0x05 | first 8 bytes of its token (u64)     an invitation (the node's format)
 //! table 0x06 | 0 (u64)                              the latest split or merge (the node's format)
+//! table 0x07 | 0 (u64)                              the policy of placement (the node's format)
 //! ```
 
 use std::ops::Range;
@@ -22,6 +23,7 @@ const TABLE_PASS: u8 = 0x03;
 const TABLE_LEVEL: u8 = 0x04;
 const TABLE_INVITATION: u8 = 0x05;
 const TABLE_PLAN: u8 = 0x06;
+const TABLE_POLICY: u8 = 0x07;
 
 fn key(table: u8, id: u64) -> Bytes {
     let mut out = Vec::with_capacity(10);
@@ -80,6 +82,11 @@ pub fn level_key() -> Bytes {
 /// The key of the plan for the latest split or merge.
 pub fn plan_key() -> Bytes {
     key(TABLE_PLAN, 0)
+}
+
+/// The key of the policy of placement.
+pub fn policy_key() -> Bytes {
+    key(TABLE_POLICY, 0)
 }
 
 /// The key of the invitation whose token begins with this number.

@@ -100,7 +100,7 @@ impl Disks {
         self.stall.is_some()
     }
 
-    pub(super) fn status(&self, refuses: Option<String>) -> DiskStatus {
+    pub(crate) fn status(&self, refuses: Option<String>) -> DiskStatus {
         DiskStatus { space: self.space, free_bytes: self.free_bytes, stalled: self.is_stalled(), refuses }
     }
 

@@ -10,7 +10,7 @@
 //! leader whose disk stalls or is nearly full hands over to a voter that answers, has the log, and has a healthy disk.
 //! Until then Raft commits with the followers' disks, so one slow disk delays no write.
 //!
-//! The reports also say whether a node is fit to lead more ranges. [`Balance`] gives those nodes their share.
+//! The reports also say whether a node is fit to lead more ranges: see [`Balance`].
 
 mod balance;
 mod clocks;
@@ -21,12 +21,12 @@ use std::time::Duration;
 
 use dstore_kv::Growth;
 use dstore_raft::{NodeId, PeerStatus, Time};
-use dstore_range::{LIBRARY_RANGE, Range, SYSTEM_RANGE};
+use dstore_range::{Range, SYSTEM_RANGE};
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::{REPORT, Report};
 
-use self::balance::{Balance, Seat};
+use self::balance::Balance;
 use self::clocks::Clocks;
 pub(crate) use self::disks::Disks;
 pub use self::disks::{DiskStatus, Space};
@@ -119,9 +119,7 @@ impl Health {
             self.maybe_hand_over(now, range, ranges);
         }
         self.update_refusals(now, registry, ranges);
-        if self.balance.is_due(now.mono) {
-            self.spread_leaders(now, stray_ms != 0, registry, ranges);
-        }
+        self.update_fitness(now.mono, stray_ms != 0, ranges);
     }
 
     /// An operator has moved this node's leaders: no node moves any for balance for a while.
@@ -137,27 +135,42 @@ impl Health {
         }
     }
 
-    /// Notes whether this node is fit to lead more, and hands over a range if it leads too many.
-    fn spread_leaders<E: Engine>(&mut self, now: Now, strays: bool, registry: &Registry, ranges: &mut Ranges<E>) {
-        let me = ranges.me();
-        let has_keys = |replica: &&Range<E>| replica.span().is_some() && replica.id() != LIBRARY_RANGE;
-        let seat = |replica: &Range<E>| Seat {
-            range: replica.id(),
-            leader: replica.leader().map(|(leader, _)| leader),
-            successors: self.successors(now.mono, replica, registry, ranges.resources().limits.lease),
-        };
-        let seats: Vec<Seat> = ranges.iter().filter(has_keys).map(seat).collect();
+    pub(super) fn is_balance_paused(&self, now: Time) -> bool {
+        self.balance.is_paused(now)
+    }
+
+    /// Whether a peer, or else this node, is fit to lead more.
+    pub(super) fn takes_leadership(&self, now: Time, peer: Option<NodeId>) -> bool {
+        peer.map_or_else(|| self.balance.offers(now), |peer| self.balance.has_offer(now, peer))
+    }
+
+    /// Notes whether this node is fit to lead more.
+    fn update_fitness<E: Engine>(&mut self, now: Time, strays: bool, ranges: &Ranges<E>) {
         let lags = |replica: &Range<E>| {
-            let unapplied = replica.status().commit.0.saturating_sub(replica.applied().position.index.0);
-            replica.is_being_replaced() || unapplied > BALANCE_LAG_MAX
+            replica.status().commit.0.saturating_sub(replica.applied().position.index.0) > BALANCE_LAG_MAX
         };
         let is_healthy = !strays && !self.disks.is_stalled() && self.disks.space() == Space::Ample;
-        let is_fit = is_healthy && !seats.is_empty() && !ranges.iter().filter(has_keys).any(lags);
-        self.balance.set_fit(now.mono, is_fit);
-        if let Some((range, to)) = self.balance.look(now.mono, me, &seats)
+        self.balance
+            .set_fit(now, is_healthy && ranges.library().is_some_and(Range::has_data) && !ranges.locals().any(lags));
+    }
+
+    /// Hands over a range as the planner says, if the successor can take it now.
+    pub(super) fn hand_over(
+        &mut self,
+        now: Now,
+        range: RangeId,
+        to: NodeId,
+        registry: &Registry,
+        ranges: &mut Ranges<impl Engine>,
+    ) {
+        let Some((replica, term)) = ranges.get(range).and_then(|replica| Some((replica, replica.serving()?))) else {
+            return;
+        };
+        if self.successors(now.mono, replica, registry, ranges.resources().limits.lease).contains(&to)
+            && self.balance.try_handover(now.mono, range, term)
             && let Ok(to) = ranges.hand_over(now, range, Some(to))
         {
-            tracing::info!("range {range}: transferring leadership to node {to:016x}, which leads fewer ranges");
+            tracing::info!("range {range}: transferring leadership to node {to:016x}, as planned");
         }
     }
 

@@ -169,12 +169,7 @@ impl Membership {
     /// Whether a removed node has left a range for good: the range has recorded the removal, so no leader adds the node
     /// again, and its members do not include the node. Both are applied, hence committed. So this stays true, and any
     /// copy of the range may report it, however old.
-    pub(super) fn is_removal_applied(
-        &self,
-        node: u64,
-        range: RangeId,
-        ranges: &Ranges<impl Engine>,
-    ) -> Result<bool, NodeError> {
+    fn is_removal_applied(&self, node: u64, range: RangeId, ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
         let planted = planted!(ranges, LetGoUnwritten) && self.registry.is_removed(node);
         if !planted && ranges.engine().get(&local::removed_key(range, node))?.is_none() {
             return Ok(false);
@@ -194,7 +189,7 @@ impl Membership {
         ranges: &Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<usize, NodeError> {
-        let mut count = 0;
+        let (mut count, mut asked) = (0, BTreeSet::new());
         for range in among {
             let is_known =
                 self.departed.contains(&(node, range)) || (node == ranges.me().0 && self.left.contains(&range));
@@ -203,12 +198,12 @@ impl Membership {
                 continue;
             }
             count += 1;
-            if let Some(record) = self.registry.get(node).filter(|record| record.is_removed()).cloned() {
-                // This node may have left the range itself and no longer know its leader.
-                let asked = ranges.leader(range).map_or_else(|| self.registry.peers(), |leader| vec![leader]);
-                let asked = asked.into_iter().filter(|peer| *peer != ranges.me());
-                out.extend(asked.map(|peer| self.greet_about(peer, record.clone(), ranges)));
-            }
+            // This node may have left the range itself and no longer know its leader.
+            asked.extend(ranges.leader(range).map_or_else(|| self.registry.peers(), |leader| vec![leader]));
+        }
+        asked.remove(&ranges.me());
+        if let Some(record) = self.registry.get(node).filter(|record| record.is_removed()).cloned() {
+            out.extend(asked.into_iter().map(|peer| self.greet_about(peer, record.clone(), ranges)));
         }
         Ok(count)
     }
@@ -267,7 +262,7 @@ impl Membership {
             self.sync_peers(ranges, out);
         }
         let mut left = Vec::new();
-        for range in ranges.ids() {
+        for range in ranges.iter().filter(|replica| !replica.is_being_replaced()).map(|replica| replica.id()) {
             left.extend(self.is_removal_applied(record.node, range, ranges)?.then_some(range.0));
         }
         let (nodes, horizon) = (self.registry.all().cloned().collect(), ranges.described().horizon());

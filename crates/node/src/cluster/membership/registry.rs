@@ -140,7 +140,7 @@ impl Registry {
     }
 
     /// The nodes that the driver connects to, in ascending order.
-    pub(super) fn peers(&self) -> Vec<NodeId> {
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
         self.peers.keys().copied().map(NodeId).collect()
     }
 

@@ -253,6 +253,9 @@ impl Cluster {
             for id in self.machines.keys().copied().collect::<Vec<_>>() {
                 let now = self.now_at(id);
                 self.machine(id).node.handle_timeout(now).unwrap();
+                if self.machine(id).node.poll_flush() {
+                    self.flush_all(id);
+                }
             }
             self.settle();
         }
@@ -533,6 +536,15 @@ impl Cluster {
 
     pub(crate) fn remove(&mut self, node: u64, force: bool) -> Administered {
         self.have(&Administer { remove: Some(Remove { node, force, ..Remove::default() }), ..Administer::default() })
+    }
+
+    /// Moves a replica.
+    pub(crate) fn relocate(&mut self, range: RangeId, from: u64, to: u64) -> Administered {
+        let [from, to] = [from, to].map(|node| vec![format!("{node:016x}")]);
+        self.have(&Administer {
+            relocate: Some(dstore_node::Move { range: range.0, from, to }),
+            ..Administer::default()
+        })
     }
 
     /// Makes a cut at a key of database 0.

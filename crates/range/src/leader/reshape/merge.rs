@@ -1,4 +1,4 @@
-//! The leaders of the two ranges of a merge. Each reads the other's shape from its own node's replica.
+//! The leaders of the two ranges of a merge. Each acts on the other's applied shape.
 //!
 //! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may do that until it is ready,
 //! and later only after the left one. The left one absorbs only a ready range. So they never decide differently.
@@ -36,19 +36,19 @@ impl Leader {
     pub(super) fn follow_merge_as_right(
         &mut self,
         plan: &Plan,
+        left: Option<&Shape>,
         at: &mut Around<'_, impl Engine>,
-    ) -> Result<bool, NodeError> {
-        let left = stored_shape(at.replica.state().engine(), RangeId(plan.left))?;
-        let Some(left) = left.filter(|left| left.span.end == at.shape().span.start) else { return Ok(false) };
+    ) -> bool {
+        let Some(left) = left.filter(|left| left.span.end == at.shape().span.start) else { return false };
         self.reshaper.job = match self.reshaper.job {
             None if left.phase.is_none() && left.generation < plan.number => {
                 let until = at.now.mono + WAITS_FOR * at.election_timeout();
                 Some(Job::Seal(Sealing::Waiting { plan: plan.number, until }))
             }
             None | Some(Job::Seal(_)) if left.generation == plan.number => self.decline(plan.number, at),
-            _ => return Ok(false),
+            _ => return false,
         };
-        Ok(true)
+        true
     }
 
     pub(super) fn step_sealing(&mut self, sealing: Sealing, at: &mut Around<'_, impl Engine>) -> Option<Job> {

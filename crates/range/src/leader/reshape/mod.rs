@@ -130,14 +130,19 @@ impl Reshaper {
 
 impl Leader {
     /// Takes this range's next step in the running plan, as far as that depends on the plan or on the other range. True if it has.
-    pub(crate) fn follow_plan(&mut self, plan: &Plan, at: &mut Around<'_, impl Engine>) -> Result<bool, NodeError> {
+    pub(crate) fn follow_plan(
+        &mut self,
+        plan: &Plan,
+        left: Option<&Shape>,
+        at: &mut Around<'_, impl Engine>,
+    ) -> Result<bool, NodeError> {
         if !self.may_step(at) || at.replica.state().shape().is_some_and(|shape| shape.generation >= plan.number) {
             return Ok(false);
         }
         match (plan.kind(), at.replica.id().0 == plan.left) {
             (ReshapeKind::Split, true) => Ok(self.begin_split(plan, at)),
             (ReshapeKind::Merge, true) => self.follow_merge_as_left(plan, at),
-            (ReshapeKind::Merge, false) => self.follow_merge_as_right(plan, at),
+            (ReshapeKind::Merge, false) => Ok(self.follow_merge_as_right(plan, left, at)),
             (ReshapeKind::Split, false) | (ReshapeKind::Allow, _) => Ok(false),
         }
     }

@@ -1,0 +1,149 @@
+//! An operator's word on placement, at the leader of the system range: the policy, moves by hand, and the moves before a merge.
+
+use dstore_range::SYSTEM_RANGE;
+use dstore_storage::layout::system;
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::Now;
+use dstore_wire::messages::Administered;
+use dstore_wire::placement::{Assignment, Move, PolicyChange, Reason};
+
+use super::admin::{Answer, Failure, done, pending, refuse, served};
+use super::steering::{assign, is_settled, policy};
+use super::{Controller, SILENT_AFTER, plans};
+use crate::metadata;
+use crate::ranges::Ranges;
+
+impl Controller {
+    /// Reads or changes the policy.
+    pub(super) fn change_policy(&self, now: Now, change: &PolicyChange, ranges: &mut Ranges<impl Engine>) -> Answer {
+        if !self.may_place(ranges)? {
+            return Ok(pending(""));
+        }
+        let new = change.clone().applied_to(policy(ranges));
+        if ranges.described().policy.as_ref() == Some(&new) {
+            return Ok(Administered { policy: Some(new), ..done("the policy is in force") });
+        } else if let Some(why) = new.objection() {
+            return refuse(why);
+        } else if self.registry().members().all(|record| record.place.contains(&new.far_place)) {
+            return refuse(format!("all nodes are in {}, so none could vote", new.far_place));
+        }
+        served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::policy_key(), &new));
+        tracing::info!(target: "audit", event = "placement changed", what = format!("{new:?}"));
+        Ok(pending(""))
+    }
+
+    /// Moves one replica.
+    pub(super) fn relocate(&self, now: Now, wanted: &Move, ranges: &mut Ranges<impl Engine>) -> Answer {
+        if !self.may_place(ranges)? {
+            return Ok(pending(""));
+        }
+        let (range, find) = (RangeId(wanted.range), |names| self.registry().find(0, names).map_err(Failure::Refused));
+        let (from, to) = (find(&wanted.from)?, find(&wanted.to)?);
+        if ranges.is_everywhere(range) {
+            return refuse(format!("every node holds range {range}"));
+        } else if !ranges.described().ranges.contains_key(&range) {
+            return refuse(format!("there is no range {range}; see `dstore cluster ranges`"));
+        }
+        let Some((assignment, sighting)) = ranges.described().assignment(range).zip(ranges.atlas().get(range)) else {
+            return Ok(pending(format!("range {range} has no leader yet")));
+        };
+        let (bytes_left, mut assignment) = (sighting.news.bytes, assignment.clone());
+        match (assignment.has(from), assignment.has(to)) {
+            (false, true) if sighting.news.fulfils(&assignment) => {
+                return Ok(done(format!("range {range} is on node {to:016x}, and not on node {from:016x}")));
+            }
+            (false, false) => return refuse(format!("node {from:016x} has no replica of range {range}")),
+            (true, true) => return refuse(format!("node {to:016x} has a replica of range {range} already")),
+            (true, false) if !ranges.described().is_reshaping(range) => {
+                self.check_target(now, to, bytes_left)?;
+                let is_far =
+                    self.registry().get(to).is_some_and(|record| record.place.contains(&policy(ranges).far_place));
+                if is_far != assignment.learners.contains(&from) {
+                    return refuse("a copy cannot move into or out of far_place");
+                }
+                for nodes in [&mut assignment.voters, &mut assignment.learners] {
+                    nodes.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+                    nodes.sort_unstable();
+                }
+                assign(
+                    now,
+                    range,
+                    Assignment { reason: Reason::Operator.into(), since_ms: now.wall_ms(), ..assignment },
+                    ranges,
+                );
+                tracing::info!(target: "audit", event = "move begun", what = format!("range {range} from {from:016x} to {to:016x}"));
+            }
+            _ => {}
+        }
+        Ok(Administered { bytes_left, ..pending(format!("range {range} moves to node {to:016x}")) })
+    }
+
+    /// Brings the right range of a merge to the nodes of the left one. Returns the answer for now, unless it is there.
+    pub(super) fn gather(
+        &self,
+        now: Now,
+        [left, right]: [RangeId; 2],
+        ranges: &mut Ranges<impl Engine>,
+    ) -> Result<Option<Administered>, Failure> {
+        let news = |range| ranges.atlas().get(range).map(|sighting| &sighting.news);
+        let (Some(wanted), Some(at_left), Some(at_right)) =
+            (ranges.described().assignment(left), news(left), news(right))
+        else {
+            return Ok(None);
+        };
+        let is_assigned = ranges
+            .described()
+            .assignment(right)
+            .is_some_and(|it| (&it.voters, &it.learners) == (&wanted.voters, &wanted.learners));
+        if at_left.fulfils(wanted) && at_right.fulfils(wanted) {
+            return Ok(None);
+        }
+        let bytes_left = at_right.bytes;
+        for node in wanted.voters.iter().chain(&wanted.learners) {
+            self.check_target(now, *node, if at_right.has(*node) { 0 } else { bytes_left })?;
+        }
+        if !is_assigned && is_settled(ranges) {
+            let wanted = Assignment { reason: Reason::Merge.into(), since_ms: now.wall_ms(), ..wanted.clone() };
+            [left, right].into_iter().for_each(|range| assign(now, range, wanted.clone(), ranges));
+        }
+        Ok(Some(Administered { bytes_left, ..pending(format!("range {right} moves to the nodes of range {left}")) }))
+    }
+
+    /// Refuses the removal of a node that holds a range without a majority.
+    pub(super) fn check_removal(&self, now: Now, node: u64, ranges: &Ranges<impl Engine>) -> Result<(), Failure> {
+        let answers = |voter: &&u64| self.gossip.last_heard(now.mono, dstore_raft::NodeId(**voter)).0 < SILENT_AFTER;
+        let mut held = ranges.atlas().iter().filter(|it| it.shape.is_some() && it.news.has(node)).map(|it| &it.news);
+        match held.find(|news| 2 * news.voters.iter().filter(answers).count() <= news.voters.len()) {
+            Some(news) => refuse(format!(
+                "range {} has no majority, and may need node {node:016x}: bring its nodes back first, or say --force",
+                news.range
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether a request about placement can be decided now.
+    fn may_place(&self, ranges: &mut Ranges<impl Engine>) -> Result<bool, Failure> {
+        served(SYSTEM_RANGE, ranges)?;
+        match ranges.described().plan {
+            _ if !is_settled(ranges) => Ok(false),
+            None => refuse(plans::NEEDS_CONSENT),
+            Some(_) if !self.is_placing(ranges) => refuse("not all nodes run a version that can move ranges"),
+            Some(_) => Ok(true),
+        }
+    }
+
+    /// Refuses a node that cannot take a replica of this size.
+    fn check_target(&self, now: Now, node: u64, bytes: u64) -> Result<(), Failure> {
+        let why = match self.registry().get(node).map(|record| self.node_state(now.mono, record)) {
+            None => "is not in this cluster",
+            Some(state) if state.is_leaving => "was removed",
+            Some(state) if state.silent_ms > SILENT_AFTER.as_millis() as u64 => "does not answer",
+            Some(state) if state.is_full || state.free_bytes.is_some_and(|free| free / 2 < bytes) => {
+                "has no room on its disk"
+            }
+            Some(_) => return Ok(()),
+        };
+        refuse(format!("node {node:016x} {why}, so no replica can move there"))
+    }
+}

@@ -1,0 +1,184 @@
+//! [`Steering`]: on the leader of the system range, runs the [planner](dstore_placement) and carries out its steps.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_placement::{Cluster, NodeState, RangeState, Step};
+use dstore_raft::{NodeId, Time};
+use dstore_range::{PLACEMENT, SYSTEM_RANGE};
+use dstore_storage::layout::system;
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::Now;
+use dstore_wire::messages::{Descriptor, NodeRecord};
+use dstore_wire::placement::{Assignment, ORDER, Order, Policy, REPLICAS_MAX, Reason};
+use dstore_wire::plan::ReshapeKind;
+
+use super::health::Space;
+use super::{Controller, plans};
+use crate::metadata;
+use crate::output::{Outbox, Output};
+use crate::ranges::Ranges;
+
+/// Interval between two rounds of the planner.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
+
+/// An order to hand over is remembered for so long.
+const ORDER_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Steering {
+    next_round: Time,
+    /// When ranges were last told to hand over.
+    ordered_at: BTreeMap<u64, Time>,
+}
+
+impl Steering {
+    /// This node has become the leader. It may have been cut off, so it first listens to who is there.
+    pub(super) fn begin(&mut self, now: Time, election_timeout: Duration) {
+        self.next_round = now + election_timeout * 3 / 2;
+    }
+}
+
+/// The cluster's policy, or the one that it would get from this node.
+pub(super) fn policy(ranges: &Ranges<impl Engine>) -> Policy {
+    let limits = &ranges.resources().limits;
+    let policy = ranges.described().policy.as_ref().unwrap_or(&limits.policy).clone();
+    let voters = u32::try_from(limits.voters_max).unwrap_or(u32::MAX).min(REPLICAS_MAX);
+    Policy { replicas: if policy.replicas == 0 { voters } else { policy.replicas }, ..policy }
+}
+
+/// Whether this node leads the system range and has applied all of it. Only then may it change a descriptor.
+pub(super) fn is_settled(ranges: &Ranges<impl Engine>) -> bool {
+    ranges.get(SYSTEM_RANGE).is_some_and(|system| {
+        system.serving().is_some()
+            && system.inflight_bytes() == 0
+            && system.applied().position.index == ranges.described().index
+    })
+}
+
+/// Stores a range's assignment.
+pub(super) fn assign(now: Now, range: RangeId, assignment: Assignment, ranges: &mut Ranges<impl Engine>) {
+    let Some(before) = ranges.described().ranges.get(&range).cloned() else { return };
+    if before.assignment.is_some() && !ranges.is_everywhere(range) {
+        tracing::info!("range {range}: assigned to the nodes {:016x?} ({:?})", assignment.voters, assignment.reason());
+    }
+    let descriptor = Descriptor { assignment: Some(assignment), ..before };
+    if let Some(system) = ranges.served_mut(SYSTEM_RANGE) {
+        system.put(now, metadata::put(system::descriptor_key(range), &descriptor));
+    }
+}
+
+impl Controller {
+    /// Whether the cluster places its ranges.
+    pub(crate) fn is_placing(&self, ranges: &Ranges<impl Engine>) -> bool {
+        self.level >= PLACEMENT && ranges.described().plan.is_some()
+    }
+
+    /// The cluster as this node sees it: the planner's input.
+    pub(crate) fn survey(&self, now: Now, ranges: &Ranges<impl Engine>) -> Cluster {
+        let (described, registry) = (ranges.described(), self.registry());
+        let nodes =
+            registry.all().filter(|record| !record.is_removed() || ranges.has_member(SYSTEM_RANGE, record.node));
+        let mut with_keys = Vec::from_iter(described.ranges.values().filter(|range| range.range != described.core().0));
+        with_keys.sort_by_key(|range| &range.start);
+        let state = |descriptor| self.range_state(now.mono, descriptor, ranges);
+        Cluster {
+            now_ms: now.wall_ms(),
+            policy: policy(ranges),
+            nodes: nodes.map(|record| (record.node, self.node_state(now.mono, record))).collect(),
+            core: described.ranges.get(&described.core()).map(state).unwrap_or_default(),
+            core_voters: ranges.resources().limits.voters_max.max(policy(ranges).replicas as usize),
+            ranges: with_keys.into_iter().map(state).collect(),
+            may_reshape: described.running().is_none() && !plans::is_node_leaving(registry, ranges),
+            may_move_leaders: !self.health.is_balance_paused(now.mono),
+        }
+    }
+
+    pub(super) fn node_state(&self, now: Time, record: &NodeRecord) -> NodeState {
+        let (node, disks, is_own) =
+            (NodeId(record.node), self.health.disks(), record.node == self.registry().own().node);
+        let (silence, free_bytes) = self.gossip.last_heard(now, node);
+        // A node that has joined but not announced itself has no place yet.
+        let is_announced = is_own || !record.client_address.is_empty();
+        NodeState {
+            place: record.place.clone(),
+            silent_ms: if is_own { 0 } else { silence.as_millis() as u64 },
+            is_leaving: record.is_removed(),
+            takes_leadership: self.health.takes_leadership(now, (!is_own).then_some(node)),
+            is_full: Space::Ample < if is_own { disks.space() } else { disks.peer_space(now, node) },
+            free_bytes: if is_announced { free_bytes } else { Some(0) },
+        }
+    }
+
+    fn range_state(&self, now: Time, descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> RangeState {
+        let Descriptor { range: id, has_planned_cut, generation, .. } = *descriptor;
+        let (assignment, is_reshaping) = (descriptor.assignment.clone(), ranges.described().is_reshaping(RangeId(id)));
+        let state = RangeState { id, assignment, has_planned_cut, is_reshaping, ..RangeState::default() };
+        let Some(sighting) = ranges.atlas().get(RangeId(id)) else { return state };
+        let led_since = self.steering.ordered_at.get(&id).map_or(sighting.led_since, |at| sighting.led_since.max(*at));
+        let (news, is_busy) = (&sighting.news, sighting.shape.as_ref().is_some_and(|shape| shape.phase.is_some()));
+        RangeState {
+            voters: news.voters.clone(),
+            learners: news.learners.clone(),
+            leader: sighting.is_current.then_some(sighting.leader.0),
+            bytes: news.bytes,
+            reads: news.reads,
+            writes: news.writes,
+            is_reshaping: is_reshaping || is_busy || sighting.generation().max(1) < generation,
+            lacks_cut: news.cut.as_ref().is_some_and(|cut| cut.is_empty())
+                || plans::has_most_ranges(ranges.described()),
+            reshaped_ms: now.since(sighting.shaped_since).as_millis() as u64,
+            led_ms: now.since(led_since).as_millis() as u64,
+            ..state
+        }
+    }
+
+    /// Runs a round of the planner, if one is due here.
+    pub(super) fn steer(&mut self, now: Now, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
+        if now.mono < self.steering.next_round || !self.is_placing(ranges) || !is_settled(ranges) {
+            return;
+        }
+        self.steering.next_round = now.mono + ROUND_INTERVAL;
+        self.steering.ordered_at.retain(|_, at| now.mono.since(*at) < ORDER_AGE_MAX);
+        let cluster = self.survey(now, ranges);
+        if ranges.described().policy.is_none()
+            && let Some(system) = ranges.served_mut(SYSTEM_RANGE)
+        {
+            system.put(now, metadata::put(system::policy_key(), &cluster.policy));
+        }
+        for step in dstore_placement::plan(&cluster) {
+            match step {
+                Step::Assign(range, assignment) => assign(now, RangeId(range), assignment, ranges),
+                Step::Lead(range, successor, reason) => {
+                    self.steering.ordered_at.insert(range, now.mono);
+                    self.order(now, Order { range, successor, reason: reason.into() }, ranges, out);
+                }
+                Step::Split(range, reason) => {
+                    if !plans::begin_planned(now, ReshapeKind::Split, RangeId(range), ranges) {
+                        self.order(now, Order { range, successor: 0, reason: reason.into() }, ranges, out);
+                    }
+                }
+                Step::Merge(range) => _ = plans::begin_planned(now, ReshapeKind::Merge, RangeId(range), ranges),
+            }
+        }
+    }
+
+    fn order(&mut self, now: Now, order: Order, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
+        match ranges.leader(RangeId(order.range)) {
+            Some(leader) if leader == ranges.me() => self.handle_order(now, order, ranges),
+            Some(to) => out.push_back(Output::Send { to, method: ORDER.number, body: ORDER.encode(&order) }),
+            None => {}
+        }
+    }
+
+    /// Carries out the planner's word to the leader of a range.
+    pub(crate) fn handle_order(&mut self, now: Now, order: Order, ranges: &mut Ranges<impl Engine>) {
+        let range = RangeId(order.range);
+        if order.successor != 0 {
+            self.health.hand_over(now, range, NodeId(order.successor), self.membership.registry(), ranges);
+        } else if let Some(leader) = ranges.served_mut(range) {
+            leader.find_cut(now, order.reason() == Reason::Load);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Keeps gateway and coordinator informed: which range has which keys, who leads it, and where its changed keys come from.
+
+use dstore_gateway::Route;
+use dstore_range::{LIBRARY_RANGE, SYSTEM_RANGE, Shape};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::messages::Descriptor;
+use dstore_wire::{Now, Told, Touched, planted};
+
+use super::Node;
+use crate::NodeError;
+
+impl<E: Engine> Node<E> {
+    /// Takes in the state of a range after its turn, or its news.
+    pub(super) fn update_route(&mut self, now: Now, range: RangeId) {
+        if range == SYSTEM_RANGE {
+            return;
+        }
+        let local = self.ranges.local(range);
+        let leader = local.map_or_else(|| self.ranges.leadership(range), |replica| replica.leader());
+        let (leader, is_served_here) =
+            (leader.map(|(node, term)| (node.0, term)), local.is_some_and(|it| it.serving().is_some()));
+        if !self.ranges.is_cut() {
+            return self.gateway.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
+        }
+        if let Some(Shape { span, generation, .. }) = self.ranges.shape(range) {
+            self.directory.learn(range, (&span.start, &span.end), *generation);
+        }
+        let generation = self.directory.generation(range);
+        let remote = if local.is_none() { self.directory.span(range) } else { None };
+        if local.is_some() || remote.is_some() {
+            let is_served_here = is_served_here && local.is_some_and(|replica| replica.generation() >= generation);
+            self.gateway.set_route(
+                now,
+                range,
+                Route { leader, is_served_here, is_remote: local.is_none(), generation },
+            );
+        }
+        match (local, &remote) {
+            (Some(replica), _) => {
+                self.transactions.note_replica(now.mono, replica);
+                self.cluster.gossip.note_replica(replica, &self.ranges);
+            }
+            (None, Some(span)) => self.transactions.note_remote(now.mono, range, span, leader),
+            (None, None) => self.transactions.coordinator.remove_replica(now.mono, range),
+        }
+        if range != LIBRARY_RANGE && self.invalidations.set_source(range, remote.map(|_| leader)) {
+            self.follow_changes(false);
+            let all = !planted!(self.ranges, KeepCachesAtNewLeader);
+            self.gateway.hear_range(at!(self, now), Told::Changed(Touched { all, ..Touched::default() }));
+        }
+    }
+
+    /// Takes in splits, merges and assignments that the turn has applied, and goes on with the running plan.
+    #[inline]
+    pub(super) fn follow_ranges(&mut self, now: Now) -> Result<(), NodeError> {
+        if self.cluster.refresh_ranges(now, &mut self.ranges, &mut self.outputs)? {
+            for (range, Descriptor { start, end, generation, .. }) in &self.ranges.described().ranges {
+                self.directory.learn(*range, (start, end), *generation);
+            }
+        }
+        while let Some(changed) = self.directory.take_changed() {
+            // The generations first: a batch must not reach a range that lacks the records of one that it has absorbed.
+            changed.into_iter().for_each(|range| self.update_route(now, range));
+            self.gateway.set_ranges(now, self.directory.starts());
+        }
+        self.cluster.follow_plan(now, &mut self.ranges)
+    }
+
+    /// Has replicas and leaders report changed keys, as far as anybody needs them.
+    pub(super) fn follow_changes(&mut self, renews: bool) {
+        self.invalidations.subscribe(self.cluster.registry().peers(), renews, &mut self.outputs);
+        self.ranges.report_changes(self.invalidations.needs_changes());
+    }
+
+    /// Passes on the keys that a replica has changed.
+    pub(super) fn tell_changes(&mut self, now: Now, range: RangeId, touched: Touched) {
+        if let Some(leader) =
+            self.ranges.get(range).filter(|replica| replica.leads() && !self.ranges.is_everywhere(range))
+        {
+            self.invalidations.publish(&touched, leader.members(), &mut self.outputs);
+        }
+        if !self.invalidations.is_remote(range) {
+            self.gateway.hear_range(at!(self, now), Told::Changed(touched));
+        }
+    }
+}

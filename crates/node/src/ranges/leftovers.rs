@@ -1,0 +1,91 @@
+//! Removes what nobody needs on this node any more: replicas of ranges that are gone, and records that belong to no replica.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dstore_raft::EntryId;
+use dstore_range::{NodeError, Range, UNSHARDED};
+use dstore_storage::layout::{key, local, tag};
+use dstore_storage::{Direction, Engine, EngineError, Reader, WriteOp};
+use dstore_wire::planted;
+
+use super::Ranges;
+use super::lifecycle::{extent, write};
+use crate::metadata;
+
+/// Leftover records of one span that are deleted in a second.
+const LEFTOVERS_MAX: usize = 10_000;
+
+impl<E: Engine> Ranges<E> {
+    /// Runs once a second.
+    pub(crate) fn remove_leftovers(&mut self) -> Result<(), NodeError> {
+        let gone = self.user_ranges().filter(|replica| self.is_gone(replica.id()) && !self.may_be_absorbed(replica));
+        for id in Vec::from_iter(gone.map(Range::id)) {
+            self.drop_replica(id, EntryId::default())?;
+        }
+        if self.is_reshaping() || !self.is_cut() || !std::mem::take(&mut self.has_leftovers) {
+            return Ok(());
+        }
+        self.has_leftovers = !planted!(self, KeepDroppedKeys) && self.delete_uncovered_keys()?;
+        let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
+        // A snapshot has skipped the first split, which would have moved the feeds of the only range.
+        let is_uncut = |replica: &Range<E>| replica.has_data() && replica.shape().is_none();
+        if !self.user_ranges().any(is_uncut) && !annexes.contains(&UNSHARDED) {
+            self.delete_portion(vec![tag::FEED]..vec![tag::FEED + 1])?;
+        }
+        for id in metadata::ranges_with_records(self.engine())? {
+            if self.has_log(id) {
+                continue;
+            } else if annexes.contains(&id) {
+                self.has_leftovers = true;
+            } else if self.is_gone(id) {
+                // The marker is the last of them.
+                self.delete_portion(local::span(id))?;
+            } else {
+                local::annex_spans(id).into_iter().try_for_each(|span| self.delete_portion(span))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the replica of a range that is gone has a left neighbour here that lags, and may need it for the merge.
+    fn may_be_absorbed(&self, replica: &Range<E>) -> bool {
+        let Some(span) = replica.span() else { return false };
+        let lags = |left: &Range<E>| {
+            self.described().ranges.get(&left.id()).is_none_or(|it| it.generation > left.generation())
+        };
+        self.user_ranges().any(|left| left.span().is_some_and(|left| left.end == span.start) && lags(left))
+    }
+
+    /// Deletes the keys of clients between the replicas: a snapshot may have fewer keys than what it replaces. True if the engine is busy.
+    fn delete_uncovered_keys(&self) -> Result<bool, NodeError> {
+        let (all, with_data) = (key::user_span(), self.user_ranges().filter(|replica| replica.has_data()));
+        let (mut start, end) = (Bytes::from(all.start), Bytes::from(all.end));
+        let mut covered =
+            Vec::from_iter(with_data.map(|replica| extent(replica.shape()).span).filter(|span| span.start < end));
+        covered.sort_by(|a, b| a.start.cmp(&b.start));
+        let mut ops = Vec::new();
+        for span in covered.into_iter().chain([end.clone()..end]) {
+            if start < span.start && self.engine().scan(&start..&span.start, Direction::Forward)?.entry().is_some() {
+                mark!(UncoveredKeysDeleted);
+                ops.push(WriteOp::DeleteRange { start: start.clone(), end: span.start });
+            }
+            start = start.max(span.end);
+        }
+        match if ops.is_empty() { Ok(()) } else { self.engine().write(&ops) } {
+            Err(EngineError::Busy(_)) => Ok(true),
+            written => Ok(written.map(|()| false)?),
+        }
+    }
+
+    /// Deletes the first records of a span.
+    fn delete_portion(&mut self, span: std::ops::Range<Vec<u8>>) -> Result<(), NodeError> {
+        let delete = |key: &[u8], _: &[u8]| Some(WriteOp::Delete { key: Bytes::copy_from_slice(key) });
+        let ops = metadata::scan(self.engine(), span, LEFTOVERS_MAX, delete)?;
+        if !ops.is_empty() {
+            self.has_leftovers = true;
+            write(self.engine(), ops)?;
+        }
+        Ok(())
+    }
+}
