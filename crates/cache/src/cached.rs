@@ -23,6 +23,8 @@ pub struct Cached<E> {
 /// Shared by the loop, the write-back thread, and a thread that installs a snapshot.
 struct Shared<E> {
     engine: E,
+    /// Held during the commit of a snapshot. Locked before `writing`.
+    installing: Mutex<()>,
     /// Held while a thread other than the loop writes to the engine. Locked before `state`.
     writing: Mutex<()>,
     state: Mutex<State>,
@@ -33,7 +35,7 @@ struct State {
     buffer: WriteBuffer,
     /// A [`WriteBack`] was handed out, and its result has not been reported.
     is_writing_back: bool,
-    /// A snapshot is being installed: no other write may reach the engine.
+    /// A snapshot is being installed: the engine may block a writer, so only the write-back thread writes to it.
     is_installing: bool,
     engine_writes: EngineWrites,
     #[cfg(feature = "planted")]
@@ -78,7 +80,8 @@ impl<E: Engine> Cached<E> {
             #[cfg(feature = "planted")]
             planted: None,
         };
-        Cached { shared: Arc::new(Shared { engine, writing: Mutex::new(()), state: Mutex::new(state) }) }
+        let (installing, writing) = (Mutex::new(()), Mutex::new(()));
+        Cached { shared: Arc::new(Shared { engine, installing, writing, state: Mutex::new(state) }) }
     }
 
     /// Loads all user data into the cache if it fits, so many records with each [`WriteBack`], and later the spans of each snapshot.
@@ -194,12 +197,13 @@ impl<E: Engine> Cached<E> {
         self.state().is_writing_back = false;
     }
 
-    /// Writes all buffered operations to the engine and waits for it.
+    /// Writes all buffered operations to the engine and waits for it, and for a running install.
     ///
     /// # Errors
     ///
     /// The errors of [`Engine::write`].
     pub fn write_back_all(&self) -> Result<(), EngineError> {
+        let _installing = lock(&self.shared.installing);
         let _writing = lock(&self.shared.writing);
         self.shared.write_outgoing()?;
         if self.state().buffer.is_empty() { Ok(()) } else { self.write(&[]) }
@@ -210,12 +214,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Stages the records of a snapshot in the engine. Its commit discards the buffered operations and cached records of its spans, and has
-/// them warmed up again. These spans are neither read nor written meanwhile; all others are served as usual.
+/// Stages the records of a snapshot in the engine. Its commit first writes the buffer back, so all earlier operations are durable no
+/// later than the snapshot. It discards the cached records of its spans, and has them warmed up again. These spans are neither read nor
+/// written meanwhile; all others are served and written back as usual.
 struct CachedStage<E> {
     stage: Box<dyn Stage>,
     spans: Spans,
     shared: Arc<Shared<E>>,
+    is_prepared: bool,
 }
 
 impl<E: Engine> Stage for CachedStage<E> {
@@ -223,9 +229,21 @@ impl<E: Engine> Stage for CachedStage<E> {
         self.stage.put(key, value)
     }
 
-    fn commit(self: Box<Self>, ops: &[WriteOp]) -> Result<(), EngineError> {
-        let CachedStage { stage, spans, shared } = *self;
-        let _writing = lock(&shared.writing);
+    fn prepare(&mut self) -> Result<(), EngineError> {
+        if !self.is_prepared {
+            let _writing = lock(&self.shared.writing);
+            self.shared.write_outgoing()?;
+            lock(&self.shared.state).buffer.maybe_rotate();
+            self.shared.write_outgoing()?;
+            self.is_prepared = true;
+        }
+        self.stage.prepare()
+    }
+
+    fn commit(mut self: Box<Self>, ops: &[WriteOp]) -> Result<(), EngineError> {
+        self.prepare()?;
+        let CachedStage { stage, spans, shared, .. } = *self;
+        let _installing = lock(&shared.installing);
         lock(&shared.state).is_installing = true;
         let result = stage.commit(ops);
         let mut state = lock(&shared.state);
@@ -233,7 +251,6 @@ impl<E: Engine> Stage for CachedStage<E> {
         state.engine_writes.0 += 1;
         // After an error the data is as it was, or the node stops.
         result?;
-        state.buffer.discard(&spans, ops);
         let coverage = if planted!(state, KeepCoverage) { DataInCache::All } else { DataInCache::Loading };
         spans.iter().for_each(|span| state.records.invalidate(&span.start..&span.end, coverage));
         ops.iter().for_each(|op| state.records.apply(op));
@@ -338,7 +355,7 @@ impl<E: Engine> Engine for Cached<E> {
         if planted!(self.state(), KeepCache) {
             return Ok(stage);
         }
-        Ok(Box::new(CachedStage { stage, spans: spans.clone(), shared: self.shared.clone() }))
+        Ok(Box::new(CachedStage { stage, spans: spans.clone(), shared: self.shared.clone(), is_prepared: false }))
     }
 
     fn get_persisted(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {

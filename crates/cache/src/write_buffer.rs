@@ -13,7 +13,6 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_storage::snapshot::Spans;
 use dstore_storage::{EngineError, WriteOp};
 
 use self::layer::Layer;
@@ -150,14 +149,6 @@ impl WriteBuffer {
         write(self.active.ops())?;
         (self.active, self.seconds) = (Arc::default(), 0);
         Ok(())
-    }
-
-    /// Drops the operations that a snapshot of `spans`, with `ops` on top, has replaced.
-    pub(crate) fn discard(&mut self, spans: &Spans, ops: &[WriteOp]) {
-        for layer in [&mut self.active, &mut self.outgoing].map(Arc::make_mut) {
-            layer.retain(|key| !spans.contain(key));
-            ops.iter().for_each(|op| layer.forget(op));
-        }
     }
 
     /// No write may overtake the outgoing batch.

@@ -3,6 +3,7 @@
 //! Work that may block on a disk or take long is a [`Job`]. The loop hands it over with [`Platform::start`] and gets the result as
 //! [`Mail`]. The executor calls [`Job::step`] until the job is done. Jobs are independent: they may run in any order and concurrently.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use dstore_net::{Mailbox, Target};
@@ -23,6 +24,9 @@ pub const STEP_BYTES: usize = 1 << 20;
 /// Pause after each step of a checksum: it is not urgent, and clients read from the same disk. This limits it to 200 MB
 /// per second for one range.
 const CHECKSUM_PAUSE: Duration = Duration::from_millis(5);
+
+/// Pause of an install while the engine refuses writes. RocksDB charges refused writes too, so quick retries would never pass.
+const BUSY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The clocks, engine and threads of a node: real ones in the server, simulated ones in the simulator.
 pub trait Platform: Sized + 'static {
@@ -97,7 +101,10 @@ impl<E: Engine> Job<E> {
                 Err(error) => Mail::Checksum(range, Err(error)),
             },
             Job::BackUp(read) => Mail::BackedUp(Box::new(read.run())),
-            Job::Snapshot(job) => Mail::Snapshot(Box::new(job.run())),
+            Job::Snapshot(job) => match job.run() {
+                ControlFlow::Break(done) => Mail::Snapshot(Box::new(done)),
+                ControlFlow::Continue(job) => return Step::Pause(Job::Snapshot(job), BUSY_PAUSE),
+            },
         })
     }
 }

@@ -25,6 +25,7 @@
 //! | 21 | call | [`FETCH`](crate::large_answer::FETCH): a gateway takes the next part of a large answer |
 //! | 22 | message | [`TRANSACT`]: steps of transactions across ranges, and their answers |
 //! | 32 | stream | [`SNAPSHOT`]: the data of a range; the opening says of which, the chunks are `dstore-storage`'s |
+//! | 33 | stream | [`SNAPSHOT_REST`]: the rest of a snapshot whose connection broke |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
 
@@ -73,6 +74,8 @@ pub const TRANSACT: u32 = 22;
 
 /// Transfers a snapshot.
 pub const SNAPSHOT: MessageMethod<SnapshotOpening> = MessageMethod::new(32, "snapshot");
+/// Continues the transfer with the same opening. The receiver first sends how many bytes it has (8 bytes, little-endian).
+pub const SNAPSHOT_REST: MessageMethod<SnapshotOpening> = MessageMethod::new(33, "snapshot_rest");
 
 /// Batches in progress, by their connections.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -255,6 +258,9 @@ pub struct SnapshotOpening {
     /// The record of the range's shape, if it has one.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub span: Option<bytes::Bytes>,
+    /// The free space that the receiver must have. With 0, it takes the snapshot as far as it fits.
+    #[prost(uint64, tag = "4")]
+    pub room_bytes: u64,
 }
 
 /// The answer to a greeting.

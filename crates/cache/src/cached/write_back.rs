@@ -46,7 +46,7 @@ impl std::fmt::Debug for WriteBack {
 }
 
 impl<E: Engine> Shared<E> {
-    /// The caller holds `writing`, so no snapshot replaces a part of the batch meanwhile.
+    /// The caller holds `writing`, so no other thread writes the same batch.
     pub(super) fn write_outgoing(&self) -> Result<(), EngineError> {
         // This reference outlives the lock below, so the loop does not wait while the memory is freed.
         let Some(outgoing) = lock(&self.state).buffer.outgoing().cloned() else { return Ok(()) };

@@ -73,19 +73,6 @@ impl Layer {
         self.records.sorted().into_iter().map(op).collect()
     }
 
-    /// Keeps only the keys for which `keeps` is true.
-    pub(super) fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
-        self.records.retain(keeps);
-    }
-
-    /// Drops the operations that `op`, already written to the engine, replaces.
-    pub(super) fn forget(&mut self, op: &WriteOp) {
-        match op {
-            WriteOp::Put { key, .. } | WriteOp::Delete { key } => drop(self.records.remove(key)),
-            WriteOp::DeleteRange { start, end } => self.records.retain(|key| key < &start[..] || key >= &end[..]),
-        }
-    }
-
     /// Whether there is an operation in a range of keys.
     pub(super) fn has_any_in(&self, range: &Range<&[u8]>) -> bool {
         let bounds = (Bound::Included(range.start), Bound::Excluded(range.end));

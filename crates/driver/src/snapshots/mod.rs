@@ -22,6 +22,7 @@ mod receiving;
 mod sending;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -69,8 +70,9 @@ pub enum SnapshotDone {
 }
 
 impl SnapshotJob {
-    pub(crate) fn run(self) -> SnapshotDone {
-        match self {
+    /// Continues with the same job if the engine is busy.
+    pub(crate) fn run(self) -> ControlFlow<SnapshotDone, SnapshotJob> {
+        ControlFlow::Break(match self {
             SnapshotJob::Export(transfer, mut export) => {
                 let chunk = export.next_chunk();
                 SnapshotDone::Exported(transfer, export, chunk)
@@ -79,15 +81,20 @@ impl SnapshotJob {
                 let result = staging.store(&pieces);
                 SnapshotDone::Staged(stream, staging, result)
             }
-            SnapshotJob::Install(range, install) => {
-                let result = match install.finish(&[]) {
+            SnapshotJob::Install(range, mut install) => {
+                let finished = match install.prepare() {
+                    Ok(()) => install.finish(&[]),
+                    Err(EngineError::Busy(_)) => return ControlFlow::Continue(SnapshotJob::Install(range, install)),
+                    Err(error) => Err(error.into()),
+                };
+                let result = match finished {
                     Ok(sum) => Ok(sum.records),
                     Err(InstallError::Engine(error)) => Err(error),
                     Err(InstallError::Chunk(error)) => Err(EngineError::Failed(error.to_string())),
                 };
                 SnapshotDone::Installed(range, result)
             }
-        }
+        })
     }
 }
 

@@ -65,8 +65,8 @@ impl SnapshotQueue {
         }
     }
 
-    pub(crate) fn sending(&self) -> Option<(RangeId, NodeId)> {
-        self.sending
+    pub(crate) fn sending(&self) -> impl Iterator<Item = (RangeId, NodeId)> {
+        self.sending.into_iter()
     }
 
     /// Begins the next snapshot in the queue, unless one is being sent.
@@ -138,7 +138,7 @@ impl SnapshotQueue {
     /// Consensus has produced the message that opens the snapshot's stream.
     pub(super) fn handle_ready(&mut self, range: RangeId, to: NodeId, raft: Bytes) -> Option<Output> {
         let (export, span) = self.export.take_if(|_| self.sending == Some((range, to)))?;
-        let body = SnapshotOpening { raft, id: self.last_id, span }.encode_to_vec().into();
+        let body = SnapshotOpening { raft, id: self.last_id, span, room_bytes: 0 }.encode_to_vec().into();
         Some(Output::SendSnapshot { to, transfer: self.last_id, body, export })
     }
 
@@ -173,7 +173,7 @@ pub(crate) struct IncomingSnapshot {
 
 impl IncomingSnapshot {
     pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
-        let SnapshotOpening { raft, id, span } = SnapshotOpening::decode(body.clone()).ok()?;
+        let SnapshotOpening { raft, id, span, .. } = SnapshotOpening::decode(body.clone()).ok()?;
         let shape = match span {
             Some(stored) => Some(Shape::decode(&stored)?),
             None => None,
@@ -210,9 +210,7 @@ impl IncomingSnapshot {
 
     /// Gives the complete snapshot to its range, unless the replicas have changed meanwhile so that it no longer fits.
     pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
-        // The install passes the write buffer, which may have the split or the drop that has made room for it.
         if ranges.objection_to_snapshot(self.range, self.shape.as_ref()).is_none()
-            && (self.shape.is_none() || ranges.engine().write_back_all().is_ok())
             && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_being_replaced())
         {
             replica.handle_snapshot(now, (&self.meta, self.shape.as_ref()), self.message, install);

@@ -158,14 +158,14 @@ impl<E: Engine> NodeView<'_, E> {
             Some(true) => Part::Learner,
             _ => Part::None,
         };
-        let sending = self.cluster.snapshots.sending();
+        let mut sending = self.cluster.snapshots.sending();
         MemberStatus {
             node: record.node,
             peer_address: record.peer_address.clone(),
             client_address: record.address_for_client(false).to_owned(),
             version: record.version.clone(),
             part,
-            is_receiving_snapshot: sending.is_some_and(|(range, to)| range != SYSTEM_RANGE && to == id),
+            is_receiving_snapshot: sending.any(|(range, to)| range != SYSTEM_RANGE && to == id),
             is_leaving: record.is_removed(),
         }
     }

@@ -171,6 +171,14 @@ pub trait Stage: Send {
     /// [`EngineError::Full`] and [`EngineError::Io`]; the existing data is unaffected and stays usable.
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError>;
 
+    /// Does the part of [`Stage::commit`] that the engine may refuse for a while. Optional. The commit must follow at once.
+    ///
+    /// # Errors
+    /// The errors of [`Engine::write`]. After [`EngineError::Busy`] the stage is still usable: call this again later.
+    fn prepare(&mut self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Makes all earlier writes to the engine durable. Then, in one step, replaces everything in the spans by the
     /// staged records, applies `ops` on top, and makes that durable. Blocks on the disk.
     ///

@@ -169,6 +169,14 @@ impl Install {
         self.complete
     }
 
+    /// Makes sure that an [`Install::finish`] that follows at once does not fail with [`EngineError::Busy`].
+    ///
+    /// # Errors
+    /// The errors of [`Stage::prepare`].
+    pub fn prepare(&mut self) -> Result<(), EngineError> {
+        self.stage.as_mut().ok_or_else(over)?.prepare()
+    }
+
     /// Commits the snapshot in one step, with `ops` applied on top: afterwards the spans contain exactly this, durably.
     /// Blocks on the disk. Returns the sum of the snapshot's records.
     ///

@@ -107,6 +107,9 @@ impl Stage for FailingStage {
     fn commit(self: Box<Self>, _: &[WriteOp]) -> Result<(), EngineError> {
         apply(&self.0, put(11, "n")).unwrap();
         assert_eq!(&known(&self.0)[3..], "ooooooo-n");
+        self.0.tick();
+        run_write_back(&self.0).unwrap().unwrap();
+        assert!(self.0.inner().get(&name(11)).unwrap().is_some());
         self.0.write(&[put(10, "n")])
     }
 }
@@ -117,9 +120,24 @@ fn other_spans_are_served_during_an_install_and_a_failed_one_changes_nothing() {
     warmed(&cached);
     apply(&cached, put(0, "n")).unwrap();
     let (stage, spans) = (Box::new(FailingStage(cached.clone())), Spans::new(vec![name(0)..name(3)]).unwrap());
-    let result = Box::new(CachedStage { stage, spans, shared: cached.shared.clone() }).commit(&[]);
+    let result = Box::new(CachedStage { stage, spans, shared: cached.shared.clone(), is_prepared: false }).commit(&[]);
     assert!(matches!(result, Err(EngineError::Busy(_))));
     assert_eq!(known(&cached), "nooooooooo-n");
+}
+
+#[test]
+fn an_install_waits_for_a_busy_engine_and_makes_buffered_operations_durable() {
+    let cached = started();
+    cached.buffer([put(10, "n")].into_iter());
+    cached.state().buffer.maybe_rotate();
+    cached.buffer([put(11, "n")].into_iter());
+    let mut stage = cached.stage(&Spans::new(vec![name(0)..name(3)]).unwrap()).unwrap();
+    cached.inner().refuse_writes(1);
+    assert!(matches!(stage.prepare(), Err(EngineError::Busy(_))));
+    stage.prepare().unwrap();
+    cached.inner().refuse_writes(1);
+    stage.commit(&[]).unwrap();
+    assert_eq!([0, 10, 11].map(|number| cached.get_persisted(&name(number)).unwrap().is_some()), [false, true, true]);
 }
 
 /// The data in a plain map, beside a cache that gets the same changes.
