@@ -25,6 +25,8 @@ const CHUNK_BYTES_MAX: usize = 8 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Cut {
     pub(crate) chunks: Vec<ChunkId>,
+    /// Bytes read, uncompressed.
+    pub(crate) read_bytes: u64,
     /// Bytes written to the store.
     pub(crate) written_bytes: u64,
     /// Keys of clients so far, and in all.

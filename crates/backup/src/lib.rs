@@ -19,6 +19,8 @@
 //! | `point` | [`Point`]: one moment of several ranges |
 //! | `cut` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `take` | [`take()`]: takes a backup of a running cluster |
+//! | `download` | reads a frozen range, and stores its chunks |
+//! | `parallel` | works on several ranges at the same time |
 //! | `follow` | [`follow()`]: archives the log of a running cluster |
 //! | `follow_ranges` | the same for several ranges, through splits and merges |
 //! | `archive` | the files of the archived log |
@@ -35,12 +37,14 @@ mod chunk;
 mod compression;
 mod cut;
 mod directory;
+mod download;
 mod error;
 mod files;
 mod follow;
 mod follow_ranges;
 mod hash;
 mod manifest;
+mod parallel;
 mod place;
 mod point;
 mod read;
@@ -54,6 +58,7 @@ pub use self::error::StoreError;
 pub use self::files::Use;
 pub use self::follow::{Followed, follow};
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
+pub use self::parallel::in_parallel;
 pub use self::place::Place;
 pub use self::point::Point;
 pub use self::read::Verified;

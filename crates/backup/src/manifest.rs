@@ -1,7 +1,9 @@
 //! [`Manifest`]: what a backup consists of. A JSON text, followed by a line with its SHA-256.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::snapshot::{SpanSum, Spans};
 use serde::{Deserialize, Serialize};
 
@@ -122,6 +124,22 @@ impl Manifest {
         self.format == FORMAT_WITH_POINTS
     }
 
+    /// Checks that each key is in exactly one of several ranges, and that the library follows them.
+    ///
+    /// # Errors
+    ///
+    /// That is not so.
+    pub fn check_covers_all_keys(&self) -> Result<(), String> {
+        if !self.has_points() {
+            return Ok(());
+        }
+        let mut spans = self.ranges.iter().map(RangeBackup::data_span).collect::<Result<Vec<_>, _>>()?;
+        let has_library = spans.pop() == Some(dstore_range::library_span());
+        let end = spans.iter().try_fold(&[tag::USER][..], |end, span| (span.start == end).then_some(&span.end[..]));
+        let is_whole = has_library && end == Some(&[tag::USER + 1]);
+        if is_whole { Ok(()) } else { Err("its ranges do not cover all keys".to_owned()) }
+    }
+
     /// Number of keys of clients.
     pub fn keys(&self) -> u64 {
         self.ranges.iter().map(|range| range.keys).sum()
@@ -139,6 +157,16 @@ impl Manifest {
 }
 
 impl RangeBackup {
+    /// The data keys of one of several ranges. They follow its local records.
+    ///
+    /// # Errors
+    ///
+    /// It has none.
+    pub fn data_span(&self) -> Result<Range<Bytes>, String> {
+        let last = self.spans()?.iter().last().filter(|span| span.start >= [tag::USER][..]).cloned();
+        last.ok_or_else(|| format!("range {} has no keys", self.range))
+    }
+
     /// The sum of the records.
     pub fn sum(&self) -> SpanSum {
         SpanSum { records: self.records, bytes: self.bytes, crc32c: self.crc32c }

@@ -4,10 +4,11 @@
 //! the backup began: the leader is asked for the newest stamp first. If the node fails, another one begins anew, but most of its chunks are
 //! stored already.
 //!
-//! Several ranges are frozen together, at a [`Point`], and all are read from that node.
+//! Several ranges are frozen together, at a [`Point`], and read in parallel through that node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -15,13 +16,11 @@ use bytes::Bytes;
 use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
-use dstore_storage::snapshot::{Install, spans_in};
 
-use crate::cut::{Cut, Cutter};
+use crate::download::Download;
 use crate::error::StoreError;
-use crate::files::lock;
-use crate::hash::digits;
 use crate::manifest::{FORMAT, FORMAT_WITH_POINTS, Manifest, RangeBackup, is_cluster};
+use crate::parallel::in_parallel;
 use crate::point::Point;
 use crate::store::Store;
 
@@ -31,6 +30,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Time for a node to apply what the leader has.
 pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
+/// Interval at which the node is asked to keep several frozen ranges.
+const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// Pause between attempts.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The code with which a cluster of several ranges refuses the dialogue for one.
@@ -100,13 +101,20 @@ pub fn take(
     let mut taker = Taker::new(cluster, show);
     let manifest = taker.persist(PATIENCE, |taker| {
         let (node, cluster, mut client) = taker.connect()?;
-        let (format, taken) = match taker.take_only_range((&node, &mut client), store) {
+        let download = Download::new(store.clone(), taker.cluster.bytes_per_second);
+        let (format, taken) = match taker.take_only_range((&node, &mut client), &download) {
             Err(error) if has_code(&error, SHARDED) => {
-                (FORMAT_WITH_POINTS, taker.take_all((&node, &mut client), store))
+                (FORMAT_WITH_POINTS, taker.take_all((&node, &mut client), &download))
             }
             taken => (FORMAT, taken.map(|range| vec![range])),
         };
-        Ok(Manifest { format, began_ms, cluster, ranges: taker.blame(&node, taken)? })
+        taker.written_bytes += download.sum(|cut| cut.written_bytes);
+        let manifest = taken.and_then(|ranges| {
+            let manifest = Manifest { format, began_ms, cluster, ranges };
+            manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
+            Ok(manifest)
+        });
+        taker.blame(&node, manifest)
     })?;
     Ok(Taken { manifest, written_bytes: taker.written_bytes })
 }
@@ -216,12 +224,7 @@ impl<'a> Taker<'a> {
         addresses.sort_by_key(|node| self.failures.get(node).copied().unwrap_or(0));
         let mut last = None;
         for address in addresses {
-            let connected = (self.cluster.target.dial)(&address, REPLY_TIMEOUT).and_then(|mut client| {
-                client.log_in(&self.cluster.target.login)?;
-                client.call(&["PING"])?;
-                Ok(client)
-            });
-            match connected {
+            match dial(&self.cluster.target, &address) {
                 Ok(client) => return Ok((address, client)),
                 Err(error) => {
                     *self.failures.entry(address.clone()).or_default() += 1;
@@ -236,29 +239,55 @@ impl<'a> Taker<'a> {
     fn take_only_range(
         &mut self,
         (node, client): (&str, &mut Client),
-        store: &Arc<Store>,
+        download: &Download,
     ) -> anyhow::Result<RangeBackup> {
         let [(range, start)] = &ranges(client)?[..] else { bail!("it does not name one range") };
         let position = begin(client, *range)?;
-        self.take_from((node, client), store, (*range, start), position)
+        download.range(client, (*range, start), position, || {
+            self.progressed = Instant::now();
+            self.tell(node, download);
+            Ok(())
+        })
     }
 
     /// Stores all ranges as they are at one point.
     fn take_all(
         &mut self,
         (node, client): (&str, &mut Client),
-        store: &Arc<Store>,
+        download: &Download,
     ) -> anyhow::Result<Vec<RangeBackup>> {
-        client.call(&["KV.BACKUP", "OPEN"])?;
-        let ((point, starts), mut taken) = (point(client)?, Vec::new());
-        for (start, range) in starts {
-            let position @ [index, ..] = position(client.call(&["KV.BACKUP", "READ", &range.0.to_string()])?)?;
+        let open = ["KV.BACKUP", "OPEN"];
+        let [opened_at, id] = numbers(client.call(&open)?)?;
+        let ((point, starts), target) = (point(client)?, &self.cluster.target);
+        let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
+            let reader = match reader {
+                Some(reader) => reader,
+                None => reader.insert(dial(target, node)?),
+            };
+            let words = [opened_at, id, range.0, point.indexes[&range.0]].map(|number| number.to_string());
+            let words = Vec::from_iter(["KV.BACKUP", "READ"].into_iter().chain(words.iter().map(String::as_str)));
+            let position @ [index, _, _] = numbers(reader.call(&words)?)?;
             ensure!(index == point.indexes[&range.0], "range {range} is frozen at another moment than the others");
-            taken.push(self.take_from((node, client), store, (range, &start), position)?);
-            // One more chunk was asked for in advance.
-            ensure!(client.reply()? == Reply::Null, "range {range} goes on behind its last chunk");
-        }
-        Ok(taken)
+            let taken = download.range(reader, (*range, start), position, || {
+                ensure!(!has_failed.load(Ordering::Relaxed), "another range has failed");
+                Ok(())
+            })?;
+            ensure!(reader.reply()? == Reply::Null, "range {range} goes on behind its last chunk");
+            Ok(taken)
+        };
+        let (mut renewed, mut read_bytes) = (Instant::now(), 0);
+        in_parallel(&Vec::from_iter(starts), read, || {
+            let before = std::mem::replace(&mut read_bytes, download.sum(|cut| cut.read_bytes));
+            if before < read_bytes {
+                self.progressed = Instant::now();
+            }
+            self.tell(node, download);
+            if renewed.elapsed() >= RENEW_INTERVAL {
+                client.call(&open)?;
+                renewed = Instant::now();
+            }
+            Ok(())
+        })
     }
 
     /// Remembers that a node has failed, if it has.
@@ -272,74 +301,22 @@ impl<'a> Taker<'a> {
         result.with_context(|| format!("the node {node}"))
     }
 
-    fn take_from(
-        &mut self,
-        (node, client): (&str, &mut Client),
-        store: &Arc<Store>,
-        (range, start): (RangeId, &[u8]),
-        [index, term, stamp]: [u64; 3],
-    ) -> anyhow::Result<RangeBackup> {
-        let next = ["KV.BACKUP", "NEXT"];
-        let Reply::Bulk(first) = client.call(&next)? else { bail!("the backup ended before it began") };
-        let spans = spans_in(&first)?;
-        let cut = Arc::new(Mutex::new(Cut::default()));
-        let cutter = Cutter::new(range, store.clone(), cut.clone());
-        let mut install = Install::into_stage(Box::new(cutter), 0, spans.clone());
-        install.add(&first)?;
-        let mut due = Instant::now();
-        client.put(&next);
-        loop {
-            let chunk = match client.reply()? {
-                Reply::Bulk(chunk) => chunk,
-                Reply::Error(text) => bail!("{}", String::from_utf8_lossy(&text)),
-                _ => bail!("the backup ended too early"),
-            };
-            // The node reads the next chunk while this one is stored.
-            client.put(&next);
-            client.send()?;
-            let added = install.add(&chunk);
-            self.tell(node, &cut, install.received().bytes);
-            match added {
-                Ok(false) => {}
-                Ok(true) => break,
-                Err(error) => return Err(failure(&cut, error)),
-            }
-            if let Some(nanos) = (chunk.len() as u64 * 1_000_000_000).checked_div(self.cluster.bytes_per_second) {
-                due = due.max(Instant::now()) + Duration::from_nanos(nanos);
-                std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            }
-        }
-        let sum = install.finish(&[]).map_err(|error| failure(&cut, error))?;
-        self.tell(node, &cut, sum.bytes);
-        let cut = std::mem::take(&mut *lock(&cut));
-        self.written_bytes += cut.written_bytes;
-        let spans = spans.iter().map(|span| [digits(&span.start), digits(&span.end)]);
-        Ok(RangeBackup {
-            range: range.0,
-            start: digits(start),
-            index,
-            term,
-            stamp,
-            spans: spans.collect(),
-            keys: cut.keys,
-            records: sum.records,
-            bytes: sum.bytes,
-            crc32c: sum.crc32c,
-            chunks: cut.chunks,
-        })
-    }
-
-    fn tell(&mut self, node: &str, cut: &Mutex<Cut>, read_bytes: u64) {
-        self.progressed = Instant::now();
-        let cut = lock(cut);
+    fn tell(&mut self, node: &str, download: &Download) {
         (self.show)(&Progress::Reading {
             node,
-            keys: cut.keys,
-            keys_total: cut.keys_total,
-            read_bytes,
-            written_bytes: self.written_bytes + cut.written_bytes,
+            keys: download.sum(|cut| cut.keys),
+            keys_total: download.sum(|cut| cut.keys_total),
+            read_bytes: download.sum(|cut| cut.read_bytes),
+            written_bytes: self.written_bytes + download.sum(|cut| cut.written_bytes),
         });
     }
+}
+
+fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
+    let mut client = (target.dial)(address, REPLY_TIMEOUT)?;
+    client.log_in(&target.login)?;
+    client.call(&["PING"])?;
+    Ok(client)
 }
 
 /// Has the node freeze a range. Returns the position: index, term and stamp.
@@ -348,7 +325,7 @@ fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let until = Instant::now() + CATCH_UP_WITHIN;
     loop {
         match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
-            Ok(reply) => return position(reply),
+            Ok(reply) => return numbers(reply),
             Err(error) if has_code(&error, "TRYAGAIN") && Instant::now() < until => {
                 std::thread::sleep(RETRY_INTERVAL);
             }
@@ -357,13 +334,8 @@ fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     }
 }
 
-fn position(reply: Reply) -> anyhow::Result<[u64; 3]> {
-    let Reply::Array(parts) = reply else { bail!("a position is described by {reply:?}") };
+fn numbers<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> {
+    let Reply::Array(parts) = reply else { bail!("{reply:?} is no list of numbers") };
     let numbers = parts.iter().map(number).collect::<anyhow::Result<Vec<u64>>>()?;
-    numbers.try_into().map_err(|other| anyhow::anyhow!("a position is described by {other:?}"))
-}
-
-/// Why a chunk was refused: if the store has failed, its own error.
-fn failure(cut: &Mutex<Cut>, error: impl Into<anyhow::Error>) -> anyhow::Error {
-    lock(cut).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
+    numbers.try_into().map_err(|other| anyhow::anyhow!("{other:?} are not {N} numbers"))
 }

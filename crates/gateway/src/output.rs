@@ -93,7 +93,16 @@ pub enum BackupStep {
     /// With several ranges: freeze them all at each point that the client asks for.
     Open,
     /// Go on with this one of the frozen ranges.
-    Read(RangeId),
+    Read {
+        /// The node at which the backup was opened.
+        node: u64,
+        /// The connection that opened it.
+        connection: u64,
+        /// The range.
+        range: RangeId,
+        /// Its index at the point.
+        index: LogIndex,
+    },
     /// Read the next chunk.
     Next,
     /// Read entries of the range's log that follow this one.

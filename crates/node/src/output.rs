@@ -150,6 +150,7 @@ pub(crate) enum Caller {
     Gateway(u64),
     Membership(u64),
     Sharding(u64),
+    Backup(u64),
 }
 
 impl Caller {
@@ -158,6 +159,7 @@ impl Caller {
             Caller::Gateway(call) => call * 4,
             Caller::Membership(call) => call * 4 + 1,
             Caller::Sharding(call) => call * 4 + 2,
+            Caller::Backup(call) => call * 4 + 3,
         }
     }
 
@@ -165,7 +167,8 @@ impl Caller {
         match token % 4 {
             0 => Caller::Gateway(token / 4),
             1 => Caller::Membership(token / 4),
-            _ => Caller::Sharding(token / 4),
+            2 => Caller::Sharding(token / 4),
+            _ => Caller::Backup(token / 4),
         }
     }
 }

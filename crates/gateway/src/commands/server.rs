@@ -73,9 +73,9 @@ const SEVERAL_RANGES: &str =
 ///
 /// ```text
 ///  KV.BACKUP POINT                  one moment of all ranges: its time in ms, then id, first key and log index of each
-///  KV.BACKUP OPEN                   a POINT of this connection also freezes the data
-///  KV.BACKUP READ range             NEXT hands out this one of the frozen ranges: index, term, stamp
-///  KV.BACKUP ENTRIES range index    as LOG; also of a range that was merged away, up to its seal
+///  KV.BACKUP OPEN                   a POINT of this connection also freezes the data: node, id. Repeated to keep the data
+///  KV.BACKUP READ node id range index   on any connection: NEXT hands out this one of the frozen ranges: index, term, stamp
+///  KV.BACKUP ENTRIES range index    as LOG, from any node that has them; also of a range that was merged away, up to its seal
 /// ```
 pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out: &mut Outbox) -> OrError<BackupAnswer> {
     if !session.user().may_read_all(command.spec, &command.args) {
@@ -87,7 +87,12 @@ pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out:
         (b"RANGES" | b"BEGIN" | b"LOG", _) if is_cut => return fail(SEVERAL_RANGES),
         (b"POINT", []) if is_cut => return Ok(BackupAnswer::Coordinator),
         (b"OPEN", []) if is_cut => BackupStep::Open,
-        (b"READ", [range]) if is_cut => BackupStep::Read(RangeId(number(range)?)),
+        (b"READ", [node, connection, range, index]) if is_cut => BackupStep::Read {
+            node: number(node)?,
+            connection: number(connection)?,
+            range: RangeId(number(range)?),
+            index: LogIndex(number(index)?),
+        },
         (b"ENTRIES", [range, index]) if is_cut => {
             BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?))
         }

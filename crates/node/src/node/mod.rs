@@ -38,7 +38,7 @@ use dstore_wire::{
 
 use crate::NodeError;
 use crate::answers::Answers;
-use crate::backups::{Backups, Progress};
+use crate::backups::Backups;
 use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
 use crate::directory::Directory;
@@ -386,9 +386,9 @@ impl<E: Engine> Node<E> {
 
     /// Carries out a step of a client's backup.
     fn back_up(&mut self, now: Now, session: SessionId, step: BackupStep) {
-        match self.backups.step(now, session, step, &self.ranges) {
-            Ok(Progress::Reply(reply)) => self.gateway.backed_up(at!(self, now), session, reply),
-            Ok(Progress::Read(read)) => self.outputs.push_back(Output::BackUp(read)),
+        match self.backups.step(now.mono, (session, step), &self.ranges, &mut self.outputs) {
+            Ok(Some((session, reply))) => self.gateway.backed_up(at!(self, now), session, reply),
+            Ok(None) => {}
             Err(error) => self.process.fail(error),
         }
     }
@@ -411,7 +411,7 @@ impl<E: Engine> Node<E> {
             self.next_tick = now.mono + TICK_INTERVAL;
             self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
             self.ranges.remove_leftovers()?;
-            self.backups.end_silent(now.mono);
+            self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
             self.ranges.engine().tick();
             self.gateway.tick(now);
             self.invalidations.tick(now.mono, &mut self.outputs);

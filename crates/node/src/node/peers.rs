@@ -20,6 +20,7 @@ use prost::Message as _;
 
 use super::Node;
 use crate::NodeError;
+use crate::backups::messages::{INTEREST, PIECE};
 use crate::cluster::membership::admits;
 use crate::cluster::snapshots::IncomingSnapshot;
 use crate::output::{Caller, Output};
@@ -89,6 +90,7 @@ impl<E: Engine> Node<E> {
                 self.transactions.handle_envelope(now, from.0, envelope, &mut self.ranges)?;
             }
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
+            number if number == INTEREST.number => self.backups.handle_interest(now.mono, from.0, &decode(body)),
             number if number == WORKING.number => self.gateway.handle_working(now, &decode(body)),
             number if number == DISCARD.number => self.answers.discard(from.0, decode(body)),
             _ if self.gateway.handle_message(now, peer, method, &body) => self.drain_gateway(now),
@@ -188,6 +190,10 @@ impl<E: Engine> Node<E> {
                 self.drain_gateway(now);
                 answer
             }
+            number if number == PIECE.number && self.admits(from.node) => {
+                self.backups.handle_call(request, decode(body), &self.ranges, &mut self.outputs);
+                return Ok(());
+            }
             number if number == OVERVIEW.number && self.admits(from.node) => self.overview_for(now, body),
             _ => {
                 mark!(UnknownCall);
@@ -249,6 +255,15 @@ impl<E: Engine> Node<E> {
             Caller::Sharding(call) => {
                 self.handle_sharding_reply(now, call, result);
                 self.drain_gateway(now);
+            }
+            Caller::Backup(client) => {
+                let piece = result.map(decode).unwrap_or_default();
+                if let Some((session, reply)) =
+                    self.backups.handle_piece(client, piece, &self.ranges, &mut self.outputs)
+                {
+                    self.gateway.backed_up(at!(self, now), session, reply);
+                    self.drain_gateway(now);
+                }
             }
             Caller::Membership(call) => {
                 self.cluster.membership.handle_reply(call, result, &self.ranges, &mut self.outputs);

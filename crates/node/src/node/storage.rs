@@ -91,9 +91,9 @@ impl<E: Engine> Node<E> {
 
     /// The piece of a backup that [`Output::BackUp`] asked for was read.
     pub fn handle_backed_up(&mut self, now: Now, done: BackupDone) -> Result<(), NodeError> {
-        let session = done.session;
-        let reply = self.backups.take(now, done)?;
-        self.gateway.backed_up(at!(self, now), session, reply);
+        if let Some((session, reply)) = self.backups.take(now.mono, done, &self.ranges, &mut self.outputs)? {
+            self.gateway.backed_up(at!(self, now), session, reply);
+        }
         self.drain_gateway(now);
         self.process.take_failure()
     }

@@ -1,0 +1,107 @@
+//! [`Download`]: reads frozen ranges from a node, and stores their chunks. Several threads may share one.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use dstore_import::Client;
+use dstore_resp::Reply;
+use dstore_storage::RangeId;
+use dstore_storage::snapshot::{Install, spans_in};
+
+use crate::cut::{Cut, Cutter};
+use crate::files::lock;
+use crate::hash::digits;
+use crate::manifest::RangeBackup;
+use crate::store::Store;
+
+/// See the [module](self).
+pub(crate) struct Download {
+    store: Arc<Store>,
+    /// For all threads together; 0 for no limit.
+    bytes_per_second: u64,
+    /// When the rate allows the next chunk.
+    due: Mutex<Instant>,
+    /// One for each range that was begun.
+    cuts: Mutex<Vec<Arc<Mutex<Cut>>>>,
+}
+
+impl Download {
+    pub(crate) fn new(store: Arc<Store>, bytes_per_second: u64) -> Download {
+        Download { store, bytes_per_second, due: Mutex::new(Instant::now()), cuts: Mutex::default() }
+    }
+
+    /// Adds up a figure of all ranges so far.
+    pub(crate) fn sum(&self, figure: impl Fn(&Cut) -> u64) -> u64 {
+        lock(&self.cuts).iter().map(|cut| figure(&lock(cut))).sum()
+    }
+
+    /// Stores the range that a connection has begun to read. `watch` runs after each chunk. One more chunk stays asked for.
+    pub(crate) fn range(
+        &self,
+        client: &mut Client,
+        (range, start): (RangeId, &[u8]),
+        [index, term, stamp]: [u64; 3],
+        mut watch: impl FnMut() -> anyhow::Result<()>,
+    ) -> anyhow::Result<RangeBackup> {
+        let next = ["KV.BACKUP", "NEXT"];
+        let Reply::Bulk(first) = client.call(&next)? else { bail!("the backup ended before it began") };
+        let spans = spans_in(&first)?;
+        let cut = Arc::new(Mutex::new(Cut::default()));
+        lock(&self.cuts).push(cut.clone());
+        let cutter = Cutter::new(range, self.store.clone(), cut.clone());
+        let mut install = Install::into_stage(Box::new(cutter), 0, spans.clone());
+        install.add(&first)?;
+        client.put(&next);
+        loop {
+            let chunk = match client.reply()? {
+                Reply::Bulk(chunk) => chunk,
+                Reply::Error(text) => bail!("{}", String::from_utf8_lossy(&text)),
+                _ => bail!("the backup ended too early"),
+            };
+            // The node reads the next chunk while this one is stored.
+            client.put(&next);
+            client.send()?;
+            let added = install.add(&chunk);
+            lock(&cut).read_bytes = install.received().bytes;
+            match added {
+                Ok(false) => {}
+                Ok(true) => break,
+                Err(error) => return Err(failure(&cut, error)),
+            }
+            watch()?;
+            self.pace(chunk.len());
+        }
+        let sum = install.finish(&[]).map_err(|error| failure(&cut, error))?;
+        let mut cut = lock(&cut);
+        let spans = spans.iter().map(|span| [digits(&span.start), digits(&span.end)]);
+        Ok(RangeBackup {
+            range: range.0,
+            start: digits(start),
+            index,
+            term,
+            stamp,
+            spans: spans.collect(),
+            keys: cut.keys,
+            records: sum.records,
+            bytes: sum.bytes,
+            crc32c: sum.crc32c,
+            chunks: std::mem::take(&mut cut.chunks),
+        })
+    }
+
+    /// Waits as long as these bytes take at the rate.
+    fn pace(&self, bytes: usize) {
+        let Some(nanos) = (bytes as u64 * 1_000_000_000).checked_div(self.bytes_per_second) else { return };
+        let (now, mut due) = (Instant::now(), lock(&self.due));
+        *due = now.max(*due) + Duration::from_nanos(nanos);
+        let pause = *due - now;
+        drop(due);
+        std::thread::sleep(pause);
+    }
+}
+
+/// Why a chunk was refused: if the store has failed, its own error.
+fn failure(cut: &Mutex<Cut>, error: impl Into<anyhow::Error>) -> anyhow::Error {
+    lock(cut).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
+}

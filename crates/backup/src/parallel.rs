@@ -1,0 +1,74 @@
+//! [`in_parallel`]: works on several ranges at the same time.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Ranges that are read or written at the same time.
+const THREADS: usize = 4;
+/// Interval at which the calling thread looks at the progress.
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Does `work` for each item on some threads, and returns the results in order. Each thread has a state of its own. `watch` runs on the
+/// calling thread now and then.
+///
+/// # Errors
+///
+/// The first failure of `work` or `watch`. It sets the flag that `work` is given, which should return soon then.
+pub fn in_parallel<I: Sync, S: Default, T: Send, E: Send>(
+    items: &[I],
+    work: impl Fn(&mut S, &I, &AtomicBool) -> Result<T, E> + Sync,
+    mut watch: impl FnMut() -> Result<(), E>,
+) -> Result<Vec<T>, E> {
+    let (next, has_failed, work) = (&AtomicUsize::new(0), &AtomicBool::new(false), &work);
+    let mut done = thread::scope(|scope| {
+        let (sender, results) = channel();
+        for sender in std::iter::repeat_n(sender, THREADS.min(items.len())) {
+            scope.spawn(move || {
+                let mut state = S::default();
+                loop {
+                    let at = next.fetch_add(1, Ordering::Relaxed);
+                    let Some(result) = items.get(at).map(|item| work(&mut state, item, has_failed)) else { return };
+                    let is_last = result.is_err();
+                    if sender.send((at, result)).is_err() || is_last {
+                        return;
+                    }
+                }
+            });
+        }
+        let (mut done, mut watched) = (Vec::new(), Instant::now());
+        let fail = |_: &E| has_failed.store(true, Ordering::Relaxed);
+        loop {
+            match results.recv_timeout(WATCH_INTERVAL) {
+                Ok((at, result)) => done.push((at, result.inspect_err(fail)?)),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return Ok(done),
+            }
+            if watched.elapsed() >= WATCH_INTERVAL {
+                watch().inspect_err(fail)?;
+                watched = Instant::now();
+            }
+        }
+    })?;
+    done.sort_by_key(|(at, _)| *at);
+    Ok(done.into_iter().map(|(_, result)| result).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_are_in_order_and_a_failure_stops_the_other_threads() {
+        let items = Vec::from_iter(0..100);
+        assert_eq!(in_parallel(&items, |(): &mut (), item, _| Ok::<_, u8>(*item), || Ok(())), Ok(items.clone()));
+        let fail = |(): &mut (), item: &u8, has_failed: &AtomicBool| {
+            while *item != 2 && !has_failed.load(Ordering::Relaxed) {
+                thread::yield_now();
+            }
+            Err::<(), _>(*item)
+        };
+        assert_eq!(in_parallel(&items, fail, || Ok(())), Err(2));
+    }
+}

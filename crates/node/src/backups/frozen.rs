@@ -1,0 +1,131 @@
+//! [`FrozenRanges`]: the ranges that this node has frozen at the points of backups, for clients of any node.
+//!
+//! A frozen range outlives its replica. So a backup does not notice splits, merges and moves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_range::{Applied, backup_spans_of};
+use dstore_storage::snapshot::Export;
+use dstore_storage::{Engine, RangeId};
+
+use super::messages::Wanted;
+use crate::ranges::Ranges;
+
+/// Backups that are open at one node at a time. More would only compete for the disks.
+pub(super) const BACKUPS_MAX: usize = 4;
+/// States of one range that a backup keeps. The validated one is the last, unless a message was repeated.
+const DRAFTS_MAX: usize = 2;
+/// Time after which a silent node loses its backups.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// The data of a range at one entry.
+#[derive(Debug)]
+pub(crate) struct Frozen {
+    range: RangeId,
+    applied: Applied,
+    /// None while another thread reads from it, and behind its last chunk.
+    export: Option<Export>,
+}
+
+impl Frozen {
+    /// Freezes the applied state of a replica; none if the engine does not have that.
+    pub(crate) fn of<E: Engine>(ranges: &Ranges<E>, range: RangeId) -> Option<Frozen> {
+        let replica = ranges.get(range).filter(|replica| !replica.is_being_replaced())?;
+        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.shape()?)));
+        Some(Frozen { range, applied: replica.applied(), export: Some(export) })
+    }
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct FrozenRanges {
+    /// By the node and the connection that opened them.
+    backups: BTreeMap<(u64, u64), Backup>,
+}
+
+#[derive(Debug, Default)]
+struct Backup {
+    ranges: BTreeMap<RangeId, Vec<Frozen>>,
+    renewed: Time,
+}
+
+impl FrozenRanges {
+    /// These connections of a node have a backup open, and no others.
+    pub(super) fn renew(&mut self, now: Time, node: u64, connections: &[u64]) {
+        let connections = &connections[..connections.len().min(BACKUPS_MAX)];
+        self.backups.retain(|(at, connection), _| *at != node || connections.contains(connection));
+        for connection in connections {
+            self.backups.entry((node, *connection)).or_default().renewed = now;
+        }
+    }
+
+    /// Keeps ranges if their backup is open.
+    pub(super) fn keep(&mut self, backup: (u64, u64), frozen: impl IntoIterator<Item = Frozen>) {
+        let Some(backup) = self.backups.get_mut(&backup) else { return };
+        for frozen in frozen {
+            let drafts = backup.ranges.entry(frozen.range).or_default();
+            drafts.truncate(DRAFTS_MAX - 1);
+            drafts.insert(0, frozen);
+        }
+    }
+
+    fn get(&mut self, wanted: &Wanted) -> Option<&mut Frozen> {
+        let frozen = self.backups.get_mut(&(wanted.node, wanted.connection))?.ranges.get_mut(&RangeId(wanted.range));
+        frozen?.iter_mut().find(|frozen| frozen.applied.position.index.0 == wanted.index)
+    }
+
+    pub(super) fn applied(&mut self, wanted: &Wanted) -> Option<Applied> {
+        self.get(wanted).map(|frozen| frozen.applied)
+    }
+
+    /// Takes the source of a range's next chunk.
+    pub(super) fn take(&mut self, wanted: &Wanted) -> Option<Export> {
+        self.get(wanted)?.export.take()
+    }
+
+    pub(super) fn put_back(&mut self, wanted: &Wanted, export: Export) {
+        if let Some(frozen) = self.get(wanted) {
+            frozen.export.get_or_insert(export);
+        }
+    }
+
+    pub(super) fn end_silent(&mut self, now: Time) {
+        self.backups.retain(|_, backup| now.since(backup.renewed) < SILENCE_MAX);
+    }
+
+    /// The number of backups with ranges here.
+    pub(super) fn count(&self) -> usize {
+        self.backups.values().filter(|backup| !backup.ranges.is_empty()).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::Position;
+
+    use super::*;
+
+    #[test]
+    fn a_range_is_kept_at_its_last_drafts_while_its_backup_is_renewed() {
+        let at = |seconds| Time::default() + Duration::from_secs(seconds);
+        let frozen = |index| {
+            let applied = Applied { position: Position::new(index, 1), ..Applied::default() };
+            [Frozen { range: RangeId(3), applied, export: None }]
+        };
+        let mut all = FrozenRanges::default();
+        all.renew(at(0), 7, &[1, 2, 3, 4, 5]);
+        (0..9).for_each(|connection| all.keep((7, connection), frozen(10)));
+        assert_eq!(all.count(), BACKUPS_MAX);
+        (11..=12).for_each(|index| all.keep((7, 1), frozen(index)));
+        let wanted = |index| Wanted { node: 7, connection: 1, range: 3, index, ..Wanted::default() };
+        assert!(all.applied(&wanted(10)).is_none() && all.applied(&wanted(11)).is_some());
+        all.renew(at(20), 7, &[1]);
+        all.renew(at(40), 8, &[]);
+        all.end_silent(at(40));
+        assert_eq!(all.count(), 1);
+        all.end_silent(at(50));
+        assert_eq!(all.count(), 0);
+    }
+}

@@ -1,0 +1,341 @@
+//! [`Backups`]: hands out frozen data and log entries to clients that take a backup. See `docs/internals/backup.md`.
+//!
+//! A cluster's only range is read from this node. Several ranges are frozen wherever a point was drafted, and this node relays them.
+
+mod frozen;
+pub(crate) mod messages;
+mod open;
+mod read;
+mod searches;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_gateway::BackupStep;
+use dstore_raft::Time;
+use dstore_range::{Applied, SYSTEM_RANGE, backup_spans_of};
+use dstore_resp::Reply;
+use dstore_rpc::{NodeId, RequestId};
+use dstore_storage::layout::{Stamp, local};
+use dstore_storage::snapshot::Export;
+use dstore_storage::{Engine, LogError, LogIndex, RangeId, Reader};
+use dstore_wire::SessionId;
+use prost::Message as _;
+
+pub(crate) use self::frozen::Frozen;
+use self::frozen::FrozenRanges;
+use self::messages::{INTEREST, Interest, Kind, PIECE, Piece, Wanted};
+use self::open::OpenBackups;
+use self::read::{Asker, Source};
+pub use self::read::{BackupDone, BackupRead};
+use self::searches::{GONE, Searches, numbers};
+use crate::output::{Caller, Outbox, Output};
+use crate::ranges::Ranges;
+use crate::{NodeError, metadata};
+
+/// Time after which the logs are no longer kept for a client that has archived them.
+const ARCHIVE_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Time for a peer to answer, before the next one is asked. The client waits for 20 seconds.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a chunk, which no other peer has.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(18);
+
+const NO_ROOM: &str = "ERR this node hands out other backups already";
+const NOT_BEGUN: &str = "ERR no backup is begun here, or it was idle for too long";
+
+/// The reply to a client, if one is complete.
+pub(crate) type Replied = Option<(SessionId, Reply)>;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Backups {
+    open: OpenBackups,
+    frozen: FrozenRanges,
+    searches: Searches,
+    /// Until then, a client of this node is expected to ask for entries of several ranges.
+    interested_until: Time,
+    /// The same for the clients of all nodes.
+    archives_until: Time,
+}
+
+impl Backups {
+    /// Carries out a step of a client's backup.
+    pub(crate) fn step<E: Engine>(
+        &mut self,
+        now: Time,
+        (session, step): (SessionId, BackupStep),
+        ranges: &Ranges<E>,
+        out: &mut Outbox,
+    ) -> Result<Replied, NodeError> {
+        let mut read = |source| {
+            out.push_back(Output::BackUp(BackupRead { asker: Box::new(Asker::Client(session)), source }));
+            Ok(None)
+        };
+        let reply = match step {
+            BackupStep::Begin(range, stamp) => self.begin(now, session, (range, stamp), ranges)?,
+            BackupStep::Open if !self.open.have_room(session) => Reply::error(NO_ROOM),
+            BackupStep::Open => {
+                self.open.begin(now, session, None);
+                self.tell_interest(now, ranges, out);
+                numbers(&[ranges.me().0, session.client()])
+            }
+            BackupStep::Read { node, connection, range, index } => {
+                let wanted = Wanted { kind: Kind::Position.into(), range: range.0, index: index.0, node, connection };
+                return Ok(self.search(session, wanted, ranges, out));
+            }
+            BackupStep::Next if self.searches.begin_chunk(session) => {
+                return Ok(self.ask(session.client(), ranges, out));
+            }
+            BackupStep::Next => match self.open.next(session) {
+                Some(export) => return read(Source::Data(export)),
+                None => Reply::error(NOT_BEGUN),
+            },
+            BackupStep::Log(range, after) => match ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
+                None => missing(range),
+                // Behind the first split, this log lacks writes. The gateway is about to refuse it.
+                Some(replica) if replica.span().is_some() => Reply::error("TRYAGAIN the range is being split"),
+                Some(replica) if replica.applied().position.index <= after => Reply::Null,
+                Some(replica) => {
+                    let entries = after..replica.applied().position.index;
+                    return read(Source::Log(ranges.resources().log.clone(), range, entries));
+                }
+            },
+            BackupStep::Entries(range, after) => {
+                if std::mem::replace(&mut self.interested_until, now + ARCHIVE_SILENCE_MAX) <= now {
+                    self.tell_interest(now, ranges, out);
+                }
+                let wanted = Wanted { kind: Kind::Entries.into(), range: range.0, index: after.0, ..Wanted::default() };
+                return Ok(self.search(session, wanted, ranges, out));
+            }
+            BackupStep::End => {
+                self.end(session);
+                Reply::OK
+            }
+        };
+        Ok(Some((session, reply)))
+    }
+
+    /// Freezes a cluster's only range, if it has everything up to a stamp.
+    fn begin<E: Engine>(
+        &mut self,
+        now: Time,
+        session: SessionId,
+        (range, stamp): (RangeId, Stamp),
+        ranges: &Ranges<E>,
+    ) -> Result<Reply, NodeError> {
+        let Some(replica) = ranges.get(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(missing(range)) };
+        let applied = replica.applied();
+        let is_behind = replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0;
+        // A new node may have one of several ranges before its gateway knows of the others.
+        if is_behind || replica.span().is_some() {
+            return Ok(Reply::error("TRYAGAIN this node does not have all data yet"));
+        } else if !self.open.have_room(session) {
+            return Ok(Reply::error(NO_ROOM));
+        }
+        // It needs no id: a connection has one backup at a time. The position is read from the same frozen state as the data.
+        let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, None));
+        let applied = metadata::applied(export.reader(), range)?;
+        self.open.begin(now, session, Some(export));
+        Ok(numbers(&announce(range, applied)))
+    }
+
+    fn search<E: Engine>(
+        &mut self,
+        session: SessionId,
+        wanted: Wanted,
+        ranges: &Ranges<E>,
+        out: &mut Outbox,
+    ) -> Replied {
+        let (me, leader) = (ranges.me().0, ranges.leader(RangeId(wanted.range)).map(|leader| leader.0));
+        let mut peers = Vec::from_iter(ranges.nodes().into_iter().filter(|node| *node != me));
+        peers.sort_by_key(|node| Some(*node) != leader);
+        self.searches.begin(session, wanted, VecDeque::from_iter([me].into_iter().chain(peers)));
+        self.ask(session.client(), ranges, out)
+    }
+
+    /// Asks the next node of a client's search.
+    fn ask<E: Engine>(&mut self, client: u64, ranges: &Ranges<E>, out: &mut Outbox) -> Replied {
+        let (node, wanted) = self.searches.question(client)?;
+        if node == ranges.me().0 {
+            return self.serve(Asker::Search(client, wanted), wanted, ranges, out);
+        }
+        let timeout = if wanted.kind() == Kind::Chunk { CHUNK_TIMEOUT } else { SEARCH_TIMEOUT };
+        let (token, body) = (Caller::Backup(client).token(), wanted.encode_to_vec().into());
+        out.push_back(Output::Call { to: NodeId(node), token, method: PIECE.number, body, timeout });
+        None
+    }
+
+    /// Takes in the answer of the node that was asked for a client.
+    pub(crate) fn handle_piece<E: Engine>(
+        &mut self,
+        client: u64,
+        piece: Piece,
+        ranges: &Ranges<E>,
+        out: &mut Outbox,
+    ) -> Replied {
+        self.searches.handle_piece(client, piece).or_else(|| self.ask(client, ranges, out))
+    }
+
+    /// A peer asks for a piece.
+    pub(crate) fn handle_call<E: Engine>(
+        &mut self,
+        request: RequestId,
+        wanted: Wanted,
+        ranges: &Ranges<E>,
+        out: &mut Outbox,
+    ) {
+        self.serve(Asker::Peer(request, wanted), wanted, ranges, out);
+    }
+
+    /// Looks for a piece on this node.
+    fn serve<E: Engine>(&mut self, asker: Asker, wanted: Wanted, ranges: &Ranges<E>, out: &mut Outbox) -> Replied {
+        let (range, after, mut piece) = (RangeId(wanted.range), LogIndex(wanted.index), Piece::default());
+        let source = match wanted.kind() {
+            Kind::Position => {
+                if let Some(applied) = self.frozen.applied(&wanted) {
+                    (piece.is_found, piece.position) = (true, announce(range, applied).into());
+                }
+                None
+            }
+            Kind::Chunk => self.frozen.take(&wanted).map(Source::Data),
+            Kind::Entries if range == SYSTEM_RANGE => None,
+            Kind::Entries => {
+                piece.is_behind = ranges.get(range).is_some_and(|replica| replica.has_data());
+                let last = committed_in_log(range, ranges).filter(|last| after < *last);
+                last.map(|last| Source::Log(ranges.resources().log.clone(), range, after..last))
+            }
+        };
+        let Some(source) = source else { return self.deliver(asker, piece, ranges, out) };
+        out.push_back(Output::BackUp(BackupRead { asker: Box::new(asker), source }));
+        None
+    }
+
+    /// Takes in what was read.
+    ///
+    /// # Errors
+    ///
+    /// Engine or log cannot be read: the node must stop.
+    pub(crate) fn take<E: Engine>(
+        &mut self,
+        now: Time,
+        BackupDone { asker, export, piece }: BackupDone,
+        ranges: &Ranges<E>,
+        out: &mut Outbox,
+    ) -> Result<Replied, NodeError> {
+        let piece = match piece {
+            // It was cut, deleted, or replaced by a snapshot.
+            Err(NodeError::Log(LogError::Compacted { .. } | LogError::Unavailable { .. })) => Piece::default(),
+            content => Piece { is_found: true, content: content?, ..Piece::default() },
+        };
+        let has_more = piece.content.is_some();
+        match (asker, export) {
+            (Asker::Client(session), Some(export)) => self.open.put_back(now, session, has_more.then_some(export)),
+            (Asker::Search(_, wanted) | Asker::Peer(_, wanted), Some(export)) if has_more => {
+                self.frozen.put_back(&wanted, export);
+            }
+            _ => {}
+        }
+        Ok(self.deliver(asker, piece, ranges, out))
+    }
+
+    fn deliver<E: Engine>(&mut self, asker: Asker, piece: Piece, ranges: &Ranges<E>, out: &mut Outbox) -> Replied {
+        match asker {
+            Asker::Client(session) if piece.is_found => Some((session, piece.content.map_or(Reply::Null, Reply::Bulk))),
+            Asker::Client(session) => Some((session, Reply::error(GONE))),
+            Asker::Search(client, _) => self.handle_piece(client, piece, ranges, out),
+            Asker::Peer(request, _) => {
+                out.push_back(Output::Answer { request, result: Ok(piece.encode_to_vec().into()) });
+                None
+            }
+        }
+    }
+
+    /// Freezes this node's replicas at the draft of a point, if this connection has opened a backup.
+    pub(crate) fn freeze<E: Engine>(&mut self, connection: u64, ranges: &Ranges<E>) {
+        self.keep(
+            ranges.me().0,
+            connection,
+            ranges.user_ranges().filter_map(|replica| Frozen::of(ranges, replica.id())),
+        );
+    }
+
+    /// Keeps ranges that were frozen for the point of a node's connection, if that has opened a backup.
+    pub(crate) fn keep(&mut self, node: u64, connection: u64, frozen: impl IntoIterator<Item = Frozen>) {
+        self.frozen.keep((node, connection), frozen);
+    }
+
+    /// Tells all nodes of this node's backups, and for a while that they have ended.
+    fn tell_interest<E: Engine>(&mut self, now: Time, ranges: &Ranges<E>, out: &mut Outbox) {
+        let (me, interest) = (ranges.me().0, Interest { connections: self.open.with_points() });
+        if !interest.connections.is_empty() {
+            self.interested_until = now + ARCHIVE_SILENCE_MAX;
+        }
+        if now < self.interested_until {
+            self.handle_interest(now, me, &interest);
+            let body = Bytes::from(interest.encode_to_vec());
+            let peers = ranges.nodes().into_iter().filter(|node| *node != me).map(NodeId);
+            out.extend(peers.map(|to| Output::Send { to, method: INTEREST.number, body: body.clone() }));
+        }
+    }
+
+    pub(crate) fn handle_interest(&mut self, now: Time, from: u64, interest: &Interest) {
+        self.archives_until = now + ARCHIVE_SILENCE_MAX;
+        self.frozen.renew(now, from, &interest.connections);
+    }
+
+    /// Whether a client of any node is archiving the logs of several ranges, or may be about to.
+    pub(crate) fn is_archiving(&self, now: Time) -> bool {
+        now < self.archives_until
+    }
+
+    /// Names each backup, for the log.
+    pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
+        std::iter::repeat_n("a backup".to_owned(), self.open.frozen_count() + self.frozen.count())
+    }
+
+    /// Releases the data of a client; that of several ranges at the next tick.
+    pub(crate) fn end(&mut self, session: SessionId) {
+        self.open.end(session);
+        self.searches.end(session);
+    }
+
+    /// Once a second: releases the data of silent clients and nodes, and renews the rest.
+    pub(crate) fn tick<E: Engine>(&mut self, now: Time, ranges: &Ranges<E>, out: &mut Outbox) {
+        self.open.end_silent(now);
+        self.tell_interest(now, ranges, out);
+        self.frozen.end_silent(now);
+    }
+}
+
+fn missing(range: RangeId) -> Reply {
+    Reply::error(format!("ERR there is no range {range} here"))
+}
+
+/// Logs where the backup of a range is taken. Returns index, term and stamp.
+fn announce(range: RangeId, Applied { position, stamp }: Applied) -> [u64; 3] {
+    tracing::info!("range {range}: a client takes a backup at entry {position}");
+    [position.index.0, position.term.0, stamp.as_u64()]
+}
+
+/// The last entry of this node's log that is known to be committed, also if the replica is removed.
+fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<LogIndex> {
+    let log = &ranges.resources().log;
+    let known = match ranges.get(range).filter(|replica| replica.has_data()) {
+        Some(replica) => replica.applied().position,
+        None => match dropped_at(&ranges.engine().get(&local::retired_key(range)).ok()??) {
+            Some(news) => news,
+            None => return ranges.retired_log_end(range),
+        },
+    };
+    // A log that a snapshot or a move has left behind may end with entries that were never committed. Those are of another term.
+    let status = log.status(range)?;
+    let last = known.index.min(status.last.index);
+    Some(if log.term(range, last) == Some(known.term) { last } else { last.min(status.hard_state.commit) })
+}
+
+/// The committed entry at which a replica was no member, by its marker.
+fn dropped_at(marker: &[u8]) -> Option<dstore_storage::Position> {
+    let (term, index) = marker.split_at_checked(8)?;
+    Some(dstore_storage::Position::new(local::decode_count(index)?, local::decode_count(term)?))
+}

@@ -1,0 +1,90 @@
+//! [`BackupRead`]: reads a chunk of frozen data, or entries of a log, off the loop.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_raft::EntryKind;
+use dstore_rpc::RequestId;
+use dstore_storage::snapshot::{Export, Records};
+use dstore_storage::{Log, LogError, LogIndex, RangeId};
+use dstore_wire::{SessionId, kind_number};
+
+use super::messages::Wanted;
+use crate::NodeError;
+
+/// Bytes of log entries that are handed out together; a single larger one is allowed.
+const LOG_BYTES: usize = 1 << 20;
+
+/// Whom a piece is read for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Asker {
+    /// A client of a cluster with one range.
+    Client(SessionId),
+    /// The search for the client with this id.
+    Search(u64, Wanted),
+    Peer(RequestId, Wanted),
+}
+
+/// A piece of a backup that is still to be read.
+#[derive(Debug)]
+pub struct BackupRead {
+    /// Boxed to keep the outputs of a node small.
+    pub(super) asker: Box<Asker>,
+    pub(super) source: Source,
+}
+
+pub(super) enum Source {
+    Data(Export),
+    /// The entries behind the first index, up to the last one.
+    Log(Arc<dyn Log>, RangeId, Range<LogIndex>),
+}
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Source::Data(export) => export.fmt(f),
+            Source::Log(_, range, entries) => write!(f, "entries {entries:?} of range {range}"),
+        }
+    }
+}
+
+/// A piece of a backup that was read.
+#[derive(Debug)]
+pub struct BackupDone {
+    pub(super) asker: Asker,
+    /// The source of the next chunk.
+    pub(super) export: Option<Export>,
+    /// None at the end.
+    pub(super) piece: Result<Option<Bytes>, NodeError>,
+}
+
+impl BackupRead {
+    /// Reads it. May block on the disk.
+    #[must_use]
+    pub fn run(self) -> BackupDone {
+        let asker = *self.asker;
+        match self.source {
+            Source::Data(mut export) => {
+                let piece = export.next_chunk().map_err(NodeError::from);
+                BackupDone { asker, export: Some(export), piece }
+            }
+            Source::Log(log, range, entries) => {
+                let piece = read_log(&*log, range, entries).map(Some).map_err(NodeError::Log);
+                BackupDone { asker, export: None, piece }
+            }
+        }
+    }
+}
+
+/// Entries as records: the key is the index (u64, big endian), the value the payload. Only the effects of commands have one here: the members
+/// of the range do not belong to its data.
+fn read_log(log: &dyn Log, range: RangeId, entries: Range<LogIndex>) -> Result<Bytes, LogError> {
+    let mut records = Vec::new();
+    for entry in log.entries(range, entries.start.next(), entries.end.next(), LOG_BYTES)? {
+        let has_effects = entry.kind == kind_number(EntryKind::Normal);
+        let payload = if has_effects { &entry.payload[..] } else { &[] };
+        Records::push(&mut records, &entry.index.0.to_be_bytes(), payload);
+    }
+    Ok(records.into())
+}

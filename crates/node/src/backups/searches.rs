@@ -1,0 +1,86 @@
+//! [`Searches`]: finds the node that has the piece which a client wants.
+//!
+//! Nodes are asked in turn, the likely ones first. No record tells who has it: a former leader may have the frozen range, and a former
+//! member the entries.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use dstore_resp::Reply;
+use dstore_wire::SessionId;
+
+use super::messages::{Kind, Piece, Wanted};
+
+pub(super) const GONE: &str = "GONE the log does not have these entries any more";
+
+/// See the [module](self). A client has one at a time.
+#[derive(Debug, Default)]
+pub(super) struct Searches {
+    /// By the client's id.
+    running: BTreeMap<u64, Search>,
+    /// The frozen range that each client reads, and its node.
+    sources: BTreeMap<SessionId, (Wanted, u64)>,
+}
+
+#[derive(Debug)]
+struct Search {
+    session: SessionId,
+    wanted: Wanted,
+    /// The first one is being asked.
+    nodes: VecDeque<u64>,
+    is_any_behind: bool,
+}
+
+impl Searches {
+    /// `nodes` is not empty.
+    pub(super) fn begin(&mut self, session: SessionId, wanted: Wanted, nodes: VecDeque<u64>) {
+        self.running.insert(session.client(), Search { session, wanted, nodes, is_any_behind: false });
+    }
+
+    /// Begins to get the next chunk of the range that a client reads. False if there is none.
+    pub(super) fn begin_chunk(&mut self, session: SessionId) -> bool {
+        let Some(&(wanted, node)) = self.sources.get(&session) else { return false };
+        self.begin(session, Wanted { kind: Kind::Chunk.into(), ..wanted }, [node].into());
+        true
+    }
+
+    /// The node to ask for a client, and for what.
+    pub(super) fn question(&self, client: u64) -> Option<(u64, Wanted)> {
+        let search = self.running.get(&client)?;
+        Some((*search.nodes.front()?, search.wanted))
+    }
+
+    /// Takes in that node's answer. Returns the reply to the client if the search is over.
+    pub(super) fn handle_piece(&mut self, client: u64, piece: Piece) -> Option<(SessionId, Reply)> {
+        let search = self.running.get_mut(&client)?;
+        let node = search.nodes.pop_front()?;
+        search.is_any_behind |= piece.is_behind;
+        if !piece.is_found && !search.nodes.is_empty() {
+            return None;
+        }
+        let Search { session, wanted, is_any_behind, .. } = self.running.remove(&client)?;
+        let reply = match (wanted.kind(), piece.is_found) {
+            (Kind::Position, true) => {
+                self.sources.insert(session, (wanted, node));
+                numbers(&piece.position)
+            }
+            (Kind::Chunk | Kind::Entries, true) => piece.content.map_or(Reply::Null, Reply::Bulk),
+            (Kind::Entries, false) if is_any_behind => Reply::Null,
+            (Kind::Entries, false) => Reply::error(GONE),
+            (Kind::Position | Kind::Chunk, false) => {
+                self.sources.remove(&session);
+                Reply::error(format!("ERR no node that answers has range {} frozen for this backup", wanted.range))
+            }
+        };
+        Some((session, reply))
+    }
+
+    pub(super) fn end(&mut self, session: SessionId) {
+        self.running.remove(&session.client());
+        self.sources.remove(&session);
+    }
+}
+
+/// As texts: integers of the protocol are signed.
+pub(super) fn numbers(numbers: &[u64]) -> Reply {
+    Reply::Array(numbers.iter().map(|number| Reply::Bulk(number.to_string().into())).collect())
+}
