@@ -34,7 +34,7 @@ pub(crate) fn relieve_full_nodes(round: &mut Round<'_>) {
         }
         let found = targets(round, source.role, |node| node.weight).into_iter().find_map(|to| {
             let ranges = allowed(round, from, to).filter(|at| round.may_move(*at));
-            Some((ranges.max_by_key(|at| round.range(*at).weight)?, to))
+            Some((ranges.max_by_key(|at| (!round.is_primary(*at, from), round.range(*at).weight))?, to))
         });
         if let Some((at, to)) = found {
             round.move_replica(at, from, to, Reason::Balance);
@@ -67,13 +67,14 @@ fn close_gaps(round: &mut Round<'_>, role: usize, is_pair: impl Fn(u64, u64) -> 
             if gap * 100 <= source.weight * MOVE_GAP_PERCENT || !is_pair(source.weight, target.weight) {
                 continue;
             }
-            let (mut fitting, large): (Vec<usize>, Vec<usize>) =
-                allowed(round, from, to).partition(|at| round.range(*at).weight * 5 <= gap * 4);
+            // The primary keeps its replica: a split makes a part that can go.
+            let (mut fitting, large): (Vec<usize>, Vec<usize>) = allowed(round, from, to)
+                .partition(|at| round.range(*at).weight * 5 <= gap * 4 && !round.is_primary(*at, from));
             fitting.retain(|at| {
                 let heat = round.range(*at).heat;
                 role != VOTER
-                    || heat * 200 < mean_heat * HOT_RANGE_PERCENT
-                    || target.heat + heat <= warm.max(source.heat)
+                    || heat * 200 < round.discount(&[from, to], mean_heat) * HOT_RANGE_PERCENT
+                    || target.heat + heat <= round.discount(&[from, to], warm.max(source.heat))
             });
             if fitting.is_empty() && role == VOTER && gap * 100 > source.weight * SPLIT_GAP_PERCENT {
                 too_large.extend(large);
@@ -96,18 +97,22 @@ fn close_gaps(round: &mut Round<'_>, role: usize, is_pair: impl Fn(u64, u64) -> 
 pub(crate) fn spread_heat(round: &mut Round<'_>) {
     let mean = round.mean(VOTER, |node| node.heat);
     for from in sources(round, VOTER, |node| node.heat) {
-        let is_settled = |node: &Node| {
+        let is_known = |node: &Node| {
             node.receives + node.sheds == 0 && node.ranges.iter().all(|at| round.range(*at).is_measured())
         };
         let source = round.node(from);
-        if source.heat < BUSY_LOAD.max(mean * HOT_PERCENT / 100) || !is_settled(source) {
+        if round.discount(&[from], source.heat) < BUSY_LOAD.max(mean * HOT_PERCENT / 100) || !is_known(source) {
             continue;
         }
-        let mut settled = targets(round, VOTER, |node| node.heat).into_iter().filter(|to| is_settled(round.node(*to)));
-        let found = settled.find_map(|to| {
-            let helps =
-                |heat| heat * 100 >= mean * HOT_RANGE_PERCENT && (round.node(to).heat + heat) * 10 <= source.heat * 7;
+        let mut known = targets(round, VOTER, |node| node.heat).into_iter().filter(|to| is_known(round.node(*to)));
+        let found = known.find_map(|to| {
+            let discount = |rate| round.discount(&[from, to], rate);
+            let helps = |heat| {
+                discount(heat) * 100 >= mean * HOT_RANGE_PERCENT
+                    && (round.node(to).heat + heat) * 10 <= discount(source.heat) * 7
+            };
             let ranges = allowed(round, from, to).filter(|at| helps(round.range(*at).heat) && round.may_move(*at));
+            let ranges = ranges.filter(|at| !round.is_primary(*at, from));
             // The most relief for each byte.
             Some((ranges.min_by_key(|at| round.range(*at).weight / round.range(*at).heat.max(1))?, to))
         });

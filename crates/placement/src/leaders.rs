@@ -11,6 +11,8 @@ use crate::round::{BUSY_LOAD, Round, VOTER};
 const LED_MS_MIN: u64 = 1000;
 /// A range whose leader changed or was told to within this time goes last. So a failing handover blocks no other.
 const RETRY_AFTER_MS: u64 = 10_000;
+/// The first range is handed over only after no range has changed for so long.
+const FIRST_RANGE_AFTER_MS: u64 = 15_000;
 /// Handovers that one node begins in a round, for each reason.
 const HANDOVERS_MAX: usize = 16;
 /// After a handover by load, the successor has at most so much of the load that the leader had. Noise alone does not reach that.
@@ -30,10 +32,21 @@ pub(crate) fn plan(round: &mut Round<'_>) {
         return;
     }
     by_place(round);
-    let offers = offers(round);
+    spread(round, &offers(round, 1));
+}
+
+/// Hands over the first range as well, once nothing else helps. See [`Round::is_primary`].
+pub(crate) fn plan_first_range(round: &mut Round<'_>) {
+    let has_rested = |at| round.range(at).is_at_rest() && round.range(at).changed_ms() >= FIRST_RANGE_AFTER_MS;
+    if round.cluster.may_move_leaders && (0..round.core()).all(has_rested) {
+        spread(round, &offers(round, 0));
+    }
+}
+
+fn spread(round: &mut Round<'_>, offers: &Offers) {
     let mut nodes: Vec<usize> = round.pool(VOTER).collect();
     nodes.sort_by_key(|node| Reverse(round.node(*node).load));
-    nodes.iter().for_each(|from| by_load(round, &offers, *from));
+    nodes.iter().for_each(|from| by_load(round, offers, *from));
     // Nodes that a search has passed in vain.
     let mut is_stuck = vec![false; offers.len()];
     for _ in 0..HANDOVERS_MAX {
@@ -41,27 +54,27 @@ pub(crate) fn plan(round: &mut Round<'_>) {
         let fewest = nodes.last().map_or(0, |node| round.node(*node).leads);
         for from in &nodes {
             if !is_stuck[*from] && round.node(*from).leads >= fewest + 2 {
-                let chain = find_chain(round, &offers, *from, &mut is_stuck);
+                let chain = find_chain(round, offers, *from, &mut is_stuck);
                 chain.into_iter().for_each(|(at, to)| round.lead(at, to, Reason::Balance));
             }
         }
     }
 }
 
-fn offers(round: &Round<'_>) -> Offers {
+/// Offers the ranges from the index `first` on.
+fn offers(round: &Round<'_>, first: usize) -> Offers {
     let (mut offers, is_loaded) = (vec![Some(Vec::new()); round.nodes().len()], round.is_loaded());
     for at in 0..round.core() {
         let range = round.range(at);
         let Some(offer) = range.leader.map(|leader| &mut offers[leader]) else { continue };
         if range.state.led_ms < LED_MS_MIN || (is_loaded && !range.is_measured()) {
             *offer = None;
-        } else if let Some(ranges) = offer {
+        } else if let Some(ranges) = offer.as_mut().filter(|_| at >= first) {
             ranges.push(at);
         }
     }
-    // The newest range goes first. The first range stays longest, since clients that look for a primary find its leader.
-    let order =
-        |at: &usize| (*at == 0, round.range(*at).state.led_ms < RETRY_AFTER_MS, Reverse(round.range(*at).state.id));
+    // The newest range goes first.
+    let order = |at: &usize| (round.range(*at).state.led_ms < RETRY_AFTER_MS, Reverse(round.range(*at).state.id));
     offers.iter_mut().flatten().for_each(|ranges| ranges.sort_by_cached_key(order));
     offers
 }
@@ -98,16 +111,18 @@ fn by_place(round: &mut Round<'_>) {
 /// Hands over the range that relieves a busy node most.
 fn by_load(round: &mut Round<'_>, offers: &Offers, from: usize) {
     let load = round.node(from).load;
-    if load < BUSY_LOAD {
+    if round.discount(&[from], load) < BUSY_LOAD {
         return;
     }
-    let busy = offers[from].iter().flatten().filter(|at| round.range(**at).load * 100 >= load * BUSY_RANGE_PERCENT);
+    let busy = offers[from]
+        .iter()
+        .flatten()
+        .filter(|at| round.discount(&[from], round.range(**at).load) * 100 >= load * BUSY_RANGE_PERCENT);
     let handovers = busy.flat_map(|at| successors(round, *at).map(|to| (*at, to))).filter_map(|(at, to)| {
         let range = round.range(at);
         let after = round.node(to).load + range.load;
-        let helps = offers[to].is_some() && after * 100 <= load * LOAD_AFTER_PERCENT;
-        helps
-            .then(|| (at == 0, range.state.led_ms < RETRY_AFTER_MS, after.max(load.saturating_sub(range.load)), at, to))
+        let helps = offers[to].is_some() && after * 100 <= round.discount(&[from, to], load) * LOAD_AFTER_PERCENT;
+        helps.then(|| (range.state.led_ms < RETRY_AFTER_MS, after.max(load.saturating_sub(range.load)), at, to))
     });
     if let Some((.., at, to)) = handovers.min() {
         round.lead(at, to, Reason::Load);
@@ -166,5 +181,6 @@ fn bears(round: &Round<'_>, to: usize, (at, from): (usize, usize), lost: u64, ge
     let before = round.node(from).load + gets[from].map_or(0, |(got, _)| round.range(got).load);
     let percent = if lost == 0 && gets[from].is_none() { COUNT_AFTER_PERCENT } else { CHAIN_AFTER_PERCENT };
     let load_max = (before * percent / 100).max(BUSY_LOAD / 2);
-    gained * 200 <= load * BUSY_RANGE_PERCENT || load + gained <= load_max + lost
+    let discount = |rate| round.discount(&[from, to], rate);
+    gained * 200 <= discount(load) * BUSY_RANGE_PERCENT || load + gained <= discount(load_max + lost)
 }

@@ -36,6 +36,7 @@ pub fn plan(cluster: &Cluster) -> Vec<Step> {
         reshape::split_by_load(&mut round);
         reshape::prepare_merge(&mut round);
     }
+    leaders::plan_first_range(&mut round);
     round.finish()
 }
 

@@ -158,7 +158,8 @@ fn spread(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Option
         let Target::Ready(to) = target(round, at, goal.role, (&nodes, members), MOVES_MAX) else { return None };
         nodes.push(to);
         let leads = round.range(at).leader == Some(*from);
-        Some((round.places.penalty(nodes.iter().copied()), Reverse(round.node(*from).weight), leads, nodes))
+        let after = round.places.penalty(nodes.iter().copied());
+        Some((after, round.is_primary(at, *from), Reverse(round.node(*from).weight), leads, nodes))
     });
     moves.min().filter(|(after, ..)| *after < penalty).map(|(.., nodes)| (nodes, Reason::Place))
 }

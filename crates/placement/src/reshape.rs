@@ -54,9 +54,11 @@ pub(crate) fn split_by_load(round: &mut Round<'_>) {
     let mean = total / leaders as u64;
     let hot = with_keys(round).filter(|at| {
         let range = round.range(*at);
-        let Some(leader) = range.leader.map(|leader| round.node(leader)) else { return false };
-        range.load >= (mean * HOT_RANGE_PERCENT / 100).max(BUSY_LOAD / 2)
-            && leader.load.max(range.load) >= (mean * HOT_NODE_PERCENT / 100).max(BUSY_LOAD)
+        let Some(index) = range.leader else { return false };
+        let (leader, discount) = (round.node(index), |rate| round.discount(&[index], rate));
+        discount(total) >= HEAVY_LOAD
+            && discount(range.load) >= (mean * HOT_RANGE_PERCENT / 100).max(BUSY_LOAD / 2)
+            && discount(leader.load.max(range.load)) >= (mean * HOT_NODE_PERCENT / 100).max(BUSY_LOAD)
             && leader.sends == 0
             && range.is_measured()
             && !range.state.lacks_cut
@@ -74,14 +76,14 @@ pub(crate) fn merge(round: &mut Round<'_>) {
     found.into_iter().for_each(|at| round.merge(at));
 }
 
-/// Moves the smaller of two such neighbours to the nodes of the other, if nothing else moves.
+/// Moves the smaller of two such neighbours to the nodes of the other, if nothing else moves. The first range stays.
 pub(crate) fn prepare_merge(round: &mut Round<'_>) {
     if !round.may_reshape() || round.has_moves() {
         return;
     }
     let found = mergeable(round).find_map(|right| {
         let mut pair = [right, right - 1];
-        pair.sort_by_key(|at| round.range(*at).state.bytes);
+        pair.sort_by_key(|at| (*at == 0, round.range(*at).state.bytes));
         let [small, large] = pair.map(|at| round.range(at));
         let mut nodes = large.members.iter().flatten().map(|node| round.node(*node));
         let is_quiet = pair.iter().all(|at| round.may_move(*at) && round.range(*at).assigned_ms >= MERGE_PIN_MS);

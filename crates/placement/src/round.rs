@@ -22,6 +22,10 @@ pub(crate) const BUSY_LOAD: u64 = 4000;
 const WRITE_COST: u64 = 4;
 /// Rates are known so long after a split, a merge or a change of leader.
 const MEASURED_AFTER_MS: u64 = 4000;
+/// A node is settled once none of its ranges has changed for so long.
+const SETTLED_AFTER_MS: u64 = 60_000;
+/// See [`Round::discount`].
+const SETTLED_PERCENT: u64 = 85;
 /// A node that is silent for longer gets nothing.
 const SILENT_MS_MAX: u64 = 3000;
 /// Optional moves that a node receives at a time, and that a leader sends. Repair and drain get one more.
@@ -60,6 +64,8 @@ pub(crate) struct Node {
     pub(crate) sends: usize,
     pub(crate) sheds: usize,
     incoming_bytes: u64,
+    /// Whether one of its ranges has lately changed its keys, its members or its leader.
+    has_changed: bool,
 }
 
 impl Node {
@@ -132,6 +138,11 @@ impl Range<'_> {
         is_known && !self.is_moving && !self.has_step && !self.state.is_reshaping
     }
 
+    /// The time since its keys, its assignment or its leader changed.
+    pub(crate) fn changed_ms(&self) -> u64 {
+        self.assigned_ms.min(self.state.led_ms).min(self.state.reshaped_ms)
+    }
+
     /// Whether its rates can be trusted.
     pub(crate) fn is_measured(&self) -> bool {
         self.state.led_ms.min(self.state.reshaped_ms) >= MEASURED_AFTER_MS
@@ -167,7 +178,11 @@ impl<'a> Round<'a> {
         let mut round = Round { cluster, places, nodes, indexes, ranges, may_reshape, steps: Vec::new() };
         for at in 0..round.core() {
             round.count(at, 1);
-            round.ranges[at].members.iter().flatten().for_each(|node| round.nodes[*node].ranges.push(at));
+            let range = &round.ranges[at];
+            for node in range.members.iter().flatten() {
+                round.nodes[*node].ranges.push(at);
+                round.nodes[*node].has_changed |= range.is_moving || range.changed_ms() < SETTLED_AFTER_MS;
+            }
         }
         round
     }
@@ -213,6 +228,19 @@ impl<'a> Round<'a> {
     /// Whether there is enough load that a range without known rates may be a hot one.
     pub(crate) fn is_loaded(&self) -> bool {
         self.nodes.iter().any(|node| node.load >= BUSY_LOAD / 4)
+    }
+
+    /// Lowers a rate that speaks for a step, if the nodes of that step are settled. This is the planner's hysteresis.
+    ///
+    /// With a fixed threshold, a rate just below it crosses it by noise sooner or later. A settled node has stayed below for many
+    /// rounds, so only a change of its load closes the wider gap.
+    pub(crate) fn discount(&self, nodes: &[usize], rate: u64) -> u64 {
+        if nodes.iter().any(|node| self.nodes[*node].has_changed) { rate } else { rate * SETTLED_PERCENT / 100 }
+    }
+
+    /// Whether this is the first range and its leader. Sentinel clients take that node for the primary, and reconnect if it changes.
+    pub(crate) fn is_primary(&self, at: usize, node: usize) -> bool {
+        at == 0 && self.ranges[at].leader == Some(node)
     }
 
     pub(crate) fn has_moves(&self) -> bool {

@@ -99,3 +99,24 @@ fn the_newest_range_goes_to_a_fit_node_unless_it_was_just_tried() {
     world.cluster.ranges[2].led_ms = 1000;
     assert_eq!(plan(&world.cluster), [Step::Lead(3, 3, Reason::Balance)]);
 }
+
+#[test]
+fn a_settled_node_needs_more_load_for_a_split() {
+    for (led_ms, reads, splits) in [(59_000, 13_000, true), (60_000, 13_000, false), (60_000, 15_000, true)] {
+        let mut cluster = small(4).cluster;
+        (cluster.ranges[0].led_ms, cluster.ranges[0].reads) = (led_ms, reads);
+        assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(2, Reason::Load))));
+    }
+}
+
+#[test]
+fn the_first_range_is_handed_over_only_if_no_other_can_be() {
+    let mut world = small(5);
+    world.add(1, &[1, 4, 5], 10 * MIB);
+    assert_eq!(plan(&world.cluster), [Step::Lead(3, 4, Reason::Balance)]);
+    world.cluster.ranges[1].is_reshaping = true;
+    assert_eq!(plan(&world.cluster), []);
+    world.cluster.ranges[1].is_reshaping = false;
+    [4, 5].into_iter().for_each(|node| world.node(node).takes_leadership = false);
+    assert_eq!(plan(&world.cluster), [Step::Lead(2, 2, Reason::Balance)]);
+}

@@ -31,6 +31,7 @@ fn data_spreads_as_it_grows_and_as_nodes_come_and_go() {
         let counts = world.run(90);
         assert!(counts.moved_bytes < 2 * (3 * total / 7), "{counts:?}");
         assert_balanced_and_calm(&mut world);
+        assert_eq!(world.cluster.ranges[0].leader, Some(1), "seed {seed}: the primary has changed");
         world.down.insert(2);
         assert_eq!(world.run(299).moves, 0, "it may be a restart");
         world.run(60);
@@ -63,11 +64,9 @@ fn load_splits_and_spreads_a_range_and_rest_merges_it_again() {
         world.cluster.core.bytes = 10 * MIB;
         world.rates.insert(1, if seed % 2 == 0 { (30_000, 0) } else { (0, 6000) });
         world.run(360);
-        let later = world.run(600);
-        // Noise may tip a late split, whose parts then spread.
+        assert_eq!(world.run(1800), Counts::default(), "seed {seed}, {nodes} nodes");
         assert!(world.cluster.ranges.len() as u64 <= 3 * nodes);
-        assert!(later.moves + later.handovers <= 6 * (1 + later.splits), "{later:?}");
-        assert!(world.load_imbalance() < 1.5 && later.merges == 0);
+        assert!(world.load_imbalance() < 1.5);
         world.rates.clear();
         world.round_ms = 5000;
         assert_eq!((world.run(6000).splits, world.cluster.ranges.len()), (0, 1));
@@ -82,9 +81,8 @@ fn a_skewed_load_and_the_bytes_are_both_balanced() {
         world.run(200);
         world.rates.extend((1..=30).map(|rank| (rank + 1, (40_000 / rank / rank, 8000 / rank))));
         world.run(600);
-        let later = world.run(600);
+        assert_eq!(world.run(600), Counts::default(), "seed {seed}");
         assert!(world.imbalance() <= 1.13 && world.load_imbalance() < 1.5);
-        assert!(later.moves + later.handovers <= 6, "{later:?}");
     }
 }
 
