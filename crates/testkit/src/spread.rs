@@ -79,6 +79,20 @@ pub fn is_even(ranges: &[Range], nodes: &[String]) -> bool {
     ranges.iter().all(|range| range.has_three_of(nodes)) && held.clone().max() <= held.min().map(|least| least + 1)
 }
 
+/// The number of ranges that each of these nodes leads.
+pub fn led(ranges: &[Range], nodes: &[String]) -> Vec<usize> {
+    nodes.iter().map(|node| ranges.iter().filter(|range| range.leader == *node).count()).collect()
+}
+
+/// Waits until the cluster [is even](is_even), and its nodes lead the same number of ranges, give or take one.
+pub fn wait_for_leaders(cluster: &Cluster) {
+    let ids = ids(cluster);
+    wait(cluster, 0, "leaders have spread", |ranges| {
+        let led = led(ranges, &ids).into_iter();
+        is_even(ranges, &ids) && led.clone().max() <= led.min().map(|least| least + 1)
+    });
+}
+
 /// The bytes that each of these nodes holds, as a multiple of their mean.
 pub fn shares(ranges: &[Range], nodes: &[String]) -> Vec<f64> {
     let held =
