@@ -16,7 +16,7 @@ CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
 .PHONY: lint check golden e2e test-upgrade check-packages
-.PHONY: test-disks bench-reads bench-instructions bench-ranges bench-split
+.PHONY: test-disks bench-reads bench-instructions bench-ranges bench-split bench-scale bench-moves bench-idle bench-grow
 
 help:
 	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
@@ -25,14 +25,14 @@ help:
 	@echo "make golden [UPDATE=1]    run the scripts of requests and answers; UPDATE=1 writes the present answers into them"
 	@echo "make e2e TEST=name        build the server and run one end-to-end test"
 	@echo "make test                 format, lints, docs, and all tests"
-	@echo "make test-upgrade [OLD=PROGRAM]   upgrade three nodes of the last release one by one, under load"
+	@echo "make test-upgrade [OLD=PROGRAM]   upgrade three nodes of the last release one by one, under load; then shard and grow to six"
 	@echo "make audit                known holes, licences and sources of the dependencies"
 	@echo "make fuzz [MINUTES=m] [TARGET=t]   look for inputs that break something, 5 minutes for each kind by default"
 	@echo "make test-power-loss      lose power 20 times in a row under write load"
 	@echo "make test-redis           compare a million requests with Redis, fuzz, and measure hostile clients and long commands"
 	@echo "make test-redis-suite     Redis's own test suite on a node and on a real Redis, and what passes there alone"
 	@echo "make test-applications [APPLICATIONS=\"bullmq rq\"]   real applications on three nodes, while the leader is killed"
-	@echo "make test-redis-suite or test-applications with CHURN=1   the same while ranges split and merge"
+	@echo "make test-redis-suite or test-applications with CHURN=1   the same while ranges split and merge; the applications on six nodes, with moves"
 	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
 	@echo "make test-import          20 live imports from Redis 8.8 under load, stopped now and then, and compared"
 	@echo "make test-failover        kill the leader 20 times and pause it 5 times, and print the gaps"
@@ -67,6 +67,11 @@ help:
 	@echo "make bench-instructions [BASE=PROGRAM]   instructions for each SET and GET, counted by callgrind"
 	@echo "make bench-ranges         three nodes with 3 and with 30 ranges, beside three with one"
 	@echo "make bench-split          split and merge a range of 2 GiB under 50 writers"
+	@echo "make bench-scale          the busiest node's processor time for a request, with 3, 6 and 9 nodes"
+	@echo "make bench-moves [MB=n]   how fast a replica moves, and what 50 writers notice"
+	@echo "make bench-idle [RANGES=n]   1,000 idle ranges: processor, memory, restart and failover"
+	@echo "make bench-grow [MB=n]    six nodes get 4 GB, a seventh joins, and one dies"
+	@echo "make bench-scale, bench-moves, bench-idle or bench-grow with PROGRAM=PATH   measure that build of dstore"
 	@echo "make bench-reads          what a read costs by lease and by read-index"
 	@echo "make bench-net            the network framework beside tokio, a bare epoll loop and DelayQueue"
 	@echo "make bench-raft           consensus in memory beside the raft crate"
@@ -275,6 +280,14 @@ bench-ranges: packages
 bench-split: packages
 	cargo build --profile quick --locked -p dstore-server
 	cargo run --profile quick --locked -p dstore-bench --bin bench-ranges -- large
+
+# PROGRAM is the dstore program to measure. Without it, this tree is built.
+bench-scale: SIZE = $(ROUNDS)
+bench-idle: SIZE = $(RANGES)
+bench-moves bench-grow: SIZE = $(MB)
+bench-scale bench-moves bench-idle bench-grow: check-packages
+	$(if $(PROGRAM),,cargo build --profile quick --locked -p dstore-server)
+	$(if $(PROGRAM),DSTORE_BIN=$(abspath $(PROGRAM))) cargo run --profile quick --locked -p dstore-bench --bin bench-placement -- $(@:bench-%=%) $(SIZE)
 
 bench-reads: test-packages build
 	@scripts/bench-reads $(CARGO_TARGET_DIR)/release/dstore

@@ -1,0 +1,67 @@
+//! Clients at all nodes of a cluster. An error or a missing value ends the benchmark.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use dstore_load::{Histogram, Player, Target, drive};
+use dstore_testkit::client::pack;
+use dstore_testkit::process::PATIENCE;
+
+/// How the clients send their requests.
+#[derive(Clone, Copy)]
+pub(crate) struct Clients {
+    /// At all nodes together.
+    pub(crate) connections: usize,
+    pub(crate) pipeline: usize,
+    /// Whether a pipeline is ordered only for each key.
+    pub(crate) is_by_key: bool,
+}
+
+impl Clients {
+    /// `request` appends one request, or returns false to end the run. Returns the latencies.
+    pub(crate) fn run(
+        self,
+        nodes: &[SocketAddr],
+        request: impl FnMut(&mut Vec<u8>) -> bool,
+    ) -> anyhow::Result<Histogram> {
+        let addresses = nodes.iter().map(ToString::to_string).collect();
+        let mut target = Target { addresses, tls: None, greeting: Vec::new() };
+        if self.is_by_key {
+            pack(&mut target.greeting, &[b"KV.ORDER", b"KEY"]);
+        }
+        let mut run = Run { request, latencies: Histogram::default(), heard: Instant::now() };
+        drive(&target, self.connections, self.pipeline, &mut run)?;
+        ensure!(run.goes_on(), "no reply for {PATIENCE:?}");
+        Ok(run.latencies)
+    }
+}
+
+struct Run<F> {
+    request: F,
+    latencies: Histogram,
+    heard: Instant,
+}
+
+impl<F: FnMut(&mut Vec<u8>) -> bool> Player for Run<F> {
+    fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
+        (0..most).take_while(|_| (self.request)(output)).count()
+    }
+
+    fn answered(&mut self, took: Duration, requests: usize) {
+        self.heard = Instant::now();
+        self.latencies.add(took, requests as u64);
+    }
+
+    fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+        bail!("dstore answered: {reply}")
+    }
+
+    fn lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {
+        Err(why)
+    }
+
+    fn goes_on(&mut self) -> bool {
+        self.heard.elapsed() < PATIENCE
+    }
+}
