@@ -29,6 +29,7 @@ use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::requests::{KEYS, Random};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
+use dstore_testkit::spread;
 
 /// Requests compared in an ordinary test run.
 const REQUESTS: u64 = 40_000;
@@ -163,6 +164,8 @@ enum Ranges {
     Churn,
     /// The same on three nodes. All connections use one that leads nothing at first.
     ChurnAtFollower,
+    /// Cut on three nodes. All connections use a fourth, which has no replica.
+    Elsewhere(&'static str),
 }
 
 impl Servers {
@@ -176,10 +179,15 @@ impl Servers {
         }
         let redis = start_redis_like(&program, scratch, &scratch.directory("redis"), &flags);
         let flags = ["--value-bytes-max", ours];
+        // An election would fail the next EXEC that watches an absent key.
+        let plan = Plan::new("differential-nodes").flags(&flags).flags(&["--election-timeout-ms", "3000"]);
+        if let Ranges::Elsewhere(cuts) = ranges {
+            let mut cluster = plan.cuts(cuts).start();
+            let empty = spread::join_empty(&mut cluster);
+            return Servers { redis, ours: vec![cluster.address(empty)], churn: None, _nodes: Box::new(cluster) };
+        }
         if let (Ranges::Cut(_) | Ranges::Churn, About::Collections(_)) | (Ranges::ChurnAtFollower, _) = (ranges, about)
         {
-            // An election would fail the next EXEC that watches an absent key.
-            let plan = Plan::new("differential-nodes").flags(&flags).flags(&["--election-timeout-ms", "3000"]);
             let cluster = if let Ranges::Cut(cuts) = ranges { plan.cuts(cuts) } else { plan }.start();
             let leader = cluster.leader();
             let mut ours = cluster.addresses(cluster.others(leader).into_iter().chain([leader]));
@@ -296,7 +304,7 @@ fn run(name: &str, requests: u64, about: About, ranges: Ranges) {
         while turn.len() < most || turn.last().is_some_and(|request: &Request| !request.answered) {
             conversation.request(connection, &mut turn);
         }
-        if matches!(ranges, Ranges::ChurnAtFollower) {
+        if matches!(ranges, Ranges::ChurnAtFollower | Ranges::Elsewhere(_)) {
             // WAIT counts the replicas, and this Redis has none.
             let waits = turn.iter_mut().filter(|request| request.is("WAIT") && request.args.len() == 3);
             waits.for_each(|request| request.args = Request::words("PING").args);
@@ -361,6 +369,16 @@ fn three_nodes_with_many_ranges_answer_about_collections_as_valkey_does() {
     let cuts = Ranges::Cut("e2,g2,h2,l2,p2,s2,z2,1/l2,1/s2");
     run("differential-ranges-short", requests() / 4, About::Collections(12), cuts);
     run("differential-ranges-long", requests() / 16, About::Collections(3000), cuts);
+}
+
+#[test]
+fn a_node_without_a_replica_answers_as_redis_does() {
+    run("differential-elsewhere", requests() / 8, About::Strings, Ranges::Elsewhere("ab,c,key:2,1/b,3/"));
+}
+
+#[test]
+fn a_node_without_a_replica_answers_about_collections_as_valkey_does() {
+    run("differential-elsewhere-short", requests() / 8, About::Collections(12), Ranges::Elsewhere("h2,l2,s2,z2,1/l2"));
 }
 
 #[test]

@@ -23,6 +23,7 @@ mod kernel;
 mod languages;
 mod membership;
 mod messages;
+mod placement;
 mod power_loss;
 mod ranges;
 mod script_results;
