@@ -2,6 +2,7 @@
 //! `DSTORE_OLD_BIN`.
 //!
 //! In every mix of versions, each node leads once. So old nodes apply what new ones log and forward to them, and the other way round.
+//! Then the cluster is told to shard, and grows to six nodes.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking, as tests do
 
@@ -10,12 +11,15 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use dstore_e2e::connect;
+use dstore_e2e::dataset::Dataset;
 use dstore_e2e::recorder::Recorder;
 use dstore_e2e::retrier::Retriers;
+use dstore_e2e::{call, connect};
+use dstore_testkit::client::Client;
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{Dstore, SMALL, Server, dstore_program, run, run_to_end, until};
+use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, run, run_to_end, until};
 use dstore_testkit::seed::seed;
+use dstore_testkit::{ranges, spread};
 use redis::{Connection, cmd};
 
 /// Members that one round adds to each collection. They start in their head records, and outgrow them.
@@ -32,6 +36,13 @@ fn connect_apart(address: SocketAddr) -> Connection {
     let mut connection = connect(address);
     cmd("SELECT").arg(1).exec(&mut connection).unwrap();
     connection
+}
+
+/// A connection to the database of the keys that only the release writes.
+fn connect_to_old_keys(address: SocketAddr) -> Client {
+    let mut client = Client::connect(address, PATIENCE).unwrap();
+    call(&mut client, &["SELECT", "2"]);
+    client
 }
 
 /// Data of every type, which grows during the upgrade.
@@ -96,6 +107,38 @@ fn follow(cluster: &Cluster, program: &Path, backup: &Path) -> Server {
     Server::start(command, cluster.scratch(), "backup.stderr", archives).unwrap()
 }
 
+/// Turns sharding on and adds three nodes, under load. Waits until each node has its share.
+fn shard_and_grow(cluster: &mut Cluster, collections: &mut Collections) {
+    assert_eq!(spread::list(cluster, 0).len(), 1);
+    // The loads expect an empty database.
+    cmd("FLUSHDB").exec(&mut connect(cluster.address(0))).unwrap();
+    let (retriers, recorder) = (Retriers::start(cluster, 3, 100, seed()), Recorder::start(cluster, 1, seed()));
+    run(&mut ranges::command(&[cluster.address(0)], &["enable-sharding"]), b"");
+    spread::administer(cluster, 0, &["placement", "--range-bytes-min", "256KiB"]);
+    for via in 0..3 {
+        let node = cluster.prepare_to_join(via);
+        cluster.use_program(node, &dstore_program());
+        cluster.restart(node);
+        retriers.use_nodes(cluster, &cluster.living());
+        collections.grow(cluster.address(node));
+    }
+    let ids = spread::ids(cluster);
+    let ranges = spread::wait(cluster, 0, "each node has its share", |ranges| {
+        ranges.iter().all(|range| range.has_three_of(&ids))
+            && spread::shares(ranges, &ids).iter().all(|share| (0.8..=1.2).contains(share))
+    });
+    println!("{} ranges on six nodes, with shares of {:.2?}", ranges.len(), spread::shares(&ranges, &ids));
+    finish_loads(cluster, recorder, retriers);
+}
+
+fn finish_loads(cluster: &Cluster, recorder: Recorder, retriers: Retriers) {
+    let verdict = recorder.finish(cluster);
+    let outcome = retriers.finish(cluster);
+    println!("history: {verdict}\nclients that retry once: {outcome}");
+    verdict.assert_clean();
+    outcome.assert_no_errors();
+}
+
 #[test]
 #[ignore = "needs the last release: `make test-upgrade`"]
 fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
@@ -103,6 +146,8 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     let new = dstore_program();
     let mut cluster = Plan::new("upgrade").flags(&SMALL).program(&old).start();
     let (nodes, addresses) = (cluster.living(), cluster.addresses(cluster.nodes()));
+    let mut old_keys = Dataset::new(seed());
+    (0..80).for_each(|_| old_keys.add(&mut connect_to_old_keys(addresses[0]), 100, 1000).unwrap());
     let backup = cluster.scratch().path().join("backup");
     let archiver = follow(&cluster, &old, &backup);
     let mut collections = Collections::default();
@@ -128,11 +173,7 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
         cluster.check();
     }
 
-    let verdict = recorder.finish(&cluster);
-    let outcome = retriers.finish(&cluster);
-    println!("history: {verdict}\nclients that retry once: {outcome}");
-    verdict.assert_clean();
-    outcome.assert_no_errors();
+    finish_loads(&cluster, recorder, retriers);
 
     // The release's backup program has archived the whole upgrade.
     assert_eq!(archiver.stop().code(), Some(0), "see backup.stderr");
@@ -145,5 +186,13 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     cluster.start_all();
     cluster.wait_all_equal();
     collections.assert_whole(&addresses);
+    cluster.check();
+
+    shard_and_grow(&mut cluster, &mut collections);
+    cluster.kill_all();
+    cluster.start_all();
+    let addresses = cluster.addresses(cluster.nodes());
+    collections.assert_whole(&addresses);
+    addresses.iter().for_each(|address| old_keys.verify(&mut connect_to_old_keys(*address)));
     print!("{}", cluster.check());
 }

@@ -1,4 +1,4 @@
-"""Runs real applications on a cluster of three nodes, and kills the leader while they work.
+"""Runs real applications on a cluster of three nodes, or six with --churn, and kills the leader while they work.
 
     python3 tests/applications/run.py --dstore target/release/dstore --cache target/applications
 
@@ -35,20 +35,20 @@ APPLICATIONS = {
 
 
 class Cluster:
-    """Three nodes on loopback, each a process of its own."""
+    """Nodes on loopback, each a process of its own."""
 
-    def __init__(self, program, directory):
+    def __init__(self, program, directory, count):
         self.program, self.directory = program, directory
-        self.ports = free_ports(6)
-        self.addresses = [f"127.0.0.1:{port}" for port in self.ports[:3]]
-        self.nodes = [None] * 3
+        self.ports = free_ports(2 * count)
+        self.addresses = [f"127.0.0.1:{port}" for port in self.ports[:count]]
+        self.nodes = [None] * count
         self.churner = None
         secret = directory / "secret"
         secret.touch(mode=0o600)
-        secret.write_text("applications, three nodes\n")
+        secret.write_text("a secret for the applications\n")
 
     def start(self, node):
-        peers = [f"127.0.0.1:{port}" for port in self.ports[3:]]
+        peers = [f"127.0.0.1:{port}" for port in self.ports[len(self.nodes) :]]
         with open(self.directory / f"node{node + 1}.log", "ab") as log:
             self.nodes[node] = subprocess.Popen(
                 [self.program, "start", "--data-dir", self.directory / f"node{node + 1}"]
@@ -61,27 +61,28 @@ class Cluster:
     def wait(self):
         """Until all nodes are up and connected with each other."""
         deadline = time.monotonic() + 60
-        while not all("known_nodes:3" in ask(address, "CLUSTER INFO") for address in self.addresses):
+        while not all(f"known_nodes:{len(self.nodes)}" in ask(address, "CLUSTER INFO") for address in self.addresses):
             if time.monotonic() > deadline:
                 raise TimeoutError("the nodes do not find each other")
             time.sleep(0.1)
 
     def churn(self):
-        """Lets ranges split and merge from now on."""
+        """Lets ranges split, merge and move from now on."""
         self.wait()
         command = [self.program, "cluster", "churn", "--connect", ",".join(self.addresses)]
+        command += ["--cluster-secret-file", self.directory / "secret"]
         with open(self.directory / "churn.log", "ab") as log:
             self.churner = subprocess.Popen(command, stdout=log, stderr=log)
 
     def entries(self):
-        """The addresses for an application. With churn, the first is not that of the first range's leader."""
+        """Three addresses for an application. With churn, the last is that of the first range's leader."""
         first = self.leader() + 1 if self.churner else 0
-        return self.addresses[first:] + self.addresses[:first]
+        return (self.addresses[first:] + self.addresses[:first])[-3:]
 
-    def changes(self):
-        """The number of splits and merges so far."""
+    def changes(self, *kinds):
+        """The number of changes so far whose lines begin with one of these words."""
         lines = (self.directory / "churn.log").read_text().splitlines()
-        return sum(line.startswith(("split at", "merged at")) for line in lines)
+        return sum(line.startswith(kinds) for line in lines)
 
     def leader(self):
         """Any node says who leads, as a Redis Sentinel does."""
@@ -180,7 +181,7 @@ def main():
     parser.add_argument("--cache", required=True, type=pathlib.Path, help="directory for the libraries of the applications")
     parser.add_argument("--kill-after", type=float, default=5, metavar="S", help="seconds from the application's start until the leader is killed")
     parser.add_argument("--away", type=float, default=2, metavar="S", help="seconds until the leader is started again")
-    parser.add_argument("--churn", action="store_true", help="split and merge ranges all the time")
+    parser.add_argument("--churn", action="store_true", help="use six nodes, and split, merge and move ranges all the time")
     options = parser.parse_args()
     unknown = set(options.applications) - set(APPLICATIONS)
     if unknown:
@@ -189,11 +190,11 @@ def main():
     interpreters = install(options.cache.resolve(), [program for _, _, program in chosen])
 
     directory = pathlib.Path(tempfile.mkdtemp(prefix="dstore-applications-"))
-    cluster = Cluster(options.dstore.resolve(), directory)
+    cluster = Cluster(options.dstore.resolve(), directory, 6 if options.churn else 3)
     failures = 0
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     try:
-        for node in range(3):
+        for node in range(len(cluster.nodes)):
             cluster.start(node)
         if options.churn:
             cluster.churn()
@@ -203,8 +204,9 @@ def main():
             failures += not passed
             print(f"| {name} | {kind} | {line} |", flush=True)
         if options.churn:
-            print(f"\n{cluster.changes()} splits and merges")
-            failures += cluster.churner.poll() is not None or cluster.changes() == 0
+            reshapes, moves = cluster.changes("split at", "merged at"), cluster.changes("moved ")
+            print(f"\n{reshapes} splits and merges, {moves} moves")
+            failures += cluster.churner.poll() is not None or reshapes == 0 or moves == 0
     except Exception:
         failures += 1
         raise
