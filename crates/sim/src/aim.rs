@@ -9,7 +9,9 @@ use crate::time::Stopped;
 impl Bug {
     /// Leaves out clients that would change the course of the seeds that are known to catch it, and adds those that it needs.
     pub(crate) fn choose_others(self, habits: &mut crate::workload::Habits) {
-        if self != Bug::Core(CoreBug::KeepCopies) {
+        if self.is_about_invalidations() {
+            (habits.cachers, habits.clear_permille) = (3, 0);
+        } else if self != Bug::Core(CoreBug::KeepCopies) {
             habits.cachers = 0;
         }
         if self == Bug::Core(CoreBug::CursorPassesSlowRange) && habits.clear_permille == 0 {
@@ -22,9 +24,19 @@ impl Bug {
         matches!(self, Bug::Core(bug) if bug as u32 >= CoreBug::CommitAtFirstYes as u32)
     }
 
-    /// Whether it shows only with splits and merges. These are the very last.
+    /// Whether it shows only with splits and merges. These are the last of those.
     pub(crate) fn needs_churn(self) -> bool {
         matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::CursorPassesSlowRange as u32)
+    }
+
+    /// Whether it shows only with more nodes than replicas.
+    pub(crate) fn needs_moves(self) -> bool {
+        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::KeepLeftStamp as u32)
+    }
+
+    fn is_about_invalidations(self) -> bool {
+        use CoreBug::{IgnoreInvalidationGap, KeepCachesAtNewLeader, NoRemoteInvalidations};
+        matches!(self, Bug::Core(IgnoreInvalidationGap | KeepCachesAtNewLeader | NoRemoteInvalidations))
     }
 
     /// Keeps only the faults that a rare bug needs. Otherwise it takes hundreds of seeds to draw such a mixture.

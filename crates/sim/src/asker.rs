@@ -1,7 +1,7 @@
 //! [`Asker`]: repeats a request to the cluster until it is done: for a node that wants to join, or an operator.
 //!
 //! It asks any node that it knows, follows redirections, and repeats the request while there is no answer. A refusal is
-//! not final, since its reason may go away; only that of a split or a merge is.
+//! not final, since its reason may go away; only that of a split or a merge is. A move or a change of the policy ends with any answer.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const REDIRECTED_AFTER: Duration = Duration::from_millis(20);
 /// Delay before it repeats a request that is in progress.
 const PENDING_AFTER: Duration = Duration::from_millis(200);
-/// The same for a split or a merge, which often takes milliseconds.
+/// The same for a split, a merge or a move, which often takes milliseconds.
 const RESHAPE_PENDING_AFTER: Duration = Duration::from_millis(30);
 /// Delay after a refusal or timeout before it asks another node.
 const REFUSED_AFTER: Duration = Duration::from_millis(400);
@@ -153,6 +153,10 @@ impl Asker {
             (reshape.plan, self.stays) = (answer.plan, answer.error.is_empty());
             self.next_at = if self.stays && !answer.pending { now } else { now + RESHAPE_PENDING_AFTER };
             self.answer = Some(answer).filter(|answer| !answer.pending);
+        } else if self.question.relocate.is_some() || self.question.policy.is_some() {
+            self.next_at = now + RESHAPE_PENDING_AFTER;
+            self.stays = answer.error.is_empty() || !self.random.one_in(4);
+            self.answer = Some(answer);
         } else if answer.pending {
             self.next_at = now + PENDING_AFTER;
         } else if answer.error.is_empty() {

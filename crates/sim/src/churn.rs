@@ -31,7 +31,7 @@ pub struct Churn {
     /// It tends towards this number of cuts.
     cuts_wanted: usize,
     /// The mean time between an answer and the next request.
-    pause_mean: Moment,
+    pub(crate) pause_mean: Moment,
     /// Share of requests that a fault aims at, in thousandths.
     pub(crate) aim_permille: u64,
     is_allowed: bool,
@@ -62,6 +62,11 @@ impl Churn {
     /// The time until the next request.
     pub(crate) fn pause(&mut self) -> Moment {
         self.random.exponential(self.pause_mean)
+    }
+
+    /// Takes in cuts that the planner has made, so that it merges these too.
+    pub(crate) fn learn(&mut self, cuts: impl Iterator<Item = Bytes>) {
+        self.cuts.extend(cuts);
     }
 
     /// The next request.

@@ -25,11 +25,13 @@ pub mod churn;
 pub mod fleet;
 mod lossy;
 pub mod machine;
+pub mod mover;
 pub mod narrow;
 pub mod nemesis;
 pub mod network;
 pub mod non_member;
 pub mod peers;
+mod placement;
 #[cfg(feature = "planted")]
 pub mod planted;
 pub mod platform;

@@ -1,10 +1,11 @@
 //! [`LossyPost`]: loses, delays and repeats the messages of transactions alone. Faults of the network hit consensus too, so they seldom leave
-//! a coordinator in the dark while its ranges go on.
+//! a coordinator in the dark while its ranges go on. For the same reason it loses the messages of placement.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_rpc::NodeId;
+use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, VACANCY};
 
 use crate::random::Random;
 use crate::time::{Moment, SECOND};
@@ -19,15 +20,29 @@ pub(crate) struct LossyPost {
     until: Moment,
     /// When the outage towards each peer ends.
     outages: BTreeMap<NodeId, Moment>,
+    /// The same for each method of placement.
+    gaps: BTreeMap<(NodeId, u32), Moment>,
     delayed: Vec<(NodeId, Moment, Bytes)>,
 }
 
 impl LossyPost {
     pub(crate) fn new(random: Random, until: Moment) -> LossyPost {
-        LossyPost { random, until, outages: BTreeMap::new(), delayed: Vec::new() }
+        LossyPost { random, until, outages: BTreeMap::new(), gaps: BTreeMap::new(), delayed: Vec::new() }
     }
 
-    /// What is sent instead of a message. Protobuf reads several messages in a row as one with all their steps and answers.
+    /// Whether a message is one of placement, and is lost.
+    pub(crate) fn loses(&mut self, now: Moment, to: NodeId, method: u32) -> bool {
+        if now >= self.until || ![NEWS.number, ORDER.number, VACANCY.number, INVALIDATION.number].contains(&method) {
+            return false;
+        }
+        let gap = self.gaps.entry((to, method)).or_default();
+        if now >= *gap && self.random.one_in(15) {
+            *gap = now + self.random.below(OUTAGE_MAX);
+        }
+        now < *gap
+    }
+
+    /// What is sent instead of a message of transactions. Protobuf reads several messages in a row as one with all their steps and answers.
     pub(crate) fn pass(&mut self, now: Moment, to: NodeId, body: Bytes) -> Bytes {
         if now >= self.until {
             return body;

@@ -47,9 +47,13 @@ pub struct ClusterSettings {
     pub cuts: Vec<Bytes>,
     /// Whether an operator splits and merges.
     pub has_churn: bool,
-    /// Until then, messages of transactions are lost, delayed and repeated; 0 for never.
+    /// Whether an operator moves replicas.
+    pub has_moves: bool,
+    /// Number of zones; 0 if nodes have no places.
+    pub zones: usize,
+    /// Until then, messages of transactions and of placement are lost, delayed and repeated; 0 for never.
     pub lossy_until: Moment,
-    /// The first ranges, which follow from the cuts. Every node holds all ranges.
+    /// The first ranges, which follow from the cuts.
     pub ranges: Arc<[(RangeId, Span)]>,
     /// Approximate size of a snapshot's chunks.
     pub chunk_bytes: usize,
@@ -128,6 +132,8 @@ pub struct Machine {
     pub membership: Membership,
     /// Its address for peers.
     pub address: String,
+    /// The labels of its place.
+    pub place: Vec<String>,
     /// The members when it joined.
     pub contacts: Vec<Member>,
     /// The pass that it was given when it joined, until its first start as a member.
@@ -187,7 +193,7 @@ pub struct Machine {
 
 impl Machine {
     /// Creates a machine with empty disks and no process.
-    pub fn new(id: MachineId, clock: Clock, random: Random) -> Machine {
+    pub fn new(id: MachineId, place: Vec<String>, clock: Clock, random: Random) -> Machine {
         Machine {
             id,
             engine: Arc::new(MemoryEngine::new()),
@@ -195,6 +201,7 @@ impl Machine {
             clock,
             membership: Membership::Absent,
             address: format!("n{}:1", id + 1),
+            place,
             contacts: Vec::new(),
             told: None,
             process: None,
@@ -407,7 +414,7 @@ impl Machine {
             contacts: self.contacts.clone(),
             peer_address: self.address.clone(),
             pass: self.told.take().unwrap_or_else(|| self.random.number().to_le_bytes().repeat(2).into()),
-            limits: settings.limits.clone(),
+            limits: NodeLimits { place: self.place.clone(), ..settings.limits.clone() },
             facts: ServerInfo {
                 node_id: self.name(),
                 version: env!("CARGO_PKG_VERSION"),
@@ -567,6 +574,18 @@ impl Machine {
             records.extend(self.records(&span.start[..]..&span.end[..]));
         }
         Replica { applied: self.applied(range), shape, records }
+    }
+
+    /// The entry as of which it has dropped its replica of a range, if it has the marker of that.
+    pub fn dropped_at(&self, range: RangeId) -> Option<LogIndex> {
+        let marker = self.record(&local::retired_key(range))?;
+        Some(LogIndex(u64::from_be_bytes(marker.get(8..)?.try_into().ok()?)))
+    }
+
+    /// Has its node write what the engine lacks, since an idle node keeps that in memory.
+    pub fn write_back(&self) {
+        // A node whose engine fails ends by itself.
+        self.process.iter().for_each(|process| drop(process.core().write_back_all()));
     }
 
     /// One record.

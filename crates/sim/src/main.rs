@@ -35,7 +35,7 @@ struct Arguments {
     /// Number of seeds run in parallel; by default the number of processors.
     #[arg(long)]
     jobs: Option<usize>,
-    /// Print all events.
+    /// Print all events, and the logs of the nodes.
     #[arg(long)]
     trace: bool,
     /// Print each seed's trace hash.
@@ -68,6 +68,10 @@ struct Arguments {
     /// Whether an operator splits and merges ranges all the time. By default the seed decides, unless `--cuts` is given.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     churn: Option<String>,
+    /// Whether clusters have more nodes than replicas, and an operator who moves, splits and merges. By default the seed decides, unless
+    /// `--cuts` or `--churn` is given.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    moves: Option<String>,
     /// Write the histories of the registers to this file, for the checker in `porcupine/`.
     #[arg(long, value_name = "FILE")]
     registers: Option<std::path::PathBuf>,
@@ -89,6 +93,7 @@ impl Arguments {
         narrow.faults_max = self.seconds.map_or(narrow.faults_max, |seconds| seconds * SECOND);
         narrow.cuts = self.cuts.as_deref().map(|when| when == "always");
         narrow.churn = self.churn.as_deref().map(|when| when == "always");
+        narrow.moves = self.moves.as_deref().map(|when| when == "always");
         Ok(narrow)
     }
 
@@ -109,6 +114,14 @@ fn main() -> anyhow::Result<ExitCode> {
     let arguments = Arguments::parse();
     // Panics of the core are reported with their seed instead of immediately.
     std::panic::set_hook(Box::new(dstore_sim::run::note_panic));
+    if arguments.trace {
+        tracing_subscriber::fmt()
+            .with_env_filter("info,dstore_node=debug")
+            .without_time()
+            .with_target(false)
+            .with_ansi(false)
+            .init();
+    }
     let first = arguments.seed.unwrap_or_else(fresh_seed);
     match &arguments.planted {
         Some(name) => planted(name, first, &arguments),

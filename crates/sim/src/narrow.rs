@@ -22,6 +22,8 @@ pub struct Narrow {
     pub cuts: Option<bool>,
     /// Whether an operator splits and merges ranges. If not set: never if `cuts` is set, and otherwise the seed decides.
     pub churn: Option<bool>,
+    /// Whether an operator also moves replicas, among more nodes. If not set: never if one of those two is set, and otherwise the seed decides.
+    pub moves: Option<bool>,
 }
 
 impl Default for Narrow {
@@ -34,6 +36,7 @@ impl Default for Narrow {
             faults_max: Moment::MAX,
             cuts: None,
             churn: None,
+            moves: None,
         }
     }
 }
@@ -64,11 +67,8 @@ impl Narrow {
         if self.faults_max != Moment::MAX {
             text += &format!(" --seconds {}", self.faults_max.div_ceil(SECOND));
         }
-        if let Some(cuts) = self.cuts {
-            text += if cuts { " --cuts always" } else { " --cuts never" };
-        }
-        if let Some(churn) = self.churn {
-            text += if churn { " --churn always" } else { " --churn never" };
+        for (name, choice) in [("cuts", self.cuts), ("churn", self.churn), ("moves", self.moves)] {
+            text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }
         text
     }

@@ -32,6 +32,11 @@ pub fn node_of(machine: Machine) -> NodeId {
     NodeId(machine as u64 + 1)
 }
 
+/// The inverse of [`node_of`].
+pub(crate) fn machine_of(node: u64) -> Machine {
+    (node as Machine).wrapping_sub(1)
+}
+
 /// An event from the peers.
 #[derive(Debug)]
 pub enum PeerEvent {

@@ -21,6 +21,9 @@ use crate::trace::Digest;
 /// Number of recent messages to keep.
 const SAID_MAX: usize = 8;
 
+/// A message is lost by giving it this method, which no node knows.
+const LOST_METHOD: u32 = 60_002;
+
 /// See the [module](self).
 pub struct SimPlatform {
     /// The time until the process's next turn.
@@ -168,6 +171,9 @@ impl Platform for SimPlatform {
             Output::Send { to, method, body } => {
                 if let Some(lossy) = self.lossy.as_mut().filter(|_| *method == dstore_node::TRANSACT_METHOD) {
                     *body = lossy.pass(self.now.mono.as_nanos(), *to, body.clone());
+                }
+                if self.lossy.as_mut().is_some_and(|lossy| lossy.loses(self.now.mono.as_nanos(), *to, *method)) {
+                    *method = LOST_METHOD;
                 }
                 self.say(*method, body);
                 self.sent.push(*to);

@@ -22,7 +22,7 @@ use crate::network::{Arrival, End, Machine, Network, StreamId};
 use crate::platform::SimPlatform;
 use crate::random::Random;
 use crate::sockets::{self, Sockets, Wire};
-use crate::time::{Clock, Moment};
+use crate::time::{Clock, Moment, seconds};
 use crate::trace::Trace;
 
 /// The core as used in the simulation.
@@ -220,6 +220,7 @@ impl Process {
     ///
     /// It had to stop.
     pub fn turn(&mut self, clocks: Now, around: &mut Surroundings<'_>) -> Result<bool, Fatal> {
+        let _span = tracing::info_span!("log", at = %seconds(around.moment), of = %self.name).entered();
         self.sockets.world().set_now(around.instant());
         self.event_loop.app().platform_mut().now = clocks;
         let goes_on = match self.event_loop.turn(Some(Duration::ZERO)) {

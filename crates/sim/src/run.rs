@@ -17,6 +17,7 @@ use dstore_node::NodeLimits;
 use crate::checker;
 use crate::churn::Churn;
 use crate::machine::ClusterSettings;
+use crate::mover::Mover;
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::random::Random;
@@ -41,10 +42,10 @@ pub const SWEEP_MAX: Moment = 20 * SECOND;
 /// Maximum time after the last reads until the records of transactions are removed.
 pub const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 
-/// Maximum time until the splits and merges in progress are complete at all members.
+/// Maximum time until the splits, merges and moves in progress are complete at all members.
 pub const RESHAPES_MAX: Moment = 60 * SECOND;
 
-/// Lower seeds have cuts and churn only on request: tests rely on their course.
+/// Lower seeds have cuts, churn and moves only on request: tests rely on their course.
 const CUTS_SEED_MIN: u64 = 1_000_000;
 
 /// Time after a request's timeout until nothing of it is in progress any more.
@@ -107,6 +108,8 @@ pub struct Outcome {
     pub snapshots: u64,
     /// Numbers of splits and of merges.
     pub reshapes: (u64, u64),
+    /// Number of replicas that nodes have dropped after a move.
+    pub drops: u64,
     /// Number of nodes that have detected damage on their disk.
     pub rot_noticed: u64,
     /// Number of operations in all transactions.
@@ -155,7 +158,7 @@ fn run_here(options: Options) -> Outcome {
 fn run_to_verdict(options: Options) -> Outcome {
     let mut random = Random::new(options.seed);
     let lives = random.one_in(2);
-    let founders = if lives { *random.pick(&[1, 1, 3]) } else { *random.pick(&[3, 3, 3, 3, 3, 3, 3, 3, 1, 5]) };
+    let founders = draw_founders(&options, lives, &mut random);
     let lease_reads = !random.one_in(4);
     let mut temper = Temper::draw(&mut random, DRIFT_PPM_MAX, lives);
     temper.faults_until = temper.faults_until.min(options.narrow.faults_max);
@@ -166,17 +169,12 @@ fn run_to_verdict(options: Options) -> Outcome {
     }
     temper.stopped_clocks = stopped_clocks(&options, clocks_lie);
     let dates_are_bounded = !clocks_lie && temper.stopped_clocks.is_none();
-    let mut habits = Habits::draw(&mut random);
-    habits.transactions_max = options.narrow.transactions_max;
-    // Use a separate generator, so that seeds without members that change stay the same.
-    habits.draw_others(&mut Random::new(options.seed.rotate_left(32)));
-    #[cfg(feature = "planted")]
-    options.planted.iter().for_each(|bug| bug.choose_others(&mut habits));
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
-    habits.publishers = if temper.is_calm() { 3 } else { 0 };
+    let mut habits = draw_habits(&options, &temper, &mut random);
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
+    let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
     let settings = ClusterSettings {
         founders,
         machines: founders + if lives { NEWCOMERS_MAX } else { 0 },
@@ -184,6 +182,8 @@ fn run_to_verdict(options: Options) -> Outcome {
         ranges: dstore_node::first_ranges(&cuts).into(),
         cuts,
         has_churn: churn.is_some(),
+        has_moves: mover.is_some(),
+        zones: mover.as_ref().map_or(0, Mover::zones),
         lossy_until,
         // Every chunk takes the time of a read: with smaller ones a snapshot would take minutes.
         chunk_bytes: *random.pick(&[1 << 13, 1 << 14, 1 << 16]),
@@ -211,10 +211,39 @@ fn run_to_verdict(options: Options) -> Outcome {
     world.recorder.sightings.has_cuts = is_cut;
     world.begin_trace(options.trace);
     churn.into_iter().for_each(|churn| world.begin_churn(churn));
+    mover.into_iter().for_each(|mover| world.begin_moves(mover));
     world.run(faults_until, |_| false);
     world.recover();
     settle(&mut world, &habits, request_timeout, clock_error_ms);
     judge(world)
+}
+
+/// The number of founders. A cluster that `lives` gets more nodes later.
+fn draw_founders(options: &Options, lives: bool, random: &mut Random) -> usize {
+    *random.pick(match (has_moves(options), lives) {
+        (false, true) => &[1, 1, 3][..],
+        (false, false) => &[3, 3, 3, 3, 3, 3, 3, 3, 1, 5],
+        (true, true) => &[1, 3, 3, 4],
+        (true, false) => &[4, 4, 5, 6],
+    })
+}
+
+fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habits {
+    let mut habits = Habits::draw(random);
+    habits.transactions_max = options.narrow.transactions_max;
+    // Use a separate generator, so that seeds without members that change stay the same.
+    habits.draw_others(&mut Random::new(options.seed.rotate_left(32)));
+    #[cfg(feature = "planted")]
+    options.planted.iter().for_each(|bug| bug.choose_others(&mut habits));
+    habits.publishers = if temper.is_calm() { 3 } else { 0 };
+    habits
+}
+
+/// The operator who moves replicas, and the first policy. Uses a separate generator.
+fn draw_mover(seed: u64, limits: &mut NodeLimits) -> Mover {
+    let mut mover = Mover::draw(&mut Random::new(!seed.rotate_left(23)));
+    limits.policy = mover.first_policy();
+    mover
 }
 
 /// The first cuts, the operator who changes them, and the time until which messages of transactions are lost. Uses separate generators,
@@ -238,17 +267,35 @@ fn draw_ranges(
     if !has_cuts(options) {
         cuts.clear();
     }
-    limits.allows_sharding = !cuts.is_empty() || random.one_in(2);
+    limits.allows_sharding = !cuts.is_empty() || has_moves(options) || random.one_in(2);
     limits.moved_records_max = *random.pick(&[limits.moved_records_max, 20, 3]);
     let mut churn = Churn::draw(&mut random, all_places(habits), &cuts, limits.allows_sharding);
     if temper.is_calm() {
         churn.aim_permille = 0;
     }
+    if has_moves(options) {
+        // A range does not move while it splits or merges, and the planner makes no cut meanwhile.
+        churn.pause_mean = *random.pick(&[50 * MILLI, 400 * MILLI, 2 * SECOND, 20 * SECOND]);
+    }
     (cuts, Some(churn), lossy_until)
+}
+
+/// Whether the cluster has more nodes than replicas, and an operator who moves these.
+fn has_moves(options: &Options) -> bool {
+    let Narrow { cuts, churn, moves, .. } = options.narrow;
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return moves.unwrap_or(bug.needs_moves());
+    }
+    // No other choice depends on the remainder by 17.
+    moves.unwrap_or(cuts.or(churn).is_none() && options.seed >= CUTS_SEED_MIN && options.seed % 17 >= 12)
 }
 
 /// Whether an operator splits and merges.
 fn has_churn(options: &Options) -> bool {
+    if has_moves(options) {
+        return true;
+    }
     #[cfg(feature = "planted")]
     if let Some(bug) = options.planted {
         return options.narrow.churn.unwrap_or(bug.needs_churn());
@@ -261,7 +308,7 @@ fn has_churn(options: &Options) -> bool {
 /// Whether the cluster is founded with cuts.
 fn has_cuts(options: &Options) -> bool {
     if has_churn(options) {
-        return options.narrow.cuts.unwrap_or(options.seed % 11 < 4);
+        return options.narrow.cuts.unwrap_or(options.seed % 11 < if has_moves(options) { 8 } else { 4 });
     }
     #[cfg(feature = "planted")]
     if let Some(bug) = options.planted {
@@ -279,7 +326,7 @@ fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_err
     // Each step runs only if the previous one succeeded.
     let _ = reach(world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
-        && reach(world, RESHAPES_MAX, World::ranges_are_settled, "splits and merges do not end")
+        && reach(world, RESHAPES_MAX, World::ranges_are_settled, "splits, merges and moves do not end")
         && {
             world.reshape_once_more();
             reach(world, RESHAPES_MAX, World::ranges_are_settled, "a last split and merge do not succeed")
@@ -352,7 +399,7 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
 
 /// Continues until `done`. False, with a failure recorded, if that takes longer than `bound` or an error occurred.
 fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: &str) -> bool {
-    world.run(world.now + bound, done);
+    world.wait(world.now + bound, done);
     if world.has_failed() {
         return false;
     }
@@ -383,6 +430,7 @@ fn judge(mut world: World) -> Outcome {
         transactions: world.recorder.counts(),
         snapshots: world.snapshots,
         reshapes: world.reshapes_done(),
+        drops: world.drops,
         rot_noticed: world.rot_noticed,
         operations: world.recorder.operations() + world.recorder.jobs.succeeded() + world.recorder.sightings.told(),
         registers: checker::registers_text(world.recorder.history()),

@@ -1,12 +1,8 @@
-//! Checks which keys the replicas of one node own: during splits and merges, and at rest.
+//! Checks which keys the replicas of one node own: during splits, merges and moves, and at rest.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use dstore_node::{Descriptor, LIBRARY_RANGE, Plan, SYSTEM_RANGE, Shape};
-use dstore_storage::layout::{key, local, system, tag};
+use dstore_node::{LIBRARY_RANGE, SYSTEM_RANGE, Shape};
+use dstore_storage::layout::{key, local, tag};
 use dstore_storage::{Log, RangeId};
-use prost::Message as _;
 
 use crate::machine::{Machine, Shapes};
 
@@ -20,12 +16,8 @@ pub fn overlap(shapes: &Shapes) -> Option<String> {
     })
 }
 
-/// Describes the first thing that a split or a merge has left unfinished on a node with these replicas.
+/// Describes the first thing that a split, a merge or a move has left unfinished on a node with these replicas.
 pub fn unfinished(machine: &Machine, shapes: &Shapes) -> Option<String> {
-    let plan = machine.record(&system::plan_key()).map(|stored| Plan::decode(stored).expect("it is a plan"));
-    if let Some(plan) = plan.filter(|plan| plan.is_running) {
-        return Some(format!("{plan:?} has not ended"));
-    }
     if let Some((range, shape)) = shapes.iter().find(|(_, shape)| shape.as_ref().is_some_and(|it| it.phase.is_some())) {
         return Some(format!("range {range} has {shape:?}"));
     }
@@ -33,11 +25,11 @@ pub fn unfinished(machine: &Machine, shapes: &Shapes) -> Option<String> {
     if !running.iter().eq(shapes.keys()) {
         return Some(format!("ranges {running:?} run, and {:?} have data", shapes.keys()));
     }
-    gap(shapes).or_else(|| undescribed(machine, shapes)).or_else(|| leftover(machine, shapes))
+    leftover(machine, shapes)
 }
 
-/// Describes keys that no replica owns.
-fn gap(shapes: &Shapes) -> Option<String> {
+/// Describes keys that none of the ranges of a cluster owns.
+pub(crate) fn gap(shapes: &Shapes) -> Option<String> {
     let mut spans: Vec<_> =
         shapes.values().flatten().map(|shape| (&shape.span.start[..], &shape.span.end[..])).collect();
     if spans.is_empty() {
@@ -51,25 +43,7 @@ fn gap(shapes: &Shapes) -> Option<String> {
     (!is_whole).then(|| format!("the ranges do not cover all keys: {shapes:?}"))
 }
 
-/// Describes a difference between the replicas and the descriptors of the system range.
-fn undescribed(machine: &Machine, shapes: &Shapes) -> Option<String> {
-    let span = system::descriptors_span();
-    let records = machine.records(&span.start[..]..&span.end[..]).into_iter();
-    let descriptors = records.map(|(_, stored)| Descriptor::decode(stored).expect("it is a descriptor"));
-    let or = |bound: Bytes, tag: u8| if bound.is_empty() { vec![tag].into() } else { bound };
-    let described: BTreeMap<RangeId, (Bytes, Bytes)> = descriptors
-        .map(|Descriptor { range, start, end, .. }| (RangeId(range), (or(start, tag::USER), or(end, tag::USER + 1))))
-        .collect();
-    let is_right = |(range, shape): (&RangeId, &Option<Shape>)| {
-        shape
-            .as_ref()
-            .is_none_or(|Shape { span, .. }| described.get(range) == Some(&(span.start.clone(), span.end.clone())))
-    };
-    let is_alike = shapes.iter().all(is_right) && described.keys().all(|range| shapes.contains_key(range));
-    (!is_alike).then(|| format!("the descriptors say {described:?}, and the replicas {shapes:?}"))
-}
-
-/// Describes a record or a log that belongs to no replica. A removed replica leaves a marker, at least as long as its log.
+/// Describes a record or a log that belongs to no replica. A removed replica leaves a marker. Only a merge may leave the log too.
 fn leftover(machine: &Machine, shapes: &Shapes) -> Option<String> {
     let mut records = machine.records(&[tag::RANGE_LOCAL]..&[tag::RANGE_LOCAL + 1]);
     records.retain(|(key, _)| {
@@ -77,12 +51,14 @@ fn leftover(machine: &Machine, shapes: &Shapes) -> Option<String> {
     });
     if shapes.contains_key(&LIBRARY_RANGE) {
         records.extend(machine.records(&[tag::FEED]..&[tag::FEED + 1]));
+        let keys = machine.records(&[tag::USER]..&[tag::USER + 1]).into_iter();
+        records.extend(keys.filter(|(key, _)| !shapes.values().flatten().any(|shape| shape.span.contains(key))));
     }
     if let Some((key, _)) = records.first() {
         return Some(format!("the record {} belongs to no range", key.escape_ascii()));
     }
-    let is_lost =
-        |range: &RangeId| !shapes.contains_key(range) && machine.record(&local::retired_key(*range)).is_none();
+    let is_merged = |range| machine.record(&local::retired_key(range)).is_some() && machine.dropped_at(range).is_none();
+    let is_lost = |range: &RangeId| !shapes.contains_key(range) && !is_merged(*range);
     machine.log.ranges().into_iter().find(is_lost).map(|range| format!("the log of range {range} is left"))
 }
 

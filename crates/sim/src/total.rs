@@ -18,6 +18,7 @@ pub struct Total {
     faults: BTreeMap<Kind, (u64, u64)>,
     snapshots: u64,
     reshapes: (u64, u64),
+    drops: u64,
     rot_noticed: u64,
     hash: u64,
     /// In how many seeds each marked place was reached.
@@ -40,6 +41,7 @@ impl Total {
         }
         self.snapshots += outcome.snapshots;
         self.reshapes = (self.reshapes.0 + outcome.reshapes.0, self.reshapes.1 + outcome.reshapes.1);
+        self.drops += outcome.drops;
         self.rot_noticed += outcome.rot_noticed;
         self.hash = self.hash.rotate_left(1) ^ outcome.hash;
         #[cfg(feature = "marks")]
@@ -103,7 +105,7 @@ impl fmt::Display for Total {
             writeln!(f, "faults that never happened: {}", never.join(", "))?;
         }
         writeln!(f, "{} snapshots installed; {} nodes ended over a rotten disk", self.snapshots, self.rot_noticed)?;
-        writeln!(f, "{} splits and {} merges", self.reshapes.0, self.reshapes.1)?;
+        writeln!(f, "{} splits and {} merges; {} replicas moved away", self.reshapes.0, self.reshapes.1, self.drops)?;
         write!(f, "trace hash {:016x}", self.hash)
     }
 }

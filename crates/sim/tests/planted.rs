@@ -1,14 +1,14 @@
 //! Every planted bug is caught, each within a bound of its own: a simulator that finds nothing may be one that cannot.
 //!
 //! Needs the feature: `cargo test --release -p dstore-sim --features planted --test planted`. `DSTORE_SEED=n` begins with another
-//! seed.
+//! seed. When the test has become slow, `SIM_RENEW=1` writes the seeds that catch the bugs now to `planted.txt`.
 
 #![cfg(feature = "planted")]
 
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Instant;
 
-use dstore_node::Planted;
 use dstore_sim::fleet::hunt;
 use dstore_sim::narrow::Narrow;
 use dstore_sim::planted::Bug;
@@ -20,47 +20,8 @@ const SEEDS_MAX: u64 = 6000;
 /// A seed at which, or soon after, a bug that hides is caught, so that not everybody waits for it. When the simulator changes, other
 /// seeds do, and this is a beginning like any other.
 fn near(bug: Bug) -> u64 {
-    let Bug::Core(bug) = bug else { return 1 };
-    match bug {
-        Planted::IgnoreFailedSync => 725,
-        Planted::SameIdOnNewDisk => 493,
-        Planted::RetryCommitted => 418,
-        Planted::CallUnfetchedNotExecuted => 394,
-        Planted::BelieveGreetings => 385,
-        Planted::LoseLateCounts => 376,
-        Planted::SkipReadLocks => 310,
-        Planted::PrepareBehindFence => 297,
-        Planted::HearStrangers => 278,
-        Planted::TrustAnyKey => 172,
-        Planted::TrustRottenBlock => 167,
-        Planted::ReadByOldClock => 159,
-        Planted::WarmUpOutdated => 153,
-        Planted::TrustOwnClock => 131,
-        Planted::ReuseNumbers => 121,
-        Planted::LetGoUnwritten | Planted::LeaveAtOnce => 98,
-        Planted::WatchMissesExpiry => 94,
-        Planted::ExpiredByClockAlone | Planted::TrustEndedHold => 57,
-        Planted::SweepLiving => 53,
-        Planted::ReadUncommitted => 50,
-        Planted::DropSnapshotWish => 48,
-        Planted::ReadWithoutLease | Planted::KeepCoverage => 45,
-        Planted::LoseStaged => 43,
-        Planted::TrustTornFrame => 37,
-        Planted::LogBeforeData => 33,
-        Planted::IgnoreLocks => 32,
-        Planted::AcceptStale => 31,
-        Planted::KeepOverlay => 27,
-        Planted::MissChangesMeanwhile => 24,
-        Planted::CallUncertainNotExecuted => 23,
-        Planted::ServeAgain => 18,
-        Planted::StaleIncrement | Planted::WatchAhead => 17,
-        Planted::OrphansUnnamed | Planted::KeepHalfBlock => 13,
-        Planted::MissDeletedRange => 10,
-        Planted::RecoveryAborts | Planted::ForgetPrepared => 9,
-        Planted::SplitBlock | Planted::ForgetAtFinish => 8,
-        Planted::LoseMembers | Planted::AnswerWithoutGathered | Planted::KeepDeadline => 6,
-        _ => 1,
-    }
+    let name = format!("{bug:?} ");
+    include_str!("planted.txt").lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).unwrap_or(1)
 }
 
 #[test]
@@ -72,6 +33,7 @@ fn every_planted_bug_is_caught() {
     let options = Options { seed, trace: false, epoch: Instant::now(), narrow: Narrow::default(), planted: None };
     let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let (bugs, escaped) = (Mutex::new(Bug::all()), Mutex::new(Vec::new()));
+    let caught = Mutex::new(BTreeSet::new());
     let next = || bugs.lock().unwrap().next();
     let hunt_all = || {
         while let Some(bug) = next() {
@@ -80,6 +42,7 @@ fn every_planted_bug_is_caught() {
                 Some((seeds, outcome)) => {
                     let text = outcome.failures[0].lines().next().unwrap_or_default();
                     println!("{bug:?}: caught after {seeds} seeds: {text}");
+                    caught.lock().unwrap().insert(format!("{bug:?} {}\n", seed + seeds - 1));
                 }
                 None => escaped.lock().unwrap().push(bug),
             }
@@ -90,5 +53,9 @@ fn every_planted_bug_is_caught() {
     std::thread::scope(|scope| (0..jobs).for_each(|_| _ = scope.spawn(hunt_all)));
     let escaped = escaped.into_inner().unwrap();
     drop(std::panic::take_hook());
+    if std::env::var_os("SIM_RENEW").is_some() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/planted.txt");
+        std::fs::write(path, String::from_iter(caught.into_inner().unwrap())).unwrap();
+    }
     assert!(escaped.is_empty(), "not caught within {SEEDS_MAX} seeds from {seed}: {escaped:?}");
 }

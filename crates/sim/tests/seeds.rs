@@ -2,7 +2,7 @@
 //! `make sim`. What failed once is kept as a planted bug, which has to be found for ever: seeds change with the simulator.
 //!
 //! `DSTORE_SEED=n` begins with another seed, `SIM_SEEDS=n` runs that many without cuts, `SIM_CUT_SEEDS=n` that many with cuts,
-//! `SIM_CHURN_SEEDS=n` that many with splits and merges.
+//! `SIM_CHURN_SEEDS=n` that many with splits and merges, `SIM_MOVE_SEEDS=n` that many with moves.
 
 use std::time::Instant;
 
@@ -13,6 +13,7 @@ use dstore_sim::run::{Options, Outcome, run};
 const SEEDS_DEFAULT: u64 = 300;
 const CUT_SEEDS_DEFAULT: u64 = 60;
 const CHURN_SEEDS_DEFAULT: u64 = 40;
+const MOVE_SEEDS_DEFAULT: u64 = 20;
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
@@ -56,24 +57,32 @@ fn seeds_are_strictly_serializable_and_recover() {
 fn seeds_with_splits_and_merges_are_strictly_serializable_and_come_to_rest() {
     let (first, seeds) = (number("DSTORE_SEED").unwrap_or(1), number("SIM_CHURN_SEEDS").unwrap_or(CHURN_SEEDS_DEFAULT));
     println!("DSTORE_SEED={first} SIM_CHURN_SEEDS={seeds}");
-    let (splits, merges) = assert_all_good(first, seeds, churn());
+    let (splits, merges, _) = assert_all_good(first, seeds, churn());
     // Each seed has one of each after its faults.
     assert!(splits.min(merges) >= 3 * seeds, "only {splits} splits and {merges} merges in {seeds} seeds");
+}
+
+#[test]
+fn seeds_with_moves_are_strictly_serializable_and_come_to_rest() {
+    let (first, seeds) = (number("DSTORE_SEED").unwrap_or(1), number("SIM_MOVE_SEEDS").unwrap_or(MOVE_SEEDS_DEFAULT));
+    println!("DSTORE_SEED={first} SIM_MOVE_SEEDS={seeds}");
+    let (.., drops) = assert_all_good(first, seeds, Narrow { moves: Some(true), ..Narrow::default() });
+    assert!(drops >= 5 * seeds, "only {drops} replicas moved away in {seeds} seeds");
 }
 
 fn churn() -> Narrow {
     Narrow { churn: Some(true), ..Narrow::default() }
 }
 
-/// Returns the numbers of splits and of merges.
-fn assert_all_good(first: u64, seeds: u64, narrow: Narrow) -> (u64, u64) {
+/// Returns the numbers of splits, of merges, and of replicas that have moved away.
+fn assert_all_good(first: u64, seeds: u64, narrow: Narrow) -> (u64, u64, u64) {
     let options = Options { narrow, ..options(first, epoch()) };
-    let (mut committed, mut reshapes) = (0, (0, 0));
+    let (mut committed, mut reshapes) = (0, (0, 0, 0));
     let jobs = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     fleet::run(&options, seeds, jobs, |seed, outcome| {
         assert_good(seed, options.narrow.arguments().trim(), &outcome);
         committed += outcome.transactions.0;
-        reshapes = (reshapes.0 + outcome.reshapes.0, reshapes.1 + outcome.reshapes.1);
+        reshapes = (reshapes.0 + outcome.reshapes.0, reshapes.1 + outcome.reshapes.1, reshapes.2 + outcome.drops);
         true
     });
     // A cluster that refuses everything would be consistent too.
@@ -82,10 +91,11 @@ fn assert_all_good(first: u64, seeds: u64, narrow: Narrow) -> (u64, u64) {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run_with_cuts_and_churn() {
+fn the_same_seed_gives_the_same_run_with_cuts_churn_and_moves() {
     for seed in 7..12 {
         let mut options = options(seed, epoch());
         (options.narrow.cuts, options.narrow.churn) = (Some(seed < 11), Some(seed >= 10));
+        options.narrow.moves = Some(seed == 9);
         assert_eq!(run(options.clone()).hash, run(options).hash, "seed {seed}");
     }
 }

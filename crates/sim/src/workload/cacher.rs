@@ -2,6 +2,8 @@
 //!
 //! All of them count a few keys up. When the faults are over and nobody counts any more, each compares its copies with the store: a copy that
 //! differs, and whose change it was never told of, is a violation. While its node is cut off, a copy may be old.
+//!
+//! The next change of a key hides a lost invalidation. So *roaming* cachers go on to new keys all the time, and keep their connections.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +21,8 @@ pub(super) const PREFIX: &str = "zcopied";
 pub(super) const KEYS: u64 = 4;
 /// The copies are compared so long after the last change could have begun.
 const QUIET: Moment = 20 * SECOND;
+/// Roaming cachers change each key for so long.
+const ROAM_EVERY: Moment = SECOND / 3;
 
 /// The current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +48,17 @@ pub struct Cache {
     /// From then on the copies are compared.
     compares_from: Option<Moment>,
     is_done: bool,
+    roams: bool,
 }
 
 /// See [`Cache`].
 pub type Cacher = Caller<Cache>;
 
 pub(super) fn key(number: u64) -> String {
-    format!("{PREFIX}{number}")
+    match number / KEYS {
+        0 => format!("{PREFIX}{number}"),
+        round => format!("{PREFIX}{}.{round}", number % KEYS),
+    }
 }
 
 impl Cache {
@@ -63,7 +71,13 @@ impl Cache {
             without_loop: false,
             compares_from: None,
             is_done: false,
+            roams: false,
         }
+    }
+
+    /// The same, but it roams.
+    pub fn roaming() -> Cache {
+        Cache { roams: true, ..Cache::blank() }
     }
 }
 
@@ -74,7 +88,7 @@ impl Errand for Cache {
 
     fn ask(&mut self, now: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
         let compares = self.compares_from.is_some_and(|from| now >= from);
-        let number = random.below(KEYS);
+        let number = if self.roams { now / ROAM_EVERY } else { random.below(KEYS) };
         self.asked = match self.asked {
             Asked::Hello if !self.is_tracking => Asked::Hello,
             Asked::Track if !self.is_tracking => Asked::Track,
@@ -82,6 +96,9 @@ impl Errand for Cache {
             // The others may still count, and it must be told.
             _ if self.compares_from.is_some() => Asked::Rest,
             _ if random.one_in(4) => Asked::Count(number),
+            _ if self.roams => {
+                (number..number + KEYS).find(|it| !self.copies.contains_key(it)).map_or(Asked::Rest, Asked::Read)
+            }
             _ => Asked::Read(number),
         };
         let request = match self.asked {
@@ -149,6 +166,6 @@ impl Errand for Cache {
     }
 
     fn may_leave(&self) -> bool {
-        self.compares_from.is_none()
+        self.compares_from.is_none() && !self.roams
     }
 }

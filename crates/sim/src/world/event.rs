@@ -21,10 +21,12 @@ pub(super) enum Event {
     Client(usize),
     /// The next fault.
     Fault,
-    /// A fault that aims at a split or a merge, with its duration.
+    /// A fault that aims at a certain moment, with its duration.
     Aimed(Kind, Fault, Moment),
     /// The next request to split or merge.
     Reshape,
+    /// The next request to move a replica or change the policy.
+    Relocate,
     /// A fault ends.
     End(Ending),
 }

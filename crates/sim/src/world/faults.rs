@@ -17,9 +17,9 @@ const DEAF_AFTER: Moment = 300 * MILLI;
 impl World {
     /// The leader that a fault aims at: with cuts, that of a random range.
     fn leader(&mut self) -> Option<MachineId> {
-        let running = || self.machines.iter().map(Machine::running_ranges).find(|ranges| !ranges.is_empty());
+        let running = || Some(Vec::from_iter(self.machines.iter().flat_map(Machine::running_ranges)));
         let range = match &mut self.reshapes {
-            Some(reshapes) => reshapes.churn.pick(&running()?),
+            Some(reshapes) => reshapes.churn.pick(&running().filter(|ranges| !ranges.is_empty())?),
             None if self.settings.cuts.is_empty() => USER_RANGE,
             None => self.timing.pick(&self.settings.ranges[..]).0,
         };

@@ -9,6 +9,7 @@ use super::event::{Ending, Event};
 use crate::audit::audit;
 use crate::machine::{CrashAt, Death, Membership};
 use crate::network::Machine as MachineId;
+use crate::placement::dropped_voter;
 use crate::process::Surroundings;
 use crate::shapes::overlap;
 use crate::time::{MICRO, MILLI, Moment, SECOND};
@@ -222,28 +223,35 @@ impl World {
         }
     }
 
-    /// The ranges in a node's engine, which must not overlap.
+    /// The ranges in a node's engine, which must not overlap. Counts those that it has dropped.
     fn checked_ranges(&mut self, number: MachineId) -> Vec<RangeId> {
         let shapes = self.machines[number].shapes();
         if let Some(what) = overlap(&shapes) {
             self.fail(format!("n{}: {what}", number + 1));
+        }
+        let machine = &mut self.machines[number];
+        for (range, _) in Vec::from_iter(machine.sampled.extract_if(.., |range, _| !shapes.contains_key(range))) {
+            self.drops += u64::from(machine.dropped_at(range).is_some());
         }
         shapes.into_keys().collect()
     }
 
     /// Replicas at the same position must have equal data. Comparing all positions would dominate the run time.
     fn sample(&mut self, number: MachineId) {
-        let (has_churn, machine) = (self.reshapes.is_some(), &mut self.machines[number]);
+        let (is_sharded, machine) = (self.settings.is_sharded(), &mut self.machines[number]);
         let changes = machine.engine.changes();
         if machine.sampled_changes.replace(changes) == Some(changes) {
             return;
         }
-        let ranges = if has_churn { self.checked_ranges(number) } else { self.ranges() };
+        let ranges = if is_sharded { self.checked_ranges(number) } else { self.ranges() };
         for range in ranges {
             let machine = &mut self.machines[number];
             let Some(applied) = machine.applied(range) else { continue };
             if machine.sampled.insert(range, applied) == Some(applied) {
                 continue;
+            }
+            if is_sharded && let Some(what) = dropped_voter(&self.machines, &self.machines[number], range) {
+                self.fail(format!("range {range}: {what}"));
             }
             let applied = applied.encode();
             let key = (range, applied.to_vec());

@@ -1,18 +1,20 @@
 //! Changes of members: the operator's actions, with the same calls as a real operator, and the expected results.
 //!
 //! The operator does one thing at a time: while a node is being removed, nothing else begins. A disk is only destroyed if
-//! the cluster can tolerate it: all members must agree on at least three voters, and none of these may be gone already.
+//! the cluster can tolerate it: every range must have at least three voters, and none of these may be gone already.
 
 use std::collections::BTreeSet;
 
-use dstore_node::{Administer, HandOver, Remove, USER_RANGE};
+use dstore_node::{Administer, HandOver, LIBRARY_RANGE, Remove, SYSTEM_RANGE, USER_RANGE};
 
 use super::World;
 use super::event::{Ending, Event};
-use crate::machine::Membership;
+use super::moves::Moves;
+use crate::machine::{Machine, Membership};
 use crate::nemesis::{Fault, Kind};
 use crate::network::Machine as MachineId;
 use crate::peers::node_of;
+use crate::placement::{Catalog, is_redundant};
 use crate::process::Surroundings;
 use crate::time::{Moment, seconds};
 
@@ -54,14 +56,9 @@ impl World {
         self.present().into_iter().filter(stays).collect()
     }
 
-    /// Has the members write what their engines lack, since an idle node keeps that in memory. Returns the members.
-    pub(super) fn write_back_members(&self) -> Vec<MachineId> {
-        let members = self.members();
-        for process in members.iter().filter_map(|member| self.machines[*member].process.as_ref()) {
-            // A node whose engine fails ends by itself.
-            drop(process.core().write_back_all());
-        }
-        members
+    /// The members, after they have written what their engines lack.
+    pub(super) fn written_members(&self) -> Vec<&Machine> {
+        self.members().into_iter().map(|member| &self.machines[member]).inspect(|member| member.write_back()).collect()
     }
 
     /// Registers a machine's address in the network.
@@ -280,6 +277,9 @@ impl World {
         if number == self.reshaping_machine() {
             return self.reshaped();
         }
+        if number == self.moving_machine() {
+            return self.relocated();
+        }
         if number == self.operators_machine() {
             let errand = self.operator.errand;
             self.errand_is_over();
@@ -345,13 +345,19 @@ impl World {
         self.operator.errand.is_none()
             && members.iter().all(|member| self.machines[*member].process.is_some())
             && self.members_agree().is_some_and(|voters| voters.iter().all(|voters| *voters >= 3))
+            && !self.moves.as_ref().is_some_and(Moves::is_frugal)
+            && (!self.settings.is_sharded() || is_redundant(&self.written_members()))
     }
 
-    /// The number of voters of each range, if all members have the same stable view of it and there are no other members.
+    /// The number of voters of each range that is on every node, if all members have the same stable view of it and there are no other members.
     fn members_agree(&self) -> Option<Vec<usize>> {
         let members = self.members();
         let mut voters = Vec::new();
-        for range in self.ranges() {
+        let mut ranges = self.ranges();
+        if ranges.contains(&LIBRARY_RANGE) && Catalog::read(&self.machines[members[0]]).allows_sharding() {
+            ranges = vec![SYSTEM_RANGE, LIBRARY_RANGE];
+        }
+        for range in ranges {
             let views = members.iter().map(|member| self.machines[*member].members_of(range));
             // A member may lack a range that is new, or gone.
             let mut views = views.filter(|view| view.is_some() || self.reshapes.is_none() || range <= USER_RANGE);
@@ -369,8 +375,10 @@ impl World {
 
     /// Whether all requested changes are complete: nodes that were to join are members, and removed ones are not.
     pub fn members_are_settled(&self) -> bool {
-        let members = self.write_back_members();
-        let wanted = self.settings.limits.voters_max.min(members.len());
+        let members = self.written_members();
+        let catalog = self.moves.as_ref().map(|_| Catalog::read(members[0]));
+        let near = members.iter().filter(|member| catalog.as_ref().is_none_or(|catalog| catalog.is_near(member)));
+        let wanted = self.settings.limits.voters_max.min(near.count());
         self.operator.errand.is_none()
             && self.machines.iter().all(|machine| machine.membership != Membership::New)
             && self.members_agree().is_some_and(|voters| voters.iter().all(|voters| *voters >= wanted))

@@ -8,6 +8,7 @@ mod event;
 mod faults;
 mod machines;
 mod members;
+mod moves;
 mod non_member;
 mod reshapes;
 
@@ -21,10 +22,12 @@ use dstore_storage::layout::local;
 
 use crate::audit::{audit, leftover};
 use crate::machine::{ClusterSettings, Machine, Membership, draw_clock};
+use crate::mover::place_of;
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::network::{Arrival, End, Machine as MachineId, Network, StreamId};
 use crate::peers::node_of;
+use crate::placement::Catalog;
 use crate::process::{Input, Surroundings};
 use crate::random::Random;
 use crate::time::{MILLI, Moment};
@@ -35,7 +38,11 @@ use crate::workload::{
 };
 use event::{Ending, Event};
 use members::Operator;
+use moves::Moves;
 use reshapes::Reshapes;
+
+/// With several ranges, a condition is costly to check. It is checked so often, and not after each event.
+const POLL: Moment = 10 * MILLI;
 
 /// A client and its connection.
 struct Connected {
@@ -78,6 +85,8 @@ pub struct World {
     pub faults: BTreeMap<Kind, u64>,
     /// Number of snapshots that replaced the data of a range.
     pub snapshots: u64,
+    /// Number of replicas that nodes have dropped after a move.
+    pub drops: u64,
     /// Number of nodes that have stopped, or refused to start, because of damage on their disk.
     pub rot_noticed: u64,
     /// The restrictions of the seed's faults.
@@ -98,6 +107,7 @@ pub struct World {
     samples: Samples,
     operator: Operator,
     reshapes: Option<Reshapes>,
+    moves: Option<Moves>,
     /// FLUSHDB and merges leave stale records in the expiry index.
     index_may_be_stale: bool,
 }
@@ -114,9 +124,9 @@ impl World {
         self.failures.push(what);
     }
 
-    /// All ranges. With churn, those in the engine of any member.
+    /// All ranges. If there are several, those in the engine of any member.
     fn ranges(&self) -> Vec<RangeId> {
-        if self.reshapes.is_none() {
+        if !self.settings.is_sharded() {
             return self.settings.ranges.iter().map(|(range, _)| *range).collect();
         }
         let stored = self.members().into_iter().flat_map(|member| self.machines[member].shapes().into_keys());
@@ -132,6 +142,7 @@ impl World {
 fn visitors(
     [workers, watchers, cachers, publishers, bankers]: [usize; 5],
     founders: &[MachineId],
+    cache: fn() -> Cache,
     random: &mut Random,
 ) -> Vec<Connected> {
     let mut others = Vec::new();
@@ -139,7 +150,7 @@ fn visitors(
     others.extend((0..workers).map(|_| worker(random.fork())));
     let watcher = |random: Random| Connected::new(Watcher::new(random, founders.to_vec(), Watch::blank()));
     others.extend((0..watchers).map(|_| watcher(random.fork())));
-    let cacher = |random: Random| Connected::new(Cacher::new(random, founders.to_vec(), Cache::blank()));
+    let cacher = |random: Random| Connected::new(Cacher::new(random, founders.to_vec(), cache()));
     others.extend((0..cachers).map(|_| cacher(random.fork())));
     let publisher = |random: Random| Connected::new(Publisher::new(random, founders.to_vec(), Publish::default()));
     others.extend((0..publishers).map(|_| publisher(random.fork())));
@@ -157,8 +168,8 @@ impl World {
         random: &mut Random,
         (epoch, narrow): (Instant, Narrow),
     ) -> World {
-        // The last machines belong to the operator, to a non-member, and to an operator who splits and merges.
-        let machines = settings.machines + 2 + usize::from(settings.has_churn);
+        // The last machines belong to the operator, to a non-member, to an operator who splits and merges, and to one who moves.
+        let machines = settings.machines + 2 + usize::from(settings.has_churn) + usize::from(settings.has_moves);
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
         let others = [habits.workers, habits.watchers, habits.cachers, habits.publishers, habits.bankers];
         let others = others.map(|some| some.min(narrow.clients_max));
@@ -171,7 +182,7 @@ impl World {
         }
         let draw = |id| {
             let clock = draw_clock(random, epoch, temper.drift_ppm, temper.wall_error_us);
-            Machine::new(id, clock, random.fork())
+            Machine::new(id, place_of(id, settings.zones), clock, random.fork())
         };
         let mut machines: Vec<Machine> = (0..machines).map(draw).collect();
         if let Some((odd, by_us)) = temper.odd_clock.filter(|(_, by_us)| *by_us > 0) {
@@ -180,17 +191,24 @@ impl World {
         let founders: Vec<MachineId> = (0..settings.founders).collect();
         let client = |_| Connected::new(Client::new(random.fork(), habits.clone(), founders.clone()));
         let mut clients: Vec<Connected> = (0..clients).map(client).collect();
-        clients.extend(visitors(others, &founders, random));
+        clients.extend(visitors(
+            others,
+            &founders,
+            if settings.has_moves { Cache::roaming } else { Cache::blank },
+            random,
+        ));
         let mut world = World {
             now: 0,
             recorder: Recorder::default(),
             trace: Trace::new(false),
             faults: BTreeMap::new(),
             snapshots: 0,
+            drops: 0,
             rot_noticed: 0,
             narrow,
             index_may_be_stale: habits.clear_permille > 0 || settings.has_churn,
             reshapes: None,
+            moves: None,
             struck: 0,
             failures: Vec::new(),
             settings,
@@ -251,6 +269,16 @@ impl World {
         }
     }
 
+    /// Like [`World::run`], but may notice a little later that it is `done`.
+    pub fn wait(&mut self, until: Moment, done: fn(&World) -> bool) {
+        if !self.settings.is_sharded() {
+            return self.run(until, done);
+        }
+        while self.now < until && !self.queue.is_empty() && !self.has_failed() && !done(self) {
+            self.run(self.now + POLL, |_| false);
+        }
+    }
+
     /// Whether an error was detected immediately.
     pub fn has_failed(&self) -> bool {
         !self.failures.is_empty() || !self.recorder.problems().is_empty()
@@ -284,23 +312,29 @@ impl World {
         self.clients.iter().all(|client| client.client.is_done())
     }
 
-    /// Whether all replicas of all ranges have applied the same entries.
+    /// The members with a replica of a range. Without cuts, each must have one.
+    fn holders(&self, range: RangeId) -> impl Iterator<Item = &Machine> {
+        let members = self.members().into_iter().map(|member| &self.machines[member]);
+        members.filter(move |member| !self.settings.is_sharded() || member.applied(range).is_some())
+    }
+
+    /// Whether all ranges are where they belong, and their replicas have applied the same entries.
     pub fn replicas_are_level(&self) -> bool {
-        let members = self.write_back_members();
+        self.written_members();
         self.ranges().into_iter().all(|range| {
-            let mut applied = members.iter().map(|member| self.machines[*member].applied(range));
+            let mut applied = self.holders(range).map(|holder| holder.applied(range));
             let first = applied.next().flatten();
             first.is_some() && applied.all(|other| other == first)
-        })
+        }) && self.ranges_are_settled()
     }
 
     /// Whether all members have removed everything expired and orphaned.
     pub fn is_swept(&self) -> bool {
-        let members = self.write_back_members();
+        let members = self.written_members();
         self.ranges()
             .into_iter()
             .filter(|range| *range != SYSTEM_RANGE)
-            .all(|range| members.iter().all(|member| self.machines[*member].is_swept(range)))
+            .all(|range| members.iter().all(|member| member.is_swept(range)))
     }
 
     /// Whether no transaction holds locks, and no running member has left a record of one.
@@ -313,8 +347,7 @@ impl World {
         if !self.settings.is_sharded() {
             return None;
         }
-        let members: Vec<&Machine> =
-            self.write_back_members().into_iter().map(|member| &self.machines[member]).collect();
+        let members = self.written_members();
         let running: Vec<u64> =
             members.iter().filter(|member| member.is_up()).map(|member| node_of(member.id).0).collect();
         for range in self.ranges() {
@@ -331,24 +364,25 @@ impl World {
 
     /// Compares replicas at the same position byte by byte, and audits one of them.
     pub fn compare_replicas(&mut self) {
-        let members = self.members();
+        let mut failures = Vec::new();
         for range in self.ranges() {
-            let first = self.machines[members[0]].replica(range);
+            let holders: Vec<&Machine> = self.holders(range).collect();
+            let (name, first) = (holders[0].name(), holders[0].replica(range));
             if range != SYSTEM_RANGE
                 && let Err(what) = audit(&first, range, self.index_may_be_stale)
             {
-                self.failures.push(format!("range {range}: n{}, at the end: {what}", members[0] + 1));
+                failures.push(format!("range {range}: {name}, at the end: {what}"));
             }
-            for machine in members[1..].iter().map(|member| &self.machines[*member]) {
+            for machine in &holders[1..] {
                 if let Some(difference) = first.difference(&machine.replica(range)) {
-                    self.failures.push(format!(
-                        "range {range}: n{} and {} have applied the same and hold different data: {difference}",
-                        members[0] + 1,
+                    failures.push(format!(
+                        "range {range}: {name} and {} have applied the same and hold different data: {difference}",
                         machine.name()
                     ));
                 }
             }
         }
+        self.failures.extend(failures);
     }
 
     /// Describes the state of every node and client, for the report of a cluster that does not recover.
@@ -392,7 +426,8 @@ impl World {
         for (number, client) in self.clients.iter().enumerate().filter(|(_, client)| !client.client.is_done()) {
             text += &format!("\n    client {number} at {:?} is not done", client.client.machine().map(|node| node + 1));
         }
-        if self.reshapes.is_some() {
+        if self.settings.is_sharded() {
+            text += &format!("\n    {:?}", Catalog::read(&self.machines[self.members()[0]]));
             for machine in self.members().into_iter().map(|member| &self.machines[member]) {
                 text += &format!("\n    {} has {:?}", machine.name(), machine.shapes());
             }
@@ -429,6 +464,7 @@ impl World {
             Event::Fault => self.fault(),
             Event::Aimed(kind, fault, duration) => self.begin_fault(kind, fault, duration),
             Event::Reshape => self.reshape(),
+            Event::Relocate => self.relocate(),
             Event::End(ending) => self.end(ending),
         }
     }

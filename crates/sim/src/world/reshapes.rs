@@ -9,8 +9,8 @@ use super::World;
 use super::event::Event;
 use crate::churn::{Churn, Cue};
 use crate::network::Machine as MachineId;
+use crate::placement::unsettled;
 use crate::process::Surroundings;
-use crate::shapes::unfinished;
 use crate::time::SECOND;
 
 /// The state of that operator.
@@ -50,14 +50,24 @@ impl World {
         let Some(reshapes) = self.reshapes.as_mut().filter(|reshapes| reshapes.asked.is_none()) else { return };
         reshapes.asked = if has_faults { Some(reshapes.churn.request()) } else { reshapes.owed.front().cloned() };
         let Some(asked) = reshapes.asked.clone() else { return };
-        if let Some((machine, cue)) = reshapes.churn.aim(&present) {
+        self.aim_at_one_of(&present);
+        self.ask_from(number, Administer { reshape: Some(asked), ..Administer::default() });
+    }
+
+    /// Sometimes lets a fault wait for the next step of one of these nodes.
+    pub(super) fn aim_at_one_of(&mut self, machines: &[MachineId]) {
+        let Some(reshapes) = &mut self.reshapes else { return };
+        if let Some((machine, cue)) = reshapes.churn.aim(machines) {
             if let Some(process) = &mut self.machines[machine].process {
                 process.take_shapes_logged();
             }
             reshapes.aim = Some((machine, cue, self.machines[machine].running_ranges()));
         }
-        self.trace.note(self.now, format_args!("the operator asks for {asked:?}"));
-        let question = Administer { reshape: Some(asked), ..Administer::default() };
+    }
+
+    /// Makes a request from an operator's machine, which keeps its connection.
+    pub(super) fn ask_from(&mut self, number: MachineId, question: Administer) {
+        self.trace.note(self.now, format_args!("the operator asks for {question:?}"));
         let machine = &mut self.machines[number];
         if let Some(asker) = &mut machine.asker {
             asker.go_on_with(question);
@@ -86,7 +96,7 @@ impl World {
         if is_done || was_done {
             reshapes.owed.pop_front();
         }
-        let next = self.now + reshapes.churn.pause();
+        let next = self.now + reshapes.churn.pause().min(self.temper.faults_until.saturating_sub(self.now));
         self.push(next, Event::Reshape);
     }
 
@@ -116,24 +126,19 @@ impl World {
         }
     }
 
-    /// Whether all splits and merges are complete at all members.
+    /// Whether all splits, merges and moves are complete at all members.
     pub fn ranges_are_settled(&self) -> bool {
         self.unfinished_reshape().is_none()
     }
 
     /// Describes the first thing that is not.
     pub(super) fn unfinished_reshape(&self) -> Option<String> {
-        let reshapes = self.reshapes.as_ref()?;
-        if let Some(asked) = reshapes.asked.as_ref().or(reshapes.owed.front()) {
+        if let Some(asked) = self.reshapes.as_ref().and_then(|it| it.asked.as_ref().or(it.owed.front())) {
             return Some(format!("the operator waits for {asked:?}"));
         }
-        let members = self.write_back_members();
-        let first = self.machines[members[0]].shapes();
-        members.iter().map(|member| &self.machines[*member]).find_map(|machine| {
-            let shapes = machine.shapes();
-            let differs = || (shapes != first).then(|| format!("it has {shapes:?}, and another node {first:?}"));
-            let what = unfinished(machine, &shapes).or_else(differs)?;
-            Some(format!("{}: {what}", machine.name()))
-        })
+        if self.moves.as_ref().is_some_and(|moves| !moves.is_done()) {
+            return Some("the operator waits for the planner to be resumed".to_owned());
+        }
+        self.settings.is_sharded().then(|| unsettled(&self.written_members()))?
     }
 }
