@@ -6,7 +6,7 @@ use dstore_wire::placement::{Assignment, Move, Policy, PolicyChange};
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 
-const REPAIR_AFTER_MS: [u64; 4] = [1_000, 2_000, 5_000, 300_000];
+const REPAIR_AFTER_MS: [u64; 4] = [2_000, 2_000, 5_000, 300_000];
 /// Most clusters hold a few kilobytes.
 const RANGE_BYTES_MAX: [u64; 4] = [2_000, 50_000, 1 << 32, 1 << 32];
 const RANGE_BYTES_MIN: [u64; 3] = [50, 200, 500];
