@@ -38,9 +38,9 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
         Action::KeepTurn(part().locks.writes.into()),
     ];
     let envelope = |action| Envelope {
-        stamp: 0,
         steps: vec![Step { term: 2, action: Some(action), ..Step::default() }],
         answers: vec![Answer { verdict: Some(Verdict::YES), ..Answer::default() }],
+        ..Envelope::default()
     };
     actions.map(|action| envelope(action).encode_to_vec()).into()
 }

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{Drafts, Range, ReadDone, SYSTEM_RANGE};
+use dstore_range::{DraftOutput, Drafts, Pages, Range, ReadDone, SYSTEM_RANGE, Served};
 use dstore_storage::{Engine, RangeId, Term};
-use dstore_transaction::messages::{Answer, Envelope, Step};
+use dstore_transaction::fetch::{Fetch, Page};
+use dstore_transaction::messages::{Answer, Envelope, Step, Subject, Verdict};
 use dstore_transaction::{Coordinator, Drafted, Output as FromCoordinator};
 use dstore_wire::messages::TRANSACT;
 use dstore_wire::{Now, Outcome, Told};
@@ -26,25 +27,36 @@ pub(crate) enum ForGateway {
     Told(Told),
     /// A point was just drafted for this connection. If it takes a backup, the data must be frozen now.
     Point(u64),
+    /// The same for one range that is led here, and the connection of a node that lacks it.
+    PointOf {
+        node: u64,
+        connection: u64,
+        range: RangeId,
+    },
 }
 
 /// See the [module](self).
 pub(crate) struct Transactions {
     pub(crate) coordinator: Coordinator,
     pub(crate) drafts: Drafts,
+    pages: Pages,
     me: u64,
     has_cuts: bool,
     /// What this turn has for each peer, and its bytes.
     envelopes: BTreeMap<u64, (Envelope, usize)>,
     /// Answers are taken in after the entries that came with them are applied.
     answers: VecDeque<Answer>,
+    /// Answers to fetches, to be sent.
+    unsent: VecDeque<Page>,
 }
 
 impl Transactions {
     pub(crate) fn new(Resources { identity, limits, pool, seed, .. }: &Resources<impl Engine>) -> Transactions {
-        let (me, drafts) = (identity.node.0, Drafts::new(pool.clone(), !seed));
-        let coordinator = Coordinator::new(me, identity.incarnation.0, limits);
-        Transactions { coordinator, drafts, me, has_cuts: false, envelopes: BTreeMap::new(), answers: VecDeque::new() }
+        let (me, incarnation) = (identity.node.0, identity.incarnation.0);
+        let (coordinator, pages) = (Coordinator::new(me, incarnation, limits), Pages::new(pool.clone(), limits));
+        let drafts = Drafts::new(me, incarnation, limits, pool.clone(), !seed);
+        let (envelopes, answers, unsent) = Default::default();
+        Transactions { coordinator, drafts, pages, me, has_cuts: false, envelopes, answers, unsent }
     }
 
     /// Takes in the state of a replica after its turn.
@@ -52,7 +64,7 @@ impl Transactions {
         if let Some(span) = replica.span() {
             self.has_cuts = true;
             let leader = replica.leader().map(|(leader, term)| (leader.0, term));
-            self.coordinator.set_replica(now, replica.id(), span, leader, replica.applied().stamp);
+            self.coordinator.set_replica(now, replica.id(), span, leader, Some(replica.applied().stamp));
         }
     }
 
@@ -65,7 +77,7 @@ impl Transactions {
         leader: Option<(u64, Term)>,
     ) {
         self.has_cuts = true;
-        self.coordinator.set_replica(now, range, span, leader, Default::default());
+        self.coordinator.set_replica(now, range, span, leader, None);
     }
 
     /// Whether the key space is cut.
@@ -81,13 +93,33 @@ impl Transactions {
         ranges: &mut Ranges<impl Engine>,
     ) -> Result<(), NodeError> {
         self.answers.extend(envelope.answers);
-        // Only a coordinator's own node answers for a range that is gone.
-        envelope.steps.into_iter().try_for_each(|step| take_step(now, from, step, ranges))
+        envelope.pages.iter().for_each(|page| self.drafts.handle_page(from, page));
+        for fetch in envelope.fetches.into_iter().filter(|fetch| fetch.subject.id.node == from) {
+            self.handle_fetch(now.mono, fetch);
+        }
+        for pin in envelope.pins.into_iter().filter(|pin| pin.subject.id.node == from) {
+            self.pages.handle_pin(now.mono, pin);
+        }
+        for step in envelope.steps {
+            // This is no vote. Only a coordinator's own node votes for a range that is gone.
+            if ranges.get(RangeId(step.subject.range)).is_none() {
+                let answer = Answer { subject: step.subject, verdict: Some(Verdict::NotLeader(())) };
+                self.envelopes.entry(from).or_default().0.answers.push(answer);
+            }
+            take_step(now, from, step, ranges)?;
+        }
+        Ok(())
     }
 
-    /// A job of the drafts has ended.
-    pub(crate) fn handle_read(&mut self, now: Time, done: ReadDone) -> Result<(), NodeError> {
-        if let Some((connection, drafted)) = self.drafts.handle_read(done)? {
+    fn handle_fetch(&mut self, now: Time, fetch: Fetch) {
+        self.unsent.extend(self.pages.handle_fetch(now, fetch));
+    }
+
+    /// A job of the drafts or for a fetch has ended.
+    pub(crate) fn handle_read(&mut self, now: Time, mut done: ReadDone) -> Result<(), NodeError> {
+        if let Some(page) = self.pages.handle_read(&mut done) {
+            self.unsent.push_back(page);
+        } else if let Some((connection, drafted)) = self.drafts.handle_read(done, &self.coordinator)? {
             self.coordinator.handle_drafted(now, connection, drafted);
         }
         Ok(())
@@ -106,6 +138,7 @@ impl Transactions {
 
     /// Gives the coordinator the answers so far. The ranges have ended their turn.
     pub(crate) fn take_answers(&mut self, now: Time) {
+        self.pages.wake(now);
         while let Some(answer) = self.answers.pop_front() {
             self.coordinator.handle_answer(now, answer);
         }
@@ -132,7 +165,10 @@ impl Transactions {
                 Some(FromCoordinator::Step(to, step)) => self.envelope(to, step.encoded_len(), out).steps.push(step),
                 Some(FromCoordinator::Draft(request)) => self.drafts.push(request),
                 Some(FromCoordinator::CancelDraft(connection)) => self.drafts.cancel(connection),
-                None => match self.drafts.poll(now, ranges.user_ranges(), |job| out.push_back(Output::Read(job)))? {
+                None => match self
+                    .drafts
+                    .poll(now, ranges.locals(), &self.coordinator, |job| out.push_back(Output::Read(job)))?
+                {
                     Some((connection, drafted)) => {
                         let is_point = matches!(&drafted, Drafted::Done(draft) if draft.is_point);
                         self.coordinator.handle_drafted(now.mono, connection, drafted);
@@ -140,10 +176,56 @@ impl Transactions {
                             return Ok(Some(ForGateway::Point(connection)));
                         }
                     }
-                    None => return Ok(None),
+                    None => return self.poll_fetches(now.mono, ranges, out),
                 },
             }
         }
+    }
+
+    /// Sends the fetches of this node's drafts, and answers those of others.
+    #[inline]
+    fn poll_fetches(
+        &mut self,
+        now: Time,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<Option<ForGateway>, NodeError> {
+        while let Some(output) = self.drafts.poll_output() {
+            match output {
+                DraftOutput::Fetch(to, fetch) if to == self.me => {
+                    self.handle_fetch(now, fetch);
+                    self.pages.wake(now);
+                }
+                DraftOutput::Fetch(to, fetch) => self.envelope(to, fetch.encoded_len(), out).fetches.push(fetch),
+                DraftOutput::Pin(to, pin) if to == self.me => self.pages.handle_pin(now, pin),
+                DraftOutput::Pin(to, pin) => self.envelope(to, pin.encoded_len(), out).pins.push(pin),
+                DraftOutput::Read(job) => out.push_back(Output::Read(job)),
+            }
+        }
+        while let Some(page) = self.unsent.pop_front() {
+            self.send_page(page, out);
+        }
+        while let Some(served) = self.pages.poll(now, ranges.user_ranges())? {
+            match served {
+                Served::Page(page) => self.send_page(page, out),
+                Served::Read(job) => out.push_back(Output::Read(job)),
+                Served::Point(page) => {
+                    let Subject { range, id, connection } = page.subject;
+                    self.send_page(page, out);
+                    return Ok(Some(ForGateway::PointOf { node: id.node, connection, range: RangeId(range) }));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn send_page(&mut self, page: Page, out: &mut Outbox) {
+        if page.subject.id.node == self.me {
+            return self.drafts.handle_page(self.me, &page);
+        }
+        let envelope = self.envelope(page.subject.id.node, page.encoded_len(), out);
+        envelope.stamp = envelope.stamp.max(page.state.map_or(0, |state| state.stamp));
+        envelope.pages.push(page);
     }
 
     /// The envelope for a peer, with room for so many bytes.
@@ -165,7 +247,7 @@ impl Transactions {
 
     /// Time until the coordinator or the drafts have work.
     pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
-        self.coordinator.deadline().since(now).min(self.drafts.poll_timeout())
+        self.coordinator.deadline().since(now).min(self.drafts.poll_timeout(now)).min(self.pages.poll_timeout())
     }
 }
 

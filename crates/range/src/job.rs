@@ -6,10 +6,12 @@ use dstore_kv::{Cursors, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
 use dstore_transaction::Drafted;
+use dstore_transaction::fetch::Page;
 use dstore_wire::Done;
 
 use crate::division::Tally;
 use crate::error::NodeError;
+use crate::eval::misses::Misses;
 use crate::eval::read_set::ReadSet;
 use crate::eval::staged::Staged;
 
@@ -35,8 +37,10 @@ pub(crate) enum Read {
     Stopped,
     /// Long work needs keys of another range, or locked ones: it must run as a transaction.
     Elsewhere,
-    /// The draft of a transaction, and the cursors that it created; none if it was stopped.
-    Draft(Option<Box<(Drafted, Cursors)>>),
+    /// The draft of a transaction, and the cursors that it created.
+    Draft(Box<(Evaluated, Cursors)>),
+    /// The answer to a fetch.
+    Page(Box<Page>),
     /// The answer of a prefetch.
     Prefetched(Box<Prefetched>),
     /// The result of a long write.
@@ -49,6 +53,16 @@ pub(crate) enum Read {
     Cut(Bytes),
     /// The log entries from this index on, or the error.
     Entries(LogIndex, Result<Vec<Entry>, LogError>),
+}
+
+/// The result of one evaluation of a draft.
+#[derive(Debug)]
+pub(crate) enum Evaluated {
+    Drafted(Drafted),
+    /// It exceeds its limit, waits for memory, or is no longer needed.
+    TooMuch,
+    /// It needs records of remote ranges. It has cost so much.
+    Missed(Misses, u64),
 }
 
 /// The answer to a read over the engine alone. It holds only if what it has read is still current.

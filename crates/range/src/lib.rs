@@ -12,7 +12,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `drafts` | [`Drafts`]: evaluates the work of transactions over all ranges of the node |
+//! | `drafts` | [`Drafts`]: evaluates the work of transactions over all ranges; [`Pages`]: answers the fetches of other nodes' drafts |
 //! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
 //! | `leader` | the state of one term: open entry, overlay, locks, blocked clients, long writes, sweeps, eviction, splits and merges |
 //! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
@@ -47,7 +47,7 @@ mod range;
 mod replica;
 mod scheduler;
 
-pub use drafts::Drafts;
+pub use drafts::{DraftOutput, Drafts, Pages, Served};
 pub use error::{HandOverError, NodeError};
 pub use eval::ownership::{stored_shape, stored_span};
 pub use executor::preload::preload_for;

@@ -1,4 +1,4 @@
-//! [`Draft`]: the result of a batch over this node's replicas. It may be stale, so it counts only once the leaders have confirmed it.
+//! [`Draft`]: the result of a batch over one applied state of each range. It may be stale, so it counts only once the leaders have confirmed it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -7,9 +7,9 @@ use bytes::Bytes;
 use dstore_kv::{Message, ScriptCalls};
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
-use dstore_storage::layout::Stamp;
 use dstore_wire::{Batch, Charge, Done, Work};
 
+use crate::fetch::State;
 use crate::locks::Locks;
 use crate::messages::{Basis, Part, Room, WireChange};
 
@@ -24,9 +24,11 @@ pub struct DraftRequest {
     pub date_ms: Option<u64>,
     /// What leaders refuse for lack of space.
     pub room: Room,
+    /// The draft reads these ranges at these stamps or later.
+    pub at_least: BTreeMap<RangeId, u64>,
 }
 
-/// Whether a batch is `KV.BACKUP POINT`: a read of all keys, whose result is the log positions of the node's replicas.
+/// Whether a batch is `KV.BACKUP POINT`: a read of all keys, whose result is the log positions of the ranges.
 pub fn asks_for_point(batch: &Batch) -> bool {
     matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
 }
@@ -34,7 +36,7 @@ pub fn asks_for_point(batch: &Batch) -> bool {
 /// What became of a [`DraftRequest`].
 #[derive(Debug)]
 pub enum Drafted {
-    /// The work is long, and has begun on frozen data. Its result follows.
+    /// The work is long, and has begun on frozen data, which includes the ranges of [`DraftRequest::at_least`]. Its result follows.
     Frozen(Basis),
     /// The result.
     Done(Box<Draft>),
@@ -42,6 +44,8 @@ pub enum Drafted {
     Refused(Done),
     /// This node lacks the data of a range at the moment.
     Unavailable,
+    /// The leader of this range has not answered a fetch, or has refused it.
+    Unreachable(RangeId),
     /// The commands of the batch are too much together.
     TooMany,
 }
@@ -89,13 +93,18 @@ pub struct FeedRead {
     pub prefix: Bytes,
     /// The version behind FROM.
     pub cursor: u64,
-    /// The ranges of the prefix, with their applied stamps.
-    pub ranges: BTreeMap<RangeId, Stamp>,
-    /// This node has all changes up to this version. The reply has no later ones.
+    /// The ranges of the prefix, with their applied states.
+    pub ranges: BTreeMap<RangeId, State>,
+    /// These states have all changes up to this version. The reply has no later ones.
     pub complete_to: u64,
 }
 
 impl Draft {
+    /// Whether it only reads, and needs no later time than this stamp. A fetch may have raised its own.
+    pub(crate) fn is_read_at(&self, stamp: u64) -> bool {
+        !self.writes() && self.parts.values().all(|(_, part)| !part.basis.needs_time || part.basis.stamp <= stamp)
+    }
+
     pub(crate) fn writes(&self) -> bool {
         self.parts.values().any(|(locks, _)| !locks.writes.is_empty())
     }

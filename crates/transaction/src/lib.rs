@@ -1,7 +1,7 @@
 //! Transactions across ranges, sans-IO. `docs/internals/transactions.md` explains the protocol.
 //!
 //! ```text
-//!  request ──> draft over this node's replicas ──> only reads: Validate ──────────> answered
+//!  request ──> draft over replicas and fetches ──> only reads: Validate ──────────> answered
 //!                ^                             └─> writes: Prepare ── all say Yes ─> answered, then Finish and Forget
 //!                └── Hold, range by range <── a conflict ──┘
 //! ```
@@ -20,6 +20,7 @@ macro_rules! mark {
 mod balance;
 mod coordinator;
 mod draft;
+pub mod fetch;
 mod history;
 mod holds;
 mod key_set;

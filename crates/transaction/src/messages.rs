@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dstore_kv::{Change, Growth, RangeState};
 use dstore_storage::layout::{Head, key};
 
+use crate::fetch::{Fetch, Page, Pin};
 use crate::key_set::KeySet;
 
 /// The body of [`TRANSACT`](dstore_wire::messages::TRANSACT): what one node has for another in a turn.
@@ -20,6 +21,15 @@ pub struct Envelope {
     /// No version that the answers confirm is higher.
     #[prost(uint64, tag = "3")]
     pub stamp: u64,
+    /// For the leaders at the receiver, from drafts.
+    #[prost(message, repeated, tag = "4")]
+    pub fetches: Vec<Fetch>,
+    /// For its drafts.
+    #[prost(message, repeated, tag = "5")]
+    pub pages: Vec<Page>,
+    /// About the states that it has pinned.
+    #[prost(message, repeated, tag = "6")]
+    pub pins: Vec<Pin>,
 }
 
 /// Names one attempt of a transaction, or its holds. The ids of a node only rise.
@@ -163,7 +173,7 @@ pub struct Part {
     /// What all parts of the draft have in common.
     #[prost(message, required, tag = "1")]
     pub basis: Basis,
-    /// The stamp that the coordinator's replica had applied.
+    /// The stamp of the applied state that the draft has read.
     #[prost(uint64, tag = "2")]
     pub since: u64,
     /// The keys that were read and written.
@@ -317,7 +327,7 @@ pub struct FeedWait {
 /// A hold has begun.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Grant {
-    /// The held keys have not changed behind this stamp. The draft waits until its replica has applied it.
+    /// The held keys have not changed behind this stamp. The draft reads a state that has applied it.
     #[prost(uint64, tag = "1")]
     pub changed_at: u64,
     /// The time of the range's next entry.

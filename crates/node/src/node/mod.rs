@@ -38,7 +38,7 @@ use dstore_wire::{
 
 use crate::NodeError;
 use crate::answers::Answers;
-use crate::backups::Backups;
+use crate::backups::{Backups, Frozen};
 use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
 use crate::directory::Directory;
@@ -304,6 +304,9 @@ impl<E: Engine> Node<E> {
                     self.deliver_outcome(now, reply_to, batch.first, result)
                 }
                 ForGateway::Point(connection) => self.backups.freeze(connection, &self.ranges),
+                ForGateway::PointOf { node, connection, range } => {
+                    self.backups.keep(node, connection, Frozen::of(&self.ranges, range))
+                }
                 ForGateway::Told(told) => self.gateway.hear_range(at!(self, now), told),
             }
         }

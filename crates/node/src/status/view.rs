@@ -71,14 +71,18 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn replication(&self, range: RangeId) -> Replication {
-        let Some(replica) = self.ranges.get(range) else { return Replication::default() };
-        let serves = replica.serving().is_some();
-        let matched = || replica.status().peers.iter().map(|peer| peer.matched.0).collect();
-        let told = self.coordinator.followers(range).filter(|_| !serves);
+        let served = self.ranges.get(range).filter(|replica| replica.serving().is_some());
+        let (voters, last) = match (served.or(self.ranges.local(range)), self.ranges.atlas().get(range)) {
+            (Some(replica), _) => (replica.members().voters().len(), replica.last_index().0),
+            (None, Some(sighting)) => (sighting.news.voters.len(), sighting.news.index),
+            (None, None) => (0, 0),
+        };
+        let matched = served.map(|replica| replica.status().peers.iter().map(|peer| peer.matched.0).collect());
+        let told = self.coordinator.followers(range).filter(|_| served.is_none());
         Replication {
-            majority: replica.members().voters().len() as u64 / 2,
-            last: told.map_or(replica.last_index().0, |(_, followers)| followers.last),
-            matched: serves.then(matched).or_else(|| told.map(|(_, followers)| followers.matched.clone())),
+            majority: voters as u64 / 2,
+            last: told.map_or(last, |(_, followers)| followers.last),
+            matched: matched.or_else(|| told.map(|(_, followers)| followers.matched.clone())),
             answers: told.map(|(question, _)| *question),
             last_question: self.coordinator.last_question(),
         }

@@ -1,4 +1,4 @@
-//! [`Sources`]: the applied states of all ranges of a node at one moment. A batch is evaluated over them, and cut into a part for each range.
+//! [`Sources`]: one applied state of each range. A batch is evaluated over them, and cut into a part for each range.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -10,31 +10,35 @@ use dstore_kv::{Change, Changes, Cursors, Meter, Mode, Outcome, View, ViewError,
 use dstore_resp::Reply;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key, tag};
-use dstore_storage::{Direction, Engine, RangeId};
+use dstore_storage::{Direction, Engine};
 use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
-use dstore_transaction::{Draft, DraftRequest, Drafted, KeySet, Locks};
+use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted, KeySet, Locks, asks_for_point};
 use dstore_wire::{Batch, DATABASES, Done, NodeLimits, Now, Work};
 use prost::Message as _;
 
+use super::data::AllData;
 use super::feeds::{self, MergedFeeds};
-use super::staging;
-use crate::eval::ownership::{Ownership, is_of_script};
+use super::remote::fetches::Fetches;
+use super::source::{Source, tile};
+use super::{point, staging};
+use crate::eval::misses::Misses;
+use crate::eval::ownership::is_of_script;
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
 use crate::eval::{Evaluator, Settings, done_of, without_returned};
 use crate::format::spans::{LIBRARY_RANGE, library_span};
+use crate::job::Evaluated;
 use crate::leader::long_writes::{encoded_for, why_too_long};
 
-pub(super) struct Source {
-    pub(super) range: RangeId,
-    pub(super) ownership: Arc<Ownership>,
-    pub(super) applied: Stamp,
-}
-
 /// See the [module](self).
+#[derive(Clone)]
 pub(super) struct Sources {
     /// In the order of their keys, without a gap. The library is the last.
     pub(super) all: Vec<Source>,
+    /// Whether all are replicas on this node.
+    pub(super) are_local: bool,
+    /// A scan that misses also asks so many further ranges.
+    pub(super) ranges_ahead: usize,
     settings: Arc<Settings>,
     basis: Basis,
     pub(super) has_holds: bool,
@@ -43,28 +47,34 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// The sources as they are now, and their engine. None while the node lacks a range, or a snapshot replaces one.
+    /// The sources as they are now, and their engine. None while the node lacks the library.
     pub(super) fn of<'a, E: Engine + 'a>(
         now: Now,
         ranges: impl Iterator<Item = &'a crate::range::Range<E>>,
+        coordinator: &Coordinator,
         request: &DraftRequest,
         passed: u64,
     ) -> Option<(Sources, &'a Cached<E>)> {
-        let (mut all, mut library) = (Vec::new(), None);
+        let is_of_users = |span: &Range<Bytes>| key::is_users(&span.start) && !span.is_empty();
+        let remote = coordinator.remote_ranges().filter(|(range, span)| *range != LIBRARY_RANGE && is_of_users(span));
+        let mut all = Vec::from_iter(remote.map(|(range, span)| Source::remote(range, span.clone())));
+        let (remote_count, mut library, mut latest) = (all.len(), None, passed);
         for (replica, executor) in ranges.map(|range| range.for_drafts()) {
-            let ownership = replica.state().ownership().filter(|_| !replica.is_being_replaced())?.clone();
-            all.push(Source { range: replica.id(), ownership, applied: replica.state().applied().stamp });
-            library = library.or((replica.id() == LIBRARY_RANGE).then_some((replica, executor)));
+            let (range, applied) = (replica.id(), replica.state().applied());
+            if let Some(ownership) = replica.state().ownership().filter(|_| !replica.is_being_replaced())
+                && all[..remote_count].binary_search_by_key(&range, Source::range).is_err()
+                && request.at_least.get(&range).is_none_or(|stamp| *stamp <= applied.stamp.as_u64())
+            {
+                all.push(Source::local(range, ownership.clone(), applied));
+                latest = latest.max(applied.stamp.as_u64());
+                library = library.or((range == LIBRARY_RANGE).then_some((replica, executor)));
+            }
         }
         let (replica, executor) = library?;
-        all.sort_unstable_by(|a, b| a.ownership.span().start.cmp(&b.ownership.span().start));
-        let mut spans = all[..all.len() - 1].iter().map(|source| source.ownership.span());
-        spans
-            .try_fold(&[tag::USER][..], |end, span| (span.start == end).then_some(&span.end[..]))
-            .filter(|end| *end == [tag::USER + 1])?;
+        tile(&mut all);
 
         let date_ms = request.date_ms.unwrap_or_else(|| replica.date_ms(now)).min(Stamp::MS_MAX);
-        let stamp = Stamp::next(all.iter().map(|source| source.applied).max()?.as_u64().max(passed), date_ms).as_u64();
+        let stamp = Stamp::next(latest, date_ms).as_u64();
         let mut settings = executor.settings().clone();
         let known = Room::of(&settings.state);
         let room = known.join(&request.room);
@@ -73,7 +83,9 @@ impl Sources {
         }
         let basis = Basis { stamp, date_ms, library_version: executor.library_version(), room, ..Basis::default() };
         let sources = Sources {
+            are_local: all.iter().all(Source::is_local),
             all,
+            ranges_ahead: 0,
             settings,
             basis,
             has_holds: request.date_ms.is_some(),
@@ -81,6 +93,24 @@ impl Sources {
             planted: replica.planted,
         };
         Some((sources, replica.state().engine()))
+    }
+
+    /// Adds what a draft has fetched. Its stamp is above those of the fetched states too.
+    pub(super) fn with_fetched(mut self, request: &DraftRequest, fetches: &Fetches) -> Sources {
+        if !self.are_local {
+            self.ranges_ahead = fetches.fill(request, &mut self.all);
+            let latest = self.all.iter().map(|source| source.state().stamp).max().unwrap_or(0);
+            self.basis.stamp = self.basis.stamp.max(Stamp::next(latest, self.basis.date_ms).as_u64());
+        }
+        self
+    }
+
+    /// The remote ranges of [`DraftRequest::at_least`] that were not asked yet.
+    pub(super) fn unasked(&self, request: &DraftRequest) -> Misses {
+        let mut misses = Misses::default();
+        let named = self.all.iter().filter(|source| request.at_least.contains_key(&source.range()));
+        named.filter(|source| source.is_unfetched()).for_each(|source| misses.add_range(source.range(), source.span()));
+        misses
     }
 
     pub(super) fn basis(&self) -> &Basis {
@@ -91,11 +121,26 @@ impl Sources {
         &self.settings.limits
     }
 
-    /// Evaluates a batch over `data`, the node's engine at the moment of these sources. If the meter runs out in its last try, the reply is an error.
-    pub(super) fn evaluate(
-        &self,
+    /// Evaluates a batch over the data of these sources. If the meter runs out in its last try, the reply is an error.
+    pub(super) fn evaluate<'a>(
+        &'a self,
         batch: &Batch,
-        data: &dyn View,
+        data: &AllData<'a>,
+        cursors: &mut Cursors,
+        meter: &Meter<'_>,
+        is_last_try: &dyn Fn() -> bool,
+    ) -> Result<Evaluated, ViewError> {
+        let drafted = match asks_for_point(batch) {
+            true => Ok(point::draft(self, data)),
+            false => self.draft(batch, data, cursors, meter, is_last_try),
+        };
+        data.judge(drafted, meter.spent())
+    }
+
+    fn draft<'a>(
+        &'a self,
+        batch: &Batch,
+        all_data: &AllData<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
@@ -104,13 +149,11 @@ impl Sources {
         if let Some(refusal) = batch.items.iter().find_map(|item| self.settings.has_no_room(&item.work)) {
             return Ok(if is_single { Drafted::Refused(refusal) } else { Drafted::TooMany });
         }
-        let data = &MergedFeeds::new(data, self, &first.work);
-        let (all, stamp) = (
-            AllRanges { data, sources: &self.all, needs_library: Cell::new(false) },
-            Stamp::from_u64(self.basis.stamp),
-        );
+        let data = &MergedFeeds::new(all_data, self, &first.work);
+        let (all, stamp) = (LibraryUse { data, needs_library: Cell::new(false) }, Stamp::from_u64(self.basis.stamp));
         let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
+        evaluator.finds_misses = true;
         let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) = if is_single {
             self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?
         } else {
@@ -144,19 +187,20 @@ impl Sources {
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let mut shares = self.share(&reads, changes, &first.work).expect("the sources have all keys and the library");
         draft.staged = basis.is_staged.then(|| self.stage(staged, &mut shares));
-        Ok(self.with_parts(draft, shares, &basis, all.needs_library.get()))
+        Ok(self.with_parts(draft, shares, &basis, all.needs_library.get(), all_data))
     }
 
     /// Adds a part for each share that is not empty.
-    fn with_parts(
-        &self,
+    fn with_parts<'a>(
+        &'a self,
         mut draft: Box<Draft>,
         shares: Vec<(Locks, Part)>,
         basis: &Basis,
         needs_library: bool,
+        data: &AllData<'a>,
     ) -> Drafted {
         for (source, (mut locks, part)) in self.all.iter().zip(shares) {
-            if source.range == LIBRARY_RANGE {
+            if source.range() == LIBRARY_RANGE {
                 // It is locked as a whole. Mostly the other parts can confirm its version instead.
                 let whole = |is_needed: bool| if is_needed { library_span().into() } else { KeySet::default() };
                 let writes = !part.changes.is_empty();
@@ -167,17 +211,17 @@ impl Sources {
                 locks.writes = KeySet::everything();
             }
             if locks != Locks::default() {
-                let locked = source.ownership.locked();
-                draft.has_met_locks |= locked.meets(&locks.reads);
-                if draft.has_met_locks && basis.is_pipeline {
+                data.need_state(source);
+                let met = source.locked().filter(|locked| locked.meets(&locks.reads));
+                draft.has_met_locks |= met.is_some();
+                if let Some(locked) = met.filter(|_| basis.is_pipeline) {
                     draft.locked_keys.extend(locks.reads.keys().filter(|key| locked.has(key)).cloned());
                 }
-                let part =
-                    Part { basis: basis.clone(), since: source.applied.as_u64(), locks: (&locks).into(), ..part };
+                let part = Part { basis: basis.clone(), since: source.state().stamp, locks: (&locks).into(), ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {
                     return if basis.is_pipeline { Drafted::TooMany } else { refusal(CHANGES_TOO_LARGE) };
                 }
-                draft.parts.insert(source.range, (locks, part));
+                draft.parts.insert(source.range(), (locks, part));
             }
         }
         Drafted::Done(draft)
@@ -211,13 +255,13 @@ impl Sources {
 
     /// The place of the source that has a record.
     pub(super) fn owner(&self, data_key: &[u8]) -> Option<usize> {
-        let at = self.all.partition_point(|source| source.ownership.span().end[..] <= *data_key);
-        self.all.get(at)?.ownership.has(data_key).then_some(at)
+        let at = self.all.partition_point(|source| source.span().end[..] <= *data_key);
+        (self.all.get(at)?.span().start <= data_key).then_some(at)
     }
 
     /// The keys, changes and watched keys of each source. None if no range owns a change.
     fn share(&self, reads: &KeySet, changes: Vec<Change>, work: &Work) -> Option<Vec<(Locks, Part)>> {
-        let spans = || self.all.iter().map(|source| source.ownership.span());
+        let spans = || self.all.iter().map(Source::span);
         let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
         for change in changes {
             if let Some(prefix) = feeds::kept_by(&change) {
@@ -257,7 +301,7 @@ impl Sources {
 }
 
 /// The result of work that exceeds a limit.
-fn refusal(why: &str) -> Drafted {
+pub(super) fn refusal(why: &str) -> Drafted {
     Drafted::Refused(Done::Reply(nothing_done(why)))
 }
 
@@ -267,7 +311,7 @@ fn flushes_nothing(changes: &[Change], view: &dyn View) -> Result<bool, ViewErro
     for change in changes {
         let Change::Emptied { db } = change else { break };
         for db in db.map_or(0..=DATABASES - 1, |db| db..=db) {
-            *keys.get_or_insert(0) += view.key_count(db)?;
+            *keys.get_or_insert(0) |= view.key_count(db)?;
         }
     }
     Ok(keys == Some(0))
@@ -280,15 +324,14 @@ fn needs_library_version(change: &Change) -> bool {
     key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
 }
 
-/// The data of all sources as one view.
-struct AllRanges<'a> {
+/// A view that watches the reads of the library.
+struct LibraryUse<'a> {
     data: &'a dyn View,
-    sources: &'a [Source],
     /// Whether something was read that the version of the library does not cover.
     needs_library: Cell<bool>,
 }
 
-impl View for AllRanges<'_> {
+impl View for LibraryUse<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let found = self.data.get(key)?;
         self.needs_library.update(|needs| needs || (found.is_none() && is_of_script(key)));
@@ -301,6 +344,6 @@ impl View for AllRanges<'_> {
     }
 
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
-        self.sources.iter().map(|source| dstore_kv::key_count(self.data, source.range, db)).sum()
+        self.data.key_count(db)
     }
 }

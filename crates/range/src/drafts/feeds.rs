@@ -13,7 +13,9 @@ use dstore_storage::layout::tag;
 use dstore_transaction::FeedRead;
 use dstore_wire::Work;
 
-use super::evaluate::{Source, Sources};
+use super::data::{AllData, SourceData};
+use super::evaluate::Sources;
+use super::source::{Place, Source};
 use crate::format::feeds::{LocalFeeds, covers, span_of};
 
 /// The merge reads so many changes of a range at a time, or fewer with so many bytes.
@@ -21,8 +23,8 @@ const AHEAD_MAX: usize = 64;
 const AHEAD_BYTES_MAX: usize = 16 << 10;
 
 /// See the [module](self).
-pub(super) struct MergedFeeds<'a> {
-    data: &'a dyn View,
+pub(super) struct MergedFeeds<'b, 'a> {
+    data: &'b AllData<'a>,
     sources: &'a [Source],
     /// The cursor, if the work only follows a feed. It is not validated, so it sees changes only as far as they are complete.
     cursor: Option<u64>,
@@ -33,37 +35,42 @@ pub(super) struct MergedFeeds<'a> {
 }
 
 /// The changes of one range during a merge.
-struct Input {
+struct Input<'b, 'a> {
+    data: SourceData<'b, 'a>,
     range: RangeId,
     id: u64,
     ahead: VecDeque<(u64, Bytes)>,
     unread: Range<u64>,
 }
 
-impl Input {
+impl Input<'_, '_> {
     /// The version of the next change.
-    fn peek(&mut self, view: &dyn View) -> Result<Option<u64>, ViewError> {
+    fn peek(&mut self) -> Result<Option<u64>, ViewError> {
         if self.ahead.is_empty() {
             let (versions, mut bytes) = (std::mem::take(&mut self.unread), 0);
-            LocalFeeds { view, range: self.range }.changes(self.id, versions.clone(), &mut |key, record| {
-                let Some(version) = feed::version_of(key) else { return ControlFlow::Continue(()) };
-                let is_full = self.ahead.len() >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX;
-                // After a merge, one range has changes with equal versions.
-                if is_full && self.ahead.back().is_some_and(|(last, _)| *last < version) {
-                    self.unread = version..versions.end;
-                    return ControlFlow::Break(());
-                }
-                self.ahead.push_back((version, Bytes::copy_from_slice(record)));
-                bytes += record.len();
-                ControlFlow::Continue(())
-            })?;
+            LocalFeeds { view: &self.data, range: self.range }.changes(
+                self.id,
+                versions.clone(),
+                &mut |key, record| {
+                    let Some(version) = feed::version_of(key) else { return ControlFlow::Continue(()) };
+                    let is_full = self.ahead.len() >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX;
+                    // After a merge, one range has changes with equal versions.
+                    if is_full && self.ahead.back().is_some_and(|(last, _)| *last < version) {
+                        self.unread = version..versions.end;
+                        return ControlFlow::Break(());
+                    }
+                    self.ahead.push_back((version, Bytes::copy_from_slice(record)));
+                    bytes += record.len();
+                    ControlFlow::Continue(())
+                },
+            )?;
         }
         Ok(self.ahead.front().map(|(version, _)| *version))
     }
 }
 
-impl<'a> MergedFeeds<'a> {
-    pub(super) fn new(data: &'a dyn View, sources: &'a Sources, work: &Work) -> MergedFeeds<'a> {
+impl<'b, 'a> MergedFeeds<'b, 'a> {
+    pub(super) fn new(data: &'b AllData<'a>, sources: &'a Sources, work: &Work) -> Self {
         let cursor = match work {
             Work::One(command) if command.spec.id == CommandId::KvWatch => dstore_kv::feed_cursor(&command.args),
             Work::One(_) | Work::Block { .. } | Work::Watch { .. } => None,
@@ -81,7 +88,7 @@ impl<'a> MergedFeeds<'a> {
     /// What the work has read, if it only follows a feed.
     pub(super) fn followed(&self) -> Option<FeedRead> {
         let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
-        let ranges = self.covered(&prefix).map(|source| (source.range, source.applied)).collect();
+        let ranges = self.covered(&prefix).map(|source| (source.range(), source.state_for(Some(&prefix)))).collect();
         Some(FeedRead { complete_to: self.complete_to(&prefix), prefix, cursor, ranges })
     }
 
@@ -90,30 +97,36 @@ impl<'a> MergedFeeds<'a> {
         self.prefixes.borrow().iter().map(span_of).collect()
     }
 
-    fn covered(&self, prefix: &Bytes) -> impl Iterator<Item = &Source> {
-        self.sources.iter().filter(|source| covers(prefix, source.ownership.span()))
+    fn covered(&self, prefix: &Bytes) -> impl Iterator<Item = &'a Source> {
+        self.sources.iter().filter(|source| covers(prefix, source.span()))
     }
 
-    /// No change up to this version is missing at this node, or can still appear.
+    /// No change up to this version is missing in the sources, or can still appear.
     fn complete_to(&self, prefix: &Bytes) -> u64 {
-        let each = self.covered(prefix).map(|source| {
-            let prepared = source.ownership.first_prepared_change(span_of(prefix));
-            source.applied.as_u64().min(prepared.map_or(u64::MAX, |version| version - 1))
-        });
+        let each = self.covered(prefix).map(|source| source.state_for(Some(prefix)).complete_to);
         if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
     }
 
     /// The feed of a prefix in each of its ranges; none if one of them lacks it.
-    fn shares(&self, prefix: &Bytes) -> Result<Option<Vec<(RangeId, Feed)>>, ViewError> {
-        let share =
-            |&Source { range, .. }| Ok(LocalFeeds { view: self.data, range }.feed(prefix)?.map(|feed| (range, feed)));
-        self.covered(prefix).map(share).collect()
+    fn shares(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a Source, Feed)>>, ViewError> {
+        // All are looked up, so that one round fetches them.
+        let share = |source: &'a Source| Ok(self.feed(source, source.range(), prefix)?.map(|feed| (source, feed)));
+        Ok(self.covered(prefix).map(share).collect::<Result<Vec<_>, ViewError>>()?.into_iter().collect())
+    }
+
+    /// The feed that a source stores under the id of a range.
+    fn feed(&self, source: &'a Source, range: RangeId, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
+        LocalFeeds { view: &self.data.of(source), range }.feed(prefix)
     }
 
     fn scan_feeds(&self, span: Range<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut all = BTreeMap::new();
-        for &Source { range, .. } in self.sources {
-            LocalFeeds { view: self.data, range }.scan(span.clone(), Direction::Forward, &mut |key, record| {
+        // They only count for limits, which is no reason to need all ranges.
+        for source in
+            self.sources.iter().filter(|source| !matches!(source.place(), Place::Unreachable | Place::Unknown))
+        {
+            let feeds = LocalFeeds { view: &self.data.of(source), range: source.range() };
+            feeds.scan(span.clone(), Direction::Forward, &mut |key, record| {
                 all.insert(key.to_vec(), record.to_vec());
                 ControlFlow::Continue(())
             })?;
@@ -126,15 +139,26 @@ impl<'a> MergedFeeds<'a> {
         // A feed that this work has created has no changes yet.
         let Some(prefix) = self.prefixes.borrow().get(id as usize).cloned() else { return Ok(()) };
         let end = if self.cursor.is_some() { self.complete_to(&prefix) + 1 } else { u64::MAX };
-        let input = |(range, Feed { id, .. })| Input { range, id, ahead: VecDeque::new(), unread: first..end };
-        let mut inputs: Vec<Input> = self.shares(&prefix)?.into_iter().flatten().map(input).collect();
-        for range in self.covered(&prefix).filter_map(|source| source.ownership.shape().inherited()) {
-            inputs.extend(LocalFeeds { view: self.data, range }.feed(&prefix)?.map(|feed| input((range, feed))));
+        let input = |source, range, Feed { id, .. }| Input {
+            data: self.data.of(source),
+            range,
+            id,
+            ahead: VecDeque::new(),
+            unread: first..end,
+        };
+        let mut inputs = Vec::new();
+        for (source, feed) in self.shares(&prefix)?.into_iter().flatten() {
+            inputs.push(input(source, source.range(), feed));
+        }
+        for source in self.covered(&prefix) {
+            if let Some(range) = source.state().inherited.map(RangeId) {
+                inputs.extend(self.feed(source, range, &prefix)?.map(|feed| input(source, range, feed)));
+            }
         }
         loop {
             let mut version = u64::MAX;
             for input in &mut inputs {
-                version = version.min(input.peek(self.data)?.unwrap_or(u64::MAX));
+                version = version.min(input.peek()?.unwrap_or(u64::MAX));
             }
             let mut equal = Vec::new();
             for input in &mut inputs {
@@ -152,7 +176,7 @@ impl<'a> MergedFeeds<'a> {
     }
 }
 
-impl View for MergedFeeds<'_> {
+impl View for MergedFeeds<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if key.first() != Some(&tag::FEED) {
             return self.data.get(key);

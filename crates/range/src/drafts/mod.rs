@@ -1,13 +1,18 @@
-//! [`Drafts`]: evaluates the work of this node's transactions over its replicas of all ranges, on the loop or on another thread.
+//! [`Drafts`]: evaluates the work of this node's transactions over all ranges, on the loop or on another thread.
 //!
 //! ```text
 //!  on the loop ── not in memory ──> cold: another thread, with the loop's limit
 //!       └──────── too much ───────> long: another thread, a few at a time <──┘
 //! ```
+//!
+//! An evaluation that lacks records of [remote] ranges is repeated when they are fetched.
 
+mod data;
 mod evaluate;
 mod feeds;
 mod point;
+mod remote;
+mod source;
 mod staging;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,16 +20,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dstore_kv::{Cursors, Meter, ViewError};
-use dstore_storage::{Caching, Engine};
-use dstore_transaction::{Draft, DraftRequest, Drafted, asks_for_point};
-use dstore_wire::{CLAIM_INTERVAL, COORDINATOR, Claim, Done, Now};
+use dstore_raft::Time;
+use dstore_storage::{Caching, Engine, Reader};
+use dstore_transaction::fetch::Page;
+use dstore_transaction::messages::Id;
+use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted};
+use dstore_wire::{Batch, CLAIM_INTERVAL, COORDINATOR, Claim, Done, NodeLimits, Now};
 
+use self::data::AllData;
 use self::evaluate::Sources;
+pub use self::remote::fetches::DraftOutput;
+use self::remote::fetches::{Fetches, Round};
+pub use self::remote::pages::{Pages, Served};
 use crate::error::NodeError;
+use crate::eval::refusals::FETCHES_TOO_MUCH;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::executor::long_reads::SCRIPT_BYTES_MAX;
 use crate::executor::loop_meter;
-use crate::job::{Read, ReadDone, Reading, Token};
+use crate::job::{Evaluated, Read, ReadDone, Reading, Token};
 use crate::leader::eviction::{WAIT_MAX, may_grow};
 use crate::leader::long_writes::work_max;
 use crate::pool::NodePool;
@@ -34,13 +47,35 @@ use crate::replica::validator::STAMP_MAX;
 /// Long drafts at a time. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
 
-/// A draft on another thread.
-struct Job {
+/// The node's engine at one moment.
+type Frozen = Arc<dyn Reader + Send + Sync>;
+
+/// A request, through all its evaluations.
+struct Task {
     request: DraftRequest,
-    /// The memory for the reply of a long draft.
-    claim: Option<Claim>,
-    /// The thread stops when this is dropped.
-    _wanted: Arc<()>,
+    /// Each evaluation gets a twin, and so draws the same random numbers.
+    cursors: Option<Box<Cursors>>,
+    long: Option<Box<Long>>,
+}
+
+/// What a long draft has besides.
+struct Long {
+    /// The memory for its reply.
+    claim: Claim,
+    /// All its evaluations see the same local data.
+    frozen: Option<(Sources, Frozen)>,
+    _slot: Arc<()>,
+}
+
+/// How far the loop has taken an evaluation.
+enum Begun {
+    Ended(Evaluated),
+    /// It is for another thread. A long draft has a new moment when its data was frozen just now.
+    Elsewhere {
+        sources: Sources,
+        data: Frozen,
+        is_new_moment: bool,
+    },
 }
 
 /// Evaluates the work of this node's transactions.
@@ -48,24 +83,42 @@ pub struct Drafts {
     pool: NodePool,
     cursors: Cursors,
     /// They wait for the budget of a turn.
-    new: VecDeque<DraftRequest>,
+    new: VecDeque<Task>,
     /// They wait until eviction has caught up with the writes.
     throttled: VecDeque<DraftRequest>,
     /// They wait for a thread, or for memory.
     long: VecDeque<(DraftRequest, Claim)>,
-    jobs: BTreeMap<Token, Job>,
-    /// Each draft whose portions are being staged has a clone, and counts as a long one.
-    staging: Arc<()>,
+    /// They wait for pages. By connection.
+    fetching: BTreeMap<u64, Task>,
+    fetches: Fetches,
+    /// They are on other threads. A thread stops when its `Arc` is dropped.
+    jobs: BTreeMap<Token, (Task, Arc<()>)>,
+    /// Each long draft has a clone, and so has each whose portions are being staged.
+    slots: Arc<()>,
     last_token: Token,
     /// The stamps of drafts are above this one.
     passed: u64,
 }
 
+impl Task {
+    fn new(request: DraftRequest) -> Task {
+        Task { request, cursors: None, long: None }
+    }
+
+    /// The cursors for an evaluation that may not count.
+    fn cursors(&mut self, all: &mut Cursors) -> Cursors {
+        let named = Vec::from_iter(self.request.batch.items.iter().flat_map(|item| item.work.cursors()));
+        self.cursors.get_or_insert_with(|| all.branch(&named).into()).twin(&named)
+    }
+}
+
 impl Drafts {
-    /// Creates the one of a node. The seed must differ at every start.
-    pub fn new(pool: NodePool, seed: u64) -> Drafts {
-        let (new, throttled, long, jobs, staging) = Default::default();
-        Drafts { pool, cursors: Cursors::new(seed), new, throttled, long, jobs, staging, last_token: 0, passed: 0 }
+    /// Creates the one for a start of a node. The seed must differ at every start.
+    pub fn new(node: u64, incarnation: u64, limits: &NodeLimits, pool: NodePool, seed: u64) -> Drafts {
+        let (new, throttled, long, fetching, jobs, slots, last_token, passed) = Default::default();
+        let fetches = Fetches::new(Id { node, incarnation, number: 0 }, limits, pool.replies.clone());
+        let cursors = Cursors::new(seed);
+        Drafts { pool, cursors, new, throttled, long, fetching, fetches, jobs, slots, last_token, passed }
     }
 
     /// Later drafts get versions above this stamp, which this node's replicas may not have reached.
@@ -79,24 +132,37 @@ impl Drafts {
     pub fn push(&mut self, request: DraftRequest) {
         // A draft with a date has holds, which others wait for.
         let waits = self.pool.size.is_outrun() && request.date_ms.is_none() && may_grow(&request.batch);
-        if waits { self.throttled.push_back(request) } else { self.new.push_back(request) }
+        if waits { self.throttled.push_back(request) } else { self.new.push_back(Task::new(request)) }
     }
 
     /// Drops the request of a connection. Its thread stops.
     pub fn cancel(&mut self, connection: u64) {
-        self.new.retain(|request| request.connection != connection);
+        self.new.retain(|task| task.request.connection != connection);
         self.throttled.retain(|request| request.connection != connection);
         self.long.retain(|(request, _)| request.connection != connection);
-        self.jobs.retain(|_, job| job.request.connection != connection);
+        self.jobs.retain(|_, (task, _)| task.request.connection != connection);
+        self.fetching.remove(&connection);
+        self.fetches.end(connection);
+    }
+
+    /// Takes a node's answer to a fetch.
+    pub fn handle_page(&mut self, from: u64, page: &Page) {
+        self.fetches.handle_page(from, page);
+    }
+
+    /// The next output to carry out.
+    #[inline]
+    pub fn poll_output(&mut self) -> Option<DraftOutput> {
+        self.fetches.poll_output()
     }
 
     /// Time until [`Drafts::poll`] may have work.
     #[inline]
-    pub fn poll_timeout(&self) -> Duration {
+    pub fn poll_timeout(&self, now: Time) -> Duration {
         match (self.new.is_empty(), self.long.is_empty() && self.throttled.is_empty()) {
             (false, _) => Duration::ZERO,
-            (true, false) => CLAIM_INTERVAL,
-            (true, true) => Duration::MAX,
+            (true, false) => CLAIM_INTERVAL.min(self.fetches.poll_timeout(now)),
+            (true, true) => self.fetches.poll_timeout(now),
         }
     }
 
@@ -109,58 +175,116 @@ impl Drafts {
         &mut self,
         now: Now,
         ranges: impl Iterator<Item = &'a Range<E>> + Clone,
+        coordinator: &Coordinator,
         mut spawn: impl FnMut(Reading),
     ) -> Result<Option<(u64, Drafted)>, NodeError> {
         while let Some(request) = self.throttled.pop_front_if(|request| {
             !self.pool.size.is_outrun() || now.mono.since(request.batch.items[0].arrived) >= WAIT_MAX
         }) {
-            self.new.push_back(request);
+            self.new.push_back(Task::new(request));
         }
-        while let Some((request, claim)) = self.next() {
-            let connection = request.connection;
-            let Some((sources, engine)) = Sources::of(now, ranges.clone(), &request, self.passed) else {
-                return Ok(Some((connection, Drafted::Unavailable)));
-            };
-            if asks_for_point(&request.batch) {
-                return Ok(Some((connection, point::draft(ranges, sources.basis()))));
-            }
-            if claim.is_some() {
-                let basis = sources.basis().clone();
-                spawn(self.job(request, claim, sources, engine));
-                return Ok(Some((connection, Drafted::Frozen(basis))));
-            }
-            let meter = loop_meter(sources.limits(), &request.batch.items[0].work);
-            let data = OverlayView { io: IoMode::NonBlocking, ..OverlayView::frozen(COORDINATOR, engine) };
-            let drafted = sources.evaluate(&request.batch, &data, &mut self.cursors, &meter, &|| false);
-            self.pool.turn.spend(meter.spent());
-            let drafted = match drafted {
-                Err(ViewError::NotInMemory) => {
-                    spawn(self.job(request, None, sources, engine));
-                    continue;
+        self.fetches.maybe_tick(now.mono, coordinator);
+        loop {
+            let (task, evaluated) = if let Some((connection, round)) = self.fetches.poll_round() {
+                let task = self.fetching.remove(&connection).expect("its round ends with it");
+                match round {
+                    Round::Done => {
+                        self.new.push_back(task);
+                        continue;
+                    }
+                    Round::TooMuch if task.long.is_none() => (task, Evaluated::TooMuch),
+                    Round::TooMuch => (task, Evaluated::Drafted(evaluate::refusal(FETCHES_TOO_MUCH))),
                 }
-                Err(ViewError::TooMuch) => None,
-                drafted => Some(drafted?),
+            } else if let Some(mut task) = self.next() {
+                match self.evaluate(now, &mut task, ranges.clone(), coordinator)? {
+                    Begun::Ended(evaluated) => (task, evaluated),
+                    Begun::Elsewhere { sources, data, is_new_moment } => {
+                        let news = (task.request.connection, Drafted::Frozen(sources.basis().clone()));
+                        spawn(self.job(task, sources, data));
+                        if is_new_moment {
+                            return Ok(Some(news));
+                        }
+                        continue;
+                    }
+                }
+            } else {
+                return Ok(None);
             };
-            if let news @ Some(_) = self.admit(request, None, drafted) {
+            if let news @ Some(_) = self.conclude(task, evaluated, coordinator) {
                 return Ok(news);
             }
         }
-        Ok(None)
     }
 
-    /// The next request that may begin; with its claim if it is long.
+    /// The next task that may be evaluated.
     #[inline]
-    fn next(&mut self) -> Option<(DraftRequest, Option<Claim>)> {
-        if let Some(request) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
-            return Some((request, None));
-        }
-        let running = || self.jobs.values().filter(|job| job.claim.is_some()).count();
-        let staging = || Arc::strong_count(&self.staging) - 1;
-        if self.long.is_empty() || running() + staging() >= LONG_MAX {
+    fn next(&mut self) -> Option<Task> {
+        if let task @ Some(_) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
+            return task;
+        } else if self.long.is_empty() || Arc::strong_count(&self.slots) > LONG_MAX {
             return None;
         }
         let at = self.long.iter().position(|(_, claim)| claim.try_grant())?;
-        self.long.remove(at).map(|(request, claim)| (request, Some(claim)))
+        let (request, claim) = self.long.remove(at)?;
+        Some(Task { long: Some(Long { claim, frozen: None, _slot: self.slots.clone() }.into()), ..Task::new(request) })
+    }
+
+    /// Evaluates a task on the loop, or freezes its data for another thread.
+    fn evaluate<'a, E: Engine + 'a>(
+        &mut self,
+        now: Now,
+        task: &mut Task,
+        ranges: impl Iterator<Item = &'a Range<E>>,
+        coordinator: &Coordinator,
+    ) -> Result<Begun, NodeError> {
+        if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
+            let sources = sources.with_fetched(&task.request, &self.fetches);
+            return Ok(Begun::Elsewhere { sources, data, is_new_moment: false });
+        }
+        let Some((bare, engine)) = Sources::of(now, ranges, coordinator, &task.request, self.passed) else {
+            return Ok(Begun::Ended(Evaluated::Drafted(Drafted::Unavailable)));
+        };
+        #[cfg(feature = "planted")]
+        self.fetches.planted.clone_from(&bare.planted);
+        if let Some(long) = &mut task.long {
+            // Its holds may end as soon as it is frozen, so their ranges are pinned first.
+            let sources = bare.clone().with_fetched(&task.request, &self.fetches);
+            let unasked = sources.unasked(&task.request);
+            if !unasked.is_empty() {
+                return Ok(Begun::Ended(Evaluated::Missed(unasked, 0)));
+            }
+            let data = long.frozen.insert((bare, freeze(engine, &task.request.batch))).1.clone();
+            return Ok(Begun::Elsewhere { sources, data, is_new_moment: true });
+        }
+        let sources = bare.with_fetched(&task.request, &self.fetches);
+        let mut twin = (!sources.are_local).then(|| task.cursors(&mut self.cursors));
+        let (batch, cursors) = (&task.request.batch, twin.as_mut().unwrap_or(&mut self.cursors));
+        let meter = loop_meter(sources.limits(), &batch.items[0].work);
+        let local = OverlayView { io: IoMode::NonBlocking, ..OverlayView::frozen(COORDINATOR, engine) };
+        let evaluated = sources.evaluate(batch, &AllData::new(&local, &sources), cursors, &meter, &|| false);
+        self.pool.turn.spend(meter.spent());
+        if let Err(ViewError::NotInMemory) = evaluated {
+            return Ok(Begun::Elsewhere { sources, data: freeze(engine, batch), is_new_moment: false });
+        } else if let (Ok(Evaluated::Drafted(_)), Some(twin)) = (&evaluated, twin) {
+            self.cursors.join(twin);
+        }
+        Ok(Begun::Ended(evaluated?))
+    }
+
+    /// Goes on after an evaluation. Returns the result, if there is one.
+    fn conclude(&mut self, task: Task, evaluated: Evaluated, coordinator: &Coordinator) -> Option<(u64, Drafted)> {
+        let drafted = match evaluated {
+            Evaluated::Drafted(drafted) => Some(drafted),
+            Evaluated::TooMuch => None,
+            Evaluated::Missed(misses, spent) => {
+                task.long.iter().for_each(|long| long.claim.clear());
+                self.fetches.begin_round((&task.request, task.long.is_some()), (misses, spent), coordinator);
+                self.fetching.insert(task.request.connection, task);
+                return None;
+            }
+        };
+        self.fetches.end(task.request.connection);
+        self.admit(task.request, task.long.map(|long| long.claim), drafted)
     }
 
     /// Returns a result if there is one, and memory for it. Otherwise the request is long.
@@ -175,7 +299,7 @@ impl Drafts {
         };
         match drafted.filter(fits) {
             Some(Drafted::Done(mut draft)) => {
-                draft.staged.iter_mut().for_each(|staged| staged.slot = self.staging.clone());
+                draft.staged.iter_mut().for_each(|staged| staged.slot = self.slots.clone());
                 let bytes = draft_bytes(&draft);
                 draft.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
                 Some((request.connection, Drafted::Done(draft)))
@@ -188,35 +312,34 @@ impl Drafts {
         }
     }
 
-    /// Evaluates a request on another thread, over the data as it is now.
-    fn job(&mut self, request: DraftRequest, claim: Option<Claim>, sources: Sources, engine: &impl Engine) -> Reading {
+    /// Evaluates a task on another thread.
+    fn job(&mut self, mut task: Task, sources: Sources, local: Frozen) -> Reading {
         mark!(DraftElsewhere);
-        let (batch, running) = (request.batch.clone(), Arc::new(()));
-        let (work, wanted) = (&batch.items[0].work, Arc::downgrade(&running));
-        let walks = work.commands().iter().any(|command| command.spec.walks());
-        let data = engine.freeze(if walks { Caching::Pass } else { Caching::Keep });
-        let mut cursors = self.cursors.branch(&work.cursors());
+        let (batch, running) = (task.request.batch.clone(), Arc::new(()));
+        let (wanted, claim) = (Arc::downgrade(&running), task.long.as_ref().map(|long| long.claim.clone()));
+        let mut cursors = task.cursors(&mut self.cursors);
         self.last_token += 1;
-        self.jobs.insert(self.last_token, Job { request, claim: claim.clone(), _wanted: running });
+        self.jobs.insert(self.last_token, (task, running));
         Reading::new(COORDINATOR, self.last_token, move || {
-            let (work, data) = (&batch.items[0].work, OverlayView::frozen(COORDINATOR, &*data));
+            let (work, local) = (&batch.items[0].work, OverlayView::frozen(COORDINATOR, &*local));
+            let data = AllData::new(&local, &sources);
             let most = match work.writes() {
                 true => work_max(work),
                 false if work.runs_script() => SCRIPT_BYTES_MAX,
                 false => u64::MAX,
             };
-            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
+            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most && data.is_worth_more();
             let may_hold = |bytes| claim.as_ref().is_none_or(|claim| claim.hold(bytes));
             let meter = match claim {
                 Some(_) => Meter::in_portions(sources.limits().portion_bytes_max, &goes_on).with_memory(&may_hold),
                 None => loop_meter(sources.limits(), work),
             };
             let is_last_try = || claim.as_ref().is_some_and(|claim| !claim.waits());
-            let drafted = match sources.evaluate(&batch, &data, &mut cursors, &meter, &is_last_try) {
-                Err(ViewError::TooMuch) => None,
-                drafted => Some(drafted?).filter(|drafted| may_hold(bytes_of(drafted))),
+            let evaluated = match sources.evaluate(&batch, &data, &mut cursors, &meter, &is_last_try)? {
+                Evaluated::Drafted(drafted) if !may_hold(bytes_of(&drafted)) => Evaluated::TooMuch,
+                evaluated => evaluated,
             };
-            Ok(Read::Draft(drafted.map(|drafted| Box::new((drafted, cursors)))))
+            Ok(Read::Draft(Box::new((evaluated, cursors))))
         })
     }
 
@@ -225,12 +348,25 @@ impl Drafts {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn handle_read(&mut self, done: ReadDone) -> Result<Option<(u64, Drafted)>, NodeError> {
-        let (Read::Draft(result), Some(job)) = (done.result?, self.jobs.remove(&done.token)) else { return Ok(None) };
-        let (drafted, cursors) = result.map(|result| *result).unzip();
-        cursors.into_iter().for_each(|cursors| self.cursors.join(cursors));
-        Ok(self.admit(job.request, job.claim, drafted))
+    pub fn handle_read(
+        &mut self,
+        done: ReadDone,
+        coordinator: &Coordinator,
+    ) -> Result<Option<(u64, Drafted)>, NodeError> {
+        let (Read::Draft(result), Some((task, _))) = (done.result?, self.jobs.remove(&done.token)) else {
+            return Ok(None);
+        };
+        let (evaluated, cursors) = *result;
+        if matches!(evaluated, Evaluated::Drafted(_)) {
+            self.cursors.join(cursors);
+        }
+        Ok(self.conclude(task, evaluated, coordinator))
     }
+}
+
+fn freeze(engine: &impl Engine, batch: &Batch) -> Frozen {
+    let walks = batch.items[0].work.commands().iter().any(|command| command.spec.walks());
+    engine.freeze(if walks { Caching::Pass } else { Caching::Keep }).into()
 }
 
 fn has_portions(drafted: &Drafted) -> bool {

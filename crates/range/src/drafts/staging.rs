@@ -38,7 +38,7 @@ impl Sources {
         for ((source, (_, part)), records) in self.all.iter().zip(shares).zip(owned).filter(|_| self.has_holds) {
             let (mut left, limits) = (records.into_iter().peekable(), self.limits());
             while let Some(portion) = next_portion(&mut left, limits.staged_records_max, limits.entry_bytes_max) {
-                staged.portions.push_back((source.range, portion.into_iter().map(Into::into).collect()));
+                staged.portions.push_back((source.range(), portion.into_iter().map(Into::into).collect()));
                 part.portions += 1;
             }
         }

@@ -1,5 +1,6 @@
 //! [`Evaluator`]: evaluates a command or a block over a view of the data, on any thread. It changes nothing.
 
+pub(crate) mod misses;
 pub(crate) mod overlay;
 pub(crate) mod ownership;
 pub(crate) mod read_set;
@@ -74,6 +75,8 @@ pub(crate) struct Evaluator<'a> {
     meter: &'a Meter<'a>,
     /// See [`Context::spare`].
     pub(crate) spare: Changes,
+    /// Whether a block goes on behind a command that lacks data, to find all its [misses].
+    pub(crate) finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
     /// The outdated state that INCR reads with a planted bug.
@@ -94,6 +97,7 @@ impl<'a> Evaluator<'a> {
             cursors,
             meter,
             spare: Changes::new(),
+            finds_misses: false,
             #[cfg(feature = "planted")]
             planted: None,
             #[cfg(feature = "planted")]
@@ -159,7 +163,10 @@ impl<'a> Evaluator<'a> {
             if planted!(self, KeepHalfBlock) && matches!(reply, Err(ViewError::NotInMemory)) {
                 return Ok(block.into_outcome(Reply::Null));
             }
-            let reply = reply?;
+            let reply = match reply {
+                Err(ViewError::NotHere) if self.finds_misses => Reply::Null,
+                reply => reply?,
+            };
             let bytes = reply.bytes_len();
             reply_bytes += bytes;
             replies.push(reply);

@@ -8,6 +8,10 @@ pub(crate) const REPLIES_TOO_LARGE: &str = "the replies of the transaction are t
 /// For a writing command or transaction that reads more than is allowed.
 pub(crate) const READS_TOO_MUCH: &str = "a command or transaction that writes may not read so much";
 
+/// For work whose records of remote ranges do not fit into memory.
+pub(crate) const FETCHES_TOO_MUCH: &str =
+    "a command or transaction over several ranges may not read so much from other nodes";
+
 /// For a script that does not end.
 pub(crate) const RUNS_TOO_LONG: &str = "the script runs too long";
 

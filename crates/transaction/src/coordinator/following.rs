@@ -5,7 +5,7 @@
 //!      ──> this node applies that, and the outcomes of parts that were prepared before ──> a draft is complete up to the goal
 //! ```
 //!
-//! The goal stays while writes go on, so a reader does not starve.
+//! The goal stays while writes go on, so a reader does not starve. The leader of a remote range answers a fetch when it has reached the goal.
 
 use dstore_storage::RangeId;
 
@@ -32,6 +32,8 @@ pub(super) struct Following {
     id: Option<Id>,
     /// The ranges that have not answered it.
     pending: Vec<RangeId>,
+    /// All that were asked, with their generations.
+    asked: Vec<(RangeId, u64)>,
     goal: u64,
     has_sent_goal: bool,
 }
@@ -39,6 +41,11 @@ pub(super) struct Following {
 impl Following {
     /// Sends the steps that are due to the parties, which are the ranges of the read.
     pub(super) fn advance(&mut self, read: &FeedRead, parties: &[Party], connection: u64, post: &mut Post) -> Next {
+        // A fetch may show a split or a merge before the coordinator hears of it.
+        let asked = Vec::from_iter(read.ranges.iter().map(|(range, state)| (*range, state.generation)));
+        if asked != self.asked {
+            *self = Following { asked, ..Following::default() };
+        }
         let id = *self.id.get_or_insert_with(|| {
             let id = post.next_id();
             parties.iter().for_each(|party| post.send(*party, (id, connection), Action::FeedEnd(read.prefix.clone())));
@@ -50,16 +57,29 @@ impl Following {
         } else if read.complete_to >= self.goal {
             return Next::Answer;
         }
-        let lagging: Vec<_> =
-            parties.iter().filter(|party| post.applied(RangeId(party.range)).as_u64() < self.goal).collect();
-        if !std::mem::replace(&mut self.has_sent_goal, true) {
-            lagging.iter().for_each(|party| post.send(**party, (id, connection), Action::Pass(self.goal)));
-        }
-        match lagging.first() {
-            Some(party) => Next::Await(RangeId(party.range)),
-            None if read.ranges.iter().any(|(range, applied)| post.applied(*range) > *applied) => Next::Draft,
+        let ranges = || read.ranges.iter().map(|(range, state)| (*range, state, post.applied(*range)));
+        let next = match ranges().find(|(.., local)| local.is_some_and(|at| at < self.goal)) {
+            Some((range, ..)) => Next::Await(range),
+            None if ranges()
+                .any(|(_, read, local)| local.map_or(read.complete_to < self.goal, |at| at > read.stamp)) =>
+            {
+                Next::Draft
+            }
             None => Next::AwaitPrepared,
+        };
+        if !std::mem::replace(&mut self.has_sent_goal, true) {
+            for (party, (range, state)) in parties.iter().zip(&read.ranges) {
+                if post.applied(*range).unwrap_or(state.stamp) < self.goal {
+                    post.send(*party, (id, connection), Action::Pass(self.goal));
+                }
+            }
         }
+        next
+    }
+
+    /// The stamps that the ranges were told to reach in this attempt.
+    pub(super) fn goals(&self) -> impl Iterator<Item = (RangeId, u64)> {
+        self.asked.iter().filter(|_| self.has_sent_goal).map(|(range, _)| (*range, self.goal))
     }
 
     pub(super) fn is_about(&self, subject: Subject) -> bool {

@@ -149,7 +149,7 @@ impl Holding {
         let is_granted = |range: &RangeId| matches!(self.asked.get(range), Some((_, Some(_))));
         let Some((&range, locks)) = self.wanted.iter().find(|(range, _)| !is_granted(range)) else {
             let mut lagging =
-                self.grants().filter(|(range, grant, _)| post.applied(*range).as_u64() < grant.changed_at);
+                self.grants().filter(|(range, grant, _)| post.applied(*range).is_some_and(|at| at < grant.changed_at));
             return lagging.next().map(|(range, ..)| Awaits::Replica(range));
         };
         // Keys of healthy ranges are not held for a transaction that cannot succeed.
@@ -191,6 +191,11 @@ impl Holding {
 
     fn grants(&self) -> impl Iterator<Item = (RangeId, Grant, Time)> {
         self.asked.iter().filter_map(|(range, (_, granted))| granted.map(|(grant, at)| (*range, grant, at)))
+    }
+
+    /// For each granted hold, the stamp behind which its keys have not changed.
+    pub(super) fn changed_at(&self) -> BTreeMap<RangeId, u64> {
+        self.grants().map(|(range, grant, _)| (range, grant.changed_at)).collect()
     }
 
     /// The latest date of the leaders that have granted holds.

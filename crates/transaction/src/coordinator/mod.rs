@@ -86,14 +86,14 @@ impl Coordinator {
         }
     }
 
-    /// Takes in the state of this node's replica of a range.
+    /// Takes in the state of a range. Without an applied stamp it is *remote*: this node has no usable replica.
     pub fn set_replica(
         &mut self,
         now: Time,
         range: RangeId,
         span: &Range<Bytes>,
         leader: Option<(u64, Term)>,
-        applied: Stamp,
+        applied: Option<Stamp>,
     ) {
         let replica = self.context.post.replicas.entry(range).or_default();
         let (has_applied, is_reshaped) = (replica.applied != applied, replica.span != *span);
@@ -109,7 +109,18 @@ impl Coordinator {
         }
     }
 
-    /// This node has no replica of a range any more.
+    /// The remote ranges, with the spans that they were last known to have.
+    pub fn remote_ranges(&self) -> impl Iterator<Item = (RangeId, &Range<Bytes>)> {
+        let remote = self.context.post.replicas.iter().filter(|(_, replica)| replica.applied.is_none());
+        remote.map(|(range, replica)| (*range, &replica.span))
+    }
+
+    /// The node that is known to lead a range.
+    pub fn leader(&self, range: RangeId) -> Option<u64> {
+        Some(self.context.post.replicas.get(&range)?.leader?.0)
+    }
+
+    /// This node knows nothing of a range any more.
     pub fn remove_replica(&mut self, now: Time, range: RangeId) {
         if self.context.post.replicas.remove(&range).is_some() {
             self.handle_reshaped(now, range);

@@ -26,12 +26,13 @@ pub enum Output {
     Tell(Told),
 }
 
-/// What this node's replica of a range shows.
+/// What this node knows of a range, from its replica or from other nodes.
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     pub(super) span: Range<Bytes>,
     pub(super) leader: Option<(u64, Term)>,
-    pub(super) applied: Stamp,
+    /// None if drafts must fetch its records.
+    pub(super) applied: Option<Stamp>,
     /// The latest answer of its leader about that, with the number of the question.
     pub(super) followers: Option<(u64, Followers)>,
 }
@@ -44,7 +45,7 @@ pub(super) struct Post {
 }
 
 impl Post {
-    /// Whether some keys have no replica here, as in the middle of a split or a merge.
+    /// Whether some keys have no known range, as in the middle of a split or a merge.
     pub(super) fn has_gap(&self) -> bool {
         let (all, spans) = (key::user_span(), self.replicas.values().map(|replica| &replica.span));
         let is_continued = |end: &Bytes| *end >= all.end || spans.clone().any(|span| span.contains(end));
@@ -66,8 +67,9 @@ impl Post {
         self.party(RangeId(party.range)) == Some(party)
     }
 
-    pub(super) fn applied(&self, range: RangeId) -> Stamp {
-        self.replicas.get(&range).map_or(Stamp::ZERO, |replica| replica.applied)
+    /// The stamp of this node's replica. None for a remote range, whose leader lets fetches wait instead.
+    pub(super) fn applied(&self, range: RangeId) -> Option<u64> {
+        self.replicas.get(&range).map_or(Some(0), |replica| replica.applied.map(Stamp::as_u64))
     }
 
     /// Sends a step to the current leader. Without one it goes to this node, which may know that the range is gone.

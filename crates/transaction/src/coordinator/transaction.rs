@@ -93,6 +93,10 @@ pub(super) struct Transaction {
     obstacle: Obstacle,
     /// The client gets an error at this time. Signs of progress move it.
     deadline: Time,
+    /// When the current draft began, and the deadline then.
+    before_draft: (Time, Time),
+    /// The stamp at which a long read was validated.
+    frozen_at: u64,
     timer: Time,
 }
 
@@ -112,6 +116,8 @@ impl Transaction {
             conflicts: 0,
             obstacle: Obstacle::Conflicts,
             deadline: deadline + timeout.unwrap_or_default(),
+            before_draft: Default::default(),
+            frozen_at: 0,
             timer: Time::default(),
         }
     }
@@ -213,9 +219,11 @@ impl Transaction {
                 (self.phase, self.obstacle) = (Phase::Holding(awaits), Obstacle::Replicas)
             }
             None => {
-                (self.phase, self.draft) = (Phase::Drafting, None);
+                (self.phase, self.draft, self.before_draft) = (Phase::Drafting, None, (context.now, self.deadline));
+                let (room, mut at_least) = (self.room.clone(), self.holding.changed_at());
+                at_least.extend(self.following.goals());
                 let (batch, date_ms) = (self.request.batch.clone(), self.holding.date_ms(context.now));
-                let request = DraftRequest { connection: self.connection(), batch, date_ms, room: self.room.clone() };
+                let request = DraftRequest { connection: self.connection(), batch, date_ms, room, at_least };
                 context.post.outputs.push_back(Output::Draft(request));
             }
         }
@@ -228,6 +236,16 @@ impl Transaction {
             Drafted::Refused(error) => self.answer(Ok(vec![error]), context),
             Drafted::TooMany => self.answer(Err(Refused::Elsewhere), context),
             Drafted::Unavailable => self.back_off(Obstacle::Replicas, context),
+            Drafted::Unreachable(range) => {
+                // Waiting for a silent leader is no progress. Only work that took longer than that keeps the time it has gained.
+                let (began, deadline) = self.before_draft;
+                if context.now.since(began) < context.election_timeout * 2 {
+                    self.deadline = self.deadline.min(deadline);
+                } else {
+                    self.conflicts += 1;
+                }
+                self.back_off(Obstacle::Range(range.0), context)
+            }
             // It begins again, on other data than what was validated.
             Drafted::Frozen(_) if is_validated => self.phase = Phase::Drafting,
             Drafted::Frozen(basis) => {
@@ -241,7 +259,7 @@ impl Transaction {
                 self.holding.release(&[], &mut context.post);
                 self.follow(context);
             }
-            Drafted::Done(draft) if is_validated && !draft.writes() && self.holding.covers(&draft) => {
+            Drafted::Done(draft) if is_validated && draft.is_read_at(self.frozen_at) && self.holding.covers(&draft) => {
                 self.draft = Some(draft);
                 self.maybe_validated(context);
             }
@@ -261,8 +279,10 @@ impl Transaction {
             return;
         }
         mark!(TransactionFrozen);
+        let changed_at = self.holding.changed_at();
+        self.frozen_at = basis.stamp;
         let parts = self.holding.wanted().iter().map(|(range, locks)| {
-            let (basis, since) = (Basis { needs_time: true, ..basis.clone() }, context.post.applied(*range).as_u64());
+            let (basis, since) = (Basis { needs_time: true, ..basis.clone() }, *changed_at.get(range)?);
             Some((context.post.party(*range)?, Part { basis, since, locks: locks.into(), hold, ..Part::default() }))
         });
         if let Some((parties, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {

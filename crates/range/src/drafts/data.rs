@@ -1,0 +1,192 @@
+//! [`AllData`]: the records of all sources as one view. It notes what it lacks of remote ranges.
+//!
+//! A missing record is guessed to be absent, so that one evaluation finds many misses. A scan of user keys fails with
+//! [`ViewError::NotHere`] instead. After the first miss, nothing that the evaluation returns counts, not even an error.
+
+use std::cell::{Cell, RefCell};
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_kv::{Direction, View, ViewError, Visitor};
+use dstore_storage::layout::{Generation, key};
+use dstore_transaction::Drafted;
+use dstore_transaction::fetch::Scan;
+
+use super::evaluate::Sources;
+use super::source::{Place, Source};
+use crate::eval::misses::Misses;
+use crate::job::Evaluated;
+
+/// See the [module](self).
+pub(super) struct AllData<'a> {
+    /// The node's engine at the moment of the sources.
+    local: &'a dyn View,
+    sources: &'a Sources,
+    misses: RefCell<Misses>,
+    /// The source of the first miss, if it cannot be fetched. Later misses may come from wrong guesses.
+    lacking: Cell<Option<&'a Source>>,
+    /// The bytes of the misses when [`AllData::is_worth_more`] last looked.
+    seen: Cell<u64>,
+}
+
+/// The records of one source, with the range-local ones.
+pub(super) struct SourceData<'b, 'a> {
+    all: &'b AllData<'a>,
+    source: &'a Source,
+}
+
+impl<'a> AllData<'a> {
+    pub(super) fn new(local: &'a dyn View, sources: &'a Sources) -> AllData<'a> {
+        AllData { local, sources, misses: RefCell::default(), lacking: Cell::new(None), seen: Cell::new(0) }
+    }
+
+    pub(super) fn of(&self, source: &'a Source) -> SourceData<'_, 'a> {
+        SourceData { all: self, source }
+    }
+
+    /// The draft needs the applied state of a source.
+    pub(super) fn need_state(&self, source: &'a Source) {
+        if !matches!(source.place(), Place::Local(..) | Place::Fetched(_)) {
+            _ = self.miss(source, |_| ());
+        }
+    }
+
+    /// False once a long evaluation has had misses, but no new one since the last call. A wrong guess may make a script loop.
+    pub(super) fn is_worth_more(&self) -> bool {
+        let bytes = self.misses.borrow().bytes();
+        self.seen.replace(bytes) < bytes || bytes == 0
+    }
+
+    /// What became of the evaluation over this view, which has cost `spent`.
+    pub(super) fn judge(&self, drafted: Result<Drafted, ViewError>, spent: u64) -> Result<Evaluated, ViewError> {
+        let misses = self.misses.take();
+        let has_fetched = || self.sources.all.iter().any(|source| matches!(source.place(), Place::Fetched(_)));
+        Ok(match (drafted, self.lacking.get()) {
+            (Err(error @ (ViewError::Unreadable(_) | ViewError::NotInMemory)), _) => return Err(error),
+            (_, Some(source)) if matches!(source.place(), Place::Unknown) => Evaluated::Drafted(Drafted::Unavailable),
+            (_, Some(source)) => {
+                mark!(FetchFailed);
+                Evaluated::Drafted(Drafted::Unreachable(source.range()))
+            }
+            _ if !misses.is_empty() => Evaluated::Missed(misses, spent),
+            (Err(ViewError::TooMuch), _) => Evaluated::TooMuch,
+            // The damage of a peer must not stop this node.
+            (Err(error @ ViewError::Corrupt { .. }), _) if has_fetched() => {
+                tracing::warn!("a transaction over records of other nodes has failed: {error}");
+                Evaluated::Drafted(Drafted::Unavailable)
+            }
+            (drafted, _) => Evaluated::Drafted(drafted?),
+        })
+    }
+
+    /// Notes a miss. Fails if the evaluation should not go on.
+    fn miss(&self, source: &'a Source, note: impl FnOnce(&mut Misses)) -> Result<(), ViewError> {
+        let mut misses = self.misses.borrow_mut();
+        if matches!(source.place(), Place::Unreachable | Place::Unknown) {
+            self.lacking.update(|first| first.or(misses.is_empty().then_some(source)));
+        } else if !misses.is_full() {
+            misses.add_range(source.range(), source.span());
+            note(&mut misses);
+            return Ok(());
+        }
+        Err(ViewError::NotHere)
+    }
+
+    /// Whether a record is of a generation that this draft begins. No range has it, and the next round would name another.
+    fn is_new(&self, data_key: &[u8]) -> bool {
+        let generation = key::head(data_key).ok().and_then(|head| Generation::decode(&data_key[head.len()..]));
+        generation.is_some_and(|(generation, _)| generation.number >= self.sources.basis().stamp)
+    }
+
+    /// The sources that have keys in a span which is not empty.
+    fn within(&self, span: &Range<&[u8]>) -> &'a [Source] {
+        let all = &self.sources.all[self.sources.all.partition_point(|source| source.span().end <= span.start)..];
+        &all[..all.partition_point(|source| source.span().start < span.end)]
+    }
+}
+
+impl View for AllData<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        match (!self.sources.are_local).then(|| self.sources.owner(key)).flatten() {
+            Some(at) => self.of(&self.sources.all[at]).get(key),
+            None => self.local.get(key),
+        }
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        if self.sources.are_local || span.is_empty() || !key::is_users(span.start) {
+            return self.local.scan(span, direction, visit);
+        }
+        let mut sources = self.within(&span).iter();
+        let next = || if direction == Direction::Forward { sources.next() } else { sources.next_back() };
+        let mut parts = std::iter::from_fn(next)
+            .map(|source| (self.of(source), span.start.max(&source.span().start)..span.end.min(&source.span().end)));
+        let mut flow = ControlFlow::Continue(());
+        while flow.is_continue()
+            && let Some((data, part)) = parts.next()
+        {
+            let is_known = data.scan_known(part, direction, &mut |key, value| {
+                flow = visit(key, value);
+                flow
+            })?;
+            if !is_known {
+                for (data, part) in parts.filter(|(data, _)| !data.source.is_local()).take(self.sources.ranges_ahead) {
+                    data.scan_known(part, direction, &mut |_, _| ControlFlow::Break(()))?;
+                }
+                return Err(ViewError::NotHere);
+            }
+        }
+        Ok(())
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        let span = key::db_span(db);
+        let mut sources = self.within(&(&span.start[..]..&span.end[..])).iter();
+        sources.try_fold(0, |sum, source| Ok(self.of(source).key_count(db)?.saturating_add(sum)))
+    }
+}
+
+impl SourceData<'_, '_> {
+    /// Scans as far as the records are known. False if the visitor wants more.
+    fn scan_known(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<bool, ViewError> {
+        let is_backward = direction == Direction::Backward;
+        let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));
+        let (rest, continues) = match self.source.place() {
+            Place::Local(..) => return self.all.local.scan(span, direction, visit).map(|()| true),
+            _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
+            Place::Fetched(excerpt) => match excerpt.scan(span.clone(), direction, visit) {
+                ControlFlow::Continue(rest) if !rest.is_empty() => {
+                    (rest.clone(), excerpt.span_at(if is_backward { rest.end } else { rest.start }).is_some())
+                }
+                ControlFlow::Continue(_) | ControlFlow::Break(()) => return Ok(true),
+            },
+            Place::Unfetched | Place::Unreachable | Place::Unknown => (span.clone(), false),
+        };
+        let ([start, end], leaps) = ([rest.start, rest.end].map(Bytes::copy_from_slice), !is_of_one_key());
+        let scan = Scan { start, end, is_backward, leaps, bytes: 0 };
+        self.all.miss(self.source, |misses| misses.add_scan(self.source.range(), scan, continues)).map(|()| false)
+    }
+}
+
+impl View for SourceData<'_, '_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let known = match self.source.place() {
+            Place::Local(..) => return self.all.local.get(key),
+            Place::Fetched(excerpt) => excerpt.get(key),
+            Place::Unfetched | Place::Unreachable | Place::Unknown => None,
+        };
+        if known.is_none() && !self.all.is_new(key) {
+            self.all.miss(self.source, |misses| misses.add_key(self.source.range(), key))?;
+        }
+        Ok(known.flatten())
+    }
+
+    /// Guesses that a feed has no further records, so that all ranges are asked in one round.
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.scan_known(span, direction, visit).map(drop)
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        dstore_kv::key_count(self, self.source.range(), db)
+    }
+}

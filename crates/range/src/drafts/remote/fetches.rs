@@ -1,0 +1,266 @@
+//! [`Fetches`]: the rounds of fetches of this node's drafts, and the limits of their memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::CommandId;
+use dstore_storage::RangeId;
+use dstore_storage::layout::key;
+use dstore_transaction::fetch::{Fetch, Page, Pin, Purpose};
+use dstore_transaction::messages::{Id, Subject};
+use dstore_transaction::{Coordinator, DraftRequest};
+use dstore_wire::{Batch, COORDINATOR, Charge, Command, Item, NodeLimits, ReplyBudget, Work};
+
+use super::fetcher::{Fetcher, SILENT_TICKS_MAX};
+use super::page_bytes;
+use crate::drafts::source::Source;
+use crate::eval::misses::Misses;
+use crate::job::{Read, Reading};
+
+/// A draft with more rounds is long. Then its time and its local data stand still, so that each round gets further than the last.
+const SHORT_ROUNDS_MAX: u32 = 24;
+
+/// So is one whose pages have cost more than so many full ones.
+const SHORT_PAGES_MAX: u64 = 4;
+
+/// After so many rounds, a draft fetches the neighbours of its misses.
+const NARROW_ROUNDS_MAX: u32 = 5;
+
+/// A long draft may fetch twice the largest reply, and at least so much.
+const LONG_BYTES_MIN: u64 = 64 << 20;
+
+/// One draft at a time may have more than this part of that.
+const LARGE_SHARE: u64 = 8;
+
+/// An action for the node.
+#[derive(Debug)]
+pub enum DraftOutput {
+    /// Pass this to a node, which may be this one. It may be lost.
+    Fetch(u64, Fetch),
+    /// The same.
+    Pin(u64, Pin),
+    /// Run this, and pass its result to [`Drafts::handle_read`](crate::Drafts::handle_read).
+    Read(Reading),
+}
+
+/// How a round has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Round {
+    /// Each range has answered, or is given up.
+    Done,
+    /// The draft exceeds its limit.
+    TooMuch,
+}
+
+/// The fetches of one draft.
+#[derive(Debug, Default)]
+struct Fetching {
+    id: Id,
+    is_long: bool,
+    ranges: BTreeMap<RangeId, Fetcher>,
+    rounds: u32,
+    is_waiting: bool,
+    cost: u64,
+    /// The excerpts of a short draft count as replies.
+    charge: Option<Charge>,
+}
+
+impl Fetching {
+    fn bytes(&self) -> u64 {
+        self.ranges.values().map(Fetcher::bytes).sum()
+    }
+}
+
+/// See the [module](self).
+pub(crate) struct Fetches {
+    /// By connection.
+    all: BTreeMap<u64, Fetching>,
+    /// See [`LARGE_SHARE`].
+    large: Option<u64>,
+    last_id: Id,
+    ticks_at: Time,
+    limits: NodeLimits,
+    replies: ReplyBudget,
+    outputs: VecDeque<DraftOutput>,
+    ended: VecDeque<(u64, Round)>,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+}
+
+impl Fetches {
+    pub(crate) fn new(last_id: Id, limits: &NodeLimits, replies: ReplyBudget) -> Fetches {
+        Fetches {
+            all: BTreeMap::new(),
+            large: None,
+            last_id,
+            ticks_at: Time::default(),
+            limits: limits.clone(),
+            replies,
+            outputs: VecDeque::new(),
+            ended: VecDeque::new(),
+            #[cfg(feature = "planted")]
+            planted: None,
+        }
+    }
+
+    fn bytes_max(&self) -> u64 {
+        (self.limits.commands.reply_bytes_max as u64).saturating_mul(2).max(LONG_BYTES_MIN)
+    }
+
+    /// Gives the sources of a draft what it has fetched. Returns how many further ranges a scan should ask when it misses.
+    pub(crate) fn fill(&self, request: &DraftRequest, sources: &mut [Source]) -> usize {
+        let fetching = self.all.get(&request.connection);
+        for source in sources.iter_mut().filter(|source| source.is_unfetched()) {
+            if let Some(fetcher) = fetching.and_then(|fetching| fetching.ranges.get(&source.range())) {
+                source.set_place(fetcher.place(source.span()));
+            }
+        }
+        if is_keys(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
+    }
+
+    /// Begins a round, after an evaluation that has cost `spent`.
+    pub(crate) fn begin_round(
+        &mut self,
+        (request, is_long): (&DraftRequest, bool),
+        (misses, spent): (Misses, u64),
+        coordinator: &Coordinator,
+    ) {
+        mark!(DraftFetches);
+        let (connection, bytes_max) = (request.connection, self.bytes_max());
+        let fetching = self.all.entry(connection).or_insert_with(|| {
+            self.last_id.number += 1;
+            Fetching { id: self.last_id, is_long, ..Fetching::default() }
+        });
+        (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
+        // A round may cost what the evaluation has cost, so the excerpts grow geometrically. Guesses must not use up the limit.
+        let (bytes, is_keys) = (fetching.bytes(), is_keys(&request.batch));
+        let near = if is_keys { u64::MAX } else { spent.min((bytes_max / LARGE_SHARE).saturating_sub(bytes)) / 8 };
+        let far = spent.min(bytes_max.saturating_sub(bytes) / 2).max(near);
+        let widens = fetching.rounds > NARROW_ROUNDS_MAX && near > 0;
+        for (range, wanted) in misses.read_ahead(near, far, widens) {
+            let fetcher = fetching.ranges.entry(range).or_insert_with(|| {
+                let fetch = Fetch {
+                    subject: Subject { range: range.0, id: fetching.id, connection },
+                    start: wanted.span.start.clone(),
+                    end: wanted.span.end.clone(),
+                    at_least: request.at_least.get(&range).copied().unwrap_or(0),
+                    pins: is_long,
+                    purpose: purpose_of(&request.batch),
+                    ..Fetch::default()
+                };
+                Fetcher::new(coordinator.leader(range), fetch)
+            });
+            #[cfg(feature = "planted")]
+            fetcher.planted.clone_from(&self.planted);
+            fetcher.want(wanted);
+        }
+        self.advance(connection);
+    }
+
+    pub(crate) fn handle_page(&mut self, from: u64, page: &Page) {
+        let Subject { range, connection, .. } = page.subject;
+        if let Some(fetching) = self.all.get_mut(&connection)
+            && fetching.ranges.get_mut(&RangeId(range)).is_some_and(|fetcher| fetcher.handle_page(from, page))
+        {
+            fetching.cost += u64::from(page.cost);
+            self.advance(connection);
+        }
+    }
+
+    /// Sends the fetches that are due, or ends the round.
+    fn advance(&mut self, connection: u64) {
+        let (bytes_max, page_bytes) = (self.bytes_max(), page_bytes(&self.limits));
+        let Some(fetching) = self.all.get_mut(&connection).filter(|fetching| fetching.is_waiting) else { return };
+        let bytes = fetching.bytes();
+        let is_short = fetching.rounds <= SHORT_ROUNDS_MAX
+            && fetching.cost <= SHORT_PAGES_MAX * page_bytes
+            && self.replies.admits(|| bytes as usize);
+        let is_charged = !fetching.is_long && !self.replies.is_small(bytes as usize);
+        fetching.charge = is_charged.then(|| self.replies.charge(bytes as usize));
+        let fits = if fetching.is_long { bytes <= bytes_max } else { is_short };
+        if !fits || !fetching.ranges.values().any(Fetcher::is_busy) {
+            fetching.is_waiting = false;
+            self.ended.push_back((connection, if fits { Round::Done } else { Round::TooMuch }));
+        } else if bytes <= bytes_max / LARGE_SHARE || *self.large.get_or_insert(connection) == connection {
+            for fetcher in fetching.ranges.values_mut() {
+                self.outputs.extend(fetcher.poll(page_bytes).map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
+            }
+        }
+    }
+
+    /// Drops the excerpts of a draft, and releases its pins.
+    pub(crate) fn end(&mut self, connection: u64) {
+        let Some(fetching) = self.all.remove(&connection) else { return };
+        self.ended.retain(|(ended, _)| *ended != connection);
+        self.large.take_if(|large| *large == connection);
+        for fetcher in fetching.ranges.values() {
+            self.outputs.extend(fetcher.pin(false).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
+        }
+        // Freeing millions of records would stall the loop.
+        if fetching.is_long {
+            self.outputs.push_back(DraftOutput::Read(Reading::new(COORDINATOR, 0, move || {
+                drop(fetching);
+                Ok(Read::Nothing)
+            })));
+        }
+    }
+
+    /// Repeats fetches and renews pins, if that is due.
+    #[inline]
+    pub(crate) fn maybe_tick(&mut self, now: Time, coordinator: &Coordinator) {
+        if self.all.is_empty() || now < self.ticks_at {
+            return;
+        }
+        self.ticks_at = now + self.limits.election_timeout / SILENT_TICKS_MAX;
+        for (range, fetcher) in self.all.values_mut().flat_map(|fetching| &mut fetching.ranges) {
+            let again = fetcher.tick(coordinator.leader(*range), page_bytes(&self.limits));
+            self.outputs.extend(again.map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
+            self.outputs.extend(fetcher.pin(true).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
+        }
+        Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|connection| self.advance(connection));
+    }
+
+    #[inline]
+    pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
+        match (self.outputs.is_empty() && self.ended.is_empty(), self.all.is_empty()) {
+            (false, _) => Duration::ZERO,
+            (true, false) => self.ticks_at.since(now),
+            (true, true) => Duration::MAX,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn poll_output(&mut self) -> Option<DraftOutput> {
+        self.outputs.pop_front()
+    }
+
+    /// The next connection whose round has ended.
+    #[inline]
+    pub(crate) fn poll_round(&mut self) -> Option<(u64, Round)> {
+        self.ended.pop_front()
+    }
+}
+
+fn only_command(batch: &Batch) -> Option<&Command> {
+    if let [Item { work: Work::One(command), .. }] = &batch.items[..] { Some(command) } else { None }
+}
+
+/// KEYS reads its span to the end.
+fn is_keys(batch: &Batch) -> bool {
+    only_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
+}
+
+fn purpose_of(batch: &Batch) -> Option<Purpose> {
+    let command = only_command(batch)?;
+    match command.spec.id {
+        CommandId::Keys => command.args.get(1).cloned().map(Purpose::Names),
+        CommandId::Scan | CommandId::RandomKey => Some(Purpose::Names(Bytes::from_static(b"*"))),
+        CommandId::KvBackup => Some(Purpose::Point(())),
+        CommandId::KvWatch if dstore_kv::feed_cursor(&command.args).is_some() => {
+            Some(Purpose::Feed(key::encode_prefix(command.db, &command.args[1]).into()))
+        }
+        _ => None,
+    }
+}

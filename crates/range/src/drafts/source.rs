@@ -1,0 +1,138 @@
+//! [`Source`]: where a draft finds the keys of one span.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_storage::RangeId;
+use dstore_storage::layout::tag;
+use dstore_transaction::KeyBag;
+use dstore_transaction::fetch::State;
+use dstore_wire::COORDINATOR;
+
+use super::remote::excerpt::Excerpt;
+use crate::eval::ownership::Ownership;
+use crate::format::feeds::span_of;
+use crate::replica::applied::Applied;
+
+/// See the [module](self).
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    range: RangeId,
+    /// Empty for a local replica, whose ownership has it.
+    span: Range<Bytes>,
+    place: Place,
+}
+
+/// Where the records are.
+#[derive(Clone, Debug)]
+pub(crate) enum Place {
+    Local(Arc<Ownership>, Applied),
+    /// On other nodes.
+    Unfetched,
+    /// On other nodes, and some are here.
+    Fetched(Arc<Excerpt>),
+    /// On other nodes, but a fetch has failed.
+    Unreachable,
+    /// This node does not know at the moment.
+    Unknown,
+}
+
+impl Source {
+    pub(super) fn local(range: RangeId, ownership: Arc<Ownership>, applied: Applied) -> Source {
+        Source { range, span: Range::default(), place: Place::Local(ownership, applied) }
+    }
+
+    pub(super) fn remote(range: RangeId, span: Range<Bytes>) -> Source {
+        Source { range, span, place: Place::Unfetched }
+    }
+
+    fn unknown(span: Range<Bytes>) -> Source {
+        Source { range: COORDINATOR, span, place: Place::Unknown }
+    }
+
+    pub(super) fn range(&self) -> RangeId {
+        self.range
+    }
+
+    pub(super) fn span(&self) -> &Range<Bytes> {
+        if let Place::Local(ownership, _) = &self.place { ownership.span() } else { &self.span }
+    }
+
+    pub(super) fn place(&self) -> &Place {
+        &self.place
+    }
+
+    /// Takes the result of the fetches so far.
+    pub(super) fn set_place(&mut self, place: Place) {
+        self.place = place;
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        matches!(self.place, Place::Local(..))
+    }
+
+    pub(super) fn is_unfetched(&self) -> bool {
+        matches!(self.place, Place::Unfetched)
+    }
+
+    /// Its applied state; zeros while that is not known.
+    #[inline]
+    pub(super) fn state(&self) -> State {
+        self.state_for(None)
+    }
+
+    /// The same for a draft that follows the feed of a data prefix.
+    #[inline]
+    pub(super) fn state_for(&self, feed: Option<&Bytes>) -> State {
+        match &self.place {
+            Place::Local(ownership, applied) => state_of(ownership, *applied, feed),
+            Place::Fetched(excerpt) => excerpt.state(),
+            Place::Unfetched | Place::Unreachable | Place::Unknown => State::default(),
+        }
+    }
+
+    /// The keys that prepared parts are known to write.
+    pub(super) fn locked(&self) -> Option<&KeyBag> {
+        match &self.place {
+            Place::Local(ownership, _) => Some(ownership.locked()),
+            Place::Fetched(excerpt) => Some(excerpt.locked()),
+            Place::Unfetched | Place::Unreachable | Place::Unknown => None,
+        }
+    }
+}
+
+/// The state of a replica on this node.
+#[inline]
+pub(super) fn state_of(ownership: &Ownership, applied: Applied, feed: Option<&Bytes>) -> State {
+    let (stamp, shape) = (applied.stamp.as_u64(), ownership.shape());
+    let prepared = feed.and_then(|prefix| ownership.first_prepared_change(span_of(prefix)));
+    State {
+        index: applied.position.index.0,
+        stamp,
+        complete_to: prepared.map_or(stamp, |version| stamp.min(version - 1)),
+        generation: shape.generation,
+        inherited: shape.inherited().map(|range| range.0),
+        has_locks: !ownership.locked().is_empty(),
+    }
+}
+
+/// Sorts sources, and gives each user key exactly one. The news of splits and merges comes range by range, so their spans may overlap or
+/// leave gaps. The library must be among them.
+pub(super) fn tile(all: &mut Vec<Source>) {
+    // Of two ranges with one start, the earlier one was merged away.
+    all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));
+    all.dedup_by(|a, b| a.span().start == b.span().start);
+    let (first, last) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
+    for at in (0..all.len()).rev() {
+        let start = (&all[at].span().start).min(&last);
+        let end = at.checked_sub(1).map_or(&first, |before| &all[before].span().end);
+        if end < start {
+            all.insert(at, Source::unknown(end.clone()..start.clone()));
+        } else if end > start {
+            // After a split its leader has this span. After a merge it refuses the fetch.
+            let (before, span) = (&all[at - 1], all[at - 1].span().start.clone()..start.clone());
+            all[at - 1] = if before.is_local() { Source::unknown(span) } else { Source::remote(before.range, span) };
+        }
+    }
+}

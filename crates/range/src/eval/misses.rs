@@ -1,0 +1,104 @@
+//! [`Misses`]: what one evaluation of a draft lacked of remote ranges, and how far to read ahead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_storage::RangeId;
+use dstore_storage::layout::key;
+use dstore_transaction::fetch::Scan;
+
+/// The memory of a fetched record besides its bytes.
+const RECORD_BYTES: u64 = 96;
+
+/// An evaluation stops when its misses take so much memory.
+const BYTES_MAX: u64 = 4 << 20;
+
+/// A scan reads at least so far: about twenty small records.
+const AHEAD_BYTES_MIN: u64 = 2 << 10;
+
+/// A round with no more misses than this gains little by itself.
+const FEW: u64 = 4;
+
+/// The memory of a fetched record.
+pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
+    RECORD_BYTES + (key.len() + value.len()) as u64
+}
+
+/// The misses in one range. Without any, the draft needs only its state.
+#[derive(Debug, Default)]
+pub(crate) struct Wanted {
+    pub(crate) span: Range<Bytes>,
+    pub(crate) keys: BTreeSet<Bytes>,
+    /// Each with whether it continues an earlier one.
+    pub(crate) scans: Vec<(Scan, bool)>,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Misses {
+    ranges: BTreeMap<RangeId, Wanted>,
+    bytes: u64,
+}
+
+impl Misses {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
+    }
+
+    /// Grows with each new record that is missed.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
+    }
+
+    /// The draft needs a range, and assumes this span. This comes before its keys and scans.
+    pub(crate) fn add_range(&mut self, range: RangeId, span: &Range<Bytes>) {
+        self.ranges.entry(range).or_insert_with(|| Wanted { span: span.clone(), ..Wanted::default() });
+    }
+
+    pub(crate) fn add_key(&mut self, range: RangeId, key: &[u8]) {
+        if self.ranges.get_mut(&range).is_some_and(|wanted| wanted.keys.insert(Bytes::copy_from_slice(key))) {
+            self.bytes += record_bytes(key, &[]);
+        }
+    }
+
+    pub(crate) fn add_scan(&mut self, range: RangeId, scan: Scan, continues: bool) {
+        if let Some(Wanted { scans, .. }) = self.ranges.get_mut(&range)
+            && scans.last().is_none_or(|(last, _)| *last != scan)
+        {
+            self.bytes += record_bytes(&scan.start, &scan.end);
+            scans.push((scan, continues));
+        }
+    }
+
+    /// Decides how far the scans read. Those that continue share `far` bytes, and the others `near`. With `widens`, a few misses also
+    /// fetch their neighbours, which a script that finds its keys one by one often needs next.
+    pub(crate) fn read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, Wanted> {
+        let count: u64 = self.ranges.values().map(|wanted| (wanted.keys.len() + wanted.scans.len()) as u64).sum();
+        if widens && count <= FEW {
+            self.ranges.values_mut().for_each(Wanted::widen);
+        }
+        let count = |kind| self.ranges.values().flat_map(|wanted| &wanted.scans).filter(|scan| scan.1 == kind).count();
+        let (near, far) = (near / count(false).max(1) as u64, far / count(true).max(1) as u64);
+        for (scan, continues) in self.ranges.values_mut().flat_map(|wanted| &mut wanted.scans) {
+            scan.bytes = if *continues { far } else { near }.max(AHEAD_BYTES_MIN);
+        }
+        self.ranges
+    }
+}
+
+impl Wanted {
+    fn widen(&mut self) {
+        let scans = self.scans.iter().map(|(scan, _)| scan).filter(|scan| !scan.leaps);
+        let edges = scans.map(|scan| if scan.is_backward { &scan.end } else { &scan.start });
+        for at in Vec::from_iter(self.keys.iter().chain(edges).filter(|at| self.span.contains(*at)).cloned()) {
+            let (Range { start, end }, leaps) = (self.span.clone(), key::is_head(&at) == Ok(true));
+            self.scans.push((Scan { start: at.clone(), end, is_backward: false, leaps, bytes: 0 }, false));
+            self.scans.push((Scan { start, end: at, is_backward: true, leaps, bytes: 0 }, false));
+        }
+    }
+}

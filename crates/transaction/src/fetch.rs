@@ -1,0 +1,153 @@
+//! The messages with which a draft reads a range that its node lacks. Each may be lost or repeated.
+//!
+//! A [`Page`] shows the applied state of a leader. Like a local replica it may be stale, so it needs no lease.
+
+use bytes::Bytes;
+
+use crate::messages::Subject;
+
+/// Asks the leader of a range for records. Answer: a [`Page`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Fetch {
+    /// Its id names the draft.
+    #[prost(message, required, tag = "1")]
+    pub subject: Subject,
+    /// Counts the fetches of this subject.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The start of the range's span, as the draft assumes it. A range with another span refuses.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub start: Bytes,
+    /// Its end.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub end: Bytes,
+    /// The leader waits until [`State::complete_to`] has reached this.
+    #[prost(uint64, tag = "5")]
+    pub at_least: u64,
+    /// Whether the leader keeps the state for later fetches of this subject.
+    #[prost(bool, tag = "6")]
+    pub pins: bool,
+    /// The keys of single records.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub keys: Vec<Bytes>,
+    /// The spans.
+    #[prost(message, repeated, tag = "8")]
+    pub scans: Vec<Scan>,
+    /// The same in all fetches of a draft.
+    #[prost(oneof = "Purpose", tags = "9, 10, 11")]
+    pub purpose: Option<Purpose>,
+}
+
+/// Work that needs something else than plain records.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum Purpose {
+    /// It lists keys. Scans show only the heads whose names match this pattern, without values.
+    #[prost(bytes = "bytes", tag = "9")]
+    Names(Bytes),
+    /// It follows the feed of this data prefix.
+    #[prost(bytes = "bytes", tag = "10")]
+    Feed(Bytes),
+    /// It is the point of a backup.
+    #[prost(message, tag = "11")]
+    Point(()),
+}
+
+/// Asks for the first records of a span.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Scan {
+    /// The start of the span.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: Bytes,
+    /// Its end.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: Bytes,
+    /// Whether it begins at the end.
+    #[prost(bool, tag = "3")]
+    pub is_backward: bool,
+    /// Whether it skips sub-records, as a walk over keys does.
+    #[prost(bool, tag = "4")]
+    pub leaps: bool,
+    /// It ends with the record that reaches so many bytes.
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
+}
+
+/// The answer to a [`Fetch`], as far as it fits: first the keys, then the scans.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Page {
+    /// That of the fetch.
+    #[prost(message, required, tag = "1")]
+    pub subject: Subject,
+    /// That of the fetch.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    /// The fetch was repeated while it waits for the disk. The real answer follows.
+    #[prost(bool, tag = "3")]
+    pub is_pending: bool,
+    /// None if the fetch is refused.
+    #[prost(message, optional, tag = "4")]
+    pub state: Option<State>,
+    /// One for each of the first keys.
+    #[prost(message, repeated, tag = "5")]
+    pub values: Vec<Value>,
+    /// Key and value of each record that the scans have found.
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub records: Vec<Bytes>,
+    /// Start and end of each span that has no other records.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub bounds: Vec<Bytes>,
+    /// The number of scans that were begun.
+    #[prost(uint32, tag = "8")]
+    pub scans: u32,
+    /// What is left of the last of them.
+    #[prost(message, optional, tag = "9")]
+    pub rest: Option<Scan>,
+    /// The work that it took, in bytes.
+    #[prost(uint32, tag = "10")]
+    pub cost: u32,
+}
+
+/// The applied state that a page shows.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct State {
+    /// The index of its last entry.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// Its stamp.
+    #[prost(uint64, tag = "2")]
+    pub stamp: u64,
+    /// The same; for a feed, below its first prepared change.
+    #[prost(uint64, tag = "3")]
+    pub complete_to: u64,
+    /// The generation of its shape.
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
+    /// The range under whose id it still has feeds.
+    #[prost(uint64, optional, tag = "5")]
+    pub inherited: Option<u64>,
+    /// Whether a prepared part writes any of its keys.
+    #[prost(bool, tag = "6")]
+    pub has_locks: bool,
+}
+
+/// A single record.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Value {
+    /// None if there is no such record.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub record: Option<Bytes>,
+    /// Whether a prepared part writes its key.
+    #[prost(bool, tag = "2")]
+    pub is_locked: bool,
+}
+
+/// Renews or releases a pinned state. No answer.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Pin {
+    /// That of its fetches.
+    #[prost(message, required, tag = "1")]
+    pub subject: Subject,
+    /// Whether the draft still needs it.
+    #[prost(bool, tag = "2")]
+    pub is_needed: bool,
+}
