@@ -401,6 +401,8 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         follower_reads: config.cluster.follower_reads,
         allows_sharding: config.cluster.sharding,
         voters_max: config.cluster.voters_max,
+        place: config.cluster.place.clone(),
+        policy: config.cluster.policy.clone(),
         disk_stall: config.disk_stall,
         ..limits
     }

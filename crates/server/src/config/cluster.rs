@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::bail;
+use dstore_node::{LABELS_MAX, Policy, is_label};
 
 use super::peer::PeerAddress;
 use super::settings::{Reads, Settings, ms_in};
@@ -47,6 +48,10 @@ pub struct ClusterConfig {
     pub voters_max: usize,
     /// Maximum rate for sending a snapshot; 0 for no limit.
     pub snapshot_bytes_per_second: u64,
+    /// The node's labels, from the widest place to the narrowest.
+    pub place: Vec<String>,
+    /// The policy of a cluster that has none yet.
+    pub policy: Policy,
 }
 
 impl ClusterConfig {
@@ -114,8 +119,45 @@ impl ClusterConfig {
             sharding: settings.sharding.unwrap_or(true),
             voters_max,
             snapshot_bytes_per_second: pace.0,
+            place: place(settings)?,
+            policy: first_policy(settings, voters_max)?,
         })
     }
+}
+
+fn place(settings: &Settings) -> anyhow::Result<Vec<String>> {
+    let (labels, mut names) = (settings.place.clone().unwrap_or_default(), BTreeSet::new());
+    if labels.len() > LABELS_MAX {
+        bail!("place has {} labels; it may have {LABELS_MAX}", labels.len());
+    }
+    for label in &labels {
+        let Some((name, _)) = label.split_once('=').filter(|_| is_label(label)) else {
+            bail!("place has {label:?}, which is no label such as zone=a");
+        };
+        if !names.insert(name) {
+            bail!("place names {name} twice");
+        }
+    }
+    Ok(labels)
+}
+
+fn first_policy(settings: &Settings, voters_max: usize) -> anyhow::Result<Policy> {
+    let usual = Policy::default();
+    let bytes = |given: Option<ByteSize>, usual| given.map_or(usual, |size| size.0);
+    let range_bytes_max = bytes(settings.range_bytes_max, usual.range_bytes_max);
+    let policy = Policy {
+        replicas: settings.replicas.unwrap_or(voters_max as u32),
+        is_paused: settings.placement_paused.unwrap_or(false),
+        repair_after_ms: settings.repair_after.map_or(usual.repair_after_ms, |period| period.0),
+        range_bytes_max,
+        range_bytes_min: bytes(settings.range_bytes_min, usual.range_bytes_min.min(range_bytes_max / 2)),
+        move_bytes_per_second: bytes(settings.move_bytes_per_second, usual.move_bytes_per_second),
+        ..usual
+    };
+    if let Some(why) = policy.objection() {
+        bail!("{why}");
+    }
+    Ok(Policy { replicas: settings.replicas.unwrap_or(0), ..policy })
 }
 
 /// The file in which a node that is or was invited stores the secret.
@@ -184,6 +226,10 @@ mod tests {
         refused("join = [\"b:1\"]\npeer_listen = \"b:1\"", "join names this node itself");
         refused("join = []", "join is empty");
         refused("snapshot_bytes_per_second = 5", "at least 64KiB");
+        refused("place = [\"a\"]", "no label such as zone=a");
+        refused("place = [\"zone=a\", \"zone=b\"]", "zone twice");
+        refused("replicas = 0", "replicas");
+        refused("repair_after = \"5\"", "not a time");
         refused("voters_max = 0", "between 1 and 9");
         refused("election_timeout_ms = 99", "between 100 and 60000");
         refused("request_timeout_ms = 0", "between 100 and 600000");

@@ -13,12 +13,16 @@ use super::announce::AnnouncedAddress;
 use super::level::LogLevel;
 use super::listen::ListenAddress;
 use super::password::Password;
+use super::period::Period;
 use super::size::ByteSize;
 use crate::private::{check_private, read_secret};
 use crate::token::JoinToken;
 
 /// The section of `--help` with the settings for clusters.
 const CLUSTER: &str = "Cluster";
+
+/// The section with the first policy of a cluster.
+const PLACEMENT: &str = "Placement in a new cluster (later: dstore cluster placement)";
 
 /// The section with the settings for TLS.
 const TLS: &str = "TLS";
@@ -140,13 +144,41 @@ pub struct Settings {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
     pub sharding: Option<bool>,
 
-    /// Maximum number of voters; further nodes keep a copy without voting; the same on all nodes. [default: 3]
+    /// Maximum number of voters in the ranges that every node holds; the same on all nodes. [default: 3]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
     pub voters_max: Option<usize>,
 
     /// Maximum rate for sending a snapshot to another node, per second; 0 for no limit. [default: 64MiB]
     #[arg(long, value_name = "SIZE", help_heading = CLUSTER)]
     pub snapshot_bytes_per_second: Option<ByteSize>,
+
+    /// Where this node is, from the widest place to the narrowest: zone=a,host=m1. Copies of a range avoid sharing a place.
+    #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', help_heading = CLUSTER)]
+    pub place: Option<Vec<String>>,
+
+    /// Voting copies of each range. [default: voters-max]
+    #[arg(long, value_name = "N", help_heading = PLACEMENT)]
+    pub replicas: Option<u32>,
+
+    /// The replicas of a node that is silent for so long are copied elsewhere. [default: 5m]
+    #[arg(long, value_name = "TIME", help_heading = PLACEMENT)]
+    pub repair_after: Option<Period>,
+
+    /// A larger range is split. [default: 4GiB]
+    #[arg(long, value_name = "SIZE", help_heading = PLACEMENT)]
+    pub range_bytes_max: Option<ByteSize>,
+
+    /// No split for balance makes a smaller range. [default: 32MiB]
+    #[arg(long, value_name = "SIZE", help_heading = PLACEMENT)]
+    pub range_bytes_min: Option<ByteSize>,
+
+    /// Maximum rate at which each node sends ranges to others; 0 for no limit. [default: 128MiB]
+    #[arg(long, value_name = "SIZE", help_heading = PLACEMENT)]
+    pub move_bytes_per_second: Option<ByteSize>,
+
+    /// Do not split, merge, balance or repair without a command. [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = PLACEMENT)]
+    pub placement_paused: Option<bool>,
 
     /// Address for metrics and health checks over HTTP. [default: none]
     #[arg(long, value_name = "HOST:PORT")]
@@ -270,6 +302,13 @@ impl Settings {
             sharding: self.sharding.or(fallback.sharding),
             voters_max: self.voters_max.or(fallback.voters_max),
             snapshot_bytes_per_second: self.snapshot_bytes_per_second.or(fallback.snapshot_bytes_per_second),
+            place: self.place.or(fallback.place),
+            replicas: self.replicas.or(fallback.replicas),
+            repair_after: self.repair_after.or(fallback.repair_after),
+            range_bytes_max: self.range_bytes_max.or(fallback.range_bytes_max),
+            range_bytes_min: self.range_bytes_min.or(fallback.range_bytes_min),
+            move_bytes_per_second: self.move_bytes_per_second.or(fallback.move_bytes_per_second),
+            placement_paused: self.placement_paused.or(fallback.placement_paused),
             admin_listen: self.admin_listen.or(fallback.admin_listen),
             tls_listen: self.tls_listen.or(fallback.tls_listen),
             tls_announce: self.tls_announce.or(fallback.tls_announce),
