@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_node::{NodeError, NodeStatus, Overview, Viewer};
+use dstore_node::{NodeError, NodeStatus, Overview, PlacementOverview, Viewer};
 use dstore_rpc::{Identity, NodeId, Status};
 
 /// Time for the others to answer. The page says within two seconds that a node is silent, and it asks once a second.
@@ -34,6 +34,8 @@ pub struct DriverStatus {
     pub connected: BTreeSet<NodeId>,
     /// The status of the core.
     pub core: Result<NodeStatus, NodeError>,
+    /// Where the ranges of the cluster are; none until sharding is allowed.
+    pub placement: Option<PlacementOverview>,
 }
 
 /// A request to ask all nodes.

@@ -73,8 +73,8 @@ pub use dstore_wire::messages::{
     SnapshotOpening, TOKEN_BYTES,
 };
 pub use dstore_wire::overview::{
-    Cut, KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, RangeOverview, SAMPLE_S, Sample, Share,
-    SlowCommand, TransactionOverview,
+    Cut, KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, PlacedNode, PlacedRange, PlacementOverview,
+    RangeOverview, SAMPLE_S, Sample, Share, SlowCommand, TransactionOverview,
 };
 pub use dstore_wire::placement::{Assignment, LABELS_MAX, Move, Policy, PolicyChange, Reason, is_label};
 pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
@@ -83,6 +83,7 @@ pub use host::{Host, LogUse, Usage};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::{Node, NodeParts};
 pub use output::Output;
+pub use status::placement_text::{parse_placement, reason_name};
 pub use status::ranges::RangeState;
 pub use status::transactions::TransactionStatus;
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};

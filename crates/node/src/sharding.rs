@@ -1,12 +1,11 @@
 //! [`ShardingCalls`]: clients' requests to list, split and merge ranges, on their way to the system range's leader; and the replies to them.
 //!
 //! That leader also lists the ranges, because it has the result of every plan that it has reported as done. If it does not answer, this
-//! node lists its own replicas.
+//! node lists what it knows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use dstore_gateway::Sharding;
 use dstore_kv::{has_size, size_of_record};
 use dstore_resp::Reply;
@@ -15,10 +14,11 @@ use dstore_storage::layout::key;
 use dstore_storage::{Direction, Engine, EngineError};
 use dstore_wire::SessionId;
 use dstore_wire::messages::{ADMINISTER, Administer, Administered};
-use dstore_wire::overview::{Cut, OVERVIEW, OverviewAsked, RangeOverview, Share};
+use dstore_wire::overview::{Cut, OVERVIEW, OverviewAsked, PlacedRange, Share};
 use prost::Message as _;
 
 use crate::output::{Caller, Output};
+use crate::status::placement_text::reason_name;
 
 /// Time for the leader's answer. It waits for nothing.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -71,27 +71,34 @@ pub(crate) fn progress(answer: Administered, plan: u64) -> Reply {
     }
 }
 
-/// The ranges with keys of clients, in the order of these.
-pub(crate) fn listing(mut ranges: Vec<RangeOverview>) -> Reply {
-    ranges.sort_by_key(|range| range.share.as_ref().map(|share| share.start.clone()));
+/// A row of the list of ranges. Those of a cut key space also tell what the planner knows.
+pub(crate) fn row(placed: &PlacedRange, is_cut: bool) -> Reply {
     let number = |number: u64| Reply::Integer(number.cast_signed());
-    let node = |node: u64| Reply::Bulk(format!("{node:016x}").into());
+    let node = |node: &u64| Reply::Bulk(format!("{node:016x}").into());
+    let nodes = |nodes: &[u64]| Reply::Array(nodes.iter().map(node).collect());
     let bound = |Cut { db, name }| [number(db.into()), Reply::Bulk(name)];
-    let row = |RangeOverview { range, leader, share, replicas, state, .. }| {
-        let Share { start, end, keys, bytes } = share?;
-        let mut row = vec![number(range)];
-        row.extend(bound(start.unwrap_or(Cut { db: 0, name: Bytes::new() })));
-        row.extend(end.map_or([Reply::Null, Reply::Null], bound));
+    let Share { start, end, keys, bytes } = placed.share.clone();
+    let mut row = vec![number(placed.range)];
+    row.extend(bound(start.unwrap_or_default()));
+    row.extend(end.map_or([Reply::Null, Reply::Null], bound));
+    row.extend([
+        number(bytes.unwrap_or(0)),
+        number(keys),
+        if placed.leader == 0 { Reply::Null } else { node(&placed.leader) },
+        nodes(&placed.members()),
+        Reply::Bulk(placed.state.clone().into()),
+    ]);
+    if is_cut {
+        let to = placed.destination();
         row.extend([
-            number(bytes.unwrap_or(0)),
-            number(keys),
-            if leader == 0 { Reply::Null } else { node(leader) },
-            Reply::Array(replicas.into_iter().map(node).collect()),
-            Reply::Bulk(state.into()),
+            nodes(&placed.learners),
+            nodes(&to.map_or_else(|| placed.members(), |to| [&to.voters[..], &to.learners].concat())),
+            to.map_or(Reply::Null, |to| Reply::bulk_static(reason_name(to.reason()))),
+            number(placed.reads),
+            number(placed.writes),
         ]);
-        Some(Reply::Array(row))
-    };
-    Reply::Array(ranges.into_iter().filter_map(row).collect())
+    }
+    Reply::Array(row)
 }
 
 /// The size of a cluster without cuts, which stores none. Exact for little data; otherwise the engine's, which is compressed and has old versions.

@@ -328,6 +328,8 @@ impl<P: Platform> Driver<P> {
             handshakes_failed,
             connected: self.peers.connected(),
             core: self.node.status(),
+            // If the engine fails, `core` says so.
+            placement: self.node.placement(self.platform.now()).unwrap_or_default(),
         }
     }
 

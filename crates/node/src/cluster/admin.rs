@@ -124,6 +124,11 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Rang
     if led.is_some() && ranges.is_cut() {
         return hand_over_each(now, to, ranges);
     }
+    if ranges.is_cut()
+        && let Some(NodeId(id)) = ranges.leader(metadata::USER_RANGE)
+    {
+        return Ok(error(HandOverError::NotLeader { leader: Some(id) }.to_string(), registry.address(id)));
+    }
     // If this node leads no user range, the error says which node does.
     let first = led.or(ranges.user_ranges().next()).map(Range::id);
     let Some(first) = first else { return refuse(HandOverError::NobodyElse.to_string()) };

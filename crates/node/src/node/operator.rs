@@ -7,16 +7,17 @@ use dstore_resp::Reply;
 use dstore_rpc::Status;
 use dstore_storage::{Engine, LogIndex, RangeId};
 use dstore_wire::messages::{ADMINISTER, Administer};
-use dstore_wire::overview::{OVERVIEW, Overview};
+use dstore_wire::overview::{OVERVIEW, Overview, PlacedRange, PlacementOverview};
 use dstore_wire::{Now, SessionId};
 
 use super::Node;
 use crate::NodeError;
 use crate::cluster::membership::Announced;
-use crate::sharding::{NO_LEADER, estimate_bytes, listing, progress};
-use crate::status::overview::{self, overview};
+use crate::sharding::{NO_LEADER, estimate_bytes, progress, row};
+use crate::status::overview::overview;
+use crate::status::placement::{placed_ranges, placement};
 use crate::status::view::NodeView;
-use crate::status::{NodeStatus, Stats};
+use crate::status::{NodeStatus, RangeStatus, Stats};
 
 impl<E: Engine> Node<E> {
     /// Sets the address that clients connect to, once it is known.
@@ -63,7 +64,7 @@ impl<E: Engine> Node<E> {
             (Some(leader), request) if leader != self.ranges.me() && !is_about_one_range => {
                 return self.outputs.push_back(self.sharding.begin(session, request, leader));
             }
-            (_, Sharding::List) => self.list_replicas(),
+            (_, Sharding::List) => self.list_ranges(Vec::new()),
             (None, Sharding::Reshape(_)) => Ok(Reply::error(NO_LEADER)),
             (Some(me), Sharding::Reshape(reshape)) => {
                 let (plan, request) = (reshape.plan, Administer { reshape: Some(*reshape), ..Administer::default() });
@@ -79,7 +80,8 @@ impl<E: Engine> Node<E> {
         let Some((session, request)) = self.sharding.end(call) else { return };
         let reply = match request {
             Sharding::List => {
-                OVERVIEW.decode_reply(result).map_or_else(|_| self.list_replicas(), |told| Ok(listing(told.ranges)))
+                let told = OVERVIEW.decode_reply(result).ok().and_then(|told| told.placement);
+                self.list_ranges(told.map(|placement| placement.ranges).unwrap_or_default())
             }
             Sharding::Reshape(asked) => {
                 let answer = ADMINISTER.decode_reply(result);
@@ -96,12 +98,23 @@ impl<E: Engine> Node<E> {
         }
     }
 
-    fn list_replicas(&self) -> Result<Reply, NodeError> {
-        let mut ranges: Vec<_> = self.view().status()?.ranges.iter().map(overview::range).collect();
-        for share in ranges.iter_mut().flat_map(|range| &mut range.share).filter(|share| share.bytes.is_none()) {
-            share.bytes = Some(estimate_bytes(self.ranges.engine())?);
+    /// Lists the ranges that the system range's leader has `told`, or else those that this node knows.
+    fn list_ranges(&self, told: Vec<PlacedRange>) -> Result<Reply, NodeError> {
+        let placed = if told.is_empty() { placed_ranges(&self.ranges)? } else { told };
+        if !placed.is_empty() {
+            return Ok(Reply::Array(placed.iter().map(|range| row(range, true)).collect()));
         }
-        Ok(listing(ranges))
+        let mut rows = Vec::new();
+        for RangeStatus { range, share, leader, replicas, state, .. } in self.view().status()?.ranges {
+            let Some(mut share) = share else { continue };
+            share.bytes = Some(share.bytes.map_or_else(|| estimate_bytes(self.ranges.engine()), Ok)?);
+            let (range, leader, state) = (range.0, leader.unwrap_or(0), state.name().to_owned());
+            rows.push(row(
+                &PlacedRange { range, share, leader, voters: replicas, state, ..PlacedRange::default() },
+                false,
+            ));
+        }
+        Ok(Reply::Array(rows))
     }
 
     /// How far a range is applied.
@@ -137,7 +150,17 @@ impl<E: Engine> Node<E> {
     pub fn overview(&self, now: Now, after_s: u64) -> Result<Overview, NodeError> {
         let mut overview = overview(&self.view(), now, self.status()?);
         self.gateway.describe_clients(after_s, &mut overview);
+        // A few nodes are enough to tell of all ranges.
+        let system = self.ranges.get(SYSTEM_RANGE).filter(|system| system.leader().is_some());
+        if system.is_none_or(|system| system.leads() || system.members().is_voter(self.ranges.me())) {
+            overview.placement = self.placement(now)?;
+        }
         Ok(overview)
+    }
+
+    /// Where the ranges of the cluster are, as far as this node knows. None until sharding is allowed.
+    pub fn placement(&self, now: Now) -> Result<Option<PlacementOverview>, NodeError> {
+        placement(&self.view(), now)
     }
 
     /// The work for which this node keeps data frozen, in words.

@@ -1,5 +1,5 @@
 //! INFO: Redis's sections and fields, so that existing tools work, plus `dstore_` fields and a `raft` section. Figures
-//! are for this node, except the key counts, which are for the cluster. Fields of Redis features that do not exist here
+//! are for this node, except the counts and sizes of keys, which are for the cluster. Fields of Redis features that do not exist here
 //! have the constant value of a Redis that does not use them.
 
 use bytes::Bytes;
@@ -11,8 +11,12 @@ use dstore_storage::layout::{key, local};
 use dstore_storage::{Engine, EngineStats};
 use dstore_wire::{DATABASES, Now};
 
+use super::placement::placement;
+use super::placement_text::{self, node_list};
+use super::totals::Totals;
 use super::view::NodeView;
 use super::{NodeStatus, RangeStatus, transactions};
+use crate::metadata::USER_RANGE;
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
 
@@ -60,8 +64,8 @@ struct Info<'a> {
     engine: EngineStats,
     status: NodeStatus,
     inflight_bytes: usize,
-    /// The size of the data that `maxmemory` limits, as far as this node knows it.
-    data_bytes: u64,
+    totals: Totals,
+    first_range: RangeStatus,
     peak_bytes: u64,
     shared: Shared,
     expires: [Expires; DATABASES as usize],
@@ -88,10 +92,20 @@ pub(super) fn info(
             continue;
         }
         if everything || (all && *in_all) || (default && *by_default) || has(title) {
-            sections.push(lines(&info).iter().fold(format!("# {title}\r\n"), |text, line| text + line + "\r\n"));
+            sections.push(section(title, &lines(&info)));
         }
     }
+    // It has a line for each range of the cluster, so only its name brings it.
+    if has("placement")
+        && let Some(placement) = placement(node, now)?
+    {
+        sections.push(section("Placement", &placement_text::lines(&placement)));
+    }
     Ok(Reply::Text(sections.join("\r\n").into()))
+}
+
+fn section(title: &str, lines: &[String]) -> String {
+    lines.iter().fold(format!("# {title}\r\n"), |text, line| text + line + "\r\n")
 }
 
 fn collect<'a>(
@@ -115,7 +129,8 @@ fn collect<'a>(
         uptime_s: node.process.uptime_s(now),
         engine: node.ranges.engine().stats(),
         inflight_bytes: node.ranges.load().inflight_bytes,
-        data_bytes: node.ranges.iter().filter_map(|replica| replica.data_bytes()).sum(),
+        totals: Totals::of(node.ranges)?,
+        first_range: first_range(&status, node.ranges),
         peak_bytes: node.process.peak_bytes(),
         shared: node.shared(),
         expires: count_expires(now, node.ranges)?,
@@ -123,6 +138,25 @@ fn collect<'a>(
         others,
         transactions: status.transactions.map_or_else(Vec::new, |status| transactions::lines(node, now.mono, status)),
         status,
+    })
+}
+
+/// The replica of the first range. A node without one poses as a follower that has what the leader has last reported.
+fn first_range(status: &NodeStatus, ranges: &Ranges<impl Engine>) -> RangeStatus {
+    let own = status.ranges.iter().find(|replica| replica.range == USER_RANGE && replica.is_in_use);
+    own.cloned().unwrap_or_else(|| {
+        let (term, index) = ranges.atlas().get(USER_RANGE).map_or((0, 0), |it| (it.news.term, it.news.index));
+        let leader = ranges.leader(USER_RANGE).map(|leader| leader.0);
+        RangeStatus {
+            role: "follower",
+            term,
+            leader,
+            commit: index,
+            applied: index,
+            last: index,
+            begin: index,
+            ..RangeStatus::default()
+        }
     })
 }
 
@@ -173,11 +207,11 @@ fn memory_stats(
     Ok(Reply::Map(fields.into_iter().map(field).collect()))
 }
 
-/// Counts the keys with an expiry, soonest first.
+/// Counts the keys with an expiry in this node's ranges, soonest first.
 fn count_expires(now: Now, ranges: &Ranges<impl Engine>) -> Result<[Expires; DATABASES as usize], NodeError> {
     let mut expires = [Expires::default(); DATABASES as usize];
     let mut left = EXPIRES_MAX;
-    for replica in ranges.user_ranges() {
+    for replica in ranges.locals() {
         metadata::scan(ranges.engine(), local::expiry_span(replica.id()), left, |index_key, _| {
             left -= 1;
             let (deadline_ms, data_key) = local::decode_expiry(index_key)?;
@@ -268,7 +302,7 @@ fn memory_lines(info: &Info<'_>) -> Vec<String> {
         format!("used_memory_peak:{peak}"),
         format!("used_memory_peak_human:{}", human(peak)),
         format!("used_memory_peak_perc:{percent:.2}%"),
-        format!("used_memory_dataset:{}", info.data_bytes),
+        format!("used_memory_dataset:{}", info.totals.bytes),
         "used_memory_lua:0".to_owned(),
         "used_memory_scripts:0".to_owned(),
         format!("number_of_cached_scripts:{}", info.scripts[0]),
@@ -374,7 +408,7 @@ fn stats_lines(info: &Info<'_>) -> Vec<String> {
 
 fn replication_lines(info: &Info<'_>) -> Vec<String> {
     // Clients look here for the node that takes writes: every node does.
-    let offset: u64 = info.status.user_ranges().map(|range| range.applied).sum();
+    let offset = info.totals.applied;
     let mut lines = vec!["role:master".to_owned(), format!("connected_slaves:{}", info.others.len())];
     for (at, other) in info.others.iter().enumerate() {
         let (host, port) = other.client_address.rsplit_once(':').unwrap_or_default();
@@ -408,19 +442,18 @@ fn keyspace_lines(info: &Info<'_>) -> Vec<String> {
 fn raft_lines(info: &Info<'_>) -> Vec<String> {
     let status = &info.status;
     let mut lines = vec![format!("raft_cluster:{}", status.cluster), format!("raft_node:{:016x}", status.node)];
-    if let Some(range) = status.user_range() {
-        let leader = range.leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
-        lines.extend([
-            format!("raft_role:{}", range.role),
-            format!("raft_term:{}", range.term),
-            format!("raft_leader:{leader}"),
-            format!("raft_serving:{}", u8::from(range.is_serving)),
-            format!("raft_commit:{}", range.commit),
-            format!("raft_applied:{}", range.applied),
-            format!("raft_last:{}", range.last),
-            format!("raft_log_entries:{}", range.last - range.begin),
-        ]);
-    }
+    let range = &info.first_range;
+    let leader = range.leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
+    lines.extend([
+        format!("raft_role:{}", range.role),
+        format!("raft_term:{}", range.term),
+        format!("raft_leader:{leader}"),
+        format!("raft_serving:{}", u8::from(range.is_serving)),
+        format!("raft_commit:{}", range.commit),
+        format!("raft_applied:{}", range.applied),
+        format!("raft_last:{}", range.last),
+        format!("raft_log_entries:{}", range.last - range.begin),
+    ]);
     if status.transactions.is_some() {
         lines.push(format!("raft_ranges:{}", status.user_ranges().count()));
         lines.push(format!("raft_ranges_led:{}", status.user_ranges().filter(|range| range.role == "leader").count()));
@@ -446,12 +479,13 @@ fn raft_lines(info: &Info<'_>) -> Vec<String> {
 
 /// Names no key: INFO needs no right to read any.
 fn range_line(at: usize, status: &RangeStatus) -> String {
-    let RangeStatus { range, role, term, leader, commit, applied, share, state, .. } = status;
+    let RangeStatus { range, role, term, leader, commit, applied, share, state, voters, .. } = status;
     let leader = leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
     let (keys, bytes) = share.as_ref().map_or((0, 0), |share| (share.keys, share.bytes.unwrap_or(0)));
     format!(
         "raft_range{at}:id={range},role={role},term={term},leader={leader},commit={commit},applied={applied},\
-         state={},keys={keys},bytes={bytes}",
-        state.name()
+         state={},keys={keys},bytes={bytes},voters={}",
+        state.name(),
+        node_list(voters)
     )
 }

@@ -2,7 +2,10 @@
 
 mod info;
 pub(crate) mod overview;
+pub(crate) mod placement;
+pub(crate) mod placement_text;
 pub(crate) mod ranges;
+mod totals;
 pub(crate) mod transactions;
 pub(crate) mod view;
 
@@ -26,7 +29,7 @@ pub struct NodeStatus {
     pub cluster: ClusterId,
     /// This node's id.
     pub node: u64,
-    /// Its ranges.
+    /// Its replicas. The cluster may have more ranges.
     pub ranges: Vec<RangeStatus>,
     /// The members of the cluster, including those that are being removed.
     pub members: Vec<MemberStatus>,
@@ -38,7 +41,7 @@ pub struct NodeStatus {
     pub is_leaving: bool,
     /// Number of connected clients.
     pub clients: usize,
-    /// Keys per database, including expired keys that are not deleted yet.
+    /// The cluster's keys per database, including expired keys that are not deleted yet.
     pub keys: [u64; DATABASES as usize],
     /// Counters since the start.
     pub stats: Stats,
@@ -59,7 +62,7 @@ pub struct NodeStatus {
 }
 
 /// A range's replica on this node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RangeStatus {
     /// The range's id.
     pub range: RangeId,
@@ -71,6 +74,8 @@ pub struct RangeStatus {
     pub leader: Option<u64>,
     /// Whether this node leads the range and executes commands.
     pub is_serving: bool,
+    /// Whether this node's clients depend on the replica. They do not while it arrives or leaves.
+    pub is_in_use: bool,
     /// The commit index.
     pub commit: u64,
     /// The last applied entry.
@@ -108,7 +113,7 @@ pub struct MemberStatus {
     pub client_address: String,
     /// The node's version; empty until the node has announced it.
     pub version: String,
-    /// Its role in the first range of user data, as far as this node knows.
+    /// Its role in the ranges that every node holds, as far as this node knows.
     pub part: Part,
     /// Whether this node is sending it a snapshot.
     pub is_receiving_snapshot: bool,
@@ -119,7 +124,7 @@ pub struct MemberStatus {
 /// A node's membership in a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// A voting member of every range. A new one counts when the change of members is complete.
+    /// A voting member of all of them. A new one counts when the change of members is complete.
     Voter,
     /// A member that receives the log but does not vote.
     Learner,
@@ -139,12 +144,12 @@ impl Part {
 }
 
 impl NodeStatus {
-    /// The ranges with the data of clients, the library included.
+    /// The replicas with the data of clients, the library included.
     pub fn user_ranges(&self) -> impl Iterator<Item = &RangeStatus> {
         self.ranges.iter().filter(|range| range.range != SYSTEM_RANGE)
     }
 
-    /// The first range of user data.
+    /// The first of them.
     pub fn user_range(&self) -> Option<&RangeStatus> {
         self.user_ranges().next()
     }

@@ -46,7 +46,7 @@ fn transaction_figures(TransactionStatus { counts, open, waiting, .. }: Transact
     TransactionOverview { commits, reads, conflicts, recoveries, open, waiting }
 }
 
-pub(crate) fn range(range: &RangeStatus) -> RangeOverview {
+fn range(range: &RangeStatus) -> RangeOverview {
     let (role, leader, suspects) = (range.role.to_owned(), range.leader.unwrap_or(0), range.suspects.clone());
     let (share, replicas, state) = (range.share.clone(), range.replicas.clone(), range.state.name().to_owned());
     let voters = range.voters.clone();

@@ -1,7 +1,7 @@
 //! What operators see of a range besides consensus: its keys and its state.
 
 use bytes::Bytes;
-use dstore_range::{LIBRARY_RANGE, Phase, Range, SYSTEM_RANGE};
+use dstore_range::{LIBRARY_RANGE, Phase, Range, SYSTEM_RANGE, Shape};
 use dstore_storage::Engine;
 use dstore_storage::layout::key;
 use dstore_wire::DATABASES;
@@ -10,25 +10,28 @@ use dstore_wire::overview::{Cut, Share};
 use crate::NodeError;
 use crate::metadata::USER_RANGE;
 
-/// What a range is doing, as one replica sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What a range is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RangeState {
     /// It serves its keys.
     Active,
+    /// It serves its keys, and its members change. Only the list of all ranges tells this.
+    Moving,
     /// It gives keys to a new range.
     Splitting,
     /// It absorbs its right neighbour, or is absorbed.
     Merging,
     /// No leader is known.
+    #[default]
     NoLeader,
 }
 
 impl RangeState {
-    pub(super) fn of(replica: &Range<impl Engine>) -> RangeState {
-        match replica.shape().and_then(|shape| shape.phase.as_ref()) {
+    pub(super) fn of(shape: Option<&Shape>, has_leader: bool) -> RangeState {
+        match shape.and_then(|shape| shape.phase.as_ref()) {
             // The replicas of a sealed range are removed one by one, perhaps the leader's first.
             Some(Phase::Sealed(_)) => RangeState::Merging,
-            _ if replica.leader().is_none() => RangeState::NoLeader,
+            _ if !has_leader => RangeState::NoLeader,
             Some(Phase::Dividing(_) | Phase::Divided(_) | Phase::Sharded(())) => RangeState::Splitting,
             Some(Phase::Absorbed(_)) => RangeState::Merging,
             None => RangeState::Active,
@@ -39,6 +42,7 @@ impl RangeState {
     pub fn name(self) -> &'static str {
         match self {
             RangeState::Active => "active",
+            RangeState::Moving => "moving",
             RangeState::Splitting => "splitting",
             RangeState::Merging => "merging",
             RangeState::NoLeader => "no-leader",
@@ -47,11 +51,11 @@ impl RangeState {
 }
 
 /// The keys of clients that a replica owns, if any.
-pub(super) fn share(replica: &Range<impl Engine>) -> Result<Option<Share>, NodeError> {
+pub(super) fn share(replica: &Range<impl Engine>, is_cut: bool) -> Result<Option<Share>, NodeError> {
     let (start, end) = match replica.span() {
         _ if [SYSTEM_RANGE, LIBRARY_RANGE].contains(&replica.id()) => return Ok(None),
         Some(span) => (cut(&span.start), cut(&span.end)),
-        None if replica.id() == USER_RANGE => (None, None),
+        None if replica.id() == USER_RANGE && !is_cut => (None, None),
         None => return Ok(None),
     };
     let keys = (0..DATABASES).map(|db| replica.key_count(db)).sum::<Result<_, _>>()?;
@@ -59,7 +63,7 @@ pub(super) fn share(replica: &Range<impl Engine>) -> Result<Option<Share>, NodeE
 }
 
 /// The key at a bound of a span; none at the two ends of the key space.
-fn cut(bound: &Bytes) -> Option<Cut> {
+pub(super) fn cut(bound: &Bytes) -> Option<Cut> {
     let named = key::named_like(bound);
     key::decode(&named).ok().map(|decoded| Cut { db: decoded.db.into(), name: decoded.key.into() })
 }

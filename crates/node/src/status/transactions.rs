@@ -24,7 +24,7 @@ pub struct TransactionStatus {
 
 /// None if the key space is not cut.
 pub(super) fn status(node: &NodeView<'_, impl Engine>) -> Option<TransactionStatus> {
-    node.ranges.iter().any(|range| range.span().is_some()).then(|| TransactionStatus {
+    node.ranges.is_cut().then(|| TransactionStatus {
         counts: node.coordinator.counts(),
         open: node.coordinator.open().count() as u64,
         waiting: node.coordinator.open().filter(|open| open.awaits_hold).count() as u64,

@@ -10,15 +10,17 @@ use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId};
 use dstore_transaction::Coordinator;
+use dstore_wire::Now;
 use dstore_wire::messages::{Awaited, NodeRecord};
-use dstore_wire::{DATABASES, Now};
 
 use super::ranges::{RangeState, share};
+use super::totals::Totals;
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, info, transactions};
 use crate::NodeError;
 use crate::cluster::Controller;
 use crate::cluster::membership::reachable;
 use crate::host::Process;
+use crate::metadata::USER_RANGE;
 use crate::ranges::Ranges;
 
 /// See the [module](self). One is built for each request, so it stays small.
@@ -43,12 +45,12 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn refuses(&self, range: RangeId, command: &CommandSpec) -> Option<String> {
-        self.ranges.get(range)?.refuses(command, self.ranges.library()?)
+        let library = self.ranges.library()?;
+        self.ranges.local(range).unwrap_or(library).refuses(command, library)
     }
 
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {
-        let keys = self.ranges.user_ranges().next();
-        let leader = keys.and_then(|replica| replica.leader()).map(|(leader, _)| leader.0);
+        let leader = self.ranges.leader(USER_RANGE).map(|leader| leader.0);
         let own = self.cluster.registry().own();
         let neighbour = |record: &NodeRecord| {
             let record = if record.node == own.node { own } else { record };
@@ -109,16 +111,12 @@ impl<E: Engine> NodeView<'_, E> {
         let registry = self.cluster.registry();
         let belongs = |record: &&NodeRecord| {
             let id = NodeId(record.node);
-            !record.is_removed() || self.ranges.iter().any(|replica| replica.members().is_member(id))
+            !record.is_removed() || self.current_replicas().any(|replica| replica.members().is_member(id))
         };
         let members = registry.all().filter(belongs).map(|record| self.member_status(record)).collect();
         let removed = registry.all().filter(|record| !belongs(record)).map(|record| record.node).collect();
-        let mut keys = [0; DATABASES as usize];
         let (mut stats, mut commit_us) = (Stats::default(), PowerHistogram::default());
         for replica in self.ranges.iter() {
-            for (db, keys) in (0..).zip(&mut keys).filter(|_| replica.id() != SYSTEM_RANGE) {
-                *keys += replica.key_count(db)?;
-            }
             let RangeCounts { entries, entry_bytes, expired_keys, evicted_keys, prefetches, checks, checks_failed } =
                 replica.counts();
             commit_us.add(replica.commit_times());
@@ -134,13 +132,13 @@ impl<E: Engine> NodeView<'_, E> {
         Ok(NodeStatus {
             cluster: self.ranges.resources().identity.cluster,
             node: self.ranges.me().0,
-            ranges: self.ranges.iter().map(Self::range_status).collect::<Result<_, _>>()?,
+            ranges: self.ranges.iter().map(|replica| self.range_status(replica)).collect::<Result<_, _>>()?,
             members,
             removed,
             requests_held: 0,
             clients: 0,
             is_leaving: self.cluster.membership.is_leaving(),
-            keys,
+            keys: Totals::of(self.ranges)?.keys,
             stats,
             transactions: transactions::status(self),
             command_us: Default::default(),
@@ -152,12 +150,23 @@ impl<E: Engine> NodeView<'_, E> {
         })
     }
 
+    /// The replicas whose lists of members are up to date.
+    fn current_replicas(&self) -> impl Iterator<Item = &Range<E>> {
+        self.ranges.get(SYSTEM_RANGE).into_iter().chain(self.ranges.locals())
+    }
+
     fn member_status(&self, record: &NodeRecord) -> MemberStatus {
         let id = NodeId(record.node);
-        let keys = self.ranges.user_ranges().next();
+        let nodes = self.cluster.registry().members().count();
+        let holds_all = self.ranges.described().policy.as_ref().is_none_or(|policy| nodes <= policy.replicas as usize);
+        let mut shared = self.current_replicas().filter(|replica| holds_all || self.ranges.is_everywhere(replica.id()));
         // Only then can the others do without the voters that there were before.
-        let votes = self.ranges.iter().all(|replica| replica.members().is_settled_voter(id));
-        let part = match keys.map(|replica| replica.members().is_member(id)) {
+        let votes = shared.all(|replica| replica.members().is_settled_voter(id));
+        // The target of a move is not behind.
+        let is_behind = |range| {
+            self.ranges.is_everywhere(range) || self.ranges.get(range).is_some_and(|it| it.members().is_voter(id))
+        };
+        let part = match self.ranges.library().map(|replica| replica.members().is_member(id)) {
             Some(true) if votes => Part::Voter,
             Some(true) => Part::Learner,
             _ => Part::None,
@@ -169,12 +178,12 @@ impl<E: Engine> NodeView<'_, E> {
             client_address: record.address_for_client(false).to_owned(),
             version: record.version.clone(),
             part,
-            is_receiving_snapshot: sending.any(|(range, to)| range != SYSTEM_RANGE && to == id),
+            is_receiving_snapshot: sending.any(|(range, to)| range != SYSTEM_RANGE && to == id && is_behind(range)),
             is_leaving: record.is_removed(),
         }
     }
 
-    fn range_status(replica: &Range<E>) -> Result<RangeStatus, NodeError> {
+    fn range_status(&self, replica: &Range<E>) -> Result<RangeStatus, NodeError> {
         let status = replica.status();
         Ok(RangeStatus {
             range: replica.id(),
@@ -186,6 +195,7 @@ impl<E: Engine> NodeView<'_, E> {
             term: status.term.0,
             leader: status.leader.map(|leader| leader.0),
             is_serving: replica.serving().is_some(),
+            is_in_use: self.ranges.local(replica.id()).is_some(),
             commit: status.commit.0,
             applied: replica.applied().position.index.0,
             last: status.last.index.0,
@@ -194,10 +204,10 @@ impl<E: Engine> NodeView<'_, E> {
             matched: status.peers.iter().map(|peer| (peer.id.0, peer.matched.0)).collect(),
             check: replica.check_status().cloned(),
             suspects: replica.suspects()?.into_iter().collect(),
-            share: share(replica)?,
+            share: share(replica, self.ranges.is_cut())?,
             replicas: replica.members().members().into_iter().map(|node| node.0).collect(),
             voters: replica.members().voters().iter().map(|node| node.0).collect(),
-            state: RangeState::of(replica),
+            state: RangeState::of(replica.shape(), replica.leader().is_some()),
         })
     }
 }

@@ -1,0 +1,136 @@
+//! `INFO placement`: a [`PlacementOverview`] as text, and back. It names no key, because INFO needs no right to read any.
+
+use std::collections::BTreeMap;
+
+use dstore_wire::overview::{PlacedNode, PlacedRange, PlacementOverview, Share};
+use dstore_wire::placement::{Assignment, Policy, Reason};
+
+/// The name of a reason for operators.
+pub fn reason_name(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Copies => "copies",
+        Reason::Repair => "repair",
+        Reason::Drain => "drain",
+        Reason::Place => "place",
+        Reason::Balance => "balance",
+        Reason::Load => "load",
+        Reason::Size => "size",
+        Reason::Merge => "merge",
+        Reason::Operator => "operator",
+    }
+}
+
+/// The ids of nodes as one field of a line.
+pub(super) fn node_list(nodes: &[u64]) -> String {
+    Vec::from_iter(nodes.iter().map(|node| format!("{node:016x}"))).join("+")
+}
+
+pub(super) fn lines(placement: &PlacementOverview) -> Vec<String> {
+    let mut lines = vec![
+        format!("placement_paused:{}", u8::from(placement.policy.is_paused)),
+        format!("placement_repair_after_ms:{}", placement.policy.repair_after_ms),
+        format!("placement_copies:{}", placement.copies),
+        format!("placement_system_index:{}", placement.system_index),
+    ];
+    for (at, PlacedNode { node, place, bytes, share_bytes, silent_ms }) in placement.nodes.iter().enumerate() {
+        let (place, silent) = (place.join("+"), silent_ms.map(|ms| format!(",silent_ms={ms}")).unwrap_or_default());
+        lines.push(format!(
+            "placement_node{at}:id={node:016x},place={place},bytes={bytes},share_bytes={share_bytes}{silent}"
+        ));
+    }
+    for (at, placed) in placement.ranges.iter().enumerate() {
+        let PlacedRange { range, share, leader, voters, learners, reads, writes, state, .. } = placed;
+        let (voters, learners, bytes) = (node_list(voters), node_list(learners), share.bytes.unwrap_or(0));
+        let leader = if *leader == 0 { String::new() } else { node_list(&[*leader]) };
+        let to = placed.destination().map_or_else(String::new, |to| {
+            let (voters, learners) = (node_list(&to.voters), node_list(&to.learners));
+            format!(",to_voters={voters},to_learners={learners},reason={}", reason_name(to.reason()))
+        });
+        lines.push(format!(
+            "placement_range{at}:id={range},state={state},leader={leader},voters={voters},learners={learners},\
+             bytes={bytes},reads={reads},writes={writes}{to}"
+        ));
+    }
+    lines
+}
+
+/// Reads what the text of INFO tells of placement; all else has its default. None if the section is missing or malformed.
+pub fn parse_placement(info: &str) -> Option<PlacementOverview> {
+    let all = Fields(info.lines().filter_map(|line| line.strip_prefix("placement_")?.split_once(':')).collect());
+    let (is_paused, repair_after_ms) = (all.number("paused")? == 1, all.number("repair_after_ms")?);
+    Some(PlacementOverview {
+        policy: Policy { is_paused, repair_after_ms, ..Policy::default() },
+        nodes: all.rows("node", parse_node)?,
+        ranges: all.rows("range", parse_range)?,
+        copies: all.number("copies")?,
+        system_index: all.number("system_index")?,
+    })
+}
+
+fn parse_node(row: &Fields<'_>) -> Option<PlacedNode> {
+    Some(PlacedNode {
+        node: *row.nodes("id")?.first()?,
+        place: row.text("place")?.split_terminator('+').map(str::to_owned).collect(),
+        bytes: row.number("bytes")?,
+        share_bytes: row.number("share_bytes")?,
+        silent_ms: row.number("silent_ms"),
+    })
+}
+
+fn parse_range(row: &Fields<'_>) -> Option<PlacedRange> {
+    let mut reasons = (0..).map_while(|number| Reason::try_from(number).ok());
+    let reason = reasons.find(|reason| row.text("reason") == Some(reason_name(*reason))).unwrap_or_default().into();
+    let to = row.nodes("to_voters").zip(row.nodes("to_learners"));
+    Some(PlacedRange {
+        range: row.number("id")?,
+        share: Share { bytes: row.number("bytes"), ..Share::default() },
+        leader: row.nodes("leader")?.first().copied().unwrap_or(0),
+        voters: row.nodes("voters")?,
+        learners: row.nodes("learners")?,
+        assignment: to.map(|(voters, learners)| Assignment { voters, learners, reason, ..Assignment::default() }),
+        reads: row.number("reads")?,
+        writes: row.number("writes")?,
+        state: row.text("state")?.to_owned(),
+    })
+}
+
+/// The lines of the section, or the fields of a line.
+struct Fields<'a>(BTreeMap<&'a str, &'a str>);
+
+impl Fields<'_> {
+    fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).copied()
+    }
+
+    fn number(&self, name: &str) -> Option<u64> {
+        self.text(name)?.parse().ok()
+    }
+
+    fn nodes(&self, name: &str) -> Option<Vec<u64>> {
+        self.text(name)?.split_terminator('+').map(|id| u64::from_str_radix(id, 16).ok()).collect()
+    }
+
+    fn rows<T>(&self, name: &str, parse: fn(&Fields<'_>) -> Option<T>) -> Option<Vec<T>> {
+        let lines = (0..).map_while(|at| self.text(&format!("{name}{at}")));
+        lines.map(|line| parse(&Fields(line.split(',').filter_map(|field| field.split_once('=')).collect()))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_is_read_as_it_was_written() {
+        let place = vec!["zone=a".to_owned(), "host=m1".to_owned()];
+        let node = PlacedNode { node: 0xab, place, bytes: 5, share_bytes: 6, silent_ms: Some(7) };
+        let bare = PlacedRange { share: Share { bytes: Some(9), ..Share::default() }, ..PlacedRange::default() };
+        let to = Assignment { voters: vec![1, 0xab], reason: Reason::Operator.into(), ..Assignment::default() };
+        let moving =
+            PlacedRange { range: 4, leader: 1, voters: vec![1, 2], assignment: Some(to), reads: 3, ..bare.clone() };
+        let (nodes, ranges) = (vec![node, PlacedNode::default()], vec![moving, bare]);
+        let placement = PlacementOverview { nodes, ranges, copies: 2, system_index: 8, ..PlacementOverview::default() };
+        assert_eq!(parse_placement(&lines(&placement).join("\r\n")), Some(placement));
+        assert_eq!(parse_placement("# Placement\r\n"), None);
+    }
+}
