@@ -11,6 +11,7 @@ use dstore_testkit::process::{PATIENCE, SMALL, alone};
 
 /// A key that would do harm if it became a part of the page instead of its text.
 const HARMFUL: &str = "<img/src=x/onerror=document.title='harm'>";
+const HARMFUL_CUT: &str = "<img>";
 
 /// How soon the page must say that a node is dead.
 const SAID_WITHIN: Duration = Duration::from_secs(2);
@@ -66,6 +67,9 @@ fn the_page_says_within_two_seconds_that_a_node_is_dead() {
     log_in(&mut browser, "look");
     browser.wait_for("document.getElementById('verdict').innerText.includes('3 of 3 nodes')");
     browser.wait_for(&format!("document.getElementById('slow').innerText.includes(\"{HARMFUL}\")"));
+    dstore_testkit::ranges::split(cluster.address(0), HARMFUL_CUT);
+    browser.wait_for(&format!("document.getElementById('keyspace').innerText.includes('{HARMFUL_CUT}')"));
+    browser.wait_for("document.querySelectorAll('#keyspace .leader, #keyspace .copy').length == 6");
     assert_eq!(browser.evaluate("document.images.length"), 0);
 
     // A machine that is busy with something else may delay one look, but not each.

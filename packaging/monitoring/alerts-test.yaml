@@ -73,3 +73,54 @@ tests:
               summary: "replicas of range 1 hold different data"
               description: "A disk, a machine or DSTORE has changed data unnoticed. The console and `dstore cluster check` name the node."
       - { eval_time: 4m, alertname: DstoreReplicasDiffer, exp_alerts: [] }
+
+  - name: ranges lack copies and then leaders; what a node believes that is cut off does not count
+    interval: 1m
+    input_series:
+      - { series: 'dstore_placement_ranges_short{job="dstore", instance="a"}', values: "4x30" }
+      - { series: 'dstore_placement_ranges_short{job="dstore", instance="b"}', values: "9x30" }
+      - { series: 'dstore_placement_ranges_leaderless{job="dstore", instance="a"}', values: "0x15 2x15" }
+      - { series: 'dstore_placement_ranges_leaderless{job="dstore", instance="b"}', values: "9x30" }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: DstoreRangesUnavailable, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: DstoreRangesUnavailable
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dstore }
+            exp_annotations:
+              summary: "2 ranges have no leader: their keys are not served"
+              description: "A majority of their copies is down. `dstore cluster status` names the ranges and the nodes."
+      - { eval_time: 10m, alertname: DstoreTooFewCopies, exp_alerts: [] }
+      - eval_time: 20m
+        alertname: DstoreTooFewCopies
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "4 ranges have too few live copies"
+              description: "Start the nodes that are down, or add nodes. `dstore cluster status` says what the repair waits for."
+
+  - name: a pause is forgotten, and a node fills up; little data need not be even
+    interval: 1m
+    input_series:
+      - { series: 'dstore_placement_paused{job="dstore", instance="a"}', values: "1x180" }
+      - { series: 'dstore_placement_assigned_bytes{job="dstore", instance="a"}', values: "8e9x180" }
+      - { series: 'dstore_placement_share_bytes{job="dstore", instance="a"}', values: "4e9x180" }
+      - { series: 'dstore_placement_assigned_bytes{job="dstore", instance="b"}', values: "8e6x180" }
+      - { series: 'dstore_placement_share_bytes{job="dstore", instance="b"}', values: "4e6x180" }
+    alert_rule_test:
+      - { eval_time: 1h, alertname: DstoreUnbalanced, exp_alerts: [] }
+      - eval_time: 3h
+        alertname: DstoreUnbalanced
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore, instance: a }
+            exp_annotations:
+              summary: "a holds far more than its share"
+              description: "Its place has too few nodes, other disks are full, or one key is very large."
+      - { eval_time: 1h, alertname: DstorePlannerPaused, exp_alerts: [] }
+      - eval_time: 3h
+        alertname: DstorePlannerPaused
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "the planner is paused: nothing is repaired or balanced"
+              description: "Run `dstore cluster placement --resume`."

@@ -33,6 +33,38 @@ groups:
           summary: "replicas of range {{ $labels.range }} hold different data"
           description: "A disk, a machine or DSTORE has changed data unnoticed. The console and `dstore cluster check` name the node."
 
+      - alert: DstoreRangesUnavailable
+        expr: min by (job) (dstore_placement_ranges_leaderless) > 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} ranges have no leader: their keys are not served"
+          description: "A majority of their copies is down. `dstore cluster status` names the ranges and the nodes."
+
+      - alert: DstoreTooFewCopies
+        expr: min by (job) (dstore_placement_ranges_short) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} ranges have too few live copies"
+          description: "Start the nodes that are down, or add nodes. `dstore cluster status` says what the repair waits for."
+
+      - alert: DstoreUnbalanced
+        expr: dstore_placement_assigned_bytes > 1.5 * (dstore_placement_share_bytes > 1e9)
+        for: 2h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} holds far more than its share"
+          description: "Its place has too few nodes, other disks are full, or one key is very large."
+
+      - alert: DstorePlannerPaused
+        expr: max by (job) (dstore_placement_paused) == 1
+        for: 2h
+        labels: { severity: warning }
+        annotations:
+          summary: "the planner is paused: nothing is repaired or balanced"
+          description: "Run `dstore cluster placement --resume`."
+
       - alert: DstoreNotReady
         expr: dstore_ready == 0
         for: 1m

@@ -2,7 +2,7 @@
 
 use std::fmt::Error;
 
-use dstore_node::DataInCache;
+use dstore_node::{DataInCache, Reason, reason_name};
 use dstore_resp::Kind;
 use dstore_storage::PowerHistogram;
 use prometheus_client::collector::Collector;
@@ -37,6 +37,7 @@ impl Collector for Metrics {
         clients(&mut page, snapshot)?;
         times(&mut page, snapshot)?;
         transactions(&mut page, snapshot)?;
+        placement(&mut page, snapshot)?;
         raft(&mut page, snapshot)
     }
 }
@@ -113,6 +114,25 @@ fn transactions(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.gauge("transactions_open", "Transactions whose clients wait", None, status.open)?;
     page.gauge("transactions_waiting", "Transactions that wait for a hold", None, status.waiting)?;
     page.gauge("transactions_prepared", "Prepared parts in the ranges that the node leads", None, status.prepared)
+}
+
+fn placement(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
+    let Some(placement) = &snapshot.placement else { return Ok(()) };
+    page.gauge("placement_paused", "1 while the planner is paused", None, u64::from(placement.paused))?;
+    page.gauge(
+        "placement_ranges",
+        "Ranges with keys in the cluster; 0 before the first split",
+        None,
+        placement.ranges,
+    )?;
+    page.gauge("placement_ranges_short", "Ranges with too few live copies", None, placement.ranges_short)?;
+    page.gauge("placement_ranges_leaderless", "Ranges without a known leader", None, placement.ranges_leaderless)?;
+    let moving = |reason| placement.notable.iter().filter(|range| range.reason == Some(reason)).count() as u64;
+    let reasons = (0..).map_while(|number| Reason::try_from(number).ok()).map(reason_name);
+    page.gauges("placement_ranges_moving", "Ranges that move", None, reasons.map(|it| ([("reason", it)], moving(it))))?;
+    let own = placement.node(&snapshot.node).cloned().unwrap_or_default();
+    page.gauge("placement_assigned", "Size of the replicas assigned to the node", Some(Unit::Bytes), own.bytes)?;
+    page.gauge("placement_share", "The node's equal part of all replicas", Some(Unit::Bytes), own.share_bytes)
 }
 
 fn raft(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {

@@ -1,5 +1,7 @@
 //! The status of a node for monitoring. Plain data; as JSON it is `/status`.
 
+use std::collections::BTreeSet;
+
 use dstore_driver::DriverStatus;
 use dstore_node::{MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus};
 use dstore_resp::Kind;
@@ -7,6 +9,7 @@ use dstore_rpc::NodeId;
 use dstore_storage::PowerHistogram;
 use serde::Serialize;
 
+use crate::cluster::placement::Placement;
 use crate::identity::node_text;
 
 /// A node that is at most this many entries behind is ready for clients: it catches up within a heartbeat.
@@ -99,6 +102,8 @@ pub struct Snapshot {
     pub ranges: Vec<RangeSnapshot>,
     /// The nodes of the cluster.
     pub members: Vec<MemberSnapshot>,
+    /// Balance, moves and missing copies in the whole cluster; none until sharding is allowed.
+    pub placement: Option<Placement>,
 }
 
 /// The state of a range's replica at one moment.
@@ -108,6 +113,8 @@ pub struct RangeSnapshot {
     pub range: u64,
     /// Whether it holds user data.
     pub is_user: bool,
+    /// Whether the node's clients depend on it. They do not while it arrives or leaves.
+    pub is_in_use: bool,
     /// `active`, `splitting`, `merging` or `no-leader`.
     pub state: &'static str,
     /// The keys of clients in it; none for the system range and the library.
@@ -159,6 +166,7 @@ impl Snapshot {
             fatal: driver.fatal.clone(),
             clients_closed_total: driver.clients_closed,
             tls_handshakes_failed_total: driver.handshakes_failed,
+            placement: driver.placement.as_ref().map(Placement::of),
             ..Snapshot::default()
         };
         match &driver.core {
@@ -182,7 +190,7 @@ impl Snapshot {
         }
     }
 
-    /// Whether clients may connect here: a range with user data has a leader, and this node has caught up in all.
+    /// Whether clients may connect here: a range with user data has a leader, and this node has caught up in all that it uses.
     /// One range without a leader must not take every node out of service.
     ///
     /// # Errors
@@ -194,10 +202,12 @@ impl Snapshot {
             return Err("this node is being removed from its cluster".to_owned());
         }
         let range = self.user_ranges().next().ok_or("there is no range of user data yet")?;
-        if self.user_ranges().all(|range| range.leader.is_none()) {
+        let knows_leaders = self.placement.as_ref().is_some_and(|it| it.ranges_leaderless < it.ranges);
+        if !knows_leaders && self.user_ranges().all(|range| range.leader.is_none()) {
             return Err(format!("no leader is known in term {}", range.term));
         }
-        let behind = self.user_ranges().map(|range| range.commit.saturating_sub(range.applied)).max().unwrap_or(0);
+        let used = self.user_ranges().filter(|range| range.is_in_use);
+        let behind = used.map(|range| range.commit.saturating_sub(range.applied)).max().unwrap_or(0);
         if behind > BEHIND_MAX {
             return Err(format!("{behind} entries are still to be applied"));
         }
@@ -223,8 +233,11 @@ impl Snapshot {
         }
         remarks.extend(self.growth_refused.as_ref().map(|why| format!("writes that add data are refused: {why}")));
         if self.transactions.is_some() {
-            let leaderless = self.user_ranges().filter(|range| range.leader.is_none());
-            remarks.extend(leaderless.map(|range| format!("no leader of range {} is known", range.range)));
+            let here = self.user_ranges().filter(|range| range.is_in_use && range.leader.is_none());
+            let anywhere = self.placement.iter().flat_map(|it| &it.notable).filter(|range| !range.has_leader);
+            let leaderless =
+                BTreeSet::from_iter(here.map(|range| range.range).chain(anywhere.map(|range| range.range)));
+            remarks.extend(leaderless.iter().map(|range| format!("no leader of range {range} is known")));
         }
         remarks
     }
@@ -281,6 +294,7 @@ fn range(range: &RangeStatus) -> RangeSnapshot {
     RangeSnapshot {
         range: range.range.0,
         is_user: range.range != SYSTEM_RANGE,
+        is_in_use: range.is_in_use,
         state: range.state.name(),
         keys: range.share.as_ref().map(|share| share.keys),
         bytes: range.share.as_ref().and_then(|share| share.bytes),
@@ -302,6 +316,7 @@ pub(super) fn sample() -> Snapshot {
     let range = |range, is_user| RangeSnapshot {
         range,
         is_user,
+        is_in_use: true,
         state: "active",
         keys: is_user.then_some(3),
         bytes: is_user.then_some(90),
@@ -337,6 +352,7 @@ pub(super) fn sample() -> Snapshot {
         disk_free_bytes: Some(5 << 30),
         ranges: vec![range(0, false), range(1, true)],
         members: vec![member(1), member(2), member(3)],
+        placement: Some(Placement::default()),
         ..Snapshot::default()
     }
 }
@@ -373,6 +389,7 @@ mod tests {
         assert_eq!(with(|it| it.ranges[0].leader = None), Ok(()), "another range");
         assert_eq!(with(|it| it.ranges[1].leader = None), Err("no leader is known in term 7".to_owned()));
         assert_eq!(with(|it| it.ranges[1].applied = 3999), Err("1001 entries are still to be applied".to_owned()));
+        assert_eq!(with(|it| (it.ranges[1].applied, it.ranges[1].is_in_use) = (0, false)), Ok(()), "it arrives");
         assert_eq!(with(|it| it.ranges.truncate(1)), Err("there is no range of user data yet".to_owned()));
         assert_eq!(with(|it| it.fatal = Some("disk".to_owned())), Err("stopping: disk".to_owned()));
     }

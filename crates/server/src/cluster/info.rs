@@ -1,15 +1,16 @@
-//! A node's view of itself and its cluster, from `INFO server`, `INFO raft` and `INFO persistence`.
+//! A node's view of itself and its cluster, from `INFO server`, `INFO raft`, `INFO persistence` and `INFO placement`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use dstore_node::{PlacementOverview, parse_placement};
 use serde::Serialize;
 
 use super::access::Credentials;
 
 /// The parsed answer of one node.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct NodeInfo {
     /// The cluster's id; empty if not reported.
     pub cluster: String,
@@ -39,9 +40,12 @@ pub struct NodeInfo {
     pub members: Vec<Member>,
     /// Nodes that were removed.
     pub removed: Vec<String>,
-    /// Its ranges of user data, if there are several. The fields above describe the first.
+    /// Its replicas of user data, if the key space is cut. The fields above describe the first range.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
+    /// Where it believes the cluster's ranges to be; none until sharding is allowed.
+    #[serde(skip)]
+    pub placement: Option<PlacementOverview>,
 }
 
 /// A node's replica of one of several ranges.
@@ -61,6 +65,8 @@ pub struct RangeInfo {
     pub applied: u64,
     /// `active`, `splitting`, `merging` or `no-leader`.
     pub state: String,
+    /// The nodes that vote; empty if unknown.
+    pub voters: Vec<String>,
 }
 
 impl RangeInfo {
@@ -76,6 +82,7 @@ impl RangeInfo {
             commit: number("commit")?,
             applied: number("applied")?,
             state: fields.get("state").copied().unwrap_or_default().to_owned(),
+            voters: fields.get("voters").unwrap_or(&"").split_terminator('+').map(str::to_owned).collect(),
         })
     }
 }
@@ -95,7 +102,7 @@ pub struct Member {
     pub peer: String,
     /// Its address for clients; empty if unknown.
     pub client: String,
-    /// Its role in the range with user data: `voter`, `learner` or `none`.
+    /// Its role in the ranges that every node holds: `voter`, `learner` or `none`.
     pub part: String,
     /// Whether the reporting node is sending it a snapshot.
     pub snapshot: bool,
@@ -118,7 +125,7 @@ impl NodeInfo {
             })?;
         }
         let answers = client.call_text(&["INFO", "server"]).and_then(|server| {
-            let raft = client.call_text(&["INFO", "raft"])?;
+            let raft = client.call_text(&["INFO", "raft", "placement"])?;
             let persistence = client.call_text(&["INFO", "persistence"])?;
             Ok([server, raft, persistence].join("\r\n"))
         });
@@ -165,6 +172,7 @@ impl NodeInfo {
                 .map(|line| RangeInfo::parse(line))
                 .collect::<Option<_>>()
                 .context("tells of a malformed range")?,
+            placement: parse_placement(text),
             removed: removed.split(',').filter(|id| is_node(id)).map(str::to_owned).collect(),
         })
     }

@@ -1,4 +1,4 @@
-//! `dstore cluster`: shows and manages a cluster from outside. The status is available to any client; changes of members require
+//! `dstore cluster`: shows and manages a cluster from outside. The status is available to any client; changes of members and of placement require
 //! the cluster's secret, see [`administer`]; changes of [`ranges`] require a user's rights.
 //!
 //! [`command`] is the command line, [`info`] parses a node's answer, [`survey`] queries all nodes, and [`status`]
@@ -9,6 +9,7 @@ pub mod administer;
 pub mod churn;
 pub mod command;
 pub mod info;
+pub mod placement;
 pub mod ranges;
 pub mod status;
 mod survey;

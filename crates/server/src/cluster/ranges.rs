@@ -12,6 +12,7 @@ use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
 use super::info::NodeInfo;
+use super::placement::short_names;
 use crate::console::{aligned, printable};
 
 /// Time for a node to accept a connection, and for each answer. No request waits for a change.
@@ -45,6 +46,22 @@ pub struct Range {
     leader: Option<String>,
     replicas: Vec<String>,
     state: String,
+    /// None if the key space is not cut.
+    #[serde(flatten)]
+    placed: Option<Placed>,
+}
+
+/// What the planner knows of a range.
+#[derive(Debug, Serialize)]
+struct Placed {
+    /// Those of its replicas that do not vote.
+    learners: Vec<String>,
+    /// The nodes that it should be on.
+    assigned: Vec<String>,
+    /// Why it moves; none if it does not.
+    reason: Option<String>,
+    reads_per_second: u64,
+    writes_per_second: u64,
 }
 
 /// A key as text, from which [`unescape`] makes the key again. Bytes that are no printable UTF-8 become `\xNN`.
@@ -89,7 +106,8 @@ pub fn describe(db: u8, escaped: &str) -> String {
 impl Range {
     fn parse(row: &Reply) -> Option<Range> {
         let Reply::Array(row) = row else { return None };
-        let [id, start_db, start, end_db, end, bytes, keys, leader, Reply::Array(replicas), state, ..] = &row[..]
+        let [id, start_db, start, end_db, end, bytes, keys, leader, Reply::Array(replicas), state, more @ ..] =
+            &row[..]
         else {
             return None;
         };
@@ -97,6 +115,17 @@ impl Range {
             |reply: &Reply| if let Reply::Integer(number) = reply { u64::try_from(*number).ok() } else { None };
         let db = |reply: &Reply| u8::try_from(number(reply)?).ok();
         let text = |reply: &Reply| if let Reply::Bulk(bytes) = reply { Some(escape(bytes)) } else { None };
+        let texts = |replies: &[Reply]| replies.iter().map(text).collect::<Option<Vec<_>>>();
+        let placed = match more {
+            [Reply::Array(learners), Reply::Array(assigned), reason, reads, writes, ..] => Some(Placed {
+                learners: texts(learners)?,
+                assigned: texts(assigned)?,
+                reason: text(reason),
+                reads_per_second: number(reads)?,
+                writes_per_second: number(writes)?,
+            }),
+            _ => None,
+        };
         Some(Range {
             id: number(id)?,
             start: text(start)?,
@@ -106,9 +135,20 @@ impl Range {
             bytes: number(bytes)?,
             keys: number(keys)?,
             leader: text(leader),
-            replicas: replicas.iter().map(text).collect::<Option<_>>()?,
+            replicas: texts(replicas)?,
             state: text(state)?,
+            placed,
         })
+    }
+
+    /// Its id.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// The ids of the nodes with a replica.
+    pub fn replicas(&self) -> &[String] {
+        &self.replicas
     }
 
     /// Whether it can have keys of a database.
@@ -125,18 +165,22 @@ impl Range {
 
 /// The ranges for people. `addresses` has those of the nodes, by their ids.
 pub fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
-    let head = ["range", "start", "end", "keys", "size", "leader", "address", "replicas", "state"].map(str::to_owned);
+    let head = ["range", "start", "end", "keys", "size", "commands/s", "leader", "address", "replicas", "state"];
+    let head = head.map(str::to_owned);
     let row = |range: &Range| {
+        let rate = range.placed.as_ref().map(|placed| placed.reads_per_second + placed.writes_per_second);
+        let reason = range.placed.as_ref().and_then(|placed| placed.reason.as_ref());
         [
             range.id.to_string(),
             describe(range.start_db, &range.start),
             range.end_db.zip(range.end.as_ref()).map_or("-".to_owned(), |(db, end)| describe(db, end)),
             HumanCount(range.keys).to_string(),
             HumanBytes(range.bytes).to_string(),
+            rate.map_or("-".to_owned(), |rate| HumanCount(rate).to_string()),
             range.leader.clone().unwrap_or("-".to_owned()),
             range.leader.as_ref().and_then(|leader| addresses.get(leader)).cloned().unwrap_or("-".to_owned()),
-            range.replicas.len().to_string(),
-            range.state.clone(),
+            short_names(&range.replicas),
+            reason.map_or_else(|| range.state.clone(), |reason| format!("{} ({reason})", range.state)),
         ]
     };
     aligned(&Vec::from_iter([head].into_iter().chain(ranges.iter().map(row))))
@@ -301,7 +345,8 @@ impl Sharding {
             let ranges = self.ranges()?;
             let first = ranges.partition_point(|range| range.start() < *cut).saturating_sub(1);
             let mut beside = ranges[first..].iter().take_while(|range| range.start() <= *cut);
-            if beside.clone().all(|range| range.state == RangeState::Active.name()) {
+            let settled = [RangeState::Active, RangeState::Moving].map(RangeState::name);
+            if beside.clone().all(|range| settled.contains(&&*range.state)) {
                 return Ok(());
             } else if Instant::now() >= until {
                 let Some(range) = beside.find(|range| range.leader.is_none()) else { return Ok(()) };

@@ -5,13 +5,16 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::bail;
-use dstore_node::{LIBRARY_RANGE, RangeState};
+use dstore_node::{LIBRARY_RANGE, PlacedRange, PlacementOverview, RangeState, USER_RANGE};
+use dstore_rpc::NodeId;
 use serde::Serialize;
 
 use super::access::Credentials;
 use super::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
+use super::placement::Placement;
 use super::survey;
 use crate::console::aligned;
+use crate::identity::node_text;
 
 /// A healthy node may be this many entries behind.
 const LAG_MAX: u64 = 1000;
@@ -27,10 +30,12 @@ pub struct ClusterStatus {
     pub verdict: Verdict,
     /// A one-line summary.
     pub summary: String,
-    /// The leader that a majority follows.
+    /// The leader that a majority follows in the first range.
     pub leader: Option<String>,
     /// The nodes, ordered by id.
     pub nodes: Vec<NodeStatus>,
+    /// Balance, moves and missing copies; none until sharding is allowed.
+    pub placement: Option<Placement>,
 }
 
 /// The overall state of a cluster, from best to worst.
@@ -101,6 +106,23 @@ impl ClusterStatus {
         }
     }
 
+    /// Takes over what is worse among the members of a range.
+    fn add_range(&mut self, range: u64, other: ClusterStatus) {
+        if other.verdict > self.verdict {
+            (self.verdict, self.summary) = (other.verdict, format!("{} (range {range})", other.summary));
+        }
+        if range == USER_RANGE.0 {
+            self.leader = other.leader;
+        }
+        for other in other.nodes {
+            let Some(node) = self.nodes.iter_mut().find(|node| node.node == other.node) else { continue };
+            node.lag = node.lag.max(other.lag);
+            if node.state == "ok" && other.state != "ok" {
+                node.state = format!("{} in range {range}", other.state);
+            }
+        }
+    }
+
     /// The table and the verdict as text.
     pub fn table(&self) -> String {
         let head = ["node", "address", "peers", "part", "role", "term", "commit", "applied", "lag", "state"];
@@ -131,6 +153,7 @@ impl ClusterStatus {
             let _ =
                 writeln!(text, "\nroles and indexes are those of the first range; ranges led: {}", leaders.join(", "));
         }
+        text.extend(self.placement.as_ref().map(Placement::text));
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
         text
@@ -139,52 +162,125 @@ impl ClusterStatus {
 
 /// Evaluates the answers of a cluster's nodes. The worst range decides the verdict, and the state of each node.
 pub fn judge(asked: &[Asked]) -> ClusterStatus {
-    let scene = Scene::of(asked);
-    let mut status = judge_range(asked, &scene);
-    let replicas = asked.iter().flat_map(|asked| &asked.answer).flat_map(|info| &info.ranges);
-    for range in replicas.map(|replica| replica.range).collect::<BTreeSet<u64>>() {
-        if comes_or_goes(asked, range) {
+    let replicas = Replicas::of(asked);
+    // Every node holds the library, or the only range.
+    let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(LIBRARY_RANGE.0, &asked.node) {
+        Some(library) => about_replica(asked, Some(library)),
+        None => asked.clone(),
+    }));
+    let scene = Scene::of(&core);
+    let mut status = judge_range(&core, &scene);
+    for node in &mut status.nodes {
+        node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
+    }
+    let overview = newest_placement(asked);
+    let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
+    // A node may still have a replica of a range that is gone, and all nodes of another range may be down.
+    let ids = if placed.is_empty() { replicas.ids() } else { placed.keys().copied().collect() };
+    for range in ids {
+        let (voters, learners) = replicas.members(range, placed.get(&range).copied());
+        let is_member =
+            |asked: &&Asked| voters.is_empty() || voters.contains(&asked.node) || learners.contains(&asked.node);
+        let members = Vec::from_iter(asked.iter().filter(is_member));
+        if range != USER_RANGE.0 && replicas.comes_or_goes(range, &members, placed.get(&range).copied()) {
             continue;
         }
-        let answers: Vec<Asked> = asked.iter().map(|asked| about_range(asked, range)).collect();
-        let other = judge_range(&answers, &Scene { best: scene.best, ..Scene::of(&answers) });
-        if other.verdict > status.verdict {
-            (status.verdict, status.summary) = (other.verdict, format!("{} (range {range})", other.summary));
-        }
-        for (node, other) in status.nodes.iter_mut().zip(other.nodes) {
-            node.lag = node.lag.max(other.lag);
-            if node.state == "ok" && other.state != "ok" {
-                node.state = format!("{} in range {range}", other.state);
-            }
-        }
+        let answers =
+            Vec::from_iter(members.iter().map(|asked| about_replica(asked, replicas.get(range, &asked.node))));
+        status.add_range(
+            range,
+            judge_range(&answers, &Scene { best: scene.best, voters: &voters, ..Scene::of(&answers) }),
+        );
+    }
+    status.placement = overview.map(Placement::of);
+    if let Some(shortage) = status.placement.as_ref().and_then(Placement::shortage)
+        && status.verdict == Verdict::Healthy
+    {
+        (status.verdict, status.summary) = (Verdict::Degraded, format!("degraded: {shortage}; the cluster serves"));
     }
     status
 }
 
-/// Whether a split is creating a range, or a merge is removing it. The nodes do that one after the other.
-fn comes_or_goes(asked: &[Asked], range: u64) -> bool {
-    let answers = || asked.iter().flat_map(|asked| &asked.answer);
-    let replicas = || answers().flat_map(|info| &info.ranges);
-    let is_newest = replicas().all(|replica| replica.range <= range);
-    let is_missing = answers().any(|info| info.ranges.iter().all(|replica| replica.range != range));
-    let is_merging = replicas().any(|replica| replica.range == range && replica.state == RangeState::Merging.name());
-    let has_parent = replicas().any(|replica| replica.range != range && replica.state == RangeState::Splitting.name());
-    (is_missing && is_merging) || (is_newest && has_parent)
+/// The report of the node that is best informed. One that is cut off takes all others for silent.
+pub fn newest_placement(asked: &[Asked]) -> Option<&PlacementOverview> {
+    asked.iter().flat_map(|asked| &asked.answer).flat_map(|info| &info.placement).max_by_key(|overview| {
+        let heard = overview.nodes.iter().filter(|node| node.silent_ms.is_none()).count();
+        (overview.system_index, heard, overview.ranges.iter().filter(|range| range.leader != 0).count())
+    })
 }
 
-/// A node's answer as if this were its first range.
-fn about_range(asked: &Asked, range: u64) -> Asked {
-    let answer = asked.answer.clone().map(|info| {
-        let replica = info.ranges.iter().find(|replica| replica.range == range);
-        let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
-        NodeInfo { role, term, leader, commit, applied, ..info }
+/// The replicas of all nodes that answer, by range and node.
+struct Replicas<'a>(BTreeMap<u64, BTreeMap<&'a str, &'a RangeInfo>>);
+
+impl<'a> Replicas<'a> {
+    fn of(asked: &'a [Asked]) -> Replicas<'a> {
+        let mut all: BTreeMap<u64, BTreeMap<_, _>> = BTreeMap::new();
+        for info in asked.iter().flat_map(|asked| &asked.answer) {
+            for replica in &info.ranges {
+                all.entry(replica.range).or_default().insert(&*info.node, replica);
+            }
+        }
+        Replicas(all)
+    }
+
+    fn ids(&self) -> Vec<u64> {
+        self.0.keys().copied().collect()
+    }
+
+    fn get(&self, range: u64, node: &str) -> Option<&'a RangeInfo> {
+        self.0.get(&range)?.get(node).copied()
+    }
+
+    fn of_range(&self, range: u64) -> impl Iterator<Item = &'a RangeInfo> {
+        self.0.get(&range).into_iter().flat_map(BTreeMap::values).copied()
+    }
+
+    /// The voters of a range, and the learners that should keep up with them. The target of a move need not.
+    fn members(&self, range: u64, placed: Option<&PlacedRange>) -> (Vec<String>, Vec<String>) {
+        let names = |nodes: &[u64]| Vec::from_iter(nodes.iter().map(|node| node_text(NodeId(*node))));
+        let newest = self.of_range(range).max_by_key(|replica| (replica.commit, replica.role == "leader"));
+        let voters = newest.map(|replica| replica.voters.clone()).filter(|voters| !voters.is_empty());
+        let learners = placed.filter(|placed| placed.destination().is_none()).map(|placed| names(&placed.learners));
+        (
+            voters.or_else(|| placed.map(|placed| names(&placed.voters))).unwrap_or_default(),
+            learners.unwrap_or_default(),
+        )
+    }
+
+    /// Whether a split is creating a range, or a merge is removing it. Its members do that one after the other.
+    fn comes_or_goes(&self, range: u64, members: &[&Asked], placed: Option<&PlacedRange>) -> bool {
+        let is = |range, state: RangeState| self.of_range(range).any(|replica| replica.state == state.name());
+        let is_missing = members.iter().any(|asked| asked.answer.is_ok() && self.get(range, &asked.node).is_none());
+        let is_merging =
+            is(range, RangeState::Merging) || placed.is_some_and(|it| it.state == RangeState::Merging.name());
+        let is_newest = self.0.last_key_value().is_some_and(|(last, _)| *last <= range);
+        let has_parent = || self.0.keys().any(|other| *other != range && is(*other, RangeState::Splitting));
+        (is_missing && is_merging) || (is_newest && has_parent())
+    }
+}
+
+/// A node's answer as if this were its only replica.
+fn about_replica(asked: &Asked, replica: Option<&RangeInfo>) -> Asked {
+    let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
+    let answer = asked.answer.as_ref().map_err(Clone::clone).map(|info| NodeInfo {
+        node: info.node.clone(),
+        role,
+        term,
+        leader,
+        commit,
+        applied,
+        disk_space: info.disk_space.clone(),
+        disk_stalled: info.disk_stalled,
+        members: info.members.clone(),
+        removed: info.removed.clone(),
+        ..NodeInfo::default()
     });
     Asked { node: asked.node.clone(), address: asked.address.clone(), answer }
 }
 
 fn judge_range(asked: &[Asked], scene: &Scene<'_>) -> ClusterStatus {
     let nodes: Vec<&Asked> = asked.iter().filter(|asked| scene.shows(asked)).collect();
-    let voters: Vec<&Asked> = nodes.iter().copied().filter(|asked| scene.part(&asked.node) == VOTER).collect();
+    let voters: Vec<&Asked> = nodes.iter().copied().filter(|asked| scene.votes(&asked.node)).collect();
     let answers = || voters.iter().filter_map(|asked| asked.answer.as_ref().ok());
     let majority = voters.len() / 2 + 1;
     // A leader counts only if it reports itself as leader, and a majority including itself follows it in its term.
@@ -214,7 +310,7 @@ fn judge_range(asked: &[Asked], scene: &Scene<'_>) -> ClusterStatus {
         ),
         None => (Verdict::NoQuorum, format!("no quorum: {answering} of {voting} {who} answer, {majority} are needed")),
     };
-    ClusterStatus { verdict, summary, leader: leader.map(|(_, node)| node), nodes }
+    ClusterStatus { verdict, summary, leader: leader.map(|(_, node)| node), nodes, placement: None }
 }
 
 /// The combined view of all answers.
@@ -225,6 +321,8 @@ struct Scene<'a> {
     removed: BTreeSet<&'a str>,
     /// The highest commit index.
     commit: u64,
+    /// The range's voters; if empty, those of the cluster.
+    voters: &'a [String],
 }
 
 impl<'a> Scene<'a> {
@@ -234,6 +332,7 @@ impl<'a> Scene<'a> {
             best: answers().max_by_key(|info| (info.role == "leader", info.term, info.applied)),
             removed: answers().flat_map(|info| &info.removed).map(String::as_str).collect(),
             commit: answers().map(|info| info.commit).max().unwrap_or(0),
+            voters: &[],
         }
     }
 
@@ -245,6 +344,10 @@ impl<'a> Scene<'a> {
     /// A node according to the best answer.
     fn member(&self, node: &str) -> Option<&Member> {
         self.best?.members.iter().find(|member| member.node == node)
+    }
+
+    fn votes(&self, node: &str) -> bool {
+        if self.voters.is_empty() { self.part(node) == VOTER } else { self.voters.iter().any(|voter| voter == node) }
     }
 
     fn part(&self, node: &str) -> &str {

@@ -1,14 +1,19 @@
 //! [`Page`]: what the web console shows, as the JSON that its script fetches once a second.
 
+use std::collections::BTreeMap;
+
 use dstore_driver::ClusterOverview;
-use dstore_node::{Cut, KeyFigure, LIBRARY_RANGE, Overview, RangeOverview, SYSTEM_RANGE, TransactionOverview, Viewer};
+use dstore_node::{
+    Cut, KeyFigure, LIBRARY_RANGE, Overview, PlacedRange, RangeOverview, SYSTEM_RANGE, TransactionOverview, Viewer,
+};
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
 use super::history::{History, Point};
 use super::warnings::{Warning, warnings};
 use crate::cluster::info::{Asked, Member, NodeInfo, RangeInfo};
-use crate::cluster::status::{ClusterStatus, Verdict, judge};
+use crate::cluster::placement::Placement;
+use crate::cluster::status::{ClusterStatus, Verdict, judge, newest_placement};
 use crate::identity::node_text;
 
 /// Rows of the lists of commands and keys.
@@ -31,6 +36,7 @@ pub(super) struct Page {
     keys: u64,
     nodes: Vec<Node>,
     ranges: Vec<Range>,
+    placement: Option<Placement>,
     /// None if the key space is not cut.
     transactions: Option<Transactions>,
     points: Vec<Point>,
@@ -77,6 +83,10 @@ struct Range {
     leader: Option<String>,
     term: u64,
     replicas: usize,
+    /// The ids of its members.
+    nodes: Vec<String>,
+    /// None for the ranges that every node holds.
+    commands_per_second: Option<u64>,
     /// Entries that the replica which is furthest behind has not applied.
     behind: u64,
 }
@@ -122,7 +132,8 @@ impl Page {
         (viewer, has_session): (&Viewer, bool),
         after_s: u64,
     ) -> Page {
-        let status = judge(&asked(cluster));
+        let asked = asked(cluster);
+        let (status, placed) = (judge(&asked), newest_placement(&asked).map_or(&[][..], |overview| &overview.ranges));
         let answers = || cluster.nodes.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
         let named: Vec<(String, &Overview)> =
             answers().map(|(node, told)| (node_text(node)[..4].to_owned(), told)).collect();
@@ -142,7 +153,8 @@ impl Page {
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
             nodes: nodes(&status, cluster),
-            ranges: ranges(cluster, viewer),
+            ranges: ranges(cluster, placed, viewer),
+            placement: status.placement,
             transactions: transactions(&Vec::from_iter(answers().filter_map(|(_, overview)| overview.transactions))),
             points: history.after(after_s),
             slow,
@@ -179,7 +191,8 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         snapshot: member.is_receiving_snapshot,
         leaving: member.is_leaving,
     };
-    let range = |RangeOverview { range, role, term, leader, commit, applied, state, .. }| RangeInfo {
+    let range = |RangeOverview { range, role, term, leader, commit, applied, state, voters, .. }| RangeInfo {
+        voters: voters.into_iter().map(NodeId).map(node_text).collect(),
         state,
         range,
         role,
@@ -204,6 +217,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         leader: (leader != 0).then(|| node_text(NodeId(leader))),
         commit,
         applied,
+        placement: overview.placement.clone(),
         log_bytes: 0,
         log_entries: 0,
         disk_space: overview.disk_space.clone(),
@@ -250,39 +264,45 @@ fn transactions(nodes: &[TransactionOverview]) -> Option<Transactions> {
     })
 }
 
-/// Each range as its newest replica sees it, in the order of the keys.
-fn ranges(cluster: &ClusterOverview, viewer: &Viewer) -> Vec<Range> {
-    let replicas: Vec<&RangeOverview> =
-        cluster.nodes.values().flatten().flat_map(|overview| &overview.ranges).collect();
-    let mut ids: Vec<u64> = replicas.iter().map(|replica| replica.range).collect();
-    ids.sort_unstable();
-    ids.dedup();
+/// The ranges that every node holds, as their newest replicas see them; then the `placed` ones.
+fn ranges(cluster: &ClusterOverview, placed: &[PlacedRange], viewer: &Viewer) -> Vec<Range> {
+    let mut replicas: BTreeMap<u64, Vec<&RangeOverview>> = BTreeMap::new();
+    for replica in cluster.nodes.values().flatten().flat_map(|overview| &overview.ranges) {
+        replicas.entry(replica.range).or_default().push(replica);
+    }
     let start =
         |Cut { db, name }| Start { db, name: if viewer.may_see(&name) { text(&name) } else { HIDDEN.to_owned() } };
-    let row = |range: u64| {
-        let here = || replicas.iter().filter(move |replica| replica.range == range);
-        let best = here().max_by_key(|replica| (replica.term, replica.leader != 0, replica.applied))?;
-        let commit = here().map(|replica| replica.commit).max()?;
-        let applied = here().map(|replica| replica.applied).min()?;
-        let (share, place) = (best.share.as_ref(), best.share.as_ref().map(|share| share.start.clone()));
-        let row = Range {
+    let row = |range: u64, placed: Option<&PlacedRange>| {
+        let here = || replicas.get(&range).into_iter().flatten();
+        let best = here().max_by_key(|replica| (replica.term, replica.leader != 0, replica.applied));
+        let (share, state, leader, nodes) = match placed {
+            Some(placed) => (Some(&placed.share), &placed.state, placed.leader, placed.members()),
+            None => best.map(|best| (best.share.as_ref(), &best.state, best.leader, best.replicas.clone()))?,
+        };
+        let commit = here().map(|replica| replica.commit).max().unwrap_or(0);
+        let applied = here().map(|replica| replica.applied).min().unwrap_or(0);
+        Some(Range {
             range,
             is_system: range == SYSTEM_RANGE.0,
             is_library: range == LIBRARY_RANGE.0,
-            start: place.clone().flatten().map(start),
+            start: share.and_then(|share| share.start.clone()).map(start),
             keys: share.map(|share| share.keys),
             bytes: share.and_then(|share| share.bytes),
-            state: best.state.clone(),
-            leader: (best.leader != 0).then(|| node_text(NodeId(best.leader))),
-            term: best.term,
+            state: state.clone(),
+            leader: (leader != 0).then(|| node_text(NodeId(leader))),
+            term: best.map_or(0, |best| best.term),
             replicas: here().count(),
+            nodes: nodes.into_iter().map(NodeId).map(node_text).collect(),
+            commands_per_second: placed.map(|placed| placed.reads.saturating_add(placed.writes)),
             behind: commit.saturating_sub(applied),
-        };
-        Some((place, row))
+        })
     };
-    let mut rows: Vec<_> = ids.into_iter().filter_map(row).collect();
-    rows.sort_by(|(a, _), (b, _)| a.cmp(b));
-    rows.into_iter().map(|(_, row)| row).collect()
+    let everywhere = replicas.keys().filter(|id| placed.is_empty() || [SYSTEM_RANGE.0, LIBRARY_RANGE.0].contains(id));
+    everywhere
+        .map(|id| row(*id, None))
+        .chain(placed.iter().map(|placed| row(placed.range, Some(placed))))
+        .flatten()
+        .collect()
 }
 
 fn slow_commands<'a>(overview: &'a Overview, viewer: &'a Viewer) -> impl Iterator<Item = Slow> + 'a {

@@ -6,6 +6,7 @@ use dstore_node::Overview;
 use serde::Serialize;
 
 use crate::cluster::info::VOTER;
+use crate::cluster::placement::Placement;
 use crate::cluster::status::{ClusterStatus, NodeStatus, Verdict};
 
 /// A warning on the page.
@@ -31,7 +32,9 @@ fn mild(what: impl Into<String>, advice: impl Into<String>) -> Warning {
 pub(super) fn warnings(status: &ClusterStatus, nodes: &[(String, &Overview)]) -> Vec<Warning> {
     let mut all = Vec::new();
     if status.verdict == Verdict::NoQuorum {
-        let what = format!("The cluster does not serve clients. {}.", sentence(&status.summary));
+        let is_cut = status.placement.as_ref().is_some_and(|placement| placement.ranges > 1);
+        let served = if is_cut { "all keys" } else { "clients" };
+        let what = format!("The cluster does not serve {served}. {}.", sentence(&status.summary));
         all.push(urgent(
             what,
             "Start the nodes that do not answer, or repair the network between them. Nothing is lost.",
@@ -40,6 +43,7 @@ pub(super) fn warnings(status: &ClusterStatus, nodes: &[(String, &Overview)]) ->
     all.extend(of_replicas(nodes));
     all.extend(silent(status));
     nodes.iter().for_each(|(name, overview)| all.extend(of_node(name, overview)));
+    all.extend(status.placement.iter().flat_map(of_placement));
     all.extend(of_members(status));
     all.extend(of_versions(nodes));
     all.sort_by_key(|warning| !warning.is_urgent);
@@ -107,8 +111,18 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
     all
 }
 
+fn of_placement(placement: &Placement) -> Vec<Warning> {
+    let shortage = placement.shortage().map(|what| urgent(what + ".", sentence(&placement.repair()) + "."));
+    let advice = "It repairs and balances nothing until `dstore cluster placement --resume`.";
+    shortage.into_iter().chain(placement.paused.then(|| mild("The planner is paused.", advice))).collect()
+}
+
 fn of_members(status: &ClusterStatus) -> Option<Warning> {
     let voters = status.nodes.iter().filter(|node| node.part == VOTER).count();
+    if let Some(placement) = status.placement.as_ref().filter(|it| it.ranges > 0 && it.copies < 3 && voters >= 3) {
+        let what = format!("A range stops when one of its nodes fails: it has only {}.", placement.copies);
+        return Some(mild(what, "Keep three copies: `dstore cluster placement --replicas 3`."));
+    }
     let advice = "Let nodes join until there are three: `dstore start --join`.";
     match voters {
         1 => Some(mild("There is one copy of the data.", advice)),

@@ -4,6 +4,10 @@
 import { chart } from "/chart.js";
 
 const HOUR = 3600;
+/// Rows of the table of moves.
+const MOVES_MAX = 12;
+/// The busiest range has the full colour if it serves at least so many commands a second.
+const HOT = 1000;
 const $ = (id) => document.getElementById(id);
 
 /// Makes an element. `attributes` may be left out.
@@ -95,7 +99,7 @@ function showFigures({ commands_per_second, clients, keys }, latest) {
   );
 }
 
-function showNodes({ nodes, here }) {
+function showNodes({ nodes, here, placement }) {
   const all = (figure) => nodes.map((node) => node[figure] ?? 0);
   const [commands, clients] = [all("commands_per_second"), all("clients")];
   const name = ({ node, address }) =>
@@ -118,10 +122,81 @@ function showNodes({ nodes, here }) {
   );
   const moving = nodes.filter(({ state }) => /joining|catching up|leaving/.test(state));
   const sentences = moving.map(({ node, state }) => `Node ${short(node)} is ${state}.`);
+  if (placement?.ranges_moving) sentences.push(`${plural(placement.ranges_moving, "range")} on the move.`);
   $("moves").textContent = sentences.join(" ") || "No data is moving between nodes.";
 }
 
 const key = ({ db, name }) => h("code", {}, db === 0 ? name : `${name} (db${db})`);
+
+/// A range in a strip of the key space. A gap parts it from the next one, unless it is narrow.
+function piece({ left, width }, style, title, label = null) {
+  const element = h("i", { class: style, title }, label);
+  element.style.left = `${left}%`;
+  element.style.width = `max(${width}% - 2px, ${0.8 * width}%)`;
+  return element;
+}
+
+/// The strips of the key space, each as three cells: name, pieces, figure.
+function strips(ranges, { nodes, notable }) {
+  // Empty ranges stay visible.
+  const least = 1 + ranges.reduce((sum, range) => sum + range.bytes, 0) / ranges.length / 8;
+  const total = ranges.reduce((sum, range) => sum + Math.max(least, range.bytes), 0);
+  const hottest = Math.max(...ranges.map((range) => range.commands_per_second));
+  const moves = new Map(notable.map((move) => [move.range, move]));
+  const heat = h("div", { class: "strip tall" });
+  const rows = new Map(nodes.map((node) => [node.node, { ...node, strip: h("div", { class: "strip" }) }]));
+  let left = 0;
+  for (const { range, start, bytes: size, commands_per_second, leader, nodes: members } of ranges) {
+    const box = { left, width: (100 * Math.max(least, size)) / total };
+    left += box.width;
+    const title = `Range ${range}${start ? ` from ${start.name}` : ""}: ${bytes(size)}, ${count(commands_per_second)} commands/s`;
+    heat.append(piece(box, "heat", title, box.width > 4 ? start?.name : null));
+    heat.lastChild.style.setProperty("--heat", commands_per_second / Math.max(HOT, hottest));
+    const { from = [], to = [] } = moves.get(range) ?? {};
+    const part = ({ node, repair_in_ms }) => {
+      if (repair_in_ms !== null) return "down";
+      if (to.includes(node)) return "arrives";
+      if (from.includes(node)) return "leaves";
+      return node === leader ? "leader" : "copy";
+    };
+    for (const row of new Set([...members, ...to].map((node) => rows.get(node)))) row?.strip.append(piece(box, part(row), title));
+  }
+  const cells = ({ node, place, strip, bytes: size, share_bytes }) => [
+    h("span", {}, h("strong", {}, short(node)), " ", h("span", { class: "soft extra" }, place.join(" "))),
+    strip,
+    h("span", { class: "number" }, bytes(size), h("span", { class: "soft extra" }, share_bytes ? ` · ${count((100 * size) / share_bytes)} % of its share` : "")),
+  ];
+  return [h("span", { class: "soft" }, "Heat"), heat, h("span", { class: "number soft" }, `up to ${count(hottest)}/s`), ...[...rows.values()].flatMap(cells)];
+}
+
+const REASONS = {
+  copies: "the number of copies changes",
+  repair: "a node is dead",
+  drain: "a node is being removed",
+  place: "a copy is in the wrong place",
+  balance: "a node holds too much",
+  load: "a node serves too much",
+  merge: "it merges with its neighbour",
+  operator: "an operator has asked",
+};
+const names = (nodes) => nodes.map(short).join(" ") || null;
+
+function showPlacement({ ranges, placement }) {
+  $("placement").hidden = !placement?.ranges;
+  if (!placement?.ranges) return;
+  const placed = ranges.filter((range) => range.commands_per_second !== null);
+  show("keyspace", [placed, placement], () => strips(placed, placement));
+  show("notable", placement.notable.slice(0, MOVES_MAX), (rows) =>
+    table(rows, [
+      ["Range", (row) => String(row.range)],
+      ["Moves because", (row) => REASONS[row.reason] ?? row.reason],
+      ["From", (row) => names(row.from)],
+      ["To", (row) => names(row.to)],
+      ["Size", (row) => bytes(row.bytes), "number extra"],
+      ["Live copies", (row) => `${row.live_copies} of ${placement.copies}${row.has_leader ? "" : ", no leader"}`, "number"],
+    ], "Every range has its copies, and none moves."),
+  );
+}
 
 function showLists({ slow, busy_keys, large_keys }) {
   show("slow", slow, () =>
@@ -147,8 +222,9 @@ function showRanges({ ranges, transactions }) {
       ["State", (row) => row.state, "number"],
       ["Keys", (row) => (row.keys === null ? null : count(row.keys)), "number"],
       ["Size", (row) => (row.bytes === null ? null : bytes(row.bytes)), "number extra"],
+      ["Commands/s", (row) => (row.commands_per_second === null ? null : count(row.commands_per_second)), "number extra"],
       ["Leader", (row) => (row.leader === null ? "none" : short(row.leader)), "number"],
-      ["Replicas", (row) => count(row.replicas), "number extra"],
+      ["Replicas", (row) => (row.commands_per_second === null ? count(row.replicas) : names(row.nodes)), "number extra"],
       ["Entries behind", (row) => count(row.behind), "number extra"],
     ], "None yet."),
   );
@@ -194,6 +270,7 @@ function showState(state) {
   showVerdict(state);
   showFigures(state, points.at(-1));
   showNodes(state);
+  showPlacement(state);
   showLists(state);
   showRanges(state);
   $("about").textContent = `as node ${short(state.here)} sees it at ${clock(new Date())}`;

@@ -1,0 +1,249 @@
+//! [`Placement`]: the balance of a cluster, its moves and its missing copies. `dstore cluster status`, the console and the metrics share it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_node::{PlacedNode, PlacedRange, PlacementOverview, reason_name};
+use dstore_rpc::NodeId;
+use indicatif::{HumanBytes, HumanCount, HumanDuration};
+use serde::Serialize;
+
+use crate::console::aligned;
+use crate::identity::node_text;
+
+/// The text lists so many ranges.
+const LISTED_MAX: usize = 12;
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Placement {
+    /// Whether the planner is paused.
+    pub paused: bool,
+    /// The voting copies that each range should have.
+    pub copies: u64,
+    /// The ranges with keys of clients; 0 if the key space is not cut.
+    pub ranges: u64,
+    /// Those whose members are not as assigned.
+    pub ranges_moving: u64,
+    /// Those with too few voting copies on live nodes.
+    pub ranges_short: u64,
+    /// Those without a known leader.
+    pub ranges_leaderless: u64,
+    /// The nodes, by id.
+    pub nodes: Vec<Holding>,
+    /// The ranges that move, lack copies or lack a leader; those with the fewest live copies first.
+    pub notable: Vec<NotableRange>,
+}
+
+/// What a node holds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Holding {
+    /// Its id.
+    pub node: String,
+    /// Its labels.
+    pub place: Vec<String>,
+    /// The size of its replicas once all moves have ended.
+    pub bytes: u64,
+    /// Its equal part of all replicas; 0 if it is dead or leaving.
+    pub share_bytes: u64,
+    /// The ranges that it is a member of now.
+    pub replicas: u64,
+    /// Those that it leads.
+    pub leaders: u64,
+    /// The commands of those.
+    pub commands_per_second: u64,
+    /// If it is down: the time until the planner takes it for dead.
+    pub repair_in_ms: Option<u64>,
+}
+
+/// A range that is not at rest.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct NotableRange {
+    /// Its id.
+    pub range: u64,
+    /// Its size.
+    pub bytes: u64,
+    /// Its voting copies on live nodes.
+    pub live_copies: u64,
+    /// Whether a leader is known.
+    pub has_leader: bool,
+    /// Why it moves; none if it does not.
+    pub reason: Option<&'static str>,
+    /// The nodes that lose a copy or a vote.
+    pub from: Vec<String>,
+    /// The nodes that get one.
+    pub to: Vec<String>,
+}
+
+impl Placement {
+    /// Sums up a node's report.
+    pub fn of(overview: &PlacementOverview) -> Placement {
+        let holding = |node: &PlacedNode| Holding {
+            node: node_text(NodeId(node.node)),
+            place: node.place.clone(),
+            bytes: node.bytes,
+            share_bytes: node.share_bytes,
+            repair_in_ms: node.silent_ms.map(|ms| overview.policy.repair_after_ms.saturating_sub(ms)),
+            ..Holding::default()
+        };
+        let mut nodes: BTreeMap<u64, Holding> = overview.nodes.iter().map(|node| (node.node, holding(node))).collect();
+        for range in &overview.ranges {
+            for member in range.members() {
+                nodes.entry(member).and_modify(|node| node.replicas += 1);
+            }
+            if let Some(leader) = nodes.get_mut(&range.leader) {
+                leader.leaders += 1;
+                leader.commands_per_second =
+                    leader.commands_per_second.saturating_add(range.reads).saturating_add(range.writes);
+            }
+        }
+        let mut notable = Vec::from_iter(overview.ranges.iter().map(|range| NotableRange::of(range, &nodes)));
+        notable.retain(|range| range.reason.is_some() || range.live_copies < overview.copies || !range.has_leader);
+        notable.sort_by_key(|range| (range.live_copies, range.reason.is_none()));
+        Placement {
+            paused: overview.policy.is_paused,
+            copies: overview.copies,
+            ranges: overview.ranges.len() as u64,
+            ranges_moving: notable.iter().filter(|range| range.reason.is_some()).count() as u64,
+            ranges_short: notable.iter().filter(|range| range.live_copies < overview.copies).count() as u64,
+            ranges_leaderless: notable.iter().filter(|range| !range.has_leader).count() as u64,
+            nodes: nodes.into_values().collect(),
+            notable,
+        }
+    }
+
+    /// The holding of a node.
+    pub fn node(&self, id: &str) -> Option<&Holding> {
+        self.nodes.iter().find(|node| node.node == id)
+    }
+
+    /// The missing copies in words, if there are any.
+    pub fn shortage(&self) -> Option<String> {
+        let Placement { ranges, ranges_short, copies, .. } = *self;
+        let have = if ranges_short == 1 { "has" } else { "have" };
+        (ranges_short > 0).then(|| format!("{ranges_short} of {ranges} ranges {have} fewer than {copies} live copies"))
+    }
+
+    /// What happens about the missing copies.
+    pub fn repair(&self) -> String {
+        let down = self.nodes.iter().filter(|node| node.replicas > 0).filter_map(|node| node.repair_in_ms);
+        let up = self.nodes.iter().filter(|node| node.repair_in_ms.is_none()).count() as u64;
+        let short = || self.notable.iter().filter(|range| range.live_copies < self.copies);
+        match down.min() {
+            _ if short().all(|range| !range.has_leader) => "repair needs a majority of a range's copies".to_owned(),
+            _ if short().any(|range| range.reason.is_some()) => "copies are being made".to_owned(),
+            _ if self.paused => "the planner is paused, and makes no copies".to_owned(),
+            Some(ms @ 1..) if up >= self.copies => {
+                format!("repair begins in {}", HumanDuration(Duration::from_millis(ms)))
+            }
+            _ => "repair needs another node with room".to_owned(),
+        }
+    }
+
+    /// The tables for people. Empty for a cluster without cuts and places.
+    pub fn text(&self) -> String {
+        if self.ranges == 0 && self.nodes.iter().all(|node| node.place.is_empty()) {
+            return String::new();
+        }
+        let head = ["node", "place", "replicas", "leads", "commands/s", "size", "of its share"].map(str::to_owned);
+        let rows = Vec::from_iter([head].into_iter().chain(self.nodes.iter().map(Holding::row)));
+        if self.ranges == 0 {
+            return format!("\n{}", aligned(&Vec::from_iter(rows.into_iter().map(|[node, place, ..]| [node, place]))));
+        }
+        let paused = if self.paused { "; the planner is paused" } else { "" };
+        let mut text =
+            format!("\n{}\nranges: {}, moving: {}{paused}\n", aligned(&rows), self.ranges, self.ranges_moving);
+        text.extend(self.shortage().map(|shortage| format!("{shortage}; {}\n", self.repair())));
+        if !self.notable.is_empty() {
+            let head = ["range", "size", "live copies", "moves from", "to", "reason"].map(str::to_owned);
+            let rows = self.notable.iter().take(LISTED_MAX).map(NotableRange::row);
+            text += &format!("\n{}", aligned(&Vec::from_iter([head].into_iter().chain(rows))));
+        }
+        if self.notable.len() > LISTED_MAX {
+            text += &format!("and {} more: see --json\n", self.notable.len() - LISTED_MAX);
+        }
+        text
+    }
+}
+
+impl Holding {
+    fn row(&self) -> [String; 7] {
+        let percent = self.bytes.saturating_mul(100).checked_div(self.share_bytes);
+        [
+            self.node.clone(),
+            if self.place.is_empty() { "-".to_owned() } else { self.place.join(",") },
+            self.replicas.to_string(),
+            self.leaders.to_string(),
+            HumanCount(self.commands_per_second).to_string(),
+            HumanBytes(self.bytes).to_string(),
+            percent.map_or("-".to_owned(), |percent| format!("{percent} %")),
+        ]
+    }
+}
+
+impl NotableRange {
+    fn of(range: &PlacedRange, nodes: &BTreeMap<u64, Holding>) -> NotableRange {
+        let is_live = |voter: &&u64| nodes.get(voter).is_some_and(|node| node.repair_in_ms.is_none());
+        let (mut from, mut to) = (Vec::new(), Vec::new());
+        if let Some(wanted) = range.destination() {
+            from.extend(range.voters.iter().filter(|node| !wanted.voters.contains(node)));
+            from.extend(range.learners.iter().filter(|node| !wanted.has(**node)));
+            to.extend(wanted.voters.iter().filter(|node| !range.voters.contains(node)));
+            to.extend(wanted.learners.iter().filter(|node| !range.members().contains(node)));
+        }
+        let names = |nodes: Vec<u64>| nodes.into_iter().map(NodeId).map(node_text).collect();
+        NotableRange {
+            range: range.range,
+            bytes: range.share.bytes.unwrap_or(0),
+            live_copies: range.voters.iter().filter(is_live).count() as u64,
+            has_leader: range.leader != 0,
+            reason: range.destination().map(|wanted| reason_name(wanted.reason())),
+            from: names(from),
+            to: names(to),
+        }
+    }
+
+    fn row(&self) -> [String; 6] {
+        [
+            self.range.to_string(),
+            HumanBytes(self.bytes).to_string(),
+            format!("{}{}", self.live_copies, if self.has_leader { "" } else { ", no leader" }),
+            short_names(&self.from),
+            short_names(&self.to),
+            self.reason.unwrap_or("-").to_owned(),
+        ]
+    }
+}
+
+/// Nodes in one cell of a table, by the starts of their ids.
+pub fn short_names(nodes: &[String]) -> String {
+    let names = Vec::from_iter(nodes.iter().map(|node| node.get(..4).unwrap_or(node)));
+    if names.is_empty() { "-".to_owned() } else { names.join(",") }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_node::{Assignment, Reason};
+
+    use super::*;
+
+    #[test]
+    fn the_copies_of_a_silent_node_are_missing_until_they_have_moved() {
+        let ids = |nodes: [u64; 3]| nodes.map(|node| node << 48).to_vec();
+        let node =
+            |id: u64| PlacedNode { node: id << 48, silent_ms: (id == 3).then_some(270_000), ..PlacedNode::default() };
+        let range =
+            |range, voters| PlacedRange { range, leader: 1 << 48, voters: ids(voters), ..PlacedRange::default() };
+        let (nodes, ranges) = ((1..=4).map(node).collect(), vec![range(1, [1, 2, 3]), range(3, [1, 2, 4])]);
+        let mut overview = PlacementOverview { nodes, ranges, copies: 3, ..PlacementOverview::default() };
+        let text = Placement::of(&overview).text();
+        assert!(text.contains("1 of 2 ranges has fewer than 3 live copies; repair begins in 30 seconds"), "{text}");
+        overview.ranges[0].assignment =
+            Some(Assignment { voters: ids([1, 2, 4]), reason: Reason::Repair.into(), ..Assignment::default() });
+        overview.ranges[0].learners = vec![4 << 48];
+        assert_eq!(Placement::of(&overview).notable[0].row(), ["1", "0 B", "2", "0003", "0004", "repair"]);
+        overview.ranges[0] = range(1, [1, 2, 4]);
+        let placement = Placement::of(&overview);
+        assert_eq!((placement.shortage(), placement.notable.len(), placement.nodes[0].leaders), (None, 0, 2));
+    }
+}
