@@ -3,6 +3,7 @@
 mod by_key;
 mod feeds;
 mod messages;
+mod spread;
 mod versions;
 
 use dstore_node::SessionId;
@@ -24,9 +25,14 @@ fn cluster() -> Cluster {
 
 /// Two keys whose ranges have different leaders, each with its leader; and the third node.
 fn apart(cluster: &Cluster) -> ([(&'static str, u64); 2], u64) {
+    let [one, other] = led_apart(cluster);
+    ([one, other], 6 - one.1 - other.1)
+}
+
+fn led_apart(cluster: &Cluster) -> [(&'static str, u64); 2] {
     let led = KEYS.map(|(key, range)| (key, cluster.leader(RangeId(range)).unwrap()));
     let other = *led.iter().find(|(_, leader)| *leader != led[0].1).expect("one node leads all ranges");
-    ([led[0], other], 6 - led[0].1 - other.1)
+    [led[0], other]
 }
 
 /// A connection to a node.

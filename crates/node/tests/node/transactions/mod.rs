@@ -5,9 +5,11 @@ mod commands;
 mod contention;
 mod crosswise;
 mod failures;
+mod fetches;
 mod large;
 mod protocol;
 mod reshape;
+mod spread;
 
 use dstore_node::{Administer, HandOver, LIBRARY_RANGE, NodeLimits, RangeStatus, SessionId, is_prepared};
 use dstore_storage::layout::local;
@@ -101,13 +103,19 @@ fn records(cluster: &Cluster, node: u64) -> (usize, usize) {
 
 fn assert_nothing_is_left(cluster: &mut Cluster) {
     cluster.until("no record is left, and the replicas agree", |cluster| {
-        records(cluster, 1) == (0, 0) && RANGES.iter().all(|range| cluster.differing(*range).is_empty())
+        let lacks =
+            |node: &u64, range| cluster.machines.len() > 3 && cluster.machines[node].node.applied(range).is_none();
+        records(cluster, 1) == (0, 0)
+            && RANGES.iter().all(|range| cluster.differing(*range).iter().all(|node| lacks(node, *range)))
     });
 }
 
 /// From now on, the steps of node 3 arrive only by [`deliver`].
 fn withhold_steps(cluster: &mut Cluster) {
-    cluster.withholds = |from, _, method, _| (from, method) == (3, TRANSACT);
+    cluster.withholds = |from, _, method, body| {
+        let only_fetches = |envelope: Envelope| envelope.steps.is_empty() && envelope.answers.is_empty();
+        (from, method) == (3, TRANSACT) && !Envelope::decode(body).is_ok_and(only_fetches)
+    };
 }
 
 fn take_steps(cluster: &mut Cluster) -> Vec<Step> {

@@ -1,0 +1,241 @@
+//! Drafts that fetch their records. Node 3 has no replica, and node 1 leads all ranges.
+
+use dstore_testkit::babble::Babble;
+use dstore_transaction::fetch::{Fetch, Page};
+
+use super::spread::{cut_cluster, cut_cluster_with};
+use super::*;
+use crate::driver::limits;
+
+/// Pages have 4 KiB.
+fn with_small_pages() -> Cluster {
+    cut_cluster_with(NodeLimits { portion_bytes_max: 16 << 10, ..limits() })
+}
+
+/// Repeats a text, with a number in place of `#`.
+fn many(text: &str, count: usize) -> String {
+    Vec::from_iter((0..count).map(|number| text.replace('#', &number.to_string()))).join(" ")
+}
+
+/// The last reply to requests of node 3, and the pages that they took. `between` runs before each message with fetches arrives.
+fn relay(cluster: &mut Cluster, lines: &str, mut between: impl FnMut(&mut Cluster, &[Fetch])) -> (String, Vec<Page>) {
+    cluster.withholds = |_, _, method, body| {
+        method == TRANSACT && Envelope::decode(body).is_ok_and(|it| it.fetches.len() + it.pages.len() > 0)
+    };
+    begin(cluster, 3, lines);
+    let (mut all, mut pages) = (Vec::new(), Vec::new());
+    for _ in 0..5000 {
+        if cluster.withheld.is_empty() {
+            cluster.pass(1);
+        }
+        for body in std::mem::take(&mut cluster.withheld) {
+            let envelope = Envelope::decode(body.clone()).unwrap();
+            if envelope.pages.is_empty() {
+                between(cluster, &envelope.fetches);
+                cluster.say(3, 1, (TRANSACT, body));
+            } else {
+                cluster.say(1, 3, (TRANSACT, body));
+            }
+            pages.extend(envelope.pages);
+        }
+        all.extend(cluster.take_replies(3));
+        if all.len() == lines.split("; ").count() {
+            heal(cluster);
+            return (all.pop().unwrap(), pages);
+        }
+    }
+    panic!("no reply");
+}
+
+fn fill(cluster: &mut Cluster) {
+    let collections = [
+        ("HSET ah", "f# #"),
+        ("SADD as", "m#"),
+        ("ZADD kz", "# m#"),
+        ("RPUSH kl", "a-longer-element-#"),
+        ("MSET", "b# #"),
+    ];
+    for (start, each) in collections {
+        assert!(!run(cluster, 1, &format!("{start} {}", many(each, 2000))).starts_with('-'));
+    }
+    run(cluster, 1, "EVAL for\ti=1,500\tdo\tredis.call('xadd',KEYS[1],i,'f',i)end 1 kx");
+    run(cluster, 1, "XGROUP CREATE kx g 0; SETRANGE kt 300000 end; SETRANGE kt 100000 middle");
+}
+
+#[test]
+fn commands_on_large_values_answer_as_on_one_range() {
+    let requests = "HMGET ah f1 f1999 none; HINCRBY ah f7 3; HDEL ah f1 f2 none; HSET ah f3 x new y; HLEN ah; \
+        HEXPIRE ah 1000 FIELDS 1 f9; HPERSIST ah FIELDS 2 f9 f8; SMISMEMBER as m5 none; SMOVE as zs m5; SINTERCARD 2 as zs; \
+        SORT as ALPHA LIMIT 700 3; ZRANK kz m1234; ZADD kz 5.5 m900 7 new; ZRANGE kz 3 9; ZREVRANGE kz 0 -1; ZPOPMAX kz 300; \
+        ZREMRANGEBYSCORE kz 100 700; ZCOUNT kz 50 900; ZINTERSTORE zi 2 kz as; ZRANGE zi 0 -1 WITHSCORES; LINDEX kl 1000; \
+        LSET kl 900 x; LINSERT kl BEFORE x y; LREM kl -1 x; RPOP kl 500; LTRIM kl 450 -2; LRANGE kl 0 -1; XREVRANGE kx 400 3; \
+        XREADGROUP GROUP g c COUNT 250 STREAMS kx >; XACK kx g 7 200; XPENDING kx g; XDEL kx 150; XTRIM kx MAXLEN 120; \
+        XADD kx 900 f v; XRANGE kx - +; GETRANGE kt 99999 100010; APPEND kt more; BITCOUNT kt; KV.RANGE a zz KEYSONLY; \
+        KV.RANGE b99 zz REVERSE; RENAME ah zh; HGET zh f7; KEYS ??; DEL kz; KEYS *99*; DBSIZE";
+    for (cut, cold_one_in) in [(&mut cut_cluster(), 0), (&mut with_small_pages(), 3)] {
+        let whole = &mut Cluster::of_three();
+        fill(cut);
+        fill(whole);
+        cut.machines.values().for_each(|machine| machine.engine.set_cold(cold_one_in, 1, false));
+        let blocks = requests.split("; ").map(|line| format!("MULTI; GET z; {line}; GET a; EXEC"));
+        for lines in blocks.chain(["KEYS *", "KEYS ??", "KV.RANGE a zz"].map(String::from)) {
+            assert!(run(cut, 3, &lines) == run(whole, 3, &lines), "{lines}");
+        }
+    }
+}
+
+#[test]
+fn a_scan_finds_all_keys_and_random_draws_come_to_an_end() {
+    let cluster = &mut cut_cluster();
+    fill(cluster);
+    let (mut cursor, mut found) = ("0".to_owned(), std::collections::BTreeSet::new());
+    while cursor != "0" || found.is_empty() {
+        let reply = run(cluster, 3, &format!("SCAN {cursor} COUNT 150"));
+        let mut words = reply.split(' ').filter(|word| !word.starts_with(['*', '$'])).map(String::from);
+        cursor = words.next().unwrap();
+        found.extend(words);
+    }
+    assert_eq!(found.len(), 2006);
+    (0..5).for_each(|_| assert!(found.contains(run(cluster, 3, "RANDOMKEY").split(' ').nth(1).unwrap())));
+    assert!(run(cluster, 3, "MULTI; SPOP as 5; ZRANDMEMBER kz 3; SCARD as; EXEC").ends_with(":1995"));
+}
+
+#[test]
+fn few_pages_and_bytes_are_fetched() {
+    let cluster = &mut cut_cluster();
+    fill(cluster);
+    let sum = "EVAL local\ts=0\tfor\ti=0,999\tdo\ts=s+redis.call('get','b'..i)end\treturn(s) 2 a z";
+    for (lines, reply, pages_max, bytes_max) in [
+        (format!("EXISTS z {}", many("b#", 100)), ":100", 2, 3_000),
+        ("DBSIZE".into(), ":2006", 3, 300),
+        ("KEYS *1999".into(), "*1 $5 b1999", 3, 500),
+        ("MULTI; HMGET ah f1 f2; SISMEMBER as m3; GET z; EXEC".into(), "*3 *2 $1 1 $1 2 :1 $-1", 3, 1_000),
+        ("SUNIONSTORE z as".into(), ":2000", 14, 300_000),
+        (sum.into(), ":499500", 70, 200_000),
+    ] {
+        let (got, pages) = relay(cluster, &lines, |_, _| {});
+        let bytes: usize = pages.iter().map(Page::encoded_len).sum();
+        assert_eq!(got, reply);
+        assert!(pages.len() <= pages_max && bytes <= bytes_max, "{lines}: {} pages, {bytes} bytes", pages.len());
+    }
+}
+
+#[test]
+fn a_script_never_sees_records_of_two_moments() {
+    let (cluster, mut rounds) = (&mut cut_cluster(), 0);
+    run(cluster, 1, "MSET a b b current c unused");
+    let (reply, _) = relay(cluster, "EVAL return(redis.call('get',redis.call('get','a'))) 2 a z", |cluster, _| {
+        rounds += 1;
+        if rounds == 2 {
+            run(cluster, 1, "MSET a c b unused c current");
+        }
+    });
+    assert_eq!(reply, "$7 current");
+}
+
+#[test]
+fn scripts_end_that_loop_on_a_wrong_guess_or_name_keys_after_the_time() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, "SET z 1");
+    assert_eq!(run(cluster, 3, "EVAL repeat\tuntil(redis.call('get','z'))return(1) 2 a z"), ":1");
+    let script = "EVAL return(redis.call('incr','z'..redis.call('time')[2])) 2 a z";
+    assert_eq!(relay(cluster, script, |cluster, _| cluster.pass(1)).0, ":1");
+}
+
+#[test]
+fn a_long_read_is_of_one_moment_and_lets_writers_pass() {
+    let (cluster, mut writes, mut waiting, mut waiting_max) = (&mut with_small_pages(), 0, 0, 0);
+    run(cluster, 1, &format!("MSET a! 1 {}", many("b# #", 1500)));
+    let writer = cluster.connect(1);
+    let (reply, _) = relay(cluster, "KEYS *!", |cluster, _| {
+        cluster.send(1, writer, ["RENAME a! c!", "RENAME c! a!"][writes % 2]);
+        cluster.pass(10);
+        (writes, waiting) = (writes + 1, waiting + 1 - cluster.take_replies(1).len());
+        waiting_max = waiting_max.max(waiting);
+    });
+    assert!(reply.starts_with("*1 ") && writes > 60 && waiting_max < 10, "{reply}, {writes}, {waiting_max}");
+}
+
+#[test]
+fn a_long_read_outlasts_a_restart_a_split_and_moves_of_its_range() {
+    let events: [fn(&mut Cluster); 4] = [
+        |cluster| {
+            cluster.restart(1, "one:1", false);
+            cluster.back(1);
+        },
+        |cluster| assert_eq!(cluster.split("b5").error, ""),
+        |cluster| assert_eq!(cluster.relocate(RangeId(1), 1, 3).error, ""),
+        |cluster| assert_eq!(cluster.merge("h").error, ""),
+    ];
+    for event in events {
+        let cluster = &mut with_small_pages();
+        run(cluster, 1, &format!("MSET z 1 {}", many("b# #", 1000)));
+        cluster.flush();
+        let (reply, _) = relay(cluster, "KEYS *", |cluster, fetches| {
+            if fetches.iter().any(|fetch| fetch.number == 10) {
+                heal(cluster);
+                cluster.machine(1).reads_stand_still = true;
+                event(cluster);
+                cluster.read(1);
+            }
+        });
+        assert!(reply.starts_with("*1001 "), "{reply}");
+    }
+}
+
+#[test]
+fn a_silent_leader_fails_a_request_in_time_but_a_slow_disk_does_not() {
+    let cluster = &mut with_small_pages();
+    run(cluster, 1, &format!("MSET {}", many("b# #", 100)));
+    cluster.withholds = |_, _, method, body| {
+        method == TRANSACT && Envelope::decode(body).unwrap().fetches.iter().any(|fetch| fetch.subject.range == 4)
+    };
+    let began = cluster.now.mono;
+    assert!(run(cluster, 3, "MSET y 1 z 1; EVAL return(redis.call('get','z')) 2 a z").contains("no quorum of range 4"));
+    assert!(cluster.now.mono.since(began) < limits().request_timeout + 2 * limits().election_timeout);
+    heal(cluster);
+    cluster.machine(1).reads_stand_still = true;
+    begin(cluster, 3, "KEYS *");
+    cluster.pass(10 * ELECTION_TIMEOUT);
+    assert_eq!((cluster.take_replies(3).len(), cluster.machine(1).readings.len()), (0, 1));
+    cluster.read(1);
+    assert!(replies(cluster, 3, 1)[0].starts_with("*102 "));
+}
+
+#[test]
+fn a_range_that_only_a_wrong_guess_needs_may_be_down() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, "SET a 1");
+    cluster.withholds = |_, _, method, body| method == dstore_node::RAFT_METHOD && body.starts_with(&[8, 4]);
+    cluster.pass(5 * ELECTION_TIMEOUT);
+    assert_eq!(run(cluster, 3, "EVAL return(redis.call('get','a')or(redis.call('get','z'))) 2 a k"), "$1 1");
+}
+
+#[test]
+fn work_that_fetches_too_much_is_refused() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, &format!("SET a {}", "x".repeat(3_000_000)));
+    (0..24).for_each(|number| assert_eq!(run(cluster, 1, &format!("COPY a a{number}")), ":1"));
+    let script = |last| format!("EVAL for\ti=0,{last}\tdo\tredis.call('get','a'..i)end 2 a z");
+    assert!(run(cluster, 3, &script(23)).contains("may not read so much from other nodes"));
+    assert_eq!(run(cluster, 3, &script(8)), "$-1");
+}
+
+#[test]
+fn whatever_fetches_and_pages_a_member_sends_nobody_ends() {
+    let (cluster, mut babble) = (&mut with_small_pages(), Babble::new(1));
+    fill(cluster);
+    cluster.withholds = |_, _, method, _| method == TRANSACT;
+    let work = ["KEYS *", "MGET b1 kt", "ZINTERCARD 2 kz as", "RANDOMKEY", "KV.RANGE a z REVERSE LIMIT 9", "DBSIZE"];
+    for lines in work.iter().cycle().take(300) {
+        begin(cluster, 3, lines);
+        for body in std::mem::take(&mut cluster.withheld).into_iter().take(4) {
+            babble.hear(TRANSACT, &body);
+            let copies = (0..3).map(|_| babble.say()).filter(|(method, _)| *method == TRANSACT);
+            for message in copies.chain([(TRANSACT, body)]) {
+                cluster.say(3, 1, message.clone());
+                cluster.say(1, 3, message);
+            }
+        }
+    }
+}
