@@ -102,10 +102,6 @@ impl<V> KeyMap<V> {
         }
     }
 
-    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<V> {
-        self.remove_if(key, |_| true)
-    }
-
     /// Removes `key` if `goes` is true for its value.
     pub fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
         if !is_hashed(key) {
@@ -272,7 +268,7 @@ mod tests {
                         map.retain(|known| known < &key[..]);
                         tree.retain(|known, _| known < &key);
                     }
-                    1..20 => assert_eq!(map.remove(&key), tree.remove(&key), "seed {seed}"),
+                    1..20 => assert_eq!(map.remove_if(&key, |_| true), tree.remove(&key), "seed {seed}"),
                     20..40 => {
                         let (mut start, mut end) = (key, random_key(&mut state));
                         if start > end {
