@@ -41,6 +41,7 @@ mod quotas;
 mod random;
 mod realtime;
 mod reclaim;
+mod removed;
 mod restart;
 mod restore;
 mod run;

@@ -15,6 +15,7 @@ use dstore_node::{NodeError, Space};
 use dstore_storage::Engine;
 use dstore_storage_rocksdb::{Limits, Reclaimed, RocksEngine};
 
+use crate::removed::RemovedSpans;
 use crate::space::measure;
 use crate::workers::SharedEngine;
 
@@ -40,6 +41,7 @@ pub struct Reclaimer {
     was_flush_waiting: bool,
     /// [`RocksEngine::ranges_removed`] at the last attempt.
     ranges_flushed: u64,
+    removed: RemovedSpans,
 }
 
 /// What decides whether an attempt succeeds.
@@ -92,6 +94,7 @@ impl Reclaimer {
     pub fn new(engine: SharedEngine, path: PathBuf, mailbox: Mailbox<Mail>) -> Reclaimer {
         let schedule = Arc::default();
         Reclaimer {
+            removed: RemovedSpans::new(engine.clone(), mailbox.clone()),
             engine,
             path,
             mailbox,
@@ -118,6 +121,9 @@ impl Reclaimer {
         let conditions = Conditions { level, free_bytes, oldest_view, ranges_removed };
         let limits = self.limits_for(now, level, free_bytes);
         let changed = self.limits != Some(limits);
+        if level == Space::Ample && !limits.held {
+            self.removed.maybe_compact(now);
+        }
         let mut schedule = lock(&self.schedule);
         let due = (level != Space::Ample || limits.held) && schedule.is_due(now, conditions);
         if !(due || changed) {

@@ -14,6 +14,7 @@ use crate::error::classify;
 use crate::guard::Guard;
 use crate::options::{RocksOptions, rocksdb_options};
 use crate::pace::Pace;
+use crate::removed::Removed;
 use crate::trash::Trash;
 use crate::{manifest, place, staging};
 
@@ -47,6 +48,7 @@ pub(crate) struct Database {
     pub(crate) stages: AtomicU64,
     /// Number of key ranges removed or replaced since then.
     pub(crate) ranges_removed: AtomicU64,
+    pub(crate) removed: Removed,
     pub(crate) file_bytes: u64,
     pub(crate) reserve_bytes: u64,
     /// Automatic compactions are held for good. Locked while their limits change.
@@ -92,8 +94,6 @@ impl Database {
         let mut writes = WriteOptions::default();
         writes.disable_wal(true);
         writes.set_no_slowdown(true);
-        // The keys of a large batch are sorted, so each search in the memtable can start where the previous one ended.
-        writes.set_memtable_insert_hint_per_batch(true);
         let mut persisted_reads = ReadOptions::default();
         persisted_reads.set_read_tier(ReadTier::Persisted);
         let mut cached_reads = ReadOptions::default();
@@ -113,6 +113,7 @@ impl Database {
             busy_total: AtomicU64::new(0),
             stages: AtomicU64::new(0),
             ranges_removed: AtomicU64::new(0),
+            removed: Removed::default(),
             file_bytes: options.file_bytes(),
             reserve_bytes: options.reserve_bytes,
             has_stopped_compacting: Mutex::new(false),

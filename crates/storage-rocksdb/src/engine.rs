@@ -95,14 +95,14 @@ impl Engine for RocksEngine {
         let bytes = ops.iter().map(|op| OP_OVERHEAD_BYTES + op.bytes_len()).sum();
         let mut batch = WriteBatch::with_capacity_bytes(bytes);
         let data = self.database.data();
-        let mut ranges_removed = 0;
+        let mut removed = Vec::new();
         for op in ops {
             match op {
                 WriteOp::Put { key, value } => batch.put_cf(data, key, value),
                 WriteOp::Delete { key } => batch.delete_cf(data, key),
                 WriteOp::DeleteRange { start, end } if start < end => {
                     batch.delete_range_cf(data, start, end);
-                    ranges_removed += 1;
+                    removed.push(&start[..]..&end[..]);
                 }
                 WriteOp::DeleteRange { .. } => {}
             }
@@ -114,7 +114,10 @@ impl Engine for RocksEngine {
             }
             error
         })?;
-        self.database.ranges_removed.fetch_add(ranges_removed, Ordering::Relaxed);
+        self.database.ranges_removed.fetch_add(removed.len() as u64, Ordering::Relaxed);
+        for span in removed {
+            self.database.removed.add(span, self.database.db.latest_sequence_number());
+        }
         Ok(())
     }
 

@@ -67,3 +67,15 @@ extern "C" char* dstore_compact_tables(rocksdb_t* db, rocksdb_column_family_hand
   bool is_outdated = status.IsAborted() || status.IsInvalidArgument();
   return status.ok() || !*fits || is_outdated ? nullptr : strdup(status.ToString().c_str());
 }
+
+extern "C" char* dstore_compact_span(rocksdb_t* db, rocksdb_column_family_handle_t* family, const char* start, size_t start_bytes,
+                                     const char* end, size_t end_bytes, double blobs_moved, std::atomic<bool>* is_cancelled) noexcept {
+  CompactRangeOptions options;
+  // A table may reach the last level by a mere move, with its tombstones.
+  options.bottommost_level_compaction = BottommostLevelCompaction::kForceOptimized;
+  options.blob_garbage_collection_age_cutoff = blobs_moved;
+  options.canceled = is_cancelled;
+  Slice first(start, start_bytes), last(end, end_bytes);
+  Status status = db->rep->CompactRange(options, family->rep, end_bytes ? &first : nullptr, end_bytes ? &last : nullptr);
+  return status.ok() || status.IsIncomplete() ? nullptr : strdup(status.ToString().c_str());
+}

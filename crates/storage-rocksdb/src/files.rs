@@ -3,7 +3,10 @@
 #![allow(unsafe_code)] // the Rust binding lacks both
 
 use std::ffi::{CStr, c_char, c_void};
+use std::ops::Range;
+use std::sync::atomic::AtomicBool;
 
+use bytes::Bytes;
 use dstore_storage::EngineError;
 use librocksdb_sys as ffi;
 use rocksdb::{AsColumnFamilyRef, AsRawPtr, ColumnFamily, DB};
@@ -48,6 +51,16 @@ unsafe extern "C" {
         file_bytes: u64,
         fits: &mut bool,
     ) -> *mut c_char;
+    fn dstore_compact_span(
+        db: *mut ffi::rocksdb_t,
+        family: *mut ffi::rocksdb_column_family_handle_t,
+        start: *const u8,
+        start_bytes: usize,
+        end: *const u8,
+        end_bytes: usize,
+        blobs_moved: f64,
+        is_cancelled: &AtomicBool,
+    ) -> *mut c_char;
 }
 
 /// All files. Reads none of them.
@@ -87,6 +100,32 @@ pub(crate) fn compact(
         check(dstore_compact_tables(db.as_raw_ptr(), family.inner(), first, count, level, file_bytes, &mut fits))?
     };
     Ok(fits)
+}
+
+/// Compacts a span, or all keys, down to the last level. Moves live values out of the share `blobs_moved` of the blob files, oldest
+/// first. Ends early, without an error, if it is cancelled or the guard aborts it.
+pub(crate) fn compact_span(
+    db: &DB,
+    family: &ColumnFamily,
+    span: Option<&Range<Bytes>>,
+    blobs_moved: f64,
+    is_cancelled: &AtomicBool,
+) -> Result<(), EngineError> {
+    let Range { start, end } = span.cloned().unwrap_or_default();
+    // SAFETY: the handles, the keys and the flag are valid during the call, and no pointer is kept.
+    unsafe {
+        let (db, family) = (db.as_raw_ptr(), family.inner());
+        check(dstore_compact_span(
+            db,
+            family,
+            start.as_ptr(),
+            start.len(),
+            end.as_ptr(),
+            end.len(),
+            blobs_moved,
+            is_cancelled,
+        ))
+    }
 }
 
 /// # Safety
