@@ -32,5 +32,6 @@ mod space;
 mod stock;
 mod tls;
 mod tools;
+mod transfers;
 mod upgrade;
 mod waiting;

@@ -27,7 +27,7 @@ fn plan(name: &str) -> Plan {
 }
 
 /// Writes so many bytes through a node, in values that do not compress.
-fn fill(cluster: &Cluster, node: usize, name: &str, bytes: usize, seed: u64) {
+pub(crate) fn fill(cluster: &Cluster, node: usize, name: &str, bytes: usize, seed: u64) {
     const PIPELINE: usize = 16;
     let mut client = cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
     let mut random = Seeded::new(seed);

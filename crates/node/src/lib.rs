@@ -59,6 +59,7 @@ mod transactions;
 pub use backups::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
+pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, ServerInfo, Viewer};
 pub use dstore_range::{
@@ -70,7 +71,7 @@ pub use dstore_range::{
 pub use dstore_wire::Planted;
 pub use dstore_wire::messages::{
     ADMINISTER, Administer, Administered, Check, Descriptor, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,
-    SnapshotOpening, TOKEN_BYTES,
+    SNAPSHOT_REST, SnapshotOpening, TOKEN_BYTES,
 };
 pub use dstore_wire::overview::{
     Cut, KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, PlacedNode, PlacedRange, PlacementOverview,

@@ -83,7 +83,7 @@ pub enum Output {
     },
     /// Send a snapshot to a peer: open a stream of method [`crate::SNAPSHOT`] that begins with `body`, then send every
     /// chunk of `export`, read off the loop. When the peer has closed its direction of the stream, or on a failure,
-    /// call [`Node::handle_snapshot_sent`](crate::Node::handle_snapshot_sent). One at a time.
+    /// call [`Node::handle_snapshot_sent`](crate::Node::handle_snapshot_sent). Several may run at a time.
     SendSnapshot {
         /// The receiving node.
         to: NodeId,

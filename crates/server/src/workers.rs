@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use dstore_driver::{Job, Mail, STEP_BYTES, Step};
+use dstore_driver::{Job, Mail, STEP_BYTES, SnapshotJob, Step};
 use dstore_net::Mailbox;
 use dstore_storage_rocksdb::RocksEngine;
 
@@ -21,7 +21,7 @@ const PURGE_AFTER: Duration = Duration::from_millis(5);
 /// Maximum concurrent reads. Twice as many add little throughput on one disk, and cost memory.
 const READERS_MAX: usize = 8;
 
-/// One outgoing snapshot, one incoming for each of two ranges, and one being installed.
+/// More transfers take turns, chunk by chunk.
 const SNAPSHOTS_MAX: usize = 4;
 
 /// More clients that take backups wait for each other.
@@ -30,7 +30,7 @@ const BACKUPS_MAX: usize = 2;
 /// One checksum per range.
 const SUMS_MAX: usize = 2;
 
-/// By how much threads for backups and checksums lower their priority. They still get a quarter of a busy processor.
+/// By how much threads for snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.
 const YIELDING: i32 = 5;
 
 /// The engine of a node, shared between its loop and its workers.
@@ -44,6 +44,8 @@ pub struct Workers {
     flusher: Lane,
     readers: Lane,
     snapshots: Lane,
+    /// Apart from the transfers, since writes may wait for an install.
+    installs: Lane,
     backups: Lane,
     sums: Lane,
 }
@@ -57,7 +59,8 @@ impl Workers {
             write_back: Lane::new("write-back", 1),
             flusher: Lane::new("flusher", 1),
             readers: Lane { shared: Arc::new(of_readers), ..Lane::new("reader", READERS_MAX) },
-            snapshots: Lane::new("snapshot", SNAPSHOTS_MAX),
+            snapshots: Lane { niceness: YIELDING, ..Lane::new("snapshot", SNAPSHOTS_MAX) },
+            installs: Lane::new("install", 1),
             backups: Lane { niceness: YIELDING, ..Lane::new("backup", BACKUPS_MAX) },
             sums: Lane { niceness: YIELDING, ..Lane::new("checksum", SUMS_MAX) },
         }
@@ -78,6 +81,7 @@ impl Workers {
             Job::Flush(_) => self.flusher.start(job, false, mailbox),
             Job::Checksum(..) => self.sums.start(job, false, mailbox),
             Job::BackUp(_) => self.backups.start(job, false, mailbox),
+            Job::Snapshot(SnapshotJob::Install(..)) => self.installs.start(job, false, mailbox),
             Job::Snapshot(_) => self.snapshots.start(job, false, mailbox),
         }
     }
@@ -85,7 +89,7 @@ impl Workers {
     /// Waits for running jobs; others are dropped. Afterwards no job uses the engine any more, except for a flush that
     /// is abandoned after a disk failure.
     pub fn end(self, has_failed: bool) {
-        for lane in [self.readers, self.snapshots, self.backups, self.sums, self.write_back] {
+        for lane in [self.readers, self.snapshots, self.installs, self.backups, self.sums, self.write_back] {
             lane.end();
         }
         if !has_failed {

@@ -377,7 +377,7 @@ impl Machine {
             rpc: Rpc::new(config, admission.shared(), seed, now),
             admission,
             peer_port: None,
-            snapshot_limits: SnapshotLimits { bytes_per_second: 0, chunk_bytes_max: log.payload_bytes_max() },
+            snapshot_limits: SnapshotLimits { bytes_per_second: Some(0), chunk_bytes_max: log.payload_bytes_max() },
             log,
             identity,
             client_limits,

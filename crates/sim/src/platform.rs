@@ -211,6 +211,7 @@ fn name_of<E>(job: &Job<E>) -> &'static str {
         Job::Snapshot(SnapshotJob::Export(..)) => "a chunk is read",
         Job::BackUp(_) => "a piece is read for a backup",
         Job::Snapshot(SnapshotJob::Stage(..)) => "a part of a snapshot is taken in",
+        Job::Snapshot(SnapshotJob::Discard(_)) => "a part of a snapshot is deleted",
         Job::Snapshot(SnapshotJob::Install(..)) => "a snapshot replaces the data",
     }
 }

@@ -63,8 +63,8 @@ pub enum Timer {
     Node,
     /// The connections to peers have work.
     Rpc(RpcTimer),
-    /// This transfer may read more: see [`SnapshotLimits::bytes_per_second`].
-    Transfer(u64),
+    /// The snapshot transfers have work.
+    Snapshots,
 }
 
 impl From<RpcTimer> for Timer {
@@ -223,12 +223,12 @@ impl<P: Platform> Driver<P> {
                     self.peers.rpc().answer(net.now(), Answer { request, result });
                 }
                 Output::SendSnapshot { to, transfer, body, export } => {
-                    let action = self.snapshots.send(self.peers.rpc(), net.now(), to, transfer, body, export);
-                    self.carry_out_snapshot(net, action);
+                    self.snapshots.send(net.now(), &self.node, to, transfer, body, export);
+                    self.advance_snapshots(net);
                 }
                 Output::Install { range, install } => {
-                    let action = self.snapshots.install(net.now(), range, *install);
-                    self.carry_out_snapshot(net, Some(action));
+                    self.snapshots.install(net.now(), range, *install);
+                    self.advance_snapshots(net);
                 }
                 Output::BackUp(read) => self.start(net, Job::BackUp(read)),
                 Output::Checksum { range, checksum } => self.start(net, Job::Checksum(range, checksum)),
@@ -253,14 +253,20 @@ impl<P: Platform> Driver<P> {
         self.submit_writes(net);
     }
 
-    fn carry_out_snapshot(&mut self, net: &mut Net<Self>, action: Option<Action>) {
-        let Some(action) = action else { return };
+    fn advance_snapshots(&mut self, net: &mut Net<Self>) {
+        self.snapshots.advance(self.peers.rpc(), net.now(), &self.node);
+        while let Some(action) = self.snapshots.poll_action() {
+            self.carry_out_snapshot(net, action);
+        }
+    }
+
+    fn carry_out_snapshot(&mut self, net: &mut Net<Self>, action: Action) {
         self.submit_writes(net);
         let now = self.platform.now();
         match action {
             Action::Start(job) => return self.start(net, Job::Snapshot(job)),
-            Action::SetTimer(transfer, at) => {
-                net.insert_timer(at, Timer::Transfer(transfer));
+            Action::SetTimer(at) => {
+                net.insert_timer(at, Timer::Snapshots);
                 return;
             }
             Action::Fail(error) => return self.fail(net, NodeError::from(error)),
@@ -305,8 +311,8 @@ impl<P: Platform> Driver<P> {
         if !self.shutdown.has_begun() {
             self.submit_writes(net);
             self.shutdown.begin(net.now(), self.node.hand_over(self.platform.now()));
-            let action = self.snapshots.cancel_all(self.peers.rpc(), net.now());
-            self.carry_out_snapshot(net, action);
+            self.snapshots.cancel_all(self.peers.rpc(), net.now());
+            self.advance_snapshots(net);
         }
     }
 
@@ -387,8 +393,8 @@ impl<P: Platform> Application for Driver<P> {
             }
             Mail::Flushed(Err(error)) => self.fail(net, error),
             Mail::Snapshot(done) => {
-                let action = self.snapshots.handle_done(self.peers.rpc(), net.now(), *done);
-                self.carry_out_snapshot(net, action);
+                self.snapshots.handle_done(self.peers.rpc(), net.now(), *done);
+                self.advance_snapshots(net);
             }
             Mail::BackedUp(done) => self.try_drive(net, |node| node.handle_backed_up(now, *done)),
             Mail::Status(done) => done(self.status(net.now())),
@@ -398,7 +404,10 @@ impl<P: Platform> Application for Driver<P> {
             Mail::WrittenBack(result) => self.try_drive(net, |node| node.handle_written_back(now, result)),
             Mail::Checksum(range, result) => self.try_drive(net, |node| node.handle_checksum(range, result)),
             Mail::SpaceHeld => tracing::warn!("the space of removed data is held by {}", self.node.frozen_for()),
-            Mail::Space(level, free_bytes) => self.drive(net, |node| node.set_space(now, level, free_bytes)),
+            Mail::Space(level, free_bytes) => {
+                self.snapshots.set_free_bytes(free_bytes);
+                self.drive(net, |node| node.set_space(now, level, free_bytes));
+            }
         }
     }
 
@@ -410,9 +419,9 @@ impl<P: Platform> Application for Driver<P> {
                 self.try_drive(net, |node| node.handle_timeout(now));
             }
             Timer::Rpc(_) => on_timer(self, net),
-            Timer::Transfer(transfer) => {
-                let action = self.snapshots.handle_timeout(net.now(), transfer);
-                self.carry_out_snapshot(net, action);
+            Timer::Snapshots => {
+                self.snapshots.handle_timeout();
+                self.advance_snapshots(net);
             }
         }
     }

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 
 use dstore_net::{Address, CloseReason, Context, Decoded, EventLoop, LoopConfig, Net, Protocol, TlsServer};
-use dstore_node::SNAPSHOT;
+use dstore_node::{SNAPSHOT, SNAPSHOT_REST};
 use dstore_rpc::Code;
 use dstore_rpc::driver::{Host, LinkEvent, Rpc, StreamEvent};
 use dstore_rpc::service::{Incoming, Origin};
@@ -193,10 +193,14 @@ impl<P: Platform> Host for Driver<P> {
                 }
                 match self.node.offer_snapshot(from.node, &body) {
                     Ok((range, install)) => {
-                        self.snapshots.receive(rpc, net.now(), Offer { from: from.node, stream, range, body }, install);
+                        self.snapshots.receive(rpc, net.now(), stream, Offer { from: from.node, range, body }, install);
+                        self.advance_snapshots(net);
                     }
                     Err(status) => rpc.stream_reset(net.now(), stream, status),
                 }
+            }
+            Incoming::Stream { stream, method, body } if method == SNAPSHOT_REST.number => {
+                self.snapshots.resume(self.peers.rpc(), net.now(), from.node, stream, &body);
             }
             stream @ Incoming::Stream { .. } => self.rpc().finish(net.now(), stream.unknown()),
         }
@@ -204,8 +208,8 @@ impl<P: Platform> Host for Driver<P> {
 
     /// Only snapshots use streams.
     fn on_stream(&mut self, net: &mut Net<Self>, event: StreamEvent) {
-        let action = self.snapshots.handle_stream(self.peers.rpc(), net.now(), event);
-        self.carry_out_snapshot(net, action);
+        self.snapshots.handle_stream(self.peers.rpc(), net.now(), event);
+        self.advance_snapshots(net);
     }
 
     fn on_link(&mut self, net: &mut Net<Self>, event: &LinkEvent) {

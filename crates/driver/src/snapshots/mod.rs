@@ -8,53 +8,81 @@
 //!
 //! Invariants:
 //!
-//! 1. The loop never reads or writes a disk and never waits for a job. The sender is limited by stream credit, by its
-//!    rate setting, and by how far it may read ahead. The receiver returns credit as a job consumes the bytes.
-//! 2. Memory is bounded whatever the size of the data: the sender holds `AHEAD_CHUNKS` and one stream window, the
+//! 1. The loop never reads or writes a disk and never waits for a job. The sender is limited by stream credit, by the
+//!    node's budget, and by how far it may read ahead. The receiver returns credit as a job consumes the bytes.
+//! 2. Memory is bounded whatever the size of the data: for each transfer, the sender holds `AHEAD_CHUNKS` and one stream window, the
 //!    receiver two windows and one chunk.
 //! 3. Every `SendSnapshot` ends in one `handle_snapshot_sent`, however the stream ends; every `Install` in one
 //!    `handle_installed`, unless the node stops first.
 //!
 //! On the stream, each chunk of `dstore-storage` follows its length (4 bytes, little-endian). The bytes are split into
 //! pieces as credit allows, so a chunk may be larger than the stream's window.
+//!
+//! When a connection breaks, both ends keep the transfer. The sender opens a stream of `SNAPSHOT_REST`, and the receiver says where to
+//! continue. A receiver that was restarted or does not know the method refuses, and the core begins another snapshot.
 
+mod backlog;
+mod budget;
+mod outgoing;
 mod receiving;
 mod sending;
+mod staging;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dstore_node::SNAPSHOT;
+use dstore_node::Node;
 use dstore_rpc::driver::{Host, Rpc, StreamEvent};
-use dstore_rpc::{Code, Execution, NodeId, Status, StreamId, TraceId};
+use dstore_rpc::{Code, Execution, NodeId, Status, StreamId};
 use dstore_storage::snapshot::{Export, Install, InstallError};
-use dstore_storage::{EngineError, RangeId};
+use dstore_storage::{Engine, EngineError, RangeId};
 
-pub use self::receiving::Staging;
-use self::receiving::{Incoming, ReceiveError};
-use self::sending::Outgoing;
-use crate::peers::node_text;
+use self::outgoing::Outgoing;
+use self::receiving::Receiver;
+use self::sending::Sender;
+use self::staging::ReceiveError;
+pub use self::staging::Staging;
 
+/// The budget of a node that has neither a setting nor a policy.
+const BYTES_PER_SECOND: u64 = 64 << 20;
+/// How long a broken transfer is kept. Its frozen view and its staged files take disk space meanwhile.
+const RESUME_WITHIN: Duration = Duration::from_secs(30);
+/// While there are transfers, their deadlines and the core are checked at this interval.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Why a transfer ends that the core has given up.
+const UNWANTED: &str = "the snapshot is not needed any more";
 /// Interval between log lines about a snapshot in progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Limits for sending and receiving snapshots.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotLimits {
-    /// Maximum bytes sent per second; 0 for no limit.
-    pub bytes_per_second: u64,
+    /// Maximum bytes sent per second, by all transfers together; 0 for no limit. The cluster's policy may allow less.
+    pub bytes_per_second: Option<u64>,
     /// Maximum size of a received chunk.
     pub chunk_bytes_max: usize,
+}
+
+impl SnapshotLimits {
+    /// The bytes per second that both these limits and the policy allow; 0 for no limit.
+    fn budget(&self, of_policy: Option<u64>) -> u64 {
+        match [self.bytes_per_second, of_policy] {
+            [None, None] => BYTES_PER_SECOND,
+            limits => limits.into_iter().flatten().filter(|limit| *limit > 0).min().unwrap_or(0),
+        }
+    }
 }
 
 /// The disk work of a snapshot.
 pub enum SnapshotJob {
     /// Read the next chunk of the transfer with this number.
     Export(u64, Export),
-    /// Store pieces that have arrived on a stream.
-    Stage(StreamId, Staging, Vec<Bytes>),
+    /// Store pieces of the incoming transfer with this number.
+    Stage(u64, Staging, Vec<Bytes>),
+    /// Delete what was stored of a snapshot.
+    Discard(Staging),
     /// Replace the data of a range with a staged snapshot. The writes belong to the same atomic step.
     Install(RangeId, Install),
 }
@@ -64,7 +92,9 @@ pub enum SnapshotDone {
     /// The next chunk of a transfer; none at the end.
     Exported(u64, Export, Result<Option<Bytes>, EngineError>),
     /// Pieces were stored. True if the snapshot is complete.
-    Staged(StreamId, Staging, Result<bool, ReceiveError>),
+    Staged(u64, Staging, Result<bool, ReceiveError>),
+    /// A part of a snapshot was deleted.
+    Discarded,
     /// A snapshot with this many records has replaced the data of a range.
     Installed(RangeId, Result<u64, EngineError>),
 }
@@ -77,10 +107,11 @@ impl SnapshotJob {
                 let chunk = export.next_chunk();
                 SnapshotDone::Exported(transfer, export, chunk)
             }
-            SnapshotJob::Stage(stream, mut staging, pieces) => {
+            SnapshotJob::Stage(number, mut staging, pieces) => {
                 let result = staging.store(&pieces);
-                SnapshotDone::Staged(stream, staging, result)
+                SnapshotDone::Staged(number, staging, result)
             }
+            SnapshotJob::Discard(_) => SnapshotDone::Discarded,
             SnapshotJob::Install(range, mut install) => {
                 let finished = match install.prepare() {
                     Ok(()) => install.finish(&[]),
@@ -101,8 +132,8 @@ impl SnapshotJob {
 /// What the driver must do for a snapshot.
 pub(crate) enum Action {
     Start(SnapshotJob),
-    /// Call [`Snapshots::handle_timeout`] for this transfer at this time.
-    SetTimer(u64, Instant),
+    /// Call [`Snapshots::handle_timeout`] at this time.
+    SetTimer(Instant),
     /// Tell the core how a transfer has ended.
     Sent(u64, Result<(), String>),
     /// Pass a complete snapshot to the core.
@@ -113,157 +144,138 @@ pub(crate) enum Action {
     Fail(EngineError),
 }
 
+type Actions = VecDeque<Action>;
+
 /// A snapshot that a peer offers.
 pub(crate) struct Offer {
     pub(crate) from: NodeId,
-    pub(crate) stream: StreamId,
     pub(crate) range: RangeId,
     /// The opening of the stream.
     pub(crate) body: Bytes,
 }
 
-/// The snapshot transfers of one node.
+/// The snapshot transfers of one node. After any input, call [`Snapshots::advance`] and carry out the actions.
 pub(crate) struct Snapshots {
     limits: SnapshotLimits,
-    outgoing: Option<Outgoing>,
-    /// At most one for each range.
-    incoming: BTreeMap<StreamId, (Offer, Incoming)>,
+    sender: Sender,
+    receiver: Receiver,
     /// Ranges whose data is being replaced, and since when.
     installing: BTreeMap<RangeId, Instant>,
+    /// The times of the timers that are set, descending.
+    timers: Vec<Instant>,
+    actions: Actions,
 }
 
 impl Snapshots {
     pub(crate) fn new(limits: SnapshotLimits) -> Snapshots {
-        Snapshots { limits, outgoing: None, incoming: BTreeMap::new(), installing: BTreeMap::new() }
+        let (sender, receiver) = (Sender::default(), Receiver::default());
+        Snapshots { limits, sender, receiver, installing: BTreeMap::new(), timers: Vec::new(), actions: Actions::new() }
     }
 
     /// Begins to send a snapshot to a peer.
     pub(crate) fn send(
         &mut self,
-        rpc: &mut Rpc<impl Host>,
         now: Instant,
+        node: &Node<impl Engine>,
         to: NodeId,
         transfer: u64,
         body: Bytes,
         export: Export,
-    ) -> Option<Action> {
-        let Some(stream) = rpc.open_stream_raw(now, to, SNAPSHOT.number, body, TraceId(0)) else {
-            return Some(Action::Sent(transfer, Err("it is no peer of this node any more".to_owned())));
-        };
-        let outgoing = Outgoing::new(now, to, stream, transfer, export, self.limits.bytes_per_second);
-        self.outgoing.insert(outgoing).next_read(now)
+    ) {
+        match node.range_of_transfer(transfer) {
+            Some(range) => self.sender.add(transfer, Outgoing::new(now, range, to, body, export)),
+            None => self.actions.push_back(Action::Sent(transfer, Err(UNWANTED.to_owned()))),
+        }
     }
 
     /// Begins to receive a snapshot that the core has accepted.
-    pub(crate) fn receive(&mut self, rpc: &mut Rpc<impl Host>, now: Instant, offer: Offer, install: Install) {
-        if let Some((&older, _)) = self.incoming.iter().find(|(_, (older, _))| older.range == offer.range) {
-            self.incoming.remove(&older);
-            rpc.stream_reset(now, older, refusal(Code::Cancelled, "a newer snapshot comes"));
-        }
-        self.incoming.insert(offer.stream, (offer, Incoming::new(now, install, self.limits.chunk_bytes_max)));
-    }
-
-    /// Begins to replace the data of a range with a snapshot.
-    pub(crate) fn install(&mut self, now: Instant, range: RangeId, install: Install) -> Action {
-        self.installing.insert(range, now);
-        Action::Start(SnapshotJob::Install(range, install))
-    }
-
-    /// The node is stopping: ends all transfers. A snapshot that has arrived completely may still be installed.
-    pub(crate) fn cancel_all(&mut self, rpc: &mut Rpc<impl Host>, now: Instant) -> Option<Action> {
-        for stream in std::mem::take(&mut self.incoming).into_keys() {
-            rpc.stream_reset(now, stream, refusal(Code::Cancelled, "the node that takes it stops"));
-        }
-        let (outgoing, why) = (self.outgoing.take()?, "the node that sends it stops");
-        rpc.stream_reset(now, outgoing.stream, refusal(Code::Cancelled, why));
-        Some(Action::Sent(outgoing.transfer, Err(why.to_owned())))
-    }
-
-    /// The pause of a transfer for the rate limit is over.
-    pub(crate) fn handle_timeout(&mut self, now: Instant, transfer: u64) -> Option<Action> {
-        self.outgoing.as_mut().filter(|outgoing| outgoing.transfer == transfer)?.resume(now)
-    }
-
-    pub(crate) fn handle_stream(
+    pub(crate) fn receive(
         &mut self,
         rpc: &mut Rpc<impl Host>,
         now: Instant,
-        event: StreamEvent,
-    ) -> Option<Action> {
-        match event {
-            StreamEvent::Chunk { stream, body, end } => {
-                match self.incoming.get_mut(&stream) {
-                    Some((_, incoming)) => incoming.push(body, end),
-                    None => rpc.stream_consumed(now, stream, body.len()),
-                }
-                self.stage(rpc, now, stream)
-            }
-            StreamEvent::Writable(_) => self.outgoing.as_mut()?.pump(rpc, now),
-            StreamEvent::Closed(stream, result) => {
-                self.incoming.remove(&stream);
-                let outgoing = self.outgoing.take_if(|outgoing| outgoing.stream == stream)?;
-                Some(Action::Sent(outgoing.transfer, result.map_err(|status| status.to_string())))
-            }
-        }
+        stream: StreamId,
+        offer: Offer,
+        install: Install,
+    ) {
+        let staging = Staging::new(install, self.limits.chunk_bytes_max);
+        self.receiver.add(rpc, now, (stream, offer), staging, &mut self.actions);
     }
 
-    pub(crate) fn handle_done(&mut self, rpc: &mut Rpc<impl Host>, now: Instant, done: SnapshotDone) -> Option<Action> {
+    /// A peer continues the snapshot that it opened with `body`.
+    pub(crate) fn resume(
+        &mut self,
+        rpc: &mut Rpc<impl Host>,
+        now: Instant,
+        from: NodeId,
+        stream: StreamId,
+        body: &Bytes,
+    ) {
+        self.receiver.resume(rpc, now, from, stream, body);
+    }
+
+    /// Begins to replace the data of a range with a snapshot.
+    pub(crate) fn install(&mut self, now: Instant, range: RangeId, install: Install) {
+        self.installing.insert(range, now);
+        self.actions.push_back(Action::Start(SnapshotJob::Install(range, install)));
+    }
+
+    /// The node is stopping: ends all transfers. A snapshot that the core has taken may still be installed.
+    pub(crate) fn cancel_all(&mut self, rpc: &mut Rpc<impl Host>, now: Instant) {
+        self.receiver.cancel_all(rpc, now, &mut self.actions);
+        self.sender.retain(rpc, now, &mut self.actions, |_, _, _| Err("the node that sends it stops"));
+    }
+
+    pub(crate) fn set_free_bytes(&mut self, bytes: u64) {
+        self.receiver.set_free_bytes(bytes);
+    }
+
+    /// The earliest timer has expired.
+    pub(crate) fn handle_timeout(&mut self) {
+        self.timers.pop();
+    }
+
+    pub(crate) fn handle_stream(&mut self, rpc: &mut Rpc<impl Host>, now: Instant, event: StreamEvent) {
+        self.sender.handle_stream(rpc, now, &event, &mut self.actions);
+        self.receiver.handle_stream(rpc, now, event, &mut self.actions);
+    }
+
+    pub(crate) fn handle_done(&mut self, rpc: &mut Rpc<impl Host>, now: Instant, done: SnapshotDone) {
         match done {
-            SnapshotDone::Exported(transfer, export, chunk) => {
-                let outgoing = self.outgoing.as_mut().filter(|outgoing| outgoing.transfer == transfer)?;
-                match chunk {
-                    Ok(chunk) => outgoing.add(now, export, chunk),
-                    // Data that cannot be read for a snapshot cannot be read for clients either: the node must stop.
-                    Err(error) => return Some(Action::Fail(error)),
-                }
-                outgoing.pump(rpc, now)
+            SnapshotDone::Exported(transfer, export, Ok(chunk)) => self.sender.handle_read(transfer, export, chunk),
+            // Data that cannot be read for a snapshot cannot be read for clients either: the node must stop.
+            SnapshotDone::Exported(_, _, Err(error)) => self.actions.push_back(Action::Fail(error)),
+            SnapshotDone::Staged(number, staging, result) => {
+                self.receiver.handle_staged(rpc, now, (number, staging), result, &mut self.actions);
             }
-            SnapshotDone::Staged(stream, staging, Ok(false)) => {
-                self.incoming.get_mut(&stream)?.1.give_back(staging);
-                self.stage(rpc, now, stream)
-            }
-            SnapshotDone::Staged(stream, staging, Ok(true)) => {
-                let (offer, _) = self.incoming.remove(&stream)?;
-                // The acknowledgement. It fails only if the sender has disconnected; it will send the snapshot again if needed.
-                let _ = rpc.stream_end(now, stream);
-                Some(Action::Received(offer, staging.into_install()))
-            }
-            SnapshotDone::Staged(stream, _, Err(error)) => self.refuse(rpc, now, stream, error),
+            SnapshotDone::Discarded => {}
             SnapshotDone::Installed(range, result) => {
                 let millis = self.installing.remove(&range).map_or(0, |since| (now - since).as_millis());
                 if let Ok(records) = &result {
                     tracing::info!("range {range}: installed a snapshot of {records} records in {millis} ms");
                 }
-                Some(Action::Installed(range, result.map(drop)))
+                self.actions.push_back(Action::Installed(range, result.map(drop)));
             }
         }
     }
 
-    /// Starts a job that stores the received pieces, unless one is running. This returns credit to the sender.
-    fn stage(&mut self, rpc: &mut Rpc<impl Host>, now: Instant, stream: StreamId) -> Option<Action> {
-        let (offer, incoming) = self.incoming.get_mut(&stream)?;
-        match incoming.next_job(rpc, now, offer) {
-            Ok(job) => job.map(Action::Start),
-            Err(error) => self.refuse(rpc, now, stream, error),
+    /// Takes every transfer as far as it can go now.
+    pub(crate) fn advance(&mut self, rpc: &mut Rpc<impl Host>, now: Instant, node: &Node<impl Engine>) {
+        let Snapshots { limits, sender, receiver, timers, actions, .. } = self;
+        receiver.advance(rpc, now, |offer| node.can_take_snapshot(offer.from, &offer.body), actions);
+        sender.retain(rpc, now, actions, |rpc, transfer, outgoing| {
+            node.range_of_transfer(transfer).ok_or(UNWANTED)?;
+            outgoing.connect(rpc, now)
+        });
+        let wait = sender.pump(rpc, now, limits.budget(node.move_bytes_per_second()), actions);
+        let at = now + wait.map_or(CHECK_INTERVAL, |wait| wait.min(CHECK_INTERVAL));
+        if !(sender.is_idle() && receiver.is_idle()) && timers.last().is_none_or(|earliest| at < *earliest) {
+            timers.push(at);
+            actions.push_back(Action::SetTimer(at));
         }
     }
 
-    fn refuse(
-        &mut self,
-        rpc: &mut Rpc<impl Host>,
-        now: Instant,
-        stream: StreamId,
-        why: ReceiveError,
-    ) -> Option<Action> {
-        if let Some((Offer { from, range, .. }, _)) = self.incoming.remove(&stream) {
-            let is_local = matches!(why, ReceiveError::Install(InstallError::Engine(_)));
-            let code = if is_local { Code::Overloaded } else { Code::InvalidRequest };
-            tracing::warn!("range {range}: the snapshot of node {} is refused: {why}", node_text(from));
-            rpc.stream_reset(now, stream, refusal(code, &why.to_string()));
-        }
-        // After any other error the existing data is unchanged, and the node continues.
-        let ReceiveError::Install(InstallError::Engine(error @ EngineError::Failed(_))) = why else { return None };
-        Some(Action::Fail(error))
+    pub(crate) fn poll_action(&mut self) -> Option<Action> {
+        self.actions.pop_front()
     }
 }
 
@@ -274,22 +286,36 @@ pub(crate) fn refusal(code: Code, why: &str) -> Status {
 
 /// How far a transfer is, for the log.
 struct Progress {
-    bytes: u64,
     begun: Instant,
     reported: Instant,
 }
 
 impl Progress {
     fn new(now: Instant) -> Progress {
-        Progress { bytes: 0, begun: now, reported: now }
+        Progress { begun: now, reported: now }
     }
 
-    /// Counts bytes. Returns the MiB and the seconds so far if a log line is due.
-    fn add(&mut self, now: Instant, bytes: usize) -> Option<(u64, u64)> {
-        self.bytes += bytes as u64;
+    /// The MiB and the seconds so far if a log line is due.
+    fn poll_report(&mut self, now: Instant, bytes: u64) -> Option<(u64, u64)> {
         (now - self.reported >= REPORT_INTERVAL).then(|| {
             self.reported = now;
-            (self.bytes >> 20, (now - self.begun).as_secs())
+            (bytes >> 20, (now - self.begun).as_secs())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lower_of_setting_and_policy_counts() {
+        let budgets = |bytes_per_second| {
+            [None, Some(0), Some(3), Some(1 << 30)]
+                .map(|policy| SnapshotLimits { bytes_per_second, chunk_bytes_max: 1 }.budget(policy))
+        };
+        assert_eq!(budgets(None), [BYTES_PER_SECOND, 0, 3, 1 << 30]);
+        assert_eq!(budgets(Some(0)), [0, 0, 3, 1 << 30]);
+        assert_eq!(budgets(Some(5)), [5, 5, 3, 5]);
     }
 }

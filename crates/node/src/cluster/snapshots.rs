@@ -14,15 +14,15 @@
 //! 2. From the moment consensus accepts a snapshot until its data is installed, nothing is applied to or logged for the
 //!    range. The log restarts after the data is in place, never before: a crash in between leaves data ahead of the
 //!    log, which is a normal start.
-//! 3. A node sends one snapshot at a time, and a range receives one at a time.
+//! 3. A node sends a bounded number of snapshots at a time, and a range receives one at a time. No receiver gets all places.
 //! 4. A snapshot of keys is not older than its receiver's membership. Otherwise a merge might follow it that has not waited for this node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
-use dstore_range::{Applied, SYSTEM_RANGE, Shape, entry_id, spans_of};
+use dstore_raft::{Body, Message, NodeId, ProgressState, SnapshotMeta, Time};
+use dstore_range::{Applied, LIBRARY_RANGE, SYSTEM_RANGE, Shape, entry_id, spans_of};
 use dstore_rpc::{Code, Execution, Status};
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::{Export, Install, Spans};
@@ -38,21 +38,47 @@ use crate::{NodeError, metadata};
 
 /// Delay before a failed snapshot is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A receiver with so many failures within that time gets nothing else either. Each attempt freezes the engine and reads ahead.
+const FAILURES_MAX: usize = 8;
+/// Snapshots that a node sends at a time. Urgent ones have as many places of their own.
+const SENDING_MAX: usize = 6;
+/// The same for one receiver.
+const SENDING_TO_ONE_MAX: usize = 2;
 /// Interval between snapshots for a node with low space.
 const SNAPSHOT_INTERVAL_LOW: Duration = Duration::from_secs(10);
+
+/// Whether the snapshots of a range never wait for those of keys. They are small, and a node cannot serve without them.
+pub fn is_urgent_snapshot(range: RangeId) -> bool {
+    range == SYSTEM_RANGE || range == LIBRARY_RANGE
+}
+
+/// A snapshot that is being sent.
+#[derive(Debug)]
+struct Transfer {
+    range: RangeId,
+    to: NodeId,
+    /// Its data, and its opening without the consensus message, until the driver takes them.
+    unsent: Option<(Export, SnapshotOpening)>,
+}
+
+impl Transfer {
+    /// False after a change of leader, a merge, or a move that was withdrawn.
+    fn is_wanted(&self, ranges: &Ranges<impl Engine>) -> bool {
+        let peers = ranges.get(self.range).map(|replica| replica.status().peers).unwrap_or_default();
+        peers.iter().any(|peer| peer.id == self.to && matches!(peer.state, ProgressState::SnapshotSent { .. }))
+    }
+}
 
 /// The queue of outgoing snapshots.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotQueue {
     /// Followers that wait for a snapshot, in order.
     waiting: VecDeque<(RangeId, NodeId)>,
-    /// The range and the receiver of the snapshot that is being sent. Its id is `last_id`.
-    sending: Option<(RangeId, NodeId)>,
-    /// Its data and the range's shape, until the driver takes them.
-    export: Option<(Export, Option<Bytes>)>,
+    /// By their ids.
+    sending: BTreeMap<u64, Transfer>,
     last_id: u64,
-    /// Earliest time of the next attempt.
-    not_before: Time,
+    /// The recent failures for each receiver.
+    failures: BTreeMap<NodeId, Vec<(RangeId, Time)>>,
     /// When followers with low space were last sent a snapshot.
     tried_at: BTreeMap<(RangeId, NodeId), Time>,
 }
@@ -65,25 +91,24 @@ impl SnapshotQueue {
         }
     }
 
+    /// The range and the receiver of each snapshot that is being sent.
     pub(crate) fn sending(&self) -> impl Iterator<Item = (RangeId, NodeId)> {
-        self.sending.into_iter()
+        self.sending.values().map(|transfer| (transfer.range, transfer.to))
     }
 
-    /// Begins the next snapshot in the queue, unless one is being sent.
+    pub(crate) fn range_of(&self, id: u64) -> Option<RangeId> {
+        self.sending.get(&id).map(|transfer| transfer.range)
+    }
+
+    /// Gives up the snapshots that are of no use any more, and begins those that have a place.
     pub(super) fn advance(
         &mut self,
         now: Time,
         disks: &Disks,
         ranges: &mut Ranges<impl Engine>,
     ) -> Result<(), NodeError> {
-        // A replica that was merged away never produces the opening message.
-        if self.export.is_some() && self.sending.is_some_and(|(range, _)| ranges.get(range).is_none()) {
-            (self.sending, self.export) = (None, None);
-        }
-        while now >= self.not_before
-            && self.sending.is_none()
-            && let Some((range, to)) = self.waiting.pop_front()
-        {
+        self.sending.retain(|_, transfer| transfer.is_wanted(ranges));
+        while let Some((range, to)) = self.pop(now) {
             if self.may_try(now, (range, to), disks.peer_space(now, to)) {
                 self.produce(range, to, ranges)?;
             } else if let Some(replica) = ranges.get_mut(range) {
@@ -92,6 +117,25 @@ impl SnapshotQueue {
             }
         }
         Ok(())
+    }
+
+    /// Takes the first waiting follower that has a place.
+    fn pop(&mut self, now: Time) -> Option<(RangeId, NodeId)> {
+        self.failures.retain(|_, failures| {
+            failures.retain(|(_, at)| now.since(*at) < RETRY_AFTER);
+            !failures.is_empty()
+        });
+        self.waiting.remove(self.waiting.iter().position(|&(range, to)| self.has_place(range, to))?)
+    }
+
+    fn has_place(&self, range: RangeId, to: NodeId) -> bool {
+        let is_urgent = is_urgent_snapshot(range);
+        let rivals = || self.sending().filter(|(other, _)| is_urgent_snapshot(*other) == is_urgent);
+        let failures = self.failures.get(&to).map_or(&[][..], Vec::as_slice);
+        rivals().count() < SENDING_MAX
+            && rivals().filter(|(_, other)| *other == to).count() < SENDING_TO_ONE_MAX
+            && failures.iter().all(|(failed, _)| *failed != range)
+            && (is_urgent || failures.len() < FAILURES_MAX)
     }
 
     /// Whether to send a node a snapshot now. With low space it is tried now and then: after deletes it may be small, and
@@ -127,19 +171,25 @@ impl SnapshotQueue {
             ranges.get_mut(range).into_iter().for_each(|replica| replica.snapshot_sent(to, false));
             return Ok(());
         }
+        // The size ignores compression. A move can go elsewhere, but a voter must get its chance to catch up.
+        let is_move = shape.is_some() && !configuration.is_voter(to);
+        let room_bytes = ranges.get(range).filter(|_| is_move).and_then(|replica| replica.data_bytes()).unwrap_or(0);
         let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
         if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
             tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
-            (self.sending, self.export) = (Some((range, to)), Some((export, shape.as_ref().map(Shape::encode))));
+            let (id, span) = (self.last_id, shape.as_ref().map(Shape::encode));
+            let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes };
+            self.sending.insert(id, Transfer { range, to, unsent: Some((export, opening)) });
         }
         Ok(())
     }
 
     /// Consensus has produced the message that opens the snapshot's stream.
     pub(super) fn handle_ready(&mut self, range: RangeId, to: NodeId, raft: Bytes) -> Option<Output> {
-        let (export, span) = self.export.take_if(|_| self.sending == Some((range, to)))?;
-        let body = SnapshotOpening { raft, id: self.last_id, span, room_bytes: 0 }.encode_to_vec().into();
-        Some(Output::SendSnapshot { to, transfer: self.last_id, body, export })
+        let (&id, transfer) = self.sending.iter_mut().find(|(_, it)| (it.range, it.to) == (range, to))?;
+        let (export, opening) = transfer.unsent.take()?;
+        let body = SnapshotOpening { raft, ..opening }.encode_to_vec().into();
+        Some(Output::SendSnapshot { to, transfer: id, body, export })
     }
 
     /// The receiver has stored the whole snapshot, or the transfer failed.
@@ -150,12 +200,12 @@ impl SnapshotQueue {
         result: Result<(), String>,
         ranges: &mut Ranges<impl Engine>,
     ) {
-        let Some((range, to)) = self.sending.take_if(|_| id == self.last_id) else { return };
+        let Some(Transfer { range, to, .. }) = self.sending.remove(&id) else { return };
         let Some(replica) = ranges.get_mut(range) else { return };
         replica.snapshot_sent(to, result.is_ok());
         if let Err(why) = result {
             tracing::warn!("range {range}: node {:016x} did not get the snapshot: {why}", to.0);
-            self.not_before = now + RETRY_AFTER;
+            self.failures.entry(to).or_default().push((range, now));
         } else {
             tracing::info!("range {range}: node {:016x} has the snapshot", to.0);
         }
@@ -208,9 +258,13 @@ impl IncomingSnapshot {
         Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
     }
 
+    pub(crate) fn fits(&self, ranges: &Ranges<impl Engine>) -> bool {
+        ranges.objection_to_snapshot(self.range, self.shape.as_ref()).is_none()
+    }
+
     /// Gives the complete snapshot to its range, unless the replicas have changed meanwhile so that it no longer fits.
     pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
-        if ranges.objection_to_snapshot(self.range, self.shape.as_ref()).is_none()
+        if self.fits(ranges)
             && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_being_replaced())
         {
             replica.handle_snapshot(now, (&self.meta, self.shape.as_ref()), self.message, install);
@@ -238,6 +292,38 @@ fn spans(range: RangeId, shape: Option<&Shape>, omits_requests: bool) -> Spans {
 mod tests {
     use super::*;
     use crate::cluster::testing::NOW;
+
+    /// Adds followers as (range, node), and returns all that get a place.
+    fn begun(queue: &mut SnapshotQueue, now: Time, followers: &[(u64, u64)]) -> Vec<(u64, u64)> {
+        followers.iter().for_each(|&(range, to)| queue.push(RangeId(range), NodeId(to)));
+        let begin = || {
+            let (range, to) = queue.pop(now)?;
+            queue.last_id += 1;
+            queue.sending.insert(queue.last_id, Transfer { range, to, unsent: None });
+            Some((range.0, to.0))
+        };
+        std::iter::from_fn(begin).collect()
+    }
+
+    #[test]
+    fn places_are_shared_among_receivers_and_urgent_snapshots_have_their_own() {
+        let mut queue = SnapshotQueue::default();
+        let all: Vec<_> = (1..5).flat_map(|to| [(3, to), (4, to), (5, to)]).collect();
+        assert_eq!(begun(&mut queue, NOW, &all), [(3, 1), (4, 1), (3, 2), (4, 2), (3, 3), (4, 3)]);
+        let urgent = [(SYSTEM_RANGE.0, 1), (LIBRARY_RANGE.0, 1)];
+        assert_eq!(begun(&mut queue, NOW, &urgent), urgent);
+        queue.sending.remove(&3);
+        assert_eq!(begun(&mut queue, NOW, &[]), [(5, 2)]);
+    }
+
+    #[test]
+    fn a_failure_delays_its_range_and_many_delay_their_receiver() {
+        let mut queue = SnapshotQueue::default();
+        queue.failures.insert(NodeId(1), vec![(RangeId(3), NOW)]);
+        queue.failures.insert(NodeId(2), (10..).map(|range| (RangeId(range), NOW)).take(FAILURES_MAX).collect());
+        assert_eq!(begun(&mut queue, NOW, &[(3, 1), (4, 1), (3, 2), (0, 2), (3, 3)]), [(4, 1), (0, 2), (3, 3)]);
+        assert_eq!(begun(&mut queue, NOW + RETRY_AFTER, &[]), [(3, 1), (3, 2)]);
+    }
 
     #[test]
     fn a_follower_with_low_space_is_tried_now_and_then_and_a_full_one_never() {

@@ -298,6 +298,21 @@ impl<E: Engine> Node<E> {
         snapshot.accept(self.cluster.health.disks().space(), &mut self.ranges)
     }
 
+    /// Whether the snapshot with this opening fits the replicas of this node now. If not, [`Node::handle_snapshot`] would drop it.
+    pub fn can_take_snapshot(&self, from: NodeId, body: &Bytes) -> bool {
+        IncomingSnapshot::decode(from, self.ranges.me(), body).is_some_and(|snapshot| snapshot.fits(&self.ranges))
+    }
+
+    /// The range of an outgoing snapshot; none once its receiver has no use for it.
+    pub fn range_of_transfer(&self, transfer: u64) -> Option<RangeId> {
+        self.cluster.snapshots.range_of(transfer)
+    }
+
+    /// What the cluster's policy allows all outgoing snapshots together, if it has one; 0 for no limit.
+    pub fn move_bytes_per_second(&self) -> Option<u64> {
+        self.ranges.described().policy.as_ref().map(|policy| policy.move_bytes_per_second)
+    }
+
     /// A snapshot has arrived completely. `body` is the opening of its stream; `install` holds its data.
     pub fn handle_snapshot(&mut self, now: Now, from: NodeId, body: &Bytes, install: Install) {
         if let Some(snapshot) = IncomingSnapshot::decode(from, self.ranges.me(), body) {

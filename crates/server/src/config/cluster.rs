@@ -46,8 +46,8 @@ pub struct ClusterConfig {
     pub sharding: bool,
     /// Maximum number of voters; further nodes are learners.
     pub voters_max: usize,
-    /// Maximum rate for sending a snapshot; 0 for no limit.
-    pub snapshot_bytes_per_second: u64,
+    /// Maximum rate of all outgoing snapshots together, if set; 0 for no limit.
+    pub snapshot_bytes_per_second: Option<u64>,
     /// The node's labels, from the widest place to the narrowest.
     pub place: Vec<String>,
     /// The policy of a cluster that has none yet.
@@ -98,8 +98,8 @@ impl ClusterConfig {
         if !(1..=PEERS_MAX).contains(&voters_max) {
             bail!("voters_max is {voters_max}; it must be between 1 and {PEERS_MAX}");
         }
-        let pace = settings.snapshot_bytes_per_second.unwrap_or(ByteSize(64 << 20));
-        if (1..SNAPSHOT_BYTES_PER_SECOND_MIN.0).contains(&pace.0) {
+        let pace = settings.snapshot_bytes_per_second;
+        if let Some(pace) = pace.filter(|pace| (1..SNAPSHOT_BYTES_PER_SECOND_MIN.0).contains(&pace.0)) {
             bail!(
                 "snapshot_bytes_per_second is {pace}; it must be 0, for as fast as it goes, or at least \
                  {SNAPSHOT_BYTES_PER_SECOND_MIN}"
@@ -118,7 +118,7 @@ impl ClusterConfig {
             follower_reads: settings.follower_reads.unwrap_or(false),
             sharding: settings.sharding.unwrap_or(true),
             voters_max,
-            snapshot_bytes_per_second: pace.0,
+            snapshot_bytes_per_second: pace.map(|pace| pace.0),
             place: place(settings)?,
             policy: first_policy(settings, voters_max)?,
         })

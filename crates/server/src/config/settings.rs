@@ -148,7 +148,8 @@ pub struct Settings {
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
     pub voters_max: Option<usize>,
 
-    /// Maximum rate for sending a snapshot to another node, per second; 0 for no limit. [default: 64MiB]
+    /// Maximum rate of all snapshots that this node sends, per second; 0 for no limit. [default: 64MiB; with sharding, the
+    /// rate of moves]
     #[arg(long, value_name = "SIZE", help_heading = CLUSTER)]
     pub snapshot_bytes_per_second: Option<ByteSize>,
 
