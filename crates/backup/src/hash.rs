@@ -2,7 +2,8 @@
 
 use sha2::{Digest, Sha256};
 
-pub(crate) fn hash(bytes: &[u8]) -> [u8; 32] {
+/// The SHA-256 of bytes.
+pub fn hash(bytes: &[u8]) -> [u8; 32] {
     Sha256::digest(bytes).into()
 }
 

@@ -57,6 +57,7 @@ pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
 pub use self::files::Use;
 pub use self::follow::{Followed, follow};
+pub use self::hash::hash;
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
 pub use self::parallel::in_parallel;
 pub use self::place::Place;

@@ -124,8 +124,9 @@ enum Command {
     #[command(
         long_about = "Found a new cluster from a backup.\n\n\
             Writes the data directory of its first node. Start that node, and let others join it. Node and cluster get new ids, so the old \
-            cluster and the new one do not disturb each other.",
-        after_help = "Examples:\n  dstore restore /backup --data-dir data\n  dstore restore /backup --at 2026-12-23 --data-dir data"
+            cluster and the new one do not disturb each other. With --nodes, each of several nodes gets a part of the data.",
+        after_help = "Examples:\n  dstore restore /backup --data-dir data\n  dstore restore /backup --at 2026-12-23 --data-dir data\n  \
+            dstore restore /backup --nodes 6"
     )]
     Restore(Restore),
 

@@ -4,7 +4,7 @@
 //!
 //! ```toml
 //! format = 2
-//! standing = "member"                           # "new", "planned", "member", "joined", "recovering", "restoring" or "removed"
+//! standing = "member"                           # "new", "planned", "member", "joined", "recovering", "restoring", "expected" or "removed"
 //! node_id = "4be1c97d0a6f3328"                  # random, drawn with the directory: another disk is another node
 //! cluster_id = "9f0c2b7a51d84e63a7c1e05d2f3b8846"   # random, drawn by the first of the founders; absent when new
 //!
@@ -50,6 +50,8 @@ pub enum Membership {
     Recovering(Plan),
     /// `dstore restore` is filling it with a backup.
     Restoring,
+    /// It has restored or recovered ranges of this cluster, and has yet to join it.
+    Expected(ClusterId),
     /// It was removed from this cluster permanently.
     Removed(ClusterId),
 }
@@ -82,10 +84,11 @@ impl Identity {
             Membership::Joined(plan) => (MembershipName::Joined, None, Some(plan)),
             Membership::Recovering(plan) => (MembershipName::Recovering, Some(plan), None),
             Membership::Restoring => (MembershipName::Restoring, None, None),
+            Membership::Expected(_) => (MembershipName::Expected, None, None),
             Membership::Removed(_) => (MembershipName::Removed, None, None),
         };
         let cluster = match &self.membership {
-            Membership::Removed(cluster) => Some(*cluster),
+            Membership::Expected(cluster) | Membership::Removed(cluster) => Some(*cluster),
             _ => plan.or(joined).map(|plan| plan.cluster),
         };
         let forms = |plan: Option<&Plan>| {
@@ -132,6 +135,9 @@ impl Identity {
             (MembershipName::Member, founders, []) => Membership::Member(plan(founders)?),
             (MembershipName::Recovering, founders, []) => Membership::Recovering(plan(founders)?),
             (MembershipName::Joined, [], contacts) => Membership::Joined(plan(contacts)?),
+            (MembershipName::Expected, [], []) => {
+                Membership::Expected(cluster.ok_or_else(|| damaged("expected by no cluster"))?)
+            }
             (MembershipName::Removed, [], []) => {
                 Membership::Removed(cluster.ok_or_else(|| damaged("removed from no cluster"))?)
             }
@@ -142,6 +148,11 @@ impl Identity {
 }
 
 impl Plan {
+    /// That of a cluster with one founder.
+    pub fn alone(cluster: ClusterId, node: NodeId, address: &str) -> Plan {
+        Plan { cluster, founders: vec![Founder { node, address: address.to_owned() }] }
+    }
+
     /// The index of `node` among the founders.
     pub fn place_of(&self, node: NodeId) -> Option<usize> {
         self.founders.iter().position(|founder| founder.node == node)
@@ -217,6 +228,7 @@ enum MembershipName {
     Joined,
     Recovering,
     Restoring,
+    Expected,
     Removed,
 }
 
@@ -243,6 +255,7 @@ mod tests {
         let memberships = with_plan.map(|membership| membership(plan())).into_iter().chain([
             Membership::New,
             Membership::Restoring,
+            Membership::Expected(ClusterId(9)),
             removed,
         ]);
         for membership in memberships {

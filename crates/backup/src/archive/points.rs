@@ -118,7 +118,12 @@ enum Adds {
 impl Route {
     /// The time of its point, in milliseconds since the Unix epoch; none if there is only the backup.
     pub fn end_ms(&self) -> Option<u64> {
-        self.legs.last().map(|leg| leg.end.at_ms)
+        self.end().map(|end| end.at_ms)
+    }
+
+    /// That point.
+    pub fn end(&self) -> Option<&Point> {
+        self.legs.last().map(|leg| &leg.end)
     }
 }
 

@@ -14,12 +14,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_gateway::BackupStep;
 use dstore_raft::Time;
-use dstore_range::{Applied, SYSTEM_RANGE, backup_spans_of};
+use dstore_range::{Applied, SYSTEM_RANGE, backup_spans_of, departed_at, position};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
-use dstore_storage::layout::{Stamp, local};
+use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Export;
-use dstore_storage::{Engine, LogError, LogIndex, RangeId, Reader};
+use dstore_storage::{Engine, LogError, LogIndex, RangeId};
 use dstore_wire::SessionId;
 use prost::Message as _;
 
@@ -94,7 +94,9 @@ impl Backups {
             BackupStep::Log(range, after) => match ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
                 None => missing(range),
                 // Behind the first split, this log lacks writes. The gateway is about to refuse it.
-                Some(replica) if replica.span().is_some() => Reply::error("TRYAGAIN the range is being split"),
+                Some(replica) if replica.span().is_some() || ranges.is_cut() => {
+                    Reply::error("TRYAGAIN the range is being split")
+                }
                 Some(replica) if replica.applied().position.index <= after => Reply::Null,
                 Some(replica) => {
                     let entries = after..replica.applied().position.index;
@@ -128,7 +130,7 @@ impl Backups {
         let applied = replica.applied();
         let is_behind = replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0;
         // A new node may have one of several ranges before its gateway knows of the others.
-        if is_behind || replica.span().is_some() {
+        if is_behind || replica.span().is_some() || ranges.is_cut() {
             return Ok(Reply::error("TRYAGAIN this node does not have all data yet"));
         } else if !self.open.have_room(session) {
             return Ok(Reply::error(NO_ROOM));
@@ -201,7 +203,7 @@ impl Backups {
             Kind::Chunk => self.frozen.take(&wanted).map(Source::Data),
             Kind::Entries if range == SYSTEM_RANGE => None,
             Kind::Entries => {
-                piece.is_behind = ranges.get(range).is_some_and(|replica| replica.has_data());
+                piece.is_behind = ranges.local(range).is_some_and(|replica| replica.has_data());
                 let last = committed_in_log(range, ranges).filter(|last| after < *last);
                 last.map(|last| Source::Log(ranges.resources().log.clone(), range, after..last))
             }
@@ -323,8 +325,8 @@ fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<Log
     let log = &ranges.resources().log;
     let known = match ranges.get(range).filter(|replica| replica.has_data()) {
         Some(replica) => replica.applied().position,
-        None => match dropped_at(&ranges.engine().get(&local::retired_key(range)).ok()??) {
-            Some(news) => news,
+        None => match departed_at(ranges.engine(), range).ok()? {
+            Some(news) => position(news),
             None => return ranges.retired_log_end(range),
         },
     };
@@ -332,10 +334,4 @@ fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<Log
     let status = log.status(range)?;
     let last = known.index.min(status.last.index);
     Some(if log.term(range, last) == Some(known.term) { last } else { last.min(status.hard_state.commit) })
-}
-
-/// The committed entry at which a replica was no member, by its marker.
-fn dropped_at(marker: &[u8]) -> Option<dstore_storage::Position> {
-    let (term, index) = marker.split_at_checked(8)?;
-    Some(dstore_storage::Position::new(local::decode_count(index)?, local::decode_count(term)?))
 }

@@ -24,16 +24,16 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, NodeId};
-use dstore_range::{LIBRARY_RANGE, Phase, Shape, boundary_ops, retirement};
-use dstore_storage::layout::{local, system};
+use dstore_range::{Phase, Shape, UNSHARDED, boundary_ops, retirement};
+use dstore_storage::layout::{Stamp, local, system};
 use dstore_storage::log::HardState;
 use dstore_storage::{EngineError, Log, LogError, LogIndex, LogOp, Position, RangeId, Reader, Term, WriteOp};
 use dstore_wire::messages::{Descriptor, NodeRecord};
-use dstore_wire::plan::Plan;
 use prost::Message as _;
 
+use super::records::{NewRange, delete, describe};
 use super::state::{Content, NodeInfo};
-use super::survey::{Survey, follow};
+use super::survey::{Coverage, Survey, follow};
 use super::transactions::Ledger;
 use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE};
 use crate::{Applied, NodeError};
@@ -55,9 +55,18 @@ pub enum RecoveryError {
     NoData(RangeId),
     /// The node's ranges do not cover all keys.
     #[error(
-        "the ranges in this node's data do not cover all keys: it never caught up or never flushed, choose another"
+        "the ranges in this node's data do not cover all keys: other nodes have the rest, or it never caught up. \
+         Recover several survivors together, with --inventory and --with"
     )]
     MissingRange,
+    /// No survivor has the library.
+    #[error("no survivor has the library: if the cluster has one range, recover one survivor alone, without --with")]
+    NoLibrary,
+    /// The node's replicas are not those of its inventory.
+    #[error(
+        "this node has run since its inventory was written: write that again, and give the new one to all survivors"
+    )]
+    Changed,
     /// The node's logs disagree about a merge.
     #[error(
         "range {left} has absorbed range {right}, but this node's log of that one does not end sealed: choose another"
@@ -116,6 +125,8 @@ pub struct RangeRecovery {
     pub(super) members_applied: Configuration,
     /// Its shape at `last`.
     pub(super) shape: Option<Shape>,
+    /// Its last stamp then.
+    pub(super) stamp: Stamp,
 }
 
 /// Writes one batch to the data. Batches must be written in the order of the calls.
@@ -129,8 +140,19 @@ impl Recovery {
     ///
     /// This node has no data to continue with, or it cannot be read.
     pub fn plan(reader: &dyn Reader, log: &dyn Log, me: u64, founders: &[u64]) -> Result<Recovery, RecoveryError> {
-        let Survey { ranges, replaced, steps, nodes: records, ledger, .. } = Survey::of(reader, log, founders)?;
-        if records.get(&me).is_some_and(NodeRecord::is_removed) {
+        Recovery::survey(reader, log, (me, founders), Coverage::All)
+    }
+
+    pub(super) fn survey(
+        reader: &dyn Reader,
+        log: &dyn Log,
+        (me, founders): (u64, &[u64]),
+        coverage: Coverage,
+    ) -> Result<Recovery, RecoveryError> {
+        let Survey { ranges, replaced, steps, nodes: records, ledger, .. } =
+            Survey::of(reader, log, founders, coverage)?;
+        // A node that is being drained may have the only copy of a range.
+        if coverage == Coverage::All && records.get(&me).is_some_and(NodeRecord::is_removed) {
             return Err(RecoveryError::Removed);
         }
         let ranges: Vec<RangeRecovery> = ranges.into_values().collect();
@@ -143,6 +165,10 @@ impl Recovery {
         });
         let nodes = known.filter(|record| !record.is_removed()).map(NodeInfo::from).collect();
         Ok(Recovery { ranges, nodes, ledger, replaced, steps })
+    }
+
+    pub(super) fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 
     /// Whether a transaction would stay written in only some of its ranges. [`Recovery::carry_out`] does not ask.
@@ -165,40 +191,27 @@ impl Recovery {
         write: &mut WriteBatch<'_>,
     ) -> Result<Vec<LogOp>, RecoveryError> {
         self.replay(data, log, write)?;
-        let (mut ops, mut log_ops) = (self.ledger.close(), Vec::new());
-        let mut gone: BTreeSet<RangeId> =
-            metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()).collect();
-        ops.extend(self.describe_anew(data, node, gone.last().map_or(0, |range| range.0))?);
-        for found in &self.ranges {
-            let RangeRecovery { range, term, last, .. } = *found;
-            let alone = Configuration::new([NodeId(node)], []);
-            ops.push(delete(local::request_span(range)));
-            ops.push(WriteOp::Put { key: local::members_key(range), value: alone.encode() });
-            ops.extend(
-                found.settled().map(|shape| WriteOp::Put { key: local::span_key(range), value: shape.encode() }),
-            );
-            let state = HardState { term, vote: 0, commit: last.index };
-            log_ops.extend([LogOp::Reset { range, begin: last }, LogOp::SetHardState { range, state }]);
-            gone.remove(&range);
-        }
-        let annexes: BTreeSet<RangeId> = self.ranges.iter().filter_map(|found| found.settled()?.annex()).collect();
-        for range in gone {
-            if annexes.contains(&range) {
-                ops.extend([delete(local::request_span(range)), WriteOp::Delete { key: local::retired_key(range) }]);
-            } else {
-                ops.push(delete(local::span(range)));
-            }
-            log_ops.extend(log.status(range).map(|_| LogOp::RemoveRange { range }));
-        }
-        ops.push(delete(system::nodes_span()));
-        // The members of the old cluster know this pass.
-        ops.push(WriteOp::Delete { key: system::pass_key() });
+        let kept = |found: &RangeRecovery| Kept {
+            range: found.range,
+            last: found.last,
+            shape: found.shape.as_ref().map(settled),
+        };
+        let kept = Vec::from_iter(self.ranges.iter().map(kept));
+        let (mut ops, log_ops) = leave_cluster(node, &kept, data, log)?;
+        let id_max =
+            metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()).max().map_or(0, |range| range.0);
+        ops.extend(self.ledger.close().into_iter().chain(describe_anew(data, node, kept, id_max)?));
         write(&ops)?;
         Ok(log_ops)
     }
 
     /// Applies the entries that the data lacks, as a node does.
-    fn replay(&self, data: &dyn Reader, log: &dyn Log, write: &mut WriteBatch<'_>) -> Result<(), RecoveryError> {
+    pub(super) fn replay(
+        &self,
+        data: &dyn Reader,
+        log: &dyn Log,
+        write: &mut WriteBatch<'_>,
+    ) -> Result<(), RecoveryError> {
         let put_members =
             |range, members: &Configuration| WriteOp::Put { key: local::members_key(range), value: members.encode() };
         let put = |range, applied: Applied| WriteOp::Put { key: Applied::key(range), value: applied.encode() };
@@ -231,62 +244,73 @@ impl Recovery {
         }
         Ok(())
     }
-
-    /// Describes the ranges with `node` as their only replica, and ends the plan. The system range may be ahead of the others, or behind.
-    fn describe_anew(&self, data: &dyn Reader, node: u64, id_max: u64) -> Result<Vec<WriteOp>, RecoveryError> {
-        let shapes: Vec<_> = self.ranges.iter().filter_map(|found| Some((found.range, found.settled()?))).collect();
-        let key = system::descriptor_key(USER_RANGE);
-        let (known, mut ops) = (data.get(&key)?.map(Descriptor::decode), vec![delete(system::descriptors_span())]);
-        if let Some(Ok(known)) = known.filter(|_| shapes.is_empty()) {
-            ops.push(metadata::put(
-                key,
-                &Descriptor { replicas: vec![node], end: Bytes::new(), generation: 1, ..known },
-            ));
-        }
-        for (range, Shape { span, generation, .. }) in shapes.iter().cloned() {
-            let start = if range == USER_RANGE { Bytes::new() } else { span.start };
-            let descriptor = Descriptor {
-                range: range.0,
-                start,
-                end: span.end,
-                replicas: vec![node],
-                generation,
-                ..Descriptor::default()
-            };
-            ops.push(metadata::put(system::descriptor_key(range), &descriptor));
-        }
-        let plan: Option<Plan> = metadata::decode(data.get(&system::plan_key())?);
-        let numbers = shapes.iter().map(|(_, shape)| shape.generation).chain(plan.map(|plan| plan.number));
-        let ended =
-            numbers.max().map(|number| Plan { number: number.max(id_max).max(LIBRARY_RANGE.0), ..Plan::default() });
-        ops.extend(ended.map(|plan| metadata::put(system::plan_key(), &plan)));
-        Ok(ops)
-    }
 }
 
-fn delete(span: std::ops::Range<impl AsRef<[u8]>>) -> WriteOp {
-    WriteOp::DeleteRange {
-        start: Bytes::copy_from_slice(span.start.as_ref()),
-        end: Bytes::copy_from_slice(span.end.as_ref()),
-    }
+/// A replica that a node takes into the new cluster.
+pub(super) struct Kept {
+    pub(super) range: RangeId,
+    /// The end of its log. The data is applied up to there.
+    pub(super) last: Position,
+    pub(super) shape: Option<Shape>,
 }
 
-impl RangeRecovery {
-    /// Its shape in the new cluster. A sealed range opens as if the merge were declined.
-    fn settled(&self) -> Option<Shape> {
-        let shape = self.shape.clone()?;
-        Some(match &shape.phase {
-            Some(Phase::Sealed(sealed)) => Shape { generation: sealed.plan, phase: None, ..shape },
-            Some(Phase::Dividing(_)) => Shape { phase: None, ..shape },
-            Some(Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_)) | None => shape,
-        })
+/// Makes `node` the only member of the kept ranges, and removes the records and logs of all others, and those of the old cluster's nodes.
+pub(super) fn leave_cluster(
+    node: u64,
+    kept: &[Kept],
+    data: &dyn Reader,
+    log: &dyn Log,
+) -> Result<(Vec<WriteOp>, Vec<LogOp>), EngineError> {
+    // The members of the old cluster know the pass.
+    let mut ops = vec![delete(system::nodes_span()), WriteOp::Delete { key: system::pass_key() }];
+    let mut gone = BTreeSet::from_iter(metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()));
+    let (alone, mut log_ops) = (Configuration::new([NodeId(node)], []), Vec::new());
+    for &Kept { range, last, ref shape } in kept {
+        ops.push(delete(local::request_span(range)));
+        ops.push(WriteOp::Put { key: local::members_key(range), value: alone.encode() });
+        ops.extend(shape.iter().map(|shape| WriteOp::Put { key: local::span_key(range), value: shape.encode() }));
+        let term = log.status(range).map_or(last.term, |status| status.hard_state.term.max(last.term));
+        let state = HardState { term, vote: 0, commit: last.index };
+        log_ops.extend([LogOp::Reset { range, begin: last }, LogOp::SetHardState { range, state }]);
+        gone.remove(&range);
+    }
+    let annexes = BTreeSet::from_iter(kept.iter().filter_map(|kept| kept.shape.as_ref()?.annex()));
+    for range in gone {
+        if annexes.contains(&range) && range != UNSHARDED {
+            ops.extend([delete(local::request_span(range)), WriteOp::Delete { key: local::retired_key(range) }]);
+        } else {
+            ops.push(delete(local::span(range)));
+        }
+        log_ops.extend(log.status(range).map(|_| LogOp::RemoveRange { range }));
+    }
+    Ok((ops, log_ops))
+}
+
+/// Describes the ranges with `node` as their only replica, and ends the plan. The system range may be ahead of the others, or behind.
+fn describe_anew(data: &dyn Reader, node: u64, kept: Vec<Kept>, id_max: u64) -> Result<Vec<WriteOp>, EngineError> {
+    let ranges = Vec::from_iter(
+        kept.into_iter().filter_map(|kept| Some(NewRange { range: kept.range, shape: kept.shape?, node })),
+    );
+    let (key, mut ops) = (system::descriptor_key(USER_RANGE), describe(data, &ranges, id_max)?);
+    if let Some(Ok(known)) = data.get(&key)?.map(Descriptor::decode).filter(|_| ranges.is_empty()) {
+        let only = Descriptor { replicas: vec![node], end: Bytes::new(), generation: 1, assignment: None, ..known };
+        ops.push(metadata::put(key, &only));
+    }
+    Ok(ops)
+}
+
+/// A range's shape in the new cluster. A sealed range opens as if the merge were declined.
+pub(super) fn settled(shape: &Shape) -> Shape {
+    match &shape.phase {
+        Some(Phase::Sealed(sealed)) => Shape { generation: sealed.plan, phase: None, ..shape.clone() },
+        Some(Phase::Dividing(_)) => Shape { phase: None, ..shape.clone() },
+        Some(Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_)) | None => shape.clone(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use dstore_raft::EntryKind;
-    use dstore_storage::layout::Stamp;
     use dstore_storage::{Engine, Entry as LogEntry, MemoryEngine, MemoryLog};
     use dstore_wire::kind_number;
 

@@ -1,8 +1,10 @@
 //! What the log and the data of a stopped node say.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind, Restored};
-use dstore_range::{check_log_continues, position};
+use dstore_range::{check_log_continues, departed_at, position};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Log, Position, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
@@ -72,6 +74,19 @@ impl RangeState {
     pub fn read(reader: &dyn Reader, range: RangeId) -> Result<RangeState, NodeError> {
         Ok(RangeState { applied: metadata::applied(reader, range)?, members: metadata::members(reader, range)? })
     }
+}
+
+/// The ranges whose replicas a node has dropped.
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn dropped_ranges(data: &dyn Reader) -> Result<BTreeSet<RangeId>, NodeError> {
+    let mut dropped = BTreeSet::new();
+    for range in metadata::ranges_with_records(data)? {
+        dropped.extend(departed_at(data, range)?.map(|_| range));
+    }
+    Ok(dropped)
 }
 
 /// Checks that the log has every entry that the data lacks.

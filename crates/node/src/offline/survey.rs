@@ -5,23 +5,33 @@
 use std::collections::BTreeMap;
 
 use dstore_raft::{Configuration, NodeId, Restored};
-use dstore_range::{Phase, Shape, library_span, position, stored_shape};
-use dstore_storage::layout::tag;
+use dstore_range::{Phase, Shape, departed_at, library_span, position, stored_shape};
+use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term};
 use dstore_wire::messages::NodeRecord;
 
 use super::recovery::{RangeRecovery, RecoveryError};
 use super::state::{Content, RangeState};
 use super::transactions::Ledger;
-use crate::metadata::{self, BOOTSTRAP_RANGES, node_written_by, ranges_in};
+use crate::metadata::{self, BOOTSTRAP_RANGES, USER_RANGE, node_written_by, ranges_in};
 use crate::{Entry, NodeError};
 
 /// Bytes of entries per read from the log.
 const READ_BYTES: usize = 4 << 20;
 
+/// Which keys a survivor must have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Coverage {
+    #[default]
+    All,
+    /// A log counts only up to a merge that this node cannot carry out.
+    Some,
+}
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Survey {
+    coverage: Coverage,
     /// The ranges whose logs are still to be followed.
     waiting: BTreeMap<RangeId, RangeRecovery>,
     /// The ranges that exist at the ends of the logs.
@@ -41,11 +51,21 @@ pub(super) fn founding() -> Position {
 
 impl Survey {
     /// `founders` know the first state of the first ranges, which may not be flushed yet.
-    pub(super) fn of(data: &dyn Reader, log: &dyn Log, founders: &[u64]) -> Result<Survey, RecoveryError> {
+    pub(super) fn of(
+        data: &dyn Reader,
+        log: &dyn Log,
+        founders: &[u64],
+        coverage: Coverage,
+    ) -> Result<Survey, RecoveryError> {
         let nodes = metadata::nodes(data)?.into_iter().map(|record| (record.node, record)).collect();
-        let (mut survey, mut shapes) = (Survey { nodes, ..Survey::default() }, BTreeMap::new());
+        let (mut survey, mut shapes) = (Survey { coverage, nodes, ..Survey::default() }, BTreeMap::new());
         for range in ranges_in(data)? {
             shapes.insert(range, stored_shape(data, range)?);
+        }
+        // Once the key space is cut, range 1 is like any other: it may be dropped, or may never have come.
+        let is_cut = shapes.values().any(Option::is_some) || departed_at(data, USER_RANGE)?.is_some();
+        if is_cut && metadata::applied(data, USER_RANGE)?.position == Position::default() {
+            shapes.remove(&USER_RANGE);
         }
         let replaces = |new: &Shape, old: &Shape| new.overlaps(old) && new.generation > old.generation;
         for (&range, shape) in &shapes {
@@ -54,6 +74,7 @@ impl Survey {
                 continue;
             }
             let RangeState { applied, members } = RangeState::read(data, range)?;
+            let stamp = applied.stamp;
             let (applied, members) = if applied.position == Position::default() {
                 let founders = Configuration::new(founders.iter().map(|node| NodeId(*node)), []);
                 (founding(), Some(founders).filter(|members| !members.is_empty()))
@@ -61,24 +82,28 @@ impl Survey {
                 (applied.position, members)
             };
             survey.ledger.read(range, data)?;
-            survey.add(log, (range, applied), members.ok_or(RecoveryError::NoData(range))?, shape.clone())?;
+            survey.add(log, (range, applied, stamp), members.ok_or(RecoveryError::NoData(range))?, shape.clone())?;
         }
         while let Some(&range) = survey.waiting.keys().next() {
             survey.follow_range(log, range)?;
         }
-        if survey.covers_all_keys(log) { Ok(survey) } else { Err(RecoveryError::MissingRange) }
+        if coverage == Coverage::Some || survey.covers_all_keys(log) {
+            Ok(survey)
+        } else {
+            Err(RecoveryError::MissingRange)
+        }
     }
 
     fn add(
         &mut self,
         log: &dyn Log,
-        (range, applied): (RangeId, Position),
+        (range, applied, stamp): (RangeId, Position, Stamp),
         members: Configuration,
         shape: Option<Shape>,
     ) -> Result<(), RecoveryError> {
         let (last, seen) = end_of(log, range, applied)?;
         let (term, members_applied) = (seen.max(last.term).max(applied.term), members.clone());
-        let found = RangeRecovery { range, term, applied, last, members, members_applied, shape };
+        let found = RangeRecovery { range, term, applied, last, members, members_applied, shape, stamp };
         let is_new = !self.ranges.contains_key(&range) && self.waiting.insert(range, found).is_none();
         if is_new { Ok(()) } else { Err(RecoveryError::MissingRange) }
     }
@@ -90,7 +115,9 @@ impl Survey {
         follow(log, range, found.applied.index..found.last.index, |position, content| {
             match (content, declined) {
                 // A leader logs effects behind a merge only once that is committed.
-                (Content::Effects(_), Some(right)) => return Err(RecoveryError::Merge { left: range, right }),
+                (Content::Effects(_), Some(right)) if self.coverage == Coverage::All => {
+                    return Err(RecoveryError::Merge { left: range, right });
+                }
                 (_, Some(_)) | (Content::Blank | Content::Unreadable(_), None) => {}
                 (Content::Configuration(changed), None) => found.members = changed,
                 (Content::Effects(entry), None) => declined = self.take_entry(log, (&mut found, last.index), &entry)?,
@@ -112,7 +139,7 @@ impl Survey {
     ) -> Result<Option<RangeId>, RecoveryError> {
         if let Some(shape) = entry.ops.last().and_then(Shape::written_by) {
             if let Some((child, first)) = shape.child() {
-                self.add(log, (child, founding()), found.members.clone(), Some(first))?;
+                self.add(log, (child, founding(), entry.last_stamp), found.members.clone(), Some(first))?;
                 self.ledger.split(found.range, child);
             } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
                 let right = RangeId(absorbed.range);
@@ -121,6 +148,7 @@ impl Survey {
                 match self.ranges.get(&right).and_then(|right| right.shape.as_ref()) {
                     Some(Shape { phase: Some(Phase::Sealed(sealed)), .. }) if sealed.plan == shape.generation => {}
                     Some(own) if own.generation >= shape.generation => return Ok(Some(right)),
+                    _ if self.coverage == Coverage::Some => return Ok(Some(right)),
                     _ => return Err(RecoveryError::Merge { left: found.range, right }),
                 }
                 self.ranges.remove(&right);
@@ -128,6 +156,7 @@ impl Survey {
             }
             found.shape = Some(shape);
         }
+        found.stamp = entry.last_stamp;
         entry.ops.iter().for_each(|op| self.ledger.note(found.range, op));
         self.nodes.extend(entry.ops.iter().filter_map(node_written_by).map(|record| (record.node, record)));
         Ok(None)
@@ -142,7 +171,8 @@ impl Survey {
             // Only a founder with fixed cuts that never flushed has entries of other ranges.
             let has_entries = |range: &RangeId| log.status(*range).is_some_and(|own| own.last.index > founding().index);
             let others = log.ranges().into_iter().filter(has_entries).chain(self.ranges.keys().copied());
-            return others.into_iter().all(|range| BOOTSTRAP_RANGES.contains(&range));
+            return self.ranges.contains_key(&USER_RANGE)
+                && others.into_iter().all(|range| BOOTSTRAP_RANGES.contains(&range));
         }
         // Only the system range has no span.
         let is_each_counted = ends.len() + 1 == self.ranges.len() && ends.remove(&library_span().start[..]).is_some();

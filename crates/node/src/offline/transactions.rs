@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_transaction::balance_of;
-use dstore_transaction::messages::{Id, Record};
+use dstore_transaction::messages::{Id, Part, Record};
 
 use crate::metadata::{self, USER_RANGE};
 
@@ -21,7 +21,51 @@ pub(super) struct Ledger {
     library_versions: BTreeMap<RangeId, u64>,
 }
 
+/// One range's share of a ledger, without keys and values.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Account {
+    #[prost(fixed64, tag = "1")]
+    balance: u64,
+    #[prost(uint64, tag = "2")]
+    library_version: u64,
+    /// Three numbers for each record.
+    #[prost(uint64, repeated, tag = "3")]
+    ids: Vec<u64>,
+    #[prost(message, repeated, tag = "4")]
+    records: Vec<Record>,
+}
+
 impl Ledger {
+    pub(super) fn account(&self, range: RangeId) -> Account {
+        let mut account = Account {
+            balance: self.balance(range),
+            library_version: self.library_version(range),
+            ..Account::default()
+        };
+        for ((id, _), record) in self.records.iter().filter(|((_, of), _)| *of == range) {
+            let part = Part { parties: record.part.parties.clone(), ..Part::default() };
+            account.ids.extend(id);
+            account.records.push(Record { part, is_committed: record.is_committed });
+        }
+        account
+    }
+
+    /// Takes in a range of any survivor.
+    pub(super) fn add(&mut self, range: RangeId, account: &Account) {
+        self.balances.insert(range, account.balance);
+        self.library_versions.insert(range, account.library_version);
+        self.records
+            .extend(account.ids.as_chunks().0.iter().map(|id| (*id, range)).zip(account.records.iter().cloned()));
+    }
+
+    fn balance(&self, range: RangeId) -> u64 {
+        self.balances.get(&range).copied().unwrap_or(0)
+    }
+
+    pub(super) fn library_version(&self, range: RangeId) -> u64 {
+        self.library_versions.get(&range).copied().unwrap_or(0)
+    }
+
     /// Takes in the applied state of a range.
     pub(super) fn read(&mut self, range: RangeId, data: &dyn Reader) -> Result<(), EngineError> {
         for key in [local::balance_key(range), local::library_version_key(range)] {
@@ -45,7 +89,7 @@ impl Ledger {
 
     /// A child begins with its parent's version of the library, and no balance.
     pub(super) fn split(&mut self, parent: RangeId, child: RangeId) {
-        self.library_versions.insert(child, self.library_versions.get(&parent).copied().unwrap_or(0));
+        self.library_versions.insert(child, self.library_version(parent));
     }
 
     /// A range is absorbed. It has no record, and the entry that absorbs it adds its balance to another.
@@ -89,7 +133,7 @@ impl Ledger {
             ended.map(|((id, range), _)| WriteOp::Delete { key: local::transaction_key(*range, *id) }).collect();
         if self.imbalance() != 0 {
             let put = |key, number| WriteOp::Put { key, value: local::encode_count(number) };
-            ops.push(put(local::balance_key(USER_RANGE), self.balances[&USER_RANGE].wrapping_sub(self.imbalance())));
+            ops.push(put(local::balance_key(USER_RANGE), self.balance(USER_RANGE).wrapping_sub(self.imbalance())));
             // A range runs nothing while its version differs from the library's.
             let version = self.library_versions.values().copied().max().unwrap_or(0);
             let ranges = self.library_versions.keys().filter(|range| **range != dstore_range::SYSTEM_RANGE);

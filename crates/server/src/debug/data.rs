@@ -1,14 +1,15 @@
 //! `dstore debug data`: the identity of a data directory and the content of its data.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Args;
-use dstore_node::offline::{NodeInfo, RangeState};
-use dstore_node::{DATABASES, ranges_in, spans_of};
+use dstore_node::offline::{NodeInfo, RangeState, dropped_ranges};
+use dstore_node::{DATABASES, USER_RANGE, ranges_in, spans_of};
 use dstore_storage::layout::{Generation, key, local};
 use dstore_storage::snapshot::{Checksum, SpanSum, Spans};
-use dstore_storage::{Bytes, Direction, Reader};
+use dstore_storage::{Bytes, Direction, RangeId, Reader};
 use dstore_storage_rocksdb::{RocksOptions, RocksView};
 
 use super::page::Page;
@@ -62,7 +63,7 @@ impl DataOptions {
         let view = open(&look)?;
         let (files, bytes) = view.files();
         writeln!(page, "data         {files} table files, {bytes} bytes")?;
-        for range in ranges_in(&view)? {
+        for range in replicas(&view)? {
             let state = RangeState::read(&view, range)?;
             if state.members.is_none() {
                 writeln!(page, "{}: nothing was flushed yet", describe::range(range))?;
@@ -74,6 +75,9 @@ impl DataOptions {
             if let Some(shape) = dstore_node::stored_shape(&view, range)? {
                 writeln!(page, "  {}", describe::shape(&shape))?;
             }
+        }
+        for range in dropped_ranges(&view)? {
+            writeln!(page, "{}: dropped; its keys are on other nodes", describe::range(range))?;
         }
         for info in NodeInfo::all(&view)? {
             writeln!(page, "node {}  {}", describe::node(info.node), describe::node_info(&info))?;
@@ -112,6 +116,15 @@ impl DataOptions {
     }
 }
 
+/// The ranges that a node holds. Once the key space is cut, range 1 may not be among them.
+fn replicas(view: &RocksView) -> anyhow::Result<BTreeSet<RangeId>> {
+    let mut ranges = ranges_in(view)?;
+    if ranges.last() > Some(&USER_RANGE) && RangeState::read(view, USER_RANGE)?.members.is_none() {
+        ranges.remove(&USER_RANGE);
+    }
+    Ok(ranges)
+}
+
 /// Prints the identity of a directory. False if it is damaged.
 fn print_identity(page: &mut Page, look: &Look) -> anyhow::Result<bool> {
     writeln!(page, "directory    {}", look.path().display())?;
@@ -138,6 +151,10 @@ fn print_identity(page: &mut Page, look: &Look) -> anyhow::Result<bool> {
         }
         Membership::Restoring => {
             writeln!(page, "standing     BEING RESTORED: run `dstore restore` again, to the end")?;
+            return Ok(look.incarnation().is_ok());
+        }
+        Membership::Expected(cluster) => {
+            writeln!(page, "cluster      {cluster}, expected: start it with --join")?;
             return Ok(look.incarnation().is_ok());
         }
         Membership::Removed(cluster) => {
@@ -172,13 +189,16 @@ fn print_counts(page: &mut Page, view: &RocksView) -> anyhow::Result<()> {
         }
     }
     writeln!(page, "keys         {}", if counts.is_empty() { "none".to_owned() } else { counts.join(", ") })?;
+    if ranges.last() > Some(&USER_RANGE) {
+        writeln!(page, "             in the ranges above; other nodes may have more")?;
+    }
     Ok(())
 }
 
 /// Prints two checksums per range: of all its replicated data, which are equal on replicas that have applied the same
 /// entry; and of the keys alone, which do not change with entries that change no key.
 fn print_checksums(page: &mut Page, view: &RocksView) -> anyhow::Result<()> {
-    for range in ranges_in(view)? {
+    for range in replicas(view)? {
         let sum = sum(view, spans_of(range, dstore_node::stored_shape(view, range)?.as_ref()))?;
         let applied = RangeState::read(view, range)?.applied.position;
         writeln!(page, "checksum     range {range} at {applied}: {sum}")?;

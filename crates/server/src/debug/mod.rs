@@ -10,6 +10,7 @@ mod living;
 mod log;
 mod page;
 pub mod recover;
+mod survivors;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -1,29 +1,33 @@
 //! `dstore debug recover`: after the permanent loss of a majority, a node continues alone as the first node of a new
 //! cluster. [`dstore_node::offline::Recovery`] changes log and data; this module prints the plan and runs it.
+//! Survivors that have only some ranges continue together, by a [`JointRecovery`].
 //!
 //! The old cluster must not be running, or the two would diverge. So all its nodes are checked, including this one: the
 //! directory may be a copy whose original was started again.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
-use dstore_node::offline::{RangeRecovery, Recovery};
+use dstore_node::offline::{Inventory, JointRecovery, RangeRecovery, Recovery, RecoveryError, WriteBatch};
+use dstore_rpc::NodeId;
 use dstore_storage::log::inspect::{Inspection, inspect};
 use dstore_storage::{Engine, EngineError, Log, LogOp, SegmentLog, SegmentOptions, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 
 use super::living::living;
-use super::{Directory, data, describe};
+use super::{Directory, data, describe, survivors};
 use crate::clock::random_u64;
 use crate::config::PeerAddress;
 use crate::console::say;
 use crate::data_dir::{DataDir, Look};
-use crate::founding;
 use crate::identity::{Identity, Membership, Plan, node_text};
+use crate::{founding, random};
 
 /// Delay before a batch that a busy engine refused is written again.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
@@ -32,11 +36,25 @@ const BUSY_RETRY: Duration = Duration::from_millis(5);
 const TORN: &str = "this node has only a part of at least one transaction: the logs of its ranges end at different moments. \
     Nothing was changed. Choose another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
 
+/// Why several survivors are refused.
+const TORN_TOGETHER: &str = "the survivors have only a part of at least one transaction. Nothing was changed. \
+    Add another survivor, or restore a backup; or accept that with --i-know-that-transactions-are-torn";
+const LOST: &str = "no survivor has the keys that are marked LOST. Nothing was changed. \
+    Add another survivor, or restore a backup; or accept that with --i-know-that-ranges-are-lost";
+
 /// The options of `dstore debug recover`.
 #[derive(Args)]
 pub struct RecoverOptions {
     #[command(flatten)]
     directory: Directory,
+
+    /// Only write which ranges this node has into a new file, for --with
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["with", "i_know_that_writes_may_be_lost"])]
+    inventory: Option<PathBuf>,
+
+    /// Recover together with other survivors: the inventories of all, this node's included. Give each survivor the same files
+    #[arg(long, value_name = "FILE,...", value_delimiter = ',')]
+    with: Vec<PathBuf>,
 
     /// Carry out the recovery. Acknowledged writes that only the lost nodes had are gone
     #[arg(long)]
@@ -49,6 +67,19 @@ pub struct RecoverOptions {
     /// Recover even if transactions stay written in only some of their ranges
     #[arg(long, requires = "i_know_that_writes_may_be_lost")]
     i_know_that_transactions_are_torn: bool,
+
+    /// Recover even if no survivor has some ranges. All their keys are gone
+    #[arg(long, requires_all = ["with", "i_know_that_writes_may_be_lost"])]
+    i_know_that_ranges_are_lost: bool,
+}
+
+/// A stopped node.
+struct Survivor {
+    look: Look,
+    log: Inspection,
+    identity: Identity,
+    /// Its cluster.
+    plan: Plan,
 }
 
 impl RecoverOptions {
@@ -61,36 +92,96 @@ impl RecoverOptions {
         if let Some(refusal) = &log.refusal {
             bail!("this log cannot be built on, choose another survivor: {refusal}");
         }
-        let view = data::open(&look)?;
-        let recovery = Recovery::plan(&view, &log, identity.node.0, &founders)?;
-        drop(view);
-        say(&explain(&recovery, &identity));
+        let survivor = Survivor { look, log, plan: plan.clone(), identity };
+        if let Some(path) = &self.inventory {
+            let is_begun = matches!(survivor.identity.membership, Membership::Recovering(_));
+            ensure!(!is_begun, "a recovery of this node was interrupted: run it again, with the same files");
+            survivors::write(path, survivor.plan.cluster, &survivor.inventory(random::nonzero_u64()?, &founders)?)?;
+            say(&format!(
+                "{} is written. Copy it to all survivors, and recover each --with all inventories.\n",
+                path.display()
+            ));
+            Ok(ExitCode::SUCCESS)
+        } else if self.with.is_empty() {
+            self.recover_alone(survivor, &founders)
+        } else {
+            self.recover_together(survivor, &founders)
+        }
+    }
+
+    fn recover_alone(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
+        let recovery = Recovery::plan(&data::open(&survivor.look)?, &survivor.log, survivor.identity.node.0, founders)?;
+        say(&explain(&recovery, &survivor.identity));
         ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN);
-        let living = self.living(&recovery, plan)?;
-        if !self.i_know_that_writes_may_be_lost || (living && !self.i_know_that_two_clusters_will_diverge) {
-            let more = if living { " --i-know-that-two-clusters-will-diverge" } else { "" };
-            let again =
-                format!("dstore debug recover {} --i-know-that-writes-may-be-lost{more}", look.path().display());
-            say(&format!("\nNOTHING WAS CHANGED. To do it{}:\n  {again}\n", if living { " all the same" } else { "" }));
+        if !self.may_begin(&survivor, recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect())? {
             return Ok(ExitCode::FAILURE);
         }
-        let (node, plan) = carry_out(look, &log, &recovery, &identity, plan.clone())?;
+        let (node, plan) = founding::plan_alone(survivor.address())?;
+        let (cluster, membership) = (plan.cluster, Membership::Member(plan));
+        survivor.turn_into(Identity { node, membership }, |data, log, write| {
+            recovery.carry_out(node.0, data, log, write)
+        })?;
         say(&format!(
-            "\nDone: it is node {} of cluster {}. Start it, without --peers; then let new nodes join it.\n",
-            node_text(node),
-            plan.cluster
+            "\nDone: it is node {} of cluster {cluster}. Start it, without --peers; then let new nodes join it.\n",
+            node_text(node)
         ));
         Ok(ExitCode::SUCCESS)
     }
 
+    fn recover_together(&self, survivor: Survivor, founders: &[u64]) -> anyhow::Result<ExitCode> {
+        let (all, cluster) = survivors::read(&self.with, survivor.plan.cluster)?;
+        let own = all.iter().find(|inventory| inventory.node == survivor.identity.node.0);
+        let own = own.context("--with lacks the inventory of this node")?;
+        let is_begun = matches!(survivor.identity.membership, Membership::Recovering(_));
+        ensure!(is_begun || survivor.inventory(own.successor, founders)? == *own, RecoveryError::Changed);
+        let recovery = JointRecovery::plan(&all)?;
+        say(&survivors::explain(&recovery, &all, cluster));
+        ensure!(recovery.lost().is_empty() || self.i_know_that_ranges_are_lost, LOST);
+        ensure!(!recovery.tears_transactions() || self.i_know_that_transactions_are_torn, TORN_TOGETHER);
+        let nodes = all.iter().flat_map(|inventory| &inventory.nodes);
+        if !self.may_begin(&survivor, nodes.map(|known| (known.node, &*known.peer_address)).collect())? {
+            return Ok(ExitCode::FAILURE);
+        }
+        let node = NodeId(own.successor);
+        let (membership, how) = if own.successor == recovery.first() {
+            (Membership::Member(Plan::alone(cluster, node, survivor.address())), "first, without --peers")
+        } else {
+            (Membership::Expected(cluster), "with --join and the address of the first node")
+        };
+        survivor.turn_into(Identity { node, membership }, |data, log, write| {
+            recovery.carry_out((own, founders), data, log, write)
+        })?;
+        say(&format!(
+            "\nDone: it is node {} of cluster {cluster}. When all survivors are done, start it {how}.\n",
+            node_text(node)
+        ));
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Whether the flags allow the recovery. If not, prints the command that does. `nodes` are those of the old cluster, with their addresses.
+    fn may_begin(&self, survivor: &Survivor, nodes: BTreeSet<(u64, &str)>) -> anyhow::Result<bool> {
+        let living = self.living(nodes, &survivor.plan)?;
+        if self.i_know_that_writes_may_be_lost && (!living || self.i_know_that_two_clusters_will_diverge) {
+            return Ok(true);
+        }
+        let more = if living { " --i-know-that-two-clusters-will-diverge" } else { "" };
+        let with = String::from_iter(self.with.iter().map(|path| format!(" --with {}", path.display())));
+        let again = format!(
+            "dstore debug recover {}{with} --i-know-that-writes-may-be-lost{more}",
+            survivor.look.path().display()
+        );
+        say(&format!("\nNOTHING WAS CHANGED. To do it{}:\n  {again}\n", if living { " all the same" } else { "" }));
+        Ok(false)
+    }
+
     /// Whether nodes of the cluster still run. Prints which.
-    fn living(&self, recovery: &Recovery, plan: &Plan) -> anyhow::Result<bool> {
+    fn living(&self, recorded: BTreeSet<(u64, &str)>, plan: &Plan) -> anyhow::Result<bool> {
         let mut nodes = Vec::new();
-        for info in &recovery.nodes {
+        for (node, address) in recorded {
             // A node that never announced an address is at the one from the founding.
-            let known = [info.peer_address.as_str(), plan.address_of(dstore_rpc::NodeId(info.node))];
+            let known = [address, plan.address_of(NodeId(node))];
             if let Some(address) = known.into_iter().find_map(|address| address.parse::<PeerAddress>().ok()) {
-                nodes.push((info.node, address));
+                nodes.push((node, address));
             }
         }
         let addresses: Vec<PeerAddress> = nodes.iter().map(|(_, address)| address.clone()).collect();
@@ -119,7 +210,7 @@ fn cluster_of(identity: &Identity) -> anyhow::Result<(&Plan, Vec<u64>)> {
         // The data alone tells the members.
         Membership::Joined(plan) => Ok((plan, Vec::new())),
         Membership::Removed(_) => bail!("node {} was removed from its cluster", node_text(identity.node)),
-        Membership::New | Membership::Planned(_) | Membership::Restoring => {
+        Membership::New | Membership::Planned(_) | Membership::Restoring | Membership::Expected(_) => {
             bail!("node {} is not a member of a cluster yet", node_text(identity.node))
         }
     }
@@ -158,35 +249,41 @@ fn explain(recovery: &Recovery, identity: &Identity) -> String {
     text
 }
 
-/// Turns the directory into that of a new node in a new cluster. No node starts on it until this is complete.
-fn carry_out(
-    look: Look,
-    seen: &Inspection,
-    recovery: &Recovery,
-    identity: &Identity,
-    old: Plan,
-) -> anyhow::Result<(dstore_rpc::NodeId, Plan)> {
-    let path = look.path().to_path_buf();
-    drop(look);
-    let mut dir = DataDir::open(&path)?;
-    ensure!(dir.identity() == Some(identity), "{} was used by another process meanwhile", path.display());
-    let address = old.address_of(identity.node).to_owned();
-    dir.set_identity(Identity { node: identity.node, membership: Membership::Recovering(old) })?;
-    let (node, plan) = founding::plan_alone(&address)?;
-
-    let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
-    let mut options = SegmentOptions::new(random_u64());
-    // Use the existing file size: the node could not use other files.
-    if let Some(bytes) = seen.segments.last().and_then(|newest| u32::try_from(newest.bytes).ok()) {
-        options.segment_bytes = bytes;
+impl Survivor {
+    fn address(&self) -> &str {
+        self.plan.address_of(self.identity.node)
     }
-    let log = SegmentLog::open(&dir.log_dir(), &options)?;
-    let ops = recovery.carry_out(node.0, &engine, &log, &mut |batch| write(&engine, batch))?;
-    // The log may only restart after durable data.
-    engine.flush()?;
-    submit(&log, ops)?;
-    dir.set_identity(Identity { node, membership: Membership::Member(plan.clone()) })?;
-    Ok((node, plan))
+
+    fn inventory(&self, successor: u64, founders: &[u64]) -> anyhow::Result<Inventory> {
+        Ok(Inventory::of(&data::open(&self.look)?, &self.log, (self.identity.node.0, successor), founders)?)
+    }
+
+    /// Turns the directory into that of a new node in a new cluster. No node starts on it until this is complete.
+    fn turn_into(
+        self,
+        new: Identity,
+        carry_out: impl FnOnce(&RocksEngine, &SegmentLog, &mut WriteBatch<'_>) -> Result<Vec<LogOp>, RecoveryError>,
+    ) -> anyhow::Result<()> {
+        let Survivor { look, log: seen, identity, plan: old } = self;
+        let path = look.path().to_path_buf();
+        drop(look);
+        let mut dir = DataDir::open(&path)?;
+        ensure!(dir.identity() == Some(&identity), "{} was used by another process meanwhile", path.display());
+        dir.set_identity(Identity { node: identity.node, membership: Membership::Recovering(old) })?;
+
+        let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
+        let mut options = SegmentOptions::new(random_u64());
+        // Use the existing file size: the node could not use other files.
+        if let Some(bytes) = seen.segments.last().and_then(|newest| u32::try_from(newest.bytes).ok()) {
+            options.segment_bytes = bytes;
+        }
+        let log = SegmentLog::open(&dir.log_dir(), &options)?;
+        let ops = carry_out(&engine, &log, &mut |batch| write(&engine, batch))?;
+        // The log may only restart after durable data.
+        engine.flush()?;
+        submit(&log, ops)?;
+        Ok(dir.set_identity(new)?)
+    }
 }
 
 /// Writes a batch to an engine that no node uses, and waits while it is busy.

@@ -81,11 +81,15 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
     };
     let request = Administer { join: Some(join), ..Administer::default() };
     let mut way = Way::new(&config.join);
+    let expected = match dir.identity() {
+        Some(Identity { membership: Membership::Expected(cluster), .. }) => Some(*cluster),
+        _ => None,
+    };
     let mut report = Report { last: String::new(), from: Instant::now() + FIRST_REPORT };
     let begun = Instant::now();
     let (plan, pass, told) = loop {
         let peer = way.next();
-        let answer = non_member.ask(&peer, &request).map_err(|silence| match silence {
+        let answer = ask(&mut non_member, (&peer, expected), &request)?.map_err(|silence| match silence {
             Silence::OtherSecret if invitation.is_none() => silence,
             Silence::OtherSecret if begun.elapsed() > NEWS_TAKE => Silence::UnknownToken,
             Silence::OtherSecret => Silence::Refuses("it does not know the token yet".to_owned()),
@@ -114,6 +118,25 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
     // Clusters of older versions have no pass.
     let pass = if pass.is_empty() { founded.pass.clone() } else { pass };
     Ok((dir, Founded { pass, ..founded }))
+}
+
+/// Asks a member. A node that is expected by one cluster first makes sure that it is that one: no other may hear of its ranges.
+fn ask(
+    non_member: &mut NonMember,
+    (peer, expected): (&PeerAddress, Option<ClusterId>),
+    request: &Administer,
+) -> anyhow::Result<Result<(ClusterId, Administered), Silence>> {
+    let Some(expected) = expected else { return Ok(non_member.ask(peer, request)) };
+    let answer = match non_member.ask(peer, &Administer::default()) {
+        Ok((cluster, _)) if cluster == expected => non_member.ask(peer, request),
+        other => other,
+    };
+    match answer {
+        Ok((cluster, _)) if cluster != expected => bail!(
+            "{peer} is a member of cluster {cluster}, but this node was restored or recovered for cluster {expected}"
+        ),
+        answer => Ok(answer),
+    }
 }
 
 /// Starts a node that joined, for the first time or again.

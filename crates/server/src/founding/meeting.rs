@@ -63,6 +63,7 @@ pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, P
         | Membership::Joined(_)
         | Membership::Recovering(_)
         | Membership::Restoring
+        | Membership::Expected(_)
         | Membership::Removed(_) => None,
     };
     let identity = Identity { cluster: UNFOUNDED, node: own.node, incarnation: dir.incarnation() };

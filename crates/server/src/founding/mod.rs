@@ -40,6 +40,8 @@
 //! (empty) --before anything is written--> [restoring] --when everything is there--> [member]
 //! ```
 //!
+//! If either prepares several nodes, only the first becomes a member. The others are *expected*: they join, and only that cluster.
+//!
 //! [`agreement`] decides; [`meeting`] answers and [`asker`] polls over sockets; [`wire`] defines the messages.
 
 mod agreement;
@@ -62,7 +64,7 @@ use self::place::{Place, local_address, own_place, read_secrets};
 pub use self::wire::Founders;
 use crate::config::{ClusterConfig, PeerAddress};
 use crate::data_dir::DataDir;
-use crate::identity::{Founder, Identity, Membership, Plan};
+use crate::identity::{Identity, Membership, Plan};
 use crate::random;
 
 /// Makes the node of `dir` a member of the cluster given by `config`, or finds that it already is one. Waits without
@@ -86,7 +88,11 @@ pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, F
             "`dstore restore` was interrupted on data directory {}: run it again, to the end",
             dir.path().display()
         ),
-        Some(Membership::New) | None if !config.join.is_empty() => joining::join(dir, config),
+        Some(Membership::Expected(cluster)) if config.join.is_empty() => bail!(
+            "data directory {} has only some ranges of cluster {cluster}: start it with --join and the address of the first node",
+            dir.path().display()
+        ),
+        Some(Membership::New | Membership::Expected(_)) | None if !config.join.is_empty() => joining::join(dir, config),
         None if config.peers.is_empty() => found_alone(dir, config),
         _ if config.peers.is_empty() => bail!(
             "data directory {} belongs to a cluster that is still to be founded, or to be joined: start it with --peers or \
@@ -115,7 +121,12 @@ pub fn note_removed(dir: &mut DataDir, cluster: ClusterId) -> anyhow::Result<()>
 pub fn plan_alone(address: &str) -> anyhow::Result<(NodeId, Plan)> {
     let node = NodeId(random::nonzero_u64()?);
     let cluster = ClusterId(random::nonzero_u128()?);
-    Ok((node, Plan { cluster, founders: vec![Founder { node, address: address.to_owned() }] }))
+    Ok((node, Plan::alone(cluster, node, address)))
+}
+
+/// The id of a cluster whose nodes are prepared apart. `seed` is what they must agree on, and has a random part.
+pub fn cluster_from(seed: &[u8]) -> ClusterId {
+    ClusterId(dstore_backup::hash(seed).iter().fold(0, |id, byte| id << 8 | u128::from(*byte)).max(1))
 }
 
 /// Founds a single-node cluster. Other nodes can join it if it has an address for them.
@@ -212,6 +223,7 @@ mod tests {
 
     use super::*;
     use crate::config::Settings;
+    use crate::identity::Founder;
 
     fn config(text: &str) -> ClusterConfig {
         let settings: Settings = toml::from_str(&format!("data_dir = \"x\"\n{text}")).unwrap();

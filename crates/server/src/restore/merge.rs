@@ -1,21 +1,25 @@
-//! [`Merged`]: restores several ranges as the one range of a new cluster. Only their local records name them; the data stays where it is.
+//! [`Merged`]: restores several ranges into the *targets*: the one range of a new cluster, or the ranges of one of its nodes. Only local
+//! records name a range; the data stays where it is. The targets do not follow the splits and merges in the log.
 //!
 //! During a split or a merge, a key's record in the expiry index may be in two ranges. Only the key's owner counts here. So the copying and
-//! trimming of those records changes nothing in the one index.
+//! trimming of those records changes nothing in the new index.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Bound, Range};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use dstore_backup::{Manifest, RangeBackup, Store};
+use dstore_backup::{Manifest, RangeBackup, Store, in_parallel};
+use dstore_node::offline::NewRange;
 use dstore_node::{Entry, LEVEL, Phase, Shape, USER_RANGE, decode_level};
 use dstore_storage::layout::{Stamp, local, tag};
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 
-use super::Failure;
+use super::{Failure, show_written};
 use crate::debug::recover::write;
+use crate::progress::Line;
 
 /// Records of the expiry index that are written together.
 const BATCH_RECORDS: usize = 1024;
@@ -28,10 +32,28 @@ pub(super) fn key_count(engine: &RocksEngine, range: RangeId, db: u8) -> Result<
 /// See the [module](self).
 pub(super) struct Merged<'a> {
     engine: &'a RocksEngine,
+    targets: Targets,
     ranges: BTreeMap<RangeId, Owner>,
     /// The record of the highest level.
     level: Option<Bytes>,
     last: Stamp,
+}
+
+/// The new ranges and the ends of their spans, by their first keys.
+struct Targets(BTreeMap<Bytes, (RangeId, Bytes)>);
+
+impl Targets {
+    fn of(&self, data_key: &[u8]) -> Option<RangeId> {
+        let (_, (range, end)) = self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(data_key))).next_back()?;
+        (*end > data_key).then_some(*range)
+    }
+
+    /// What a record of an expiry index, or its removal, does to the new index. `owned` is the span of the old range.
+    fn index(&self, owned: &Range<Bytes>, key: &[u8], value: Option<Bytes>) -> Option<WriteOp> {
+        let (_, data_key) = local::decode_expiry(key).filter(|(_, key)| owned.start <= *key && *key < owned.end)?;
+        let key = local::moved_to(self.of(data_key)?, key);
+        Some(value.map_or(WriteOp::Delete { key: key.clone() }, |value| WriteOp::Put { key, value }))
+    }
 }
 
 /// A range of the old cluster.
@@ -42,40 +64,75 @@ struct Owner {
 }
 
 impl<'a> Merged<'a> {
-    /// `engine` has no data.
+    /// Restores all keys as one range. `engine` has no data.
     pub(super) fn new(engine: &'a RocksEngine) -> Merged<'a> {
-        Merged { engine, ranges: BTreeMap::new(), level: None, last: Stamp::ZERO }
+        let targets = Targets([(Bytes::new(), (USER_RANGE, Bytes::from_static(&[u8::MAX])))].into());
+        Merged { engine, targets, ranges: BTreeMap::new(), level: None, last: Stamp::ZERO }
     }
 
-    /// Writes the records of a backup. `show` is told how many bytes were added.
-    pub(super) fn add_backup(
-        &mut self,
-        store: &Store,
-        backup: &Manifest,
-        show: &mut dyn FnMut(u64),
-    ) -> Result<(), Failure> {
+    /// Restores only these ranges of the backup.
+    pub(super) fn only(engine: &'a RocksEngine, ranges: &[NewRange]) -> Merged<'a> {
+        let targets = ranges.iter().map(|new| (new.shape.span.start.clone(), (new.range, new.shape.span.end.clone())));
+        Merged { targets: Targets(targets.collect()), ..Merged::new(engine) }
+    }
+
+    /// Writes the records of a backup, several ranges at a time.
+    pub(super) fn add_backup(&mut self, store: &Store, backup: &Manifest, line: &mut Line) -> Result<(), Failure> {
+        backup.check_covers_all_keys().map_err(Failure::Damaged)?;
+        let mut wanted = Vec::new();
         for stored in &backup.ranges {
-            let (range, span) = (RangeId(stored.range), data_span(stored)?);
-            let spans = Spans::new(vec![span.clone()]).map_err(|error| Failure::Damaged(error.to_string()))?;
-            let (mut stage, mut batch) = (self.engine.stage(&spans)?, Vec::new());
-            self.ranges.insert(range, Owner { span, keys: BTreeMap::new() });
-            store.read::<Failure>(stored, |key, value| {
-                show((key.len() + value.len()) as u64);
-                if local::range_of(key).is_none() {
-                    return Ok(stage.put(key, value)?);
-                }
-                // Also those of its annex.
-                batch.extend(self.take_local(range, key, Some(Bytes::copy_from_slice(value)))?);
-                if batch.len() == BATCH_RECORDS {
-                    write(self.engine, &std::mem::take(&mut batch))?;
-                }
-                Ok(())
-            })?;
-            stage.commit(&[])?;
-            write(self.engine, &batch)?;
+            let span = stored.data_span().map_err(Failure::Damaged)?;
+            wanted.extend(self.targets.of(&span.start).map(|_| stored));
+            self.ranges.insert(RangeId(stored.range), Owner { span, keys: BTreeMap::new() });
             self.last = self.last.max(Stamp::from_u64(stored.stamp));
         }
+        let (added, mut show) = (AtomicU64::new(0), show_written(line, wanted.iter().map(|stored| stored.bytes).sum()));
+        let records = in_parallel(
+            &wanted,
+            |(): &mut (), stored, has_failed| self.add_range(store, stored, (&added, has_failed)),
+            || {
+                show(added.swap(0, Ordering::Relaxed));
+                Ok(())
+            },
+        )?;
+        for (stored, records) in wanted.into_iter().zip(records) {
+            for (key, value) in records {
+                self.take_local(RangeId(stored.range), &key, Some(value))?;
+            }
+        }
         Ok(())
+    }
+
+    /// Writes the keys and the expiry index of a range, and counts their bytes in `added`. Returns its key counts and its level.
+    fn add_range(
+        &self,
+        store: &Store,
+        stored: &RangeBackup,
+        (added, has_failed): (&AtomicU64, &AtomicBool),
+    ) -> Result<BTreeMap<Bytes, Bytes>, Failure> {
+        let (range, span) = (RangeId(stored.range), stored.data_span().map_err(Failure::Damaged)?);
+        let spans = Spans::new(vec![span.clone()]).map_err(|error| Failure::Damaged(error.to_string()))?;
+        let (mut stage, mut batch, mut records) = (self.engine.stage(&spans)?, Vec::new(), BTreeMap::new());
+        store.read::<Failure>(stored, |key, value| {
+            added.fetch_add((key.len() + value.len()) as u64, Ordering::Relaxed);
+            if has_failed.load(Ordering::Relaxed) {
+                return Err(Failure::Elsewhere);
+            } else if local::range_of(key).is_none() {
+                stage.put(key, value)?;
+            } else if local::decode_expiry(key).is_some() {
+                // Also those of its annex.
+                batch.extend(self.targets.index(&span, key, Some(Bytes::copy_from_slice(value))));
+            } else if *key == local::level_key(range) || counted_by(range, key).is_some() {
+                records.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            }
+            if batch.len() == BATCH_RECORDS {
+                write(self.engine, &std::mem::take(&mut batch))?;
+            }
+            Ok(())
+        })?;
+        stage.commit(&[])?;
+        write(self.engine, &batch)?;
+        Ok(records)
     }
 
     /// Writes the effects of a range's next log entry on the data. Everything else is about the old cluster.
@@ -84,7 +141,12 @@ impl<'a> Merged<'a> {
         for op in entry.ops {
             let (WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. }) = &op;
             match &op {
-                _ if self.owner(range)?.span.contains(key) => batch.push(op),
+                _ if self.owner(range)?.span.contains(key) => {
+                    // A deleted span may begin before a target.
+                    if op.key().is_none_or(|key| self.targets.of(key).is_some()) {
+                        batch.push(op);
+                    }
+                }
                 _ if local::range_of(key) != Some(range) => {}
                 WriteOp::Put { value, .. } => batch.extend(self.take_local(range, key, Some(value.clone()))?),
                 WriteOp::Delete { .. } => batch.extend(self.take_local(range, key, None)?),
@@ -107,16 +169,21 @@ impl<'a> Merged<'a> {
 
     /// Removes the keys of one range from the new expiry index.
     fn empty_index(&mut self, range: RangeId) -> Result<(), Failure> {
-        let (engine, index, mut batch) = (self.engine, local::expiry_span(USER_RANGE), Vec::new());
-        let mut cursor = engine.scan(&index.start..&index.end, Direction::Forward)?;
-        while let Some((key, _)) = cursor.entry() {
-            batch.extend(self.take_local(range, key, None)?);
-            if batch.len() == BATCH_RECORDS {
-                write(engine, &std::mem::take(&mut batch))?;
+        let (owned, mut batch) = (self.owner(range)?.span.clone(), Vec::new());
+        for (_, (target, _)) in
+            self.targets.0.iter().filter(|(start, (_, end))| **start < owned.end && owned.start < *end)
+        {
+            let index = local::expiry_span(*target);
+            let mut cursor = self.engine.scan(&index.start..&index.end, Direction::Forward)?;
+            while let Some((key, _)) = cursor.entry() {
+                batch.extend(self.targets.index(&owned, key, None));
+                if batch.len() == BATCH_RECORDS {
+                    write(self.engine, &std::mem::take(&mut batch))?;
+                }
+                cursor.advance()?;
             }
-            cursor.advance()?;
         }
-        Ok(write(engine, &batch)?)
+        Ok(write(self.engine, &batch)?)
     }
 
     fn owner(&mut self, range: RangeId) -> Result<&mut Owner, Failure> {
@@ -125,12 +192,10 @@ impl<'a> Merged<'a> {
 
     /// Takes in a range-local record, or its removal. Returns what that does to the new expiry index.
     fn take_local(&mut self, range: RangeId, key: &[u8], value: Option<Bytes>) -> Result<Option<WriteOp>, Failure> {
-        if let Some((_, data_key)) = local::decode_expiry(key) {
-            let (span, key) = (&self.owner(range)?.span, local::moved_to(USER_RANGE, key));
-            let is_own = span.start <= data_key && data_key < span.end;
-            let op = value.map_or(WriteOp::Delete { key: key.clone() }, |value| WriteOp::Put { key, value });
-            return Ok(is_own.then_some(op));
-        } else if let Some(&db) = key.last().filter(|db| *key == local::count_key(range, **db)) {
+        if local::decode_expiry(key).is_some() {
+            let owned = self.owner(range)?.span.clone();
+            return Ok(self.targets.index(&owned, key, value));
+        } else if let Some(db) = counted_by(range, key) {
             self.owner(range)?.keys.insert(db, value.and_then(|count| local::decode_count(&count)).unwrap_or(0));
         } else if let Some(level) = value.filter(|_| local::is_level(key)) {
             if decode_level(&level) > LEVEL {
@@ -154,8 +219,8 @@ impl<'a> Merged<'a> {
         Ok(())
     }
 
-    /// Writes the key counts and the level. Returns the last stamp in the data.
-    pub(super) fn finish(self) -> Result<Stamp, Failure> {
+    /// Checks that the old ranges still cover all keys. Returns the last stamp in them.
+    pub(super) fn last(&self) -> Result<Stamp, Failure> {
         let ends: BTreeMap<_, _> = self.ranges.values().map(|owner| (&owner.span.start, &owner.span.end)).collect();
         let (first, end) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
         // All but the library's span follow each other.
@@ -163,6 +228,11 @@ impl<'a> Merged<'a> {
         if bounds.len() != self.ranges.len() || bounds.last() != Some(&&end) {
             return Err(Failure::Damaged("its ranges do not cover all keys".to_owned()));
         }
+        Ok(self.last)
+    }
+
+    /// Writes the key counts and the level of the one range.
+    pub(super) fn finish(self) -> Result<(), Failure> {
         let mut counts = BTreeMap::<u8, u64>::new();
         for (db, keys) in self.ranges.values().flat_map(|owner| &owner.keys).filter(|(_, keys)| **keys > 0) {
             counts.entry(*db).and_modify(|sum| *sum = sum.saturating_add(*keys)).or_insert(*keys);
@@ -170,15 +240,13 @@ impl<'a> Merged<'a> {
         let counts = counts.into_iter().map(|(db, keys)| (local::count_key(USER_RANGE, db), local::encode_count(keys)));
         let records = counts.chain(self.level.map(|level| (local::level_key(USER_RANGE), level)));
         write(self.engine, &records.map(|(key, value)| WriteOp::Put { key, value }).collect::<Vec<_>>())?;
-        Ok(self.last)
+        Ok(())
     }
 }
 
-/// The data keys of a range in a backup. They follow its local records.
-fn data_span(range: &RangeBackup) -> Result<Range<Bytes>, Failure> {
-    let spans = range.spans().map_err(Failure::Damaged)?;
-    let last = spans.iter().last().filter(|span| span.start >= [tag::USER][..]).cloned();
-    last.ok_or_else(|| Failure::Damaged(format!("range {} has no keys", range.range)))
+/// The database whose keys a record counts, if any.
+fn counted_by(range: RangeId, key: &[u8]) -> Option<u8> {
+    key.last().copied().filter(|db| *key == local::count_key(range, *db))
 }
 
 #[cfg(test)]
@@ -246,6 +314,7 @@ mod tests {
         ] {
             assert_eq!(after(&mut merged, range, ops), names);
         }
+        merged.last().unwrap();
         merged.finish().unwrap();
         assert_eq!(key_count(&engine, USER_RANGE, 0).unwrap(), 4);
     }

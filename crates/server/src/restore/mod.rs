@@ -3,21 +3,23 @@
 //! The node begins as the founder of any new cluster does, only with data: its range starts at the founding position, which was never in a log.
 //! So nothing of the old cluster's log, members or ids is needed. Until everything is written, no node starts on the directory.
 //!
-//! Several ranges are replayed up to one point, and [merged](merge): the new cluster has one range.
+//! Several ranges are replayed up to one point, and [merged](merge): the new cluster has one range. Or each of several nodes restores a
+//! [part] of them.
 
 mod merge;
+mod part;
 
 use std::fs;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
-use dstore_backup::{Manifest, Place, RangeBackup, Route, Store, StoreError, Use};
-use dstore_node::offline::begin_restored;
-use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level};
+use dstore_backup::{Manifest, Place, Point, RangeBackup, Route, Store, StoreError, Use, in_parallel};
+use dstore_node::offline::{NewRange, begin_restored, begin_system};
+use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level, ranges_in};
 use dstore_storage::date::{parse_time, time};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Spans;
@@ -26,11 +28,12 @@ use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
 use self::merge::{Merged, key_count};
+use self::part::Part;
 use crate::console::say;
 use crate::data_dir::DataDir;
 use crate::debug::recover::write;
 use crate::founding::plan_alone;
-use crate::identity::{Identity, Membership, node_text};
+use crate::identity::{Identity, Membership, Plan, node_text};
 use crate::progress::Line;
 
 #[derive(Args)]
@@ -38,9 +41,17 @@ pub struct Restore {
     #[command(flatten)]
     source: Source,
 
-    /// Directory for the data of the first node; it must be empty, or not exist
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
+    /// Directory for the data of the node; it must be empty, or not exist
+    #[arg(long, value_name = "DIR", required_unless_present = "nodes")]
+    data_dir: Option<PathBuf>,
+
+    /// Only print the commands that restore onto so many nodes, each with a part of the ranges
+    #[arg(long, value_name = "N", conflicts_with_all = ["data_dir", "part"], value_parser = clap::value_parser!(u16).range(1..))]
+    nodes: Option<u16>,
+
+    /// Restore only this part, as --nodes has printed it
+    #[arg(long, value_name = "PART", conflicts_with_all = ["at", "to"])]
+    part: Option<Part>,
 }
 
 /// What to restore.
@@ -76,6 +87,8 @@ enum Failure {
     Damaged(String),
     #[error("the backup needs a newer version of dstore: it has feature level {0}, and this version knows {LEVEL}")]
     Level(u32),
+    #[error("another range has failed")]
+    Elsewhere,
 }
 
 /// What is restored.
@@ -127,17 +140,33 @@ impl Choice {
             let entries = restoring.run(&self.replay, line)?;
             return Ok(Restored { last: restoring.last, state_ms: restoring.state_ms, entries });
         }
-        let (mut merged, mut state_ms, mut entries) = (Merged::new(engine), manifest.state_ms(), 0);
-        merged.add_backup(store, manifest, &mut show_written(line, manifest.bytes()))?;
+        let mut merged = Merged::new(engine);
+        let restored = self.restore_ranges(store, &mut merged, line)?;
+        merged.finish()?;
+        Ok(restored)
+    }
+
+    fn restore_ranges(&self, store: &Store, merged: &mut Merged<'_>, line: &mut Line) -> Result<Restored, Failure> {
+        merged.add_backup(store, &self.manifest, line)?;
+        let mut entries = 0;
         if let Replay::ToPoint(route) = &self.replay {
-            store.replay((manifest, route), |range, entry| {
+            store.replay((&self.manifest, route), |range, entry| {
                 entries += 1;
                 show_replayed(line, entry.stamp);
                 merged.apply(range, entry)
             })?;
-            state_ms = state_ms.max(route.end_ms().unwrap_or(0));
         }
-        Ok(Restored { last: merged.finish()?, state_ms, entries })
+        Ok(Restored { last: merged.last()?, state_ms: self.point_state_ms(), entries })
+    }
+
+    /// With several ranges: the point up to which the log is replayed.
+    fn point(&self) -> Option<&Point> {
+        if let Replay::ToPoint(route) = &self.replay { route.end() } else { None }
+    }
+
+    /// With several ranges: the time of the restored state.
+    fn point_state_ms(&self) -> u64 {
+        self.manifest.state_ms().max(self.point().map_or(0, |point| point.at_ms))
     }
 }
 
@@ -164,21 +193,24 @@ impl Restore {
     ///
     /// The backup is damaged, or the directory is in use or cannot be written.
     pub fn run(self) -> anyhow::Result<ExitCode> {
+        match (&self.data_dir, &self.part) {
+            (Some(path), None) => self.restore_all(path)?,
+            (Some(path), Some(part)) => self.restore_part(path, part)?,
+            (None, _) => self.print_parts(self.nodes.unwrap_or(1))?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn restore_all(&self, path: &Path) -> anyhow::Result<()> {
         let (store, choice) = self.source.open()?;
         let Choice { name, manifest, .. } = &choice;
-        let mut dir = self.empty_directory()?;
         let (node, plan) = plan_alone("")?;
-        dir.set_identity(Identity { node, membership: Membership::Restoring })?;
-        let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
-        let mut line = Line::new();
-        let Restored { last, state_ms, entries } = choice.restore(&store, &engine, &mut line)?;
-        let keys = (0..=u8::MAX).map(|db| key_count(&engine, USER_RANGE, db)).sum::<Result<u64, _>>()?;
-        write(&engine, &begin_restored(USER_RANGE, node.0, last))?;
-        engine.flush()?;
-        drop((engine, line));
-        // Opening writes a manifest without the earlier states. No log would show that a truncated one has fallen back to them.
-        drop(RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?);
-        dir.set_identity(Identity { node, membership: Membership::Member(plan.clone()) })?;
+        let identity = Identity { node, membership: Membership::Member(plan.clone()) };
+        let (Restored { state_ms, entries, .. }, keys) = fill(path, identity, |engine, line| {
+            let restored = choice.restore(&store, engine, line)?;
+            write(engine, &begin_restored(USER_RANGE, node.0, restored.last))?;
+            Ok(restored)
+        })?;
         say(&format!(
             "The state of {} UTC is restored: {} keys, from the backup {name} ({}) and {} log entries.\n\
              It is node {} of the new cluster {}. Start it, without --peers; then let new nodes join it:\n  \
@@ -189,28 +221,101 @@ impl Restore {
             HumanCount(entries),
             node_text(node),
             plan.cluster,
-            self.data_dir.display()
+            path.display()
         ));
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
-    /// Opens the data directory. Removes what an interrupted restore has left.
-    fn empty_directory(&self) -> anyhow::Result<DataDir> {
-        let dir = DataDir::open(&self.data_dir)?;
-        match dir.identity().map(|identity| &identity.membership) {
-            None => {}
-            Some(Membership::Restoring) => {
-                for path in [dir.engine_dir(), dir.log_dir()] {
-                    fs::remove_dir_all(&path).with_context(|| format!("cannot empty {}", path.display()))?;
-                }
-            }
-            Some(_) => bail!(
-                "{} has the data of a node already: give an empty directory, or one that does not exist",
-                self.data_dir.display()
-            ),
+    fn print_parts(&self, count: u16) -> anyhow::Result<()> {
+        let (_, choice) = self.source.open()?;
+        let parts = Part::all(count, (&choice.name, &choice.manifest), choice.point())?;
+        say(&format!(
+            "To restore the state of {} UTC, run one of these commands on each machine:\n",
+            time(choice.point_state_ms())
+        ));
+        for part in parts {
+            say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.source.place));
         }
-        Ok(dir)
+        Ok(())
     }
+
+    fn restore_part(&self, path: &Path, part: &Part) -> anyhow::Result<()> {
+        let (store, (name, point_ms)) = (Store::open(&self.source.place, Use::Reads)?, part.state());
+        let choice = Choice::new(&store, name.to_owned(), store.manifest(name)?, point_ms)?;
+        let (all, node) = (part.ranges(&choice.manifest)?, part.node());
+        ensure!(
+            choice.point().map(|point| point.at_ms) == point_ms,
+            "the time of this part is not archived in {}",
+            self.source.place
+        );
+        let own = Vec::from_iter(all.iter().filter(|range| range.node == node.0).cloned());
+        let cluster = part.cluster(&choice.manifest, choice.point());
+        let (membership, how) = if part.is_first() {
+            (Membership::Member(Plan::alone(cluster, node, "")), "first, with --peer-listen and without --peers")
+        } else {
+            (Membership::Expected(cluster), "with --join and the address of the first node")
+        };
+        let (restored, keys) = fill(path, Identity { node, membership }, |engine, line| {
+            let restored = choice.restore_ranges(&store, &mut Merged::only(engine, &own), line)?;
+            let begin =
+                |(): &mut (), range: &NewRange, _: &_| write(engine, &range.begin_restored(engine, restored.last)?);
+            in_parallel(&own, begin, || {
+                line.show(|_| "counting the keys".to_owned());
+                Ok(())
+            })?;
+            if part.is_first() {
+                write(engine, &begin_system(engine, node.0, &all)?)?;
+            }
+            Ok(restored)
+        })?;
+        say(&format!(
+            "A part of the state of {} UTC is restored: {} keys. The cluster needs all parts.\n\
+             It is node {} of the new cluster {cluster}. Start it {how}.\n",
+            time(restored.state_ms),
+            HumanCount(keys),
+            node_text(node)
+        ));
+        Ok(())
+    }
+}
+
+/// Has `restore` write the data of a new directory, and then gives that its identity. Returns the number of keys too.
+fn fill(
+    path: &Path,
+    identity: Identity,
+    restore: impl FnOnce(&RocksEngine, &mut Line) -> anyhow::Result<Restored>,
+) -> anyhow::Result<(Restored, u64)> {
+    let mut dir = empty_directory(path)?;
+    dir.set_identity(Identity { node: identity.node, membership: Membership::Restoring })?;
+    let engine = RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?;
+    let (restored, mut keys) = (restore(&engine, &mut Line::new())?, 0);
+    for range in ranges_in(&engine)? {
+        keys += (0..=u8::MAX).map(|db| key_count(&engine, range, db)).sum::<Result<u64, _>>()?;
+    }
+    engine.flush()?;
+    drop(engine);
+    // Opening writes a manifest without the earlier states. No log would show that a truncated one has fallen back to them.
+    drop(RocksEngine::open(&dir.engine_dir(), &RocksOptions::default())?);
+    dir.set_identity(identity)?;
+    Ok((restored, keys))
+}
+
+/// Opens a data directory. Removes what an interrupted restore has left.
+fn empty_directory(path: &Path) -> anyhow::Result<DataDir> {
+    let dir = DataDir::open(path)?;
+    match dir.identity().map(|identity| &identity.membership) {
+        None => {}
+        Some(Membership::Restoring) => {
+            for path in [dir.engine_dir(), dir.log_dir()] {
+                fs::remove_dir_all(&path).with_context(|| format!("cannot empty {}", path.display()))?;
+            }
+        }
+        Some(_) => bail!(
+            "{} has the data of a node already: give an empty directory, or one that does not exist",
+            path.display()
+        ),
+    }
+    Ok(dir)
 }
 
 impl Source {

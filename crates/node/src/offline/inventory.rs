@@ -1,0 +1,88 @@
+//! [`Inventory`]: the replicas of one survivor at the ends of its logs. It has no values of clients, and of their keys only the cuts.
+
+use bytes::Bytes;
+use dstore_range::{SYSTEM_RANGE, Shape};
+use dstore_storage::{Log, Position, Reader};
+use dstore_wire::messages::MemberAddress;
+
+use super::recovery::{Recovery, RecoveryError};
+use super::survey::Coverage;
+use super::transactions::Account;
+
+/// See the [module](self).
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Inventory {
+    /// The survivor's id.
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    /// Its id in the new cluster.
+    #[prost(fixed64, tag = "2")]
+    pub successor: u64,
+    /// The nodes of the old cluster that it knows.
+    #[prost(message, repeated, tag = "3")]
+    pub nodes: Vec<MemberAddress>,
+    #[prost(message, required, tag = "4")]
+    pub(super) system: Replica,
+    /// Those with a shape.
+    #[prost(message, repeated, tag = "5")]
+    pub(super) replicas: Vec<Replica>,
+}
+
+/// A replica at the end of its log.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Replica {
+    #[prost(uint64, tag = "1")]
+    pub(super) range: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(super) shape: Bytes,
+    #[prost(uint64, tag = "3")]
+    pub(super) index: u64,
+    /// That of its last entry.
+    #[prost(uint64, tag = "4")]
+    pub(super) term: u64,
+    #[prost(uint64, tag = "5")]
+    pub(super) stamp: u64,
+    #[prost(message, required, tag = "6")]
+    pub(super) account: Account,
+}
+
+impl Replica {
+    pub(super) fn last(&self) -> Position {
+        Position::new(self.index, self.term)
+    }
+}
+
+impl Inventory {
+    /// Reads that of `node`, which will be `successor`. `founders` are as for [`Recovery::plan`].
+    ///
+    /// # Errors
+    ///
+    /// The node never caught up, or its data or log cannot be read.
+    pub fn of(
+        data: &dyn Reader,
+        log: &dyn Log,
+        (node, successor): (u64, u64),
+        founders: &[u64],
+    ) -> Result<Inventory, RecoveryError> {
+        let own = Recovery::survey(data, log, (node, founders), Coverage::Some)?;
+        let nodes =
+            own.nodes.iter().map(|info| MemberAddress { node: info.node, peer_address: info.peer_address.clone() });
+        let mut inventory = Inventory { node, successor, nodes: nodes.collect(), ..Inventory::default() };
+        for found in &own.ranges {
+            let replica = Replica {
+                range: found.range.0,
+                shape: found.shape.as_ref().map(Shape::encode).unwrap_or_default(),
+                index: found.last.index.0,
+                term: found.last.term.0,
+                stamp: found.stamp.as_u64(),
+                account: own.ledger().account(found.range),
+            };
+            if found.range == SYSTEM_RANGE {
+                inventory.system = replica;
+            } else if found.shape.is_some() {
+                inventory.replicas.push(replica);
+            }
+        }
+        Ok(inventory)
+    }
+}

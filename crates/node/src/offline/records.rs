@@ -1,0 +1,110 @@
+//! The records with which restored or recovered ranges begin in a new cluster.
+//!
+//! Each range has one node at first. The *first node* has the system range and the library, and describes all ranges. Other nodes bring
+//! their ranges when they join.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_kv::{has_size, size_of_record};
+use dstore_range::{LEVEL, LIBRARY_RANGE, SYSTEM_RANGE, Shape, encode_level};
+use dstore_storage::layout::{Stamp, key, local, system};
+use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
+use dstore_wire::DATABASES;
+use dstore_wire::messages::Descriptor;
+use dstore_wire::placement::Assignment;
+use dstore_wire::plan::Plan;
+
+use super::state::begin_restored;
+use crate::metadata::{self, USER_RANGE};
+
+/// A range of the new cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewRange {
+    /// Its id.
+    pub range: RangeId,
+    /// Its keys.
+    pub shape: Shape,
+    /// Its only member.
+    pub node: u64,
+}
+
+impl NewRange {
+    /// Its records without any key. `last` is the last stamp in the cluster.
+    pub(super) fn begin(&self, last: Stamp, library_version: u64) -> Vec<WriteOp> {
+        let mut ops = begin_restored(self.range, self.node, last);
+        ops.push(WriteOp::Put { key: local::span_key(self.range), value: self.shape.encode() });
+        ops.push(put_number(local::library_version_key(self.range), library_version));
+        ops.push(encode_level(local::level_key(self.range), LEVEL));
+        ops
+    }
+
+    /// Its records, once its keys are restored into `data`. Reads them all, to count them. `last` is the last stamp in the cluster.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read.
+    pub fn begin_restored(&self, data: &dyn Reader, last: Stamp) -> Result<Vec<WriteOp>, EngineError> {
+        let mut sums = [(0, 0); DATABASES as usize];
+        metadata::scan(data, self.shape.span.clone(), usize::MAX, |key, stored| {
+            let (keys, bytes) = sums.get_mut(usize::from(*key.get(1).filter(|_| has_size(key))?))?;
+            *keys += u64::from(key::is_head(key) == Ok(true));
+            *bytes += size_of_record(key, stored);
+            Some(())
+        })?;
+        // With version 0, it would run commands before its node has the library.
+        let mut ops = self.begin(last, 1);
+        for (db, (keys, bytes)) in (0..DATABASES).zip(sums) {
+            let numbers = [(local::count_key(self.range, db), keys), (local::size_key(self.range, db), bytes)];
+            ops.extend(
+                numbers.into_iter().filter(|(_, number)| *number > 0).map(|(key, number)| put_number(key, number)),
+            );
+        }
+        Ok(ops)
+    }
+}
+
+/// The system range of a restored cluster with these ranges, for its first node.
+///
+/// # Errors
+///
+/// The data cannot be read.
+pub fn begin_system(data: &dyn Reader, node: u64, ranges: &[NewRange]) -> Result<Vec<WriteOp>, EngineError> {
+    let level = vec![encode_level(system::level_key(), LEVEL)];
+    Ok([begin_restored(SYSTEM_RANGE, node, Stamp::ZERO), describe(data, ranges, 0)?, level].concat())
+}
+
+/// Replaces all descriptors, and ends the plan. No later range gets an id up to `id_max`.
+pub(super) fn describe(data: &dyn Reader, ranges: &[NewRange], id_max: u64) -> Result<Vec<WriteOp>, EngineError> {
+    let mut ops = vec![delete(system::descriptors_span())];
+    for NewRange { range, shape: Shape { span, generation, .. }, node } in ranges.iter().cloned() {
+        let key = system::descriptor_key(range);
+        let known: Option<Descriptor> = metadata::decode(data.get(&key)?);
+        let descriptor = Descriptor {
+            range: range.0,
+            start: if range == USER_RANGE { Bytes::new() } else { span.start },
+            end: span.end,
+            replicas: vec![node],
+            generation,
+            assignment: (range != LIBRARY_RANGE).then(|| Assignment { voters: vec![node], ..Assignment::default() }),
+            has_planned_cut: known.map_or(range > LIBRARY_RANGE, |known| known.has_planned_cut),
+        };
+        ops.push(metadata::put(key, &descriptor));
+    }
+    let plan: Option<Plan> = metadata::decode(data.get(&system::plan_key())?);
+    let numbers = ranges.iter().map(|new| new.shape.generation.max(new.range.0)).chain(plan.map(|plan| plan.number));
+    let ended = numbers.max().map(|number| Plan { number: number.max(id_max).max(LIBRARY_RANGE.0), ..Plan::default() });
+    ops.extend(ended.map(|plan| metadata::put(system::plan_key(), &plan)));
+    Ok(ops)
+}
+
+fn put_number(key: Bytes, number: u64) -> WriteOp {
+    WriteOp::Put { key, value: local::encode_count(number) }
+}
+
+pub(super) fn delete(span: Range<impl AsRef<[u8]>>) -> WriteOp {
+    WriteOp::DeleteRange {
+        start: Bytes::copy_from_slice(span.start.as_ref()),
+        end: Bytes::copy_from_slice(span.end.as_ref()),
+    }
+}

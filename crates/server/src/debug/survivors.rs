@@ -1,0 +1,76 @@
+//! The files and the texts of `dstore debug recover` with several survivors.
+//!
+//! ```text
+//! "dstore inventory 1\n" | the old cluster's id (u128, big-endian) | an Inventory | the SHA-256 of all that
+//! ```
+
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use dstore_backup::hash;
+use dstore_node::offline::{Chosen, Inventory, JointRecovery};
+use dstore_rpc::ClusterId;
+use prost::Message as _;
+
+use super::describe;
+use crate::founding::cluster_from;
+
+const MAGIC: &[u8] = b"dstore inventory 1\n";
+
+/// Writes an inventory into a new file.
+pub(super) fn write(path: &Path, cluster: ClusterId, inventory: &Inventory) -> anyhow::Result<()> {
+    let mut content = [MAGIC, &cluster.0.to_be_bytes(), &inventory.encode_to_vec()].concat();
+    content.extend(hash(&content));
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let written = file.and_then(|mut file| file.write_all(&content).and_then(|()| file.sync_all()));
+    written.with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn decode(content: &[u8]) -> Option<(ClusterId, Inventory)> {
+    let (body, _) = content.split_last_chunk().filter(|(body, sum)| hash(body) == **sum)?;
+    let (cluster, inventory) = body.strip_prefix(MAGIC)?.split_first_chunk()?;
+    Some((ClusterId(u128::from_be_bytes(*cluster)), Inventory::decode(inventory).ok()?))
+}
+
+/// Reads the inventories of a cluster's survivors. Returns the new cluster's id too: nodes that were given different files refuse each other.
+pub(super) fn read(paths: &[PathBuf], old: ClusterId) -> anyhow::Result<(Vec<Inventory>, ClusterId)> {
+    let mut all = Vec::<Inventory>::new();
+    for path in paths {
+        let shown = path.display();
+        let content = std::fs::read(path).with_context(|| format!("cannot read {shown}"))?;
+        let (cluster, inventory) =
+            decode(&content).with_context(|| format!("{shown} is no inventory, or is damaged"))?;
+        ensure!(cluster == old, "{shown} is of cluster {cluster}, and this node of cluster {old}");
+        let is_new = all.iter().all(|other| other.node != inventory.node);
+        ensure!(is_new, "{shown} is a second inventory of node {}", describe::node(inventory.node));
+        all.push(inventory);
+    }
+    all.sort_by_key(|inventory| inventory.node);
+    let cluster = cluster_from(&Vec::from_iter(all.iter().flat_map(Inventory::encode_length_delimited_to_vec)));
+    Ok((all, cluster))
+}
+
+/// Describes the result of the recovery. All survivors print the same.
+pub(super) fn explain(recovery: &JointRecovery, survivors: &[Inventory], cluster: ClusterId) -> String {
+    let mut lines = vec![format!("the survivors go on, under new ids, as cluster {cluster}")];
+    lines.extend(survivors.iter().map(|Inventory { node, successor, .. }| {
+        let part = if *successor == recovery.first() { "starts first" } else { "joins" };
+        format!("  node {} becomes {}, and {part}", describe::node(*node), describe::node(*successor))
+    }));
+    lines.extend(recovery.chosen().iter().map(|Chosen { new, survivor, last, stamp }| {
+        let (name, shape) = (describe::range(new.range), describe::shape(&new.shape));
+        format!(
+            "{name}: {shape}\n  kept by node {}: its log ends at {last}, {}",
+            describe::node(*survivor),
+            describe::stamp(*stamp)
+        )
+    }));
+    lines.extend(recovery.lost().iter().map(|new| format!("LOST: all keys {}", describe::shape(&new.shape))));
+    lines.join("\n")
+        + "\n\nAll other nodes are GIVEN UP, and all other replicas are deleted.\n\
+           - Writes that only those had are LOST, acknowledged or not: all behind the last entries above.\n\
+           - Those nodes must NEVER RUN AGAIN: they would go on as the old cluster. Empty their directories.\n"
+}

@@ -1,0 +1,115 @@
+//! [`Part`]: one node's share of a restore onto several nodes.
+//!
+//! The restores do not talk to each other. Each derives all ids, and the node of each range, from its part and from the backup. The
+//! cluster's id covers the restored state, so nodes with different states refuse each other.
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::str::FromStr;
+
+use anyhow::ensure;
+use dstore_backup::{Manifest, Point};
+use dstore_node::offline::NewRange;
+use dstore_node::{LIBRARY_RANGE, Shape};
+use dstore_rpc::{ClusterId, NodeId};
+use dstore_storage::RangeId;
+
+use crate::founding::cluster_from;
+use crate::random;
+
+/// See the [module](self). As text: `NUMBER/COUNT/BACKUP/POINT/NONCE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Part {
+    /// From 1 to `count`. The first node has number 1.
+    number: u16,
+    count: u16,
+    backup: String,
+    /// The time of the point up to which the log is replayed; 0 for none.
+    point_ms: u64,
+    /// Tells two restores of one state apart.
+    nonce: u64,
+}
+
+impl Part {
+    /// The parts of a new restore.
+    pub(super) fn all(
+        count: u16,
+        (backup, manifest): (&str, &Manifest),
+        point: Option<&Point>,
+    ) -> anyhow::Result<Vec<Part>> {
+        check_ranges(count, manifest)?;
+        let (nonce, point_ms) = (random::nonzero_u64()?, point.map_or(0, |point| point.at_ms));
+        Ok((1..=count).map(|number| Part { number, count, backup: backup.to_owned(), point_ms, nonce }).collect())
+    }
+
+    /// The name of the backup, and the time of the point.
+    pub(super) fn state(&self) -> (&str, Option<u64>) {
+        (&self.backup, (self.point_ms > 0).then_some(self.point_ms))
+    }
+
+    pub(super) fn is_first(&self) -> bool {
+        self.number == 1
+    }
+
+    pub(super) fn cluster(&self, manifest: &Manifest, point: Option<&Point>) -> ClusterId {
+        let ranges = manifest.ranges.iter().flat_map(|range| [range.range, range.index, range.crc32c.into()]);
+        let point = point.iter().flat_map(|point| &point.indexes).flat_map(|(range, index)| [*range, *index]);
+        let numbers = [self.nonce, self.count.into()].into_iter().chain(ranges).chain(point);
+        cluster_from(&Vec::from_iter(numbers.flat_map(u64::to_be_bytes)))
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.node_of(self.number)
+    }
+
+    fn node_of(&self, number: u16) -> NodeId {
+        NodeId(cluster_from([self.nonce, number.into()].map(u64::to_be_bytes).as_flattened()).0 as u64 | 1)
+    }
+
+    /// The ranges of all parts. Range 1 and the library are in the first; then the largest range goes to the smallest part, and so on.
+    pub(super) fn ranges(&self, manifest: &Manifest) -> anyhow::Result<Vec<NewRange>> {
+        check_ranges(self.count, manifest)?;
+        let (mut stored, mut ranges) = (Vec::from_iter(&manifest.ranges), Vec::new());
+        stored.sort_by_key(|range| (range.range > LIBRARY_RANGE.0, Reverse(range.bytes)));
+        let generation = stored.iter().map(|range| range.range).max().unwrap_or(0);
+        let mut loads = Vec::from_iter((1..=self.count).map(|number| (0_u64, number)));
+        for range in stored {
+            let allowed = if range.range > LIBRARY_RANGE.0 { &mut loads[..] } else { &mut loads[..1] };
+            let (bytes, number) = allowed.iter_mut().min().expect("there is a part");
+            *bytes = bytes.saturating_add(range.bytes);
+            let shape = Shape { span: range.data_span().map_err(anyhow::Error::msg)?, generation, phase: None };
+            ranges.push(NewRange { range: RangeId(range.range), shape, node: self.node_of(*number).0 });
+        }
+        Ok(ranges)
+    }
+}
+
+fn check_ranges(count: u16, manifest: &Manifest) -> anyhow::Result<()> {
+    ensure!(manifest.has_points(), "the backup has one range: restore it onto one node, with --data-dir alone");
+    let most = manifest.ranges.len().saturating_sub(1);
+    ensure!(
+        usize::from(count) <= most,
+        "the backup has {most} ranges: restore it onto at most as many nodes, and let others join"
+    );
+    Ok(())
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}/{}/{}/{:016x}", self.number, self.count, self.backup, self.point_ms, self.nonce)
+    }
+}
+
+impl FromStr for Part {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Part, &'static str> {
+        let parse = || {
+            let [number, count, backup, point_ms, nonce] = Vec::from_iter(text.split('/'))[..] else { return None };
+            let nonce = u64::from_str_radix(nonce, 16).ok().filter(|_| nonce.len() == 16)?;
+            let (number, count, point_ms) = (number.parse().ok()?, count.parse().ok()?, point_ms.parse().ok()?);
+            (1..=count).contains(&number).then(|| Part { number, count, backup: backup.to_owned(), point_ms, nonce })
+        };
+        parse().ok_or("this is no part that `dstore restore --nodes` has printed")
+    }
+}
