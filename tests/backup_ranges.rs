@@ -23,24 +23,24 @@ use crate::backup::{FILES, dstore, follow, next_millisecond};
 use crate::ranges::{self, Closing, act};
 
 const CUTS: &str = "h,p,1/h";
-const ACCOUNTS: [&str; 9] = ["a", "b", "c", "i", "j", "k", "q", "r", "s"];
+pub(crate) const ACCOUNTS: [&str; 9] = ["a", "b", "c", "i", "j", "k", "q", "r", "s"];
 const EXPIRING: [&str; 3] = ["a-ttl", "i-ttl", "q-ttl"];
-const CLIENTS: u64 = 6;
+pub(crate) const CLIENTS: u64 = 6;
 const LIBRARY: &str = "#!lua name=bank\nredis.register_function('seven', function() return 7 end)";
 
-fn query<T: FromRedisValue>(address: SocketAddr, words: &[&str]) -> T {
+pub(crate) fn query<T: FromRedisValue>(address: SocketAddr, words: &[&str]) -> T {
     redis::cmd(words[0]).arg(&words[1..]).query(&mut connect(address)).unwrap()
 }
 
 /// Clients that move money. Each counts its transfers in a key of its own.
-struct Bank {
+pub(crate) struct Bank {
     done: Arc<AtomicU64>,
     is_over: Arc<AtomicBool>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Bank {
-    fn open(cluster: &Cluster) -> Bank {
+    pub(crate) fn open(cluster: &Cluster) -> Bank {
         let address = cluster.address(0);
         ACCOUNTS.iter().for_each(|account| query(address, &["SET", account, "100"]));
         EXPIRING.iter().for_each(|key| query(address, &["SET", key, "", "EX", "5000"]));
@@ -64,11 +64,11 @@ impl Bank {
     }
 
     /// The acknowledged transfers.
-    fn done(&self) -> u64 {
+    pub(crate) fn done(&self) -> u64 {
         self.done.load(Ordering::Relaxed)
     }
 
-    fn close(self) -> u64 {
+    pub(crate) fn close(self) -> u64 {
         self.is_over.store(true, Ordering::Relaxed);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
         self.done.load(Ordering::Relaxed)
@@ -76,7 +76,7 @@ impl Bank {
 }
 
 /// Checks a copy of the bank. Returns its number of transfers.
-fn audit(address: SocketAddr) -> u64 {
+pub(crate) fn audit(address: SocketAddr) -> u64 {
     assert_eq!(ACCOUNTS.iter().map(|account| query::<i64>(address, &["GET", account])).sum::<i64>(), 900);
     assert_eq!(query::<usize>(address, &["DBSIZE"]), ACCOUNTS.len() + EXPIRING.len() + CLIENTS as usize);
     assert!(EXPIRING.iter().all(|key| (4000..=5000).contains(&query::<i64>(address, &["TTL", key]))));
@@ -85,11 +85,11 @@ fn audit(address: SocketAddr) -> u64 {
 }
 
 /// `dstore backup --follow`. It would wait for its cluster forever if a test failed.
-struct Following(Child);
+pub(crate) struct Following(pub(crate) Child);
 
 impl Following {
     /// Returns what it has printed behind its first backup.
-    fn stop(mut self) -> String {
+    pub(crate) fn stop(mut self) -> String {
         send(Signal::TERM, self.0.id());
         let said = std::io::read_to_string(self.0.stdout.take().unwrap()).unwrap();
         println!("{said}");
@@ -104,18 +104,18 @@ impl Drop for Following {
     }
 }
 
-fn path(cluster: &Cluster, name: &str) -> String {
+pub(crate) fn path(cluster: &Cluster, name: &str) -> String {
     cluster.scratch().path().join(name).to_str().unwrap().to_owned()
 }
 
-fn restore(cluster: &Cluster, flags: &[&str]) -> Server {
+pub(crate) fn restore(cluster: &Cluster, flags: &[&str]) -> Server {
     let data = path(cluster, &format!("restored{}", flags.concat()));
     println!("{}", run(dstore(&["restore", &path(cluster, "backups"), "--data-dir", &data]).args(flags), b""));
     Dstore::on(Path::new(&data)).flags(&FILES).start(cluster.scratch()).unwrap()
 }
 
 /// Waits for a point that is later than now, and returns its time.
-fn next_point(cluster: &Cluster) -> String {
+pub(crate) fn next_point(cluster: &Cluster) -> String {
     let now = next_millisecond(&mut connect(cluster.address(0)));
     until("another point", || {
         // An idle cluster gets few points.
@@ -127,7 +127,7 @@ fn next_point(cluster: &Cluster) -> String {
 }
 
 /// Takes a backup, and returns its name.
-fn back_up(cluster: &Cluster) -> String {
+pub(crate) fn back_up(cluster: &Cluster) -> String {
     let said =
         run(&mut dstore(&["backup", &path(cluster, "backups"), "--connect", &cluster.address(0).to_string()]), b"");
     said.lines().last().unwrap().split_once(": ").unwrap().0.to_owned()
@@ -239,7 +239,7 @@ fn points_wait_for_a_quorum_and_restored_keys_still_expire() {
 }
 
 /// Evicts all keys that the expiry index of a node has. So many others must be left.
-fn evict_by_index(address: SocketAddr, left: u64) {
+pub(crate) fn evict_by_index(address: SocketAddr, left: u64) {
     query::<()>(address, &["CONFIG", "SET", "maxmemory-policy", "volatile-ttl", "maxmemory", "1"]);
     until("the eviction of all keys with a deadline", || (query::<u64>(address, &["DBSIZE"]) == left).then_some(()));
 }

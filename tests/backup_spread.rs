@@ -1,0 +1,265 @@
+//! Backup, restore and recovery of a cluster whose nodes hold only some of the ranges.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what the tools say is printed
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use dstore_e2e::{connect, refused};
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::ports::free_ports;
+use dstore_testkit::process::{Dstore, Server, Signal, run, run_to_end, send, until};
+use dstore_testkit::{ranges, spread};
+
+use crate::backup::{FILES, dstore, follow};
+use crate::backup_ranges::{
+    ACCOUNTS, Bank, CLIENTS, Following, audit, back_up, evict_by_index, next_point, path, query, restore,
+};
+
+const CONSENT: &str = "--i-know-that-writes-may-be-lost";
+
+/// Four nodes with three ranges, which move only by hand.
+fn start(name: &str) -> Cluster {
+    let cluster = spread::start(Plan::new(name).nodes(4).flags(&FILES), "h,p");
+    spread::administer(&cluster, 0, &["placement", "--pause"]);
+    cluster
+}
+
+/// Moves the range at this place in the order of keys to all of the first four nodes but one.
+fn keep_away(cluster: &Cluster, at: usize, node: usize) {
+    let (ids, from) = (spread::ids(cluster), cluster.id(node));
+    let range = spread::wait(cluster, 0, "the range rests", |ranges| ranges[at].has_three_of(&ids)).remove(at);
+    if range.has(&from) {
+        spread::move_replica(cluster, 0, range.id, &from, ids.iter().find(|id| !range.has(id)).unwrap());
+    }
+    spread::wait(cluster, 0, "the range has moved", |ranges| !ranges[at].has(&from));
+}
+
+fn node(cluster: &Cluster, data: &str, flags: &[&str]) -> Dstore {
+    Dstore::on(Path::new(data)).flags(&FILES).flags(&["--cluster-secret-file", &path(cluster, "secret")]).flags(flags)
+}
+
+fn peer_address() -> String {
+    format!("127.0.0.1:{}", free_ports(1)[0])
+}
+
+/// Starts the first directory, lets the others join, and waits until each range has a copy on each of them.
+fn assemble(cluster: &Cluster, directories: &[String]) -> Vec<Server> {
+    let first = peer_address();
+    let mut nodes = vec![node(cluster, &directories[0], &["--peer-listen", &first]).start(cluster.scratch()).unwrap()];
+    for data in &directories[1..] {
+        nodes.push(
+            node(cluster, data, &["--peer-listen", &peer_address(), "--join", &first])
+                .start(cluster.scratch())
+                .unwrap(),
+        );
+    }
+    until("all copies", || {
+        let listed = run(&mut ranges::command(&[nodes[0].address()], &["ranges", "--json"]), b"");
+        let rows: Vec<serde_json::Value> = serde_json::from_str(&listed).unwrap();
+        rows.iter()
+            .all(|row| row["state"] == "active" && row["replicas"].as_array().unwrap().len() == nodes.len())
+            .then_some(())
+    });
+    nodes
+}
+
+#[test]
+fn money_adds_up_in_backups_and_the_archive_has_no_gap_while_replicas_move() {
+    let mut cluster = start("backup-moves");
+    let (backups, bank) = (path(&cluster, "backups"), Bank::open(&cluster));
+    let (following, mut states) = (Following(follow(&backups, &cluster.address(0).to_string())), Vec::new());
+    // In the end, each node has dropped each range.
+    for (round, flag) in ["--to", "--at", "--to", "--at"].into_iter().enumerate() {
+        (0..3).for_each(|at| keep_away(&cluster, at, (round + at) % 4));
+        let before = bank.done();
+        let state = if flag == "--to" { next_point(&cluster) } else { back_up(&cluster) };
+        states.push((flag, state, before..=bank.done() + CLIENTS));
+    }
+    run(&mut ranges::command(&[cluster.address(0)], &["merge", "p"]), b"");
+    let all = bank.close();
+    assert!(!following.stop().contains("a new backup follows"));
+    // The dialogue of a program that knows only one range. Node 3 lacks range 1.
+    for words in [&["RANGES"][..], &["BEGIN", "1", "0"], &["LOG", "1", "1"]] {
+        let error = redis::cmd("KV.BACKUP").arg(words).exec(&mut connect(cluster.address(3))).unwrap_err();
+        assert!(error.to_string().contains("use a newer `dstore backup`"), "{error}");
+    }
+    cluster.kill_all();
+
+    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    for (flag, state, expected) in &states {
+        let transfers = audit(restore(&cluster, &[flag, state]).address());
+        assert!(expected.contains(&transfers), "{flag} {state}: {transfers} transfers, not {expected:?}");
+    }
+    assert_eq!(audit(restore(&cluster, &[]).address()), all);
+}
+
+#[test]
+fn a_frozen_range_outlives_its_replica_and_is_read_through_a_node_without_any() {
+    let mut cluster = start("backup-frozen");
+    let empty = spread::join_empty(&mut cluster);
+    query::<()>(cluster.address(0), &["SET", "a", "before the point"]);
+    let (mut owner, mut reader) = (connect(cluster.address(empty)), connect(cluster.address(empty)));
+    let step = |word: &str| redis::cmd("KV.BACKUP").arg(word).clone();
+    let backup: Vec<String> = step("OPEN").query(&mut owner).unwrap();
+    type Row = (u64, Vec<u8>, u64);
+    let point: (u64, Row, Row, Row, Row) = step("POINT").query(&mut owner).unwrap();
+    let (_, _, index) = [point.1, point.2, point.3, point.4].into_iter().find(|row| row.0 == 1).unwrap();
+    query::<()>(cluster.address(0), &["SET", "a", "later"]);
+    (0..4).for_each(|node| keep_away(&cluster, 0, node));
+
+    let read = |index: u64| step("READ").arg(&backup).arg(1).arg(index).clone();
+    assert!(read(index + 1000).exec(&mut reader).is_err());
+    read(index).exec(&mut reader).unwrap();
+    let chunks = std::iter::from_fn(|| step("NEXT").query::<Option<Vec<u8>>>(&mut reader).unwrap());
+    assert!(String::from_utf8_lossy(&Vec::from_iter(chunks.flatten())).contains("before the point"));
+    drop(owner);
+    until("the release", || read(index).exec(&mut reader).err());
+}
+
+#[test]
+fn a_backup_begins_again_when_the_nodes_with_its_ranges_restart() {
+    let mut cluster = start("backup-restart");
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    let fill = "for n = 1, 100 do redis.call('set', ARGV[1] .. n, string.rep('x', 5000)) end";
+    for prefix in ["a", "i", "q"].iter().flat_map(|letter| (0..8).map(move |block| format!("{letter}{block}:"))) {
+        query::<()>(address, &["EVAL", fill, "0", &prefix]);
+    }
+    let mut taking = dstore(&["backup", &backups, "--connect", &address.to_string(), "--rate", "2MiB"]);
+    let taking = taking.stdout(Stdio::piped()).spawn().unwrap();
+    until("the first chunk", || Path::new(&backups).join("chunks").is_dir().then_some(()));
+    send(Signal::STOP, taking.id());
+    let clients: String = query(address, &["CLIENT", "LIST"]);
+    let taker = clients.lines().find(|line| line.contains("cmd=kv.backup")).unwrap();
+    let relay = cluster.nodes().find(|node| taker.contains(&format!("laddr={} ", cluster.address(*node)))).unwrap();
+    for node in cluster.others(relay) {
+        cluster.kill(node);
+        cluster.restart(node);
+    }
+    send(Signal::CONT, taking.id());
+    let output = taking.wait_with_output().unwrap();
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success());
+    assert_eq!(query::<u64>(restore(&cluster, &[]).address(), &["DBSIZE"]), 2400);
+}
+
+#[test]
+fn each_of_three_nodes_restores_a_part() {
+    let mut cluster = start("restore-parts");
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    ["a-old", "i-old", "q-old"].iter().for_each(|key| query(address, &["SET", key, "", "EX", "5000"]));
+    let following = Following(follow(&backups, &address.to_string()));
+    // The ranges in the log differ from those of the backup.
+    run(&mut ranges::command(&[address], &["merge", "p"]), b"");
+    query::<()>(address, &["FLUSHALL"]);
+    let bank = Bank::open(&cluster);
+    ranges::split(address, "b,r");
+    let all = bank.close();
+    following.stop();
+    cluster.kill_all();
+
+    refused(&run_to_end(&mut dstore(&["restore", &backups, "--nodes", "4"]), b""), "the backup has 3 ranges");
+    let restore_parts = |name: &str| {
+        let commands = run(&mut dstore(&["restore", &backups, "--nodes", "3"]), b"");
+        Vec::from_iter(commands.lines().skip(1).enumerate().map(|(at, command)| {
+            let data = path(&cluster, &format!("{name}{at}"));
+            run(&mut dstore(&Vec::from_iter(command.replace("DIR", &data).split_whitespace().skip(1))), b"");
+            data
+        }))
+    };
+    let (parts, others) = (restore_parts("part"), restore_parts("other"));
+    for data in &parts {
+        assert_eq!(run(&mut dstore(&["debug", "data", data, "--keys"]), b"").matches("-ttl").count(), 1);
+    }
+    let refusal = |flags: &[&str]| format!("{:?}", node(&cluster, &parts[1], flags).start(cluster.scratch()).err());
+    assert!(refusal(&[]).contains("start it with --join"));
+    let stranger = peer_address();
+    let alone = node(&cluster, &others[0], &["--peer-listen", &stranger]).start(cluster.scratch()).unwrap();
+    assert!(
+        refusal(&["--peer-listen", &peer_address(), "--join", &stranger]).contains("was restored or recovered for")
+    );
+    for words in [&["GET", "q"][..], &["DBSIZE"]] {
+        let reply = redis::cmd(words[0]).arg(&words[1..]).query::<redis::Value>(&mut connect(alone.address()));
+        assert!(reply.is_err(), "a part is missing, but {words:?} gives {reply:?}");
+    }
+    drop(alone);
+
+    let nodes = assemble(&cluster, &parts);
+    ranges::split(nodes[0].address(), "j");
+    for node in &nodes {
+        assert_eq!(audit(node.address()), all);
+        query::<()>(node.address(), &["AUTH", "teller", "secret"]);
+    }
+    evict_by_index(nodes[0].address(), ACCOUNTS.len() as u64 + CLIENTS);
+}
+
+/// A stopped cluster in which node 0 lacks the first range, and node 1 the others. Returns the number of transfers too.
+fn lose(name: &str) -> (Cluster, u64) {
+    let mut cluster = start(name);
+    let bank = Bank::open(&cluster);
+    [0, 1, 1].into_iter().enumerate().for_each(|(at, node)| keep_away(&cluster, at, node));
+    let all = bank.close();
+    // Every replica has all transfers once its node has answered a read of the accounts.
+    cluster.nodes().for_each(|node| assert_eq!(audit(cluster.address(node)), all));
+    cluster.check();
+    cluster.nodes().for_each(|node| _ = cluster.stop(node));
+    (cluster, all)
+}
+
+fn recover(cluster: &Cluster, node: usize, flags: &[&str]) -> Command {
+    dstore(&[&["debug", "recover", cluster.data(node).to_str().unwrap()], flags].concat())
+}
+
+fn inventory(cluster: &Cluster, node: usize) -> String {
+    let file = path(cluster, &format!("inventory{node}"));
+    run(&mut recover(cluster, node, &["--inventory", &file]), b"");
+    file
+}
+
+#[test]
+fn two_survivors_with_some_ranges_each_go_on_together() {
+    let (cluster, all) = lose("recover-together");
+    let files = [0, 1].map(|node| inventory(&cluster, node));
+    let refuses = |flags: &[&str], why| refused(&run_to_end(recover(&cluster, 0, flags).arg(CONSENT), b""), why);
+    refuses(&[], "Recover several survivors together");
+    refuses(&["--with", &files[0]], "no survivor has the keys");
+    refuses(&["--with", &files[1]], "lacks the inventory of this node");
+    refuses(&["--with", &files[0], "--with", &files[0]], "a second inventory");
+    refuses(&["--with", &path(&cluster, "secret")], "is no inventory");
+    let mut directories = Vec::new();
+    for node in [0, 1] {
+        let (data, identity) = (cluster.data(node).to_str().unwrap(), cluster.data(node).join("IDENTITY"));
+        assert!(run(&mut dstore(&["debug", "data", data, "--checksum"]), b"").contains(": dropped;"));
+        run(&mut dstore(&["debug", "log", data]), b"");
+        let interrupted = fs::read_to_string(&identity).unwrap().replace("\"member\"", "\"recovering\"");
+        let mut command = recover(&cluster, node, &["--with", &files[node], "--with", &files[1 - node], CONSENT]);
+        let said = run(&mut command, b"");
+        println!("{said}");
+        // As after a crash before the last step.
+        fs::write(&identity, interrupted).unwrap();
+        assert_eq!(run(&mut command, b""), said);
+        directories.insert(if said.contains("start it first") { 0 } else { node }, data.to_owned());
+    }
+    directories.push(path(&cluster, "new"));
+    let nodes = assemble(&cluster, &directories);
+    ranges::split(nodes[0].address(), "b,j");
+    nodes.iter().for_each(|node| assert_eq!(audit(node.address()), all));
+}
+
+#[test]
+fn ranges_that_no_survivor_has_begin_empty_if_the_operator_accepts_that() {
+    let (cluster, _) = lose("recover-lost");
+    for (node, kept, lost) in [(0, "q", "a"), (1, "a", "q")] {
+        let mut command = recover(&cluster, node, &["--with", &inventory(&cluster, node), CONSENT]);
+        refused(
+            &run_to_end(command.arg("--i-know-that-ranges-are-lost"), b""),
+            "only a part of at least one transaction",
+        );
+        assert!(run(command.arg("--i-know-that-transactions-are-torn"), b"").contains("LOST: all keys from"));
+        let nodes = assemble(&cluster, &[cluster.data(node).to_str().unwrap().to_owned()]);
+        assert_eq!([kept, lost].map(|key| query::<bool>(nodes[0].address(), &["EXISTS", key])), [true, false]);
+        query::<()>(nodes[0].address(), &["MSET", kept, "1", lost, "2"]);
+        assert_eq!(query::<u64>(nodes[0].address(), &["FCALL", "seven", "1", lost]), 7);
+    }
+}
