@@ -20,6 +20,7 @@ mod non_members;
 mod notifications;
 mod order;
 mod passwords;
+mod placement;
 mod range_operations;
 mod recovery;
 mod sweeps;

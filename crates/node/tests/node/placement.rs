@@ -1,0 +1,200 @@
+//! Nodes that hold only some ranges. The keys `a`, `k` and `z` lie in the ranges 1, 3 and 4.
+
+use dstore_node::{Administer, NodeLimits, Policy, PolicyChange, USER_RANGE, departed_at, ranges_in};
+use dstore_storage::layout::tag;
+use dstore_storage::{Direction, Log, RangeId, Reader};
+use dstore_wire::placement::{INVALIDATION, NEWS, News};
+use prost::Message as _;
+
+use crate::driver::cluster::Cluster;
+use crate::driver::limits;
+
+const RANGES: [RangeId; 3] = [USER_RANGE, RangeId(3), RangeId(4)];
+
+/// Three founders have all ranges, and node 4 has none. The planner is paused.
+fn four_nodes() -> Cluster {
+    let policy = Policy { is_paused: true, repair_after_ms: 10_000, ..Policy::default() };
+    let founders = [(1, "one:1"), (2, "two:1"), (3, "three:1")];
+    let mut cluster = Cluster::with_limits(NodeLimits { policy, ..limits() }, &["h", "p"], &founders);
+    (1..=3).for_each(|node| cluster.back(node));
+    cluster.join(4, "four:1");
+    cluster.pass(400);
+    ["a", "k", "z"].iter().for_each(|key| assert_eq!(ask(&mut cluster, 4, &format!("SET {key} 1")), "+OK"));
+    cluster
+}
+
+fn ask(cluster: &mut Cluster, node: u64, line: &str) -> String {
+    let client = cluster.connect(node);
+    cluster.request(node, client, line)
+}
+
+/// The nodes that answer and have a range's data.
+fn holders(cluster: &Cluster, range: RangeId) -> Vec<u64> {
+    let present = cluster.machines.iter().filter(|(_, machine)| !machine.away);
+    let holding = present.filter(|(_, it)| it.node.applied(range).is_some_and(|applied| applied.position.index.0 > 0));
+    holding.map(|(id, _)| *id).collect()
+}
+
+fn change(cluster: &mut Cluster, change: PolicyChange) -> String {
+    cluster.have(&Administer { policy: Some(change), ..Administer::default() }).error
+}
+
+fn resume(cluster: &mut Cluster) {
+    assert_eq!(change(cluster, PolicyChange { is_paused: Some(false), ..PolicyChange::default() }), "");
+}
+
+fn relocate(cluster: &mut Cluster, range: RangeId, from: u64, to: u64) {
+    assert_eq!(cluster.relocate(range, from, to).error, "");
+}
+
+#[test]
+fn a_founder_gives_up_all_keys_and_still_serves_them_after_a_restart() {
+    let mut cluster = four_nodes();
+    RANGES.into_iter().for_each(|range| relocate(&mut cluster, range, 1, 4));
+    cluster.pass(100);
+    cluster.restart(1, "one:1", true);
+    cluster.back(1);
+    assert_eq!(["a", "k", "z"].map(|key| ask(&mut cluster, 1, &format!("INCR {key}"))), [":2"; 3]);
+    let machine = &cluster.machines[&1];
+    assert!(machine.engine.scan(&[tag::USER][..]..&[tag::USER + 1], Direction::Forward).unwrap().entry().is_none());
+    for range in RANGES {
+        assert_eq!(holders(&cluster, range), [2, 3, 4]);
+        assert!(machine.log.status(range).is_none() && departed_at(&*machine.engine, range).unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_replica_moves_away_and_straight_back_and_old_news_does_not_drop_it() {
+    let mut cluster = four_nodes();
+    relocate(&mut cluster, USER_RANGE, 3, 4);
+    cluster.withholds = |_, to, method, _| to == 3 && method == NEWS.number;
+    cluster.pass(100);
+    cluster.withholds = |_, _, _, _| false;
+    let mut withheld = std::mem::take(&mut cluster.withheld).into_iter();
+    let old = withheld.find(|body| News::decode(body.clone()).unwrap().ranges.iter().any(|it| it.range == 1)).unwrap();
+    for (count, (from, to)) in (2..).zip([(4, 3), (3, 4), (4, 3)]) {
+        relocate(&mut cluster, USER_RANGE, from, to);
+        assert_eq!(ask(&mut cluster, from, "INCR a"), format!(":{count}"));
+    }
+    cluster.flush_all(3);
+    cluster.withholds = |_, to, method, _| to == 3 && method == NEWS.number;
+    cluster.restart(3, "three:1", true);
+    cluster.say(1, 3, (NEWS.number, old));
+    assert!(holders(&cluster, USER_RANGE).contains(&3));
+    assert_eq!(cluster.check(USER_RANGE).error, "");
+}
+
+#[test]
+fn the_copies_of_a_dead_node_are_repaired_and_it_drops_them_when_it_returns() {
+    let mut cluster = four_nodes();
+    cluster.machine(1).away = true;
+    resume(&mut cluster);
+    cluster.pass(500);
+    assert!(RANGES.iter().all(|range| holders(&cluster, *range) == [2, 3]), "a restart moves nothing");
+    cluster.until("repaired", |cluster| RANGES.iter().all(|range| holders(cluster, *range) == [2, 3, 4]));
+    cluster.pass(200);
+    assert_eq!(change(&mut cluster, PolicyChange { is_paused: Some(true), ..PolicyChange::default() }), "");
+    assert_eq!(cluster.merge("p").error, "");
+    assert_eq!(cluster.split("c").error, "");
+    cluster.back(1);
+    cluster.until("dropped", |cluster| RANGES.iter().all(|range| !holders(cluster, *range).contains(&1)));
+    cluster.machine(2).away = true;
+    assert_eq!(ask(&mut cluster, 1, "INCR z"), ":2");
+    assert_eq!(cluster.split("x").error, "", "the system range has a new voter too");
+}
+
+#[test]
+fn a_removed_node_is_drained_first() {
+    let mut cluster = four_nodes();
+    assert_eq!(cluster.remove(2, false).error, "");
+    cluster.until("it stops", |cluster| cluster.machines[&2].removed);
+    assert!(RANGES.iter().all(|range| holders(&cluster, *range) == [1, 3, 4]));
+}
+
+#[test]
+fn a_merge_first_brings_its_ranges_together() {
+    let mut cluster = four_nodes();
+    relocate(&mut cluster, RangeId(3), 1, 4);
+    assert_eq!(cluster.merge("p").error, "");
+    cluster.pass(200);
+    assert_eq!((holders(&cluster, RangeId(3)), holders(&cluster, RangeId(4))), (vec![2, 3, 4], vec![]));
+    assert_eq!([1, 4].map(|node| ask(&mut cluster, node, "INCR z")), [":2", ":3"]);
+}
+
+#[test]
+fn the_number_of_copies_follows_the_policy() {
+    let mut cluster = four_nodes();
+    resume(&mut cluster);
+    let copies = |replicas| PolicyChange { replicas: Some(replicas), ..PolicyChange::default() };
+    assert!(change(&mut cluster, copies(0)).contains("between 1 and 15"));
+    for count in [4, 1, 3] {
+        assert_eq!(change(&mut cluster, copies(count)), "");
+        cluster.until("so many", |cluster| RANGES.iter().all(|range| holders(cluster, *range).len() == count as usize));
+    }
+    assert_eq!(ask(&mut cluster, 1, "INCR k"), ":2");
+}
+
+#[test]
+fn a_large_range_is_split_and_merged_again_when_it_is_empty() {
+    let mut cluster = Cluster::of_three();
+    let sizes = PolicyChange { range_bytes_max: Some(20_000), range_bytes_min: Some(5_000), ..PolicyChange::default() };
+    assert_eq!(change(&mut cluster, sizes), "");
+    assert_eq!(cluster.split("zz").error, "");
+    (0..60).for_each(|key| assert_eq!(ask(&mut cluster, 1, &format!("SET key:{key} {}", "v".repeat(1000))), "+OK"));
+    let count = |cluster: &Cluster| ranges_in(&*cluster.machines[&1].engine).unwrap().len();
+    cluster.until("four ranges have these keys", |cluster| count(cluster) >= 7);
+    assert_eq!([ask(&mut cluster, 2, "DBSIZE"), ask(&mut cluster, 2, "FLUSHALL")], [":60", "+OK"]);
+    cluster.pass(62_000);
+    cluster.flush_all(1);
+    assert!((4..7).contains(&count(&cluster)), "{}", count(&cluster));
+}
+
+#[test]
+fn moves_that_make_no_sense_are_refused() {
+    let mut cluster = four_nodes();
+    cluster.join(5, "five:1");
+    cluster.machine(5).away = true;
+    cluster.pass(400);
+    for (range, from, to, why) in [
+        (2, 1, 4, "every node holds"),
+        (9, 1, 4, "there is no range 9"),
+        (1, 1, 2, "already"),
+        (1, 5, 4, "has no replica"),
+        (1, 1, 5, "does not answer"),
+    ] {
+        let error = cluster.relocate(RangeId(range), from, to).error;
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn a_node_without_a_replica_invalidates_keys_and_after_a_gap_everything() {
+    let mut cluster = four_nodes();
+    let client = cluster.connect(4);
+    ["HELLO 3", "CLIENT TRACKING ON NOLOOP", "GET a", "GET k", "GET z"]
+        .iter()
+        .for_each(|line| drop(cluster.request(4, client, line)));
+    assert_eq!(cluster.request(4, client, "SET z 2"), "+OK");
+    ask(&mut cluster, 1, "SET a 2");
+    cluster.pass(1500);
+    assert_eq!(cluster.take_replies(4), [">2 $10 invalidate *1 $1 a"]);
+    cluster.withholds = |_, _, method, _| method == INVALIDATION.number;
+    ask(&mut cluster, 1, "SET k 2");
+    cluster.withholds = |_, _, _, _| false;
+    cluster.pass(110);
+    assert_eq!(cluster.take_replies(4), [">2 $10 invalidate _"]);
+}
+
+#[test]
+fn maxmemory_counts_the_ranges_of_other_nodes() {
+    let mut cluster = four_nodes();
+    resume(&mut cluster);
+    assert_eq!(change(&mut cluster, PolicyChange { replicas: Some(1), ..PolicyChange::default() }), "");
+    cluster.until("apart", |cluster| {
+        holders(cluster, USER_RANGE).iter().all(|node| !holders(cluster, RangeId(4)).contains(node))
+    });
+    assert_eq!(ask(&mut cluster, 1, "CONFIG SET maxmemory 10000"), "+OK");
+    assert_eq!(ask(&mut cluster, 1, &format!("SET a {}", "v".repeat(11_000))), "+OK");
+    assert!((1..=4).all(|node| ask(&mut cluster, node, "SET z 2").starts_with("-OOM")));
+    assert_eq!([ask(&mut cluster, 1, "DEL a"), ask(&mut cluster, 2, "SET z 2")], [":1", "+OK"]);
+}
