@@ -27,7 +27,7 @@ pub(super) struct EventLog {
 impl EventLog {
     /// Logs a range's leader, if it has changed.
     pub(super) fn log_leader(&mut self, now: Now, range: RangeId, registry: &Registry, ranges: &Ranges<impl Engine>) {
-        let Some(replica) = ranges.get(range) else { return };
+        let Some(replica) = ranges.local(range) else { return };
         let Some((leader, term)) = replica.leader() else {
             // A node that joins does not vote yet and hears of the leader later.
             if !replica.members().is_empty() {
@@ -54,6 +54,8 @@ impl EventLog {
         ranges: &Ranges<impl Engine>,
     ) {
         let registry = membership.registry();
+        self.leaders.retain(|range, _| ranges.get(*range).is_some());
+        self.leaderless.retain(|range, _| ranges.local(*range).is_some());
         // A start without a leader raises no event, so check here too.
         ranges.ids().into_iter().for_each(|range| self.log_leader(now, range, registry, ranges));
         let grace = ranges.resources().limits.election_timeout * GRACE_ELECTIONS;

@@ -156,13 +156,13 @@ impl Controller {
     ) -> Result<(), NodeError> {
         let registry = self.membership.registry();
         match event {
-            Event::Lost => self.health.update_refusals(now, registry, ranges),
+            Event::Lost => self.health.update_refusals(now, [range], registry, ranges),
             Event::Leadership => {
-                self.health.report_to_all(now, ranges, out);
+                self.health.report_to_new_leader(now, ranges, out);
                 self.event_log.log_leader(now, range, registry, ranges);
             }
             Event::Serving => {
-                self.health.update_refusals(now, registry, ranges);
+                self.health.update_refusals(now, [range], registry, ranges);
                 self.gossip.hurry(range);
                 self.placement.hurry(now.mono);
                 if range == SYSTEM_RANGE {
@@ -294,7 +294,8 @@ impl Controller {
         // Which peers a range needs can change with consensus alone.
         self.membership.sync_peers(ranges, out);
         self.snapshots.advance(now.mono, self.health.disks(), ranges)?;
-        for replica in ranges.touch_all().filter(|replica| replica.serving().is_some()) {
+        for range in ranges.served() {
+            let Some(replica) = ranges.get_mut(range) else { continue };
             replica.store_suspects(now, self.level)?;
             replica.maybe_check(now)?;
             replica.forget_earlier_starts(now)?;
@@ -377,7 +378,8 @@ fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<
 /// For ranges served here, tells the members up to which entry the log may be cut.
 fn announce_log_retention(now: Now, space: Space, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
     let me = ranges.me();
-    for replica in ranges.touch_all() {
+    for range in ranges.served() {
+        let Some(replica) = ranges.get_mut(range) else { continue };
         let Some(term) = replica.serving() else { continue };
         let index = replica.unneeded(now.mono, space == Space::Ample);
         replica.note_unneeded(now.mono, index);

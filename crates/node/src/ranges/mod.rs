@@ -26,6 +26,10 @@ use crate::metadata::USER_RANGE;
 /// Delay before a write that a busy engine refused is retried.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
 
+/// From so many replicas on, their timers may be late: by this time for each, up to half a heartbeat interval.
+const COALESCED_RANGES_MIN: usize = 16;
+const SLACK_PER_RANGE: Duration = Duration::from_micros(100);
+
 /// See the [module](self).
 pub(crate) struct Ranges<E> {
     all: BTreeMap<RangeId, Place<E>>,
@@ -470,11 +474,26 @@ impl<E: Engine> Ranges<E> {
         if !self.put_off.is_empty() {
             return Duration::ZERO;
         }
-        let first = self.summary.deadlines.first().map(|(deadline, _)| *deadline);
+        let first = self.summary.deadlines.first().map(|(deadline, _)| self.coalesced(*deadline));
         let write_back = Some(self.next_write_back).filter(|at| *at > now);
         let apply = (self.is_behind() || self.is_reshaping()).then(|| now + BUSY_RETRY);
         let deadlines = first.into_iter().chain(self.group_commit.deadline()).chain(write_back).chain(apply);
         deadlines.min().map_or(Duration::MAX, |deadline| deadline.since(now))
+    }
+
+    /// With many ranges, rounds a deadline up, so that their heartbeats share turns and packets.
+    #[inline]
+    fn coalesced(&self, deadline: Time) -> Time {
+        if self.all.len() < COALESCED_RANGES_MIN {
+            return deadline;
+        }
+        let slack = (SLACK_PER_RANGE * self.all.len() as u32).min(self.resources.limits.heartbeat_interval / 2);
+        deadline.as_nanos().checked_next_multiple_of(slack.as_nanos() as u64).map_or(deadline, Time::from_nanos)
+    }
+
+    /// The number of replicas.
+    pub(crate) fn len(&self) -> usize {
+        self.all.len()
     }
 
     /// The ranges whose deadline has passed.

@@ -66,6 +66,11 @@ impl<E: Engine> Range<E> {
         self.replica.raft().may_belong(node)
     }
 
+    /// The index of the last entry that is known to be committed.
+    pub fn commit_index(&self) -> LogIndex {
+        self.replica.raft().commit()
+    }
+
     /// The index of the last entry of the log.
     pub fn last_index(&self) -> LogIndex {
         self.replica.raft().last().index

@@ -16,7 +16,7 @@ mod balance;
 mod clocks;
 mod disks;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use dstore_kv::Growth;
@@ -39,7 +39,7 @@ const TIME_PER_MEBIBYTE: Duration = Duration::from_millis(25);
 
 /// Interval between disk reports while nothing changes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between checks of the disk.
+/// Interval between checks of the disk. A check looks at all replicas, so each hundred of them adds another interval, up to ten.
 const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// Minimum time between attempts to hand over a range because of the disk: a failed attempt costs an election timeout without service.
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(10);
@@ -107,7 +107,7 @@ impl Health {
         if now.mono < self.next_check {
             return;
         }
-        self.next_check = now.mono + CHECK_INTERVAL;
+        self.next_check = now.mono + CHECK_INTERVAL * (1 + ranges.len() as u32 / 100).min(10);
         if self.disks.detect_stall(now.mono, overdue_write(now.mono, ranges)) || now.mono >= self.next_report {
             self.report_to_all(now, ranges, out);
         }
@@ -115,10 +115,14 @@ impl Health {
         let stray_ms = ranges.iter().map(|replica| replica.verdict().stray_ms(now)).find(|ms| *ms != 0).unwrap_or(0);
         self.clocks.log_deviation(stray_ms);
         ranges.iter_mut().for_each(|replica| replica.hold_back(self.disks.is_stalled(), stray_ms != 0));
-        for range in ranges.served() {
-            self.maybe_hand_over(now, range, ranges);
+        self.handed_over_at.retain(|_, at| now.mono.since(*at) < HAND_OVER_INTERVAL);
+        self.served.retain(|range, _| ranges.get(*range).is_some());
+        let served = ranges.served();
+        for range in &served {
+            self.maybe_hand_over(now, *range, ranges);
         }
-        self.update_refusals(now, registry, ranges);
+        let ids = BTreeSet::from_iter(served.into_iter().chain(self.served.keys().copied()));
+        self.update_refusals(now, ids, registry, ranges);
         self.update_fitness(now.mono, stray_ms != 0, ranges);
     }
 
@@ -147,7 +151,7 @@ impl Health {
     /// Notes whether this node is fit to lead more.
     fn update_fitness<E: Engine>(&mut self, now: Time, strays: bool, ranges: &Ranges<E>) {
         let lags = |replica: &Range<E>| {
-            replica.status().commit.0.saturating_sub(replica.applied().position.index.0) > BALANCE_LAG_MAX
+            replica.commit_index().0.saturating_sub(replica.applied().position.index.0) > BALANCE_LAG_MAX
         };
         let is_healthy = !strays && !self.disks.is_stalled() && self.disks.space() == Space::Ample;
         self.balance
@@ -192,9 +196,20 @@ impl Health {
 
     /// Gives each range the verdict of its voters' clocks.
     fn update_verdicts(&self, now: Now, ranges: &mut Ranges<impl Engine>) {
-        let me = ranges.me().0;
+        let (me, mut verdicts) = (ranges.me().0, BTreeMap::new());
         for replica in ranges.iter_mut() {
-            replica.set_verdict(self.clocks.verdict(now.mono, replica.members().voters(), me));
+            let voters = replica.members().voters();
+            if !verdicts.contains_key(voters) {
+                verdicts.insert(voters.to_vec(), self.clocks.verdict(now.mono, voters, me));
+            }
+            replica.set_verdict(verdicts[voters].clone());
+        }
+    }
+
+    /// A range has another leader, which needs a report. Those that change at the same moment share one.
+    pub(super) fn report_to_new_leader(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+        if self.next_report != now.mono + REPORT_INTERVAL || !ranges.is_cut() {
+            self.report_to_all(now, ranges, out);
         }
     }
 
@@ -218,7 +233,7 @@ impl Health {
         let Some(replica) = ranges.get(range) else { return };
         let stalled = self.disks.is_stalled();
         let for_disk = stalled || self.disks.space() > Space::Ample;
-        let tried = self.handed_over_at.get(&range).is_some_and(|at| now.mono.since(*at) < HAND_OVER_INTERVAL);
+        let tried = self.handed_over_at.contains_key(&range);
         if tried || !(for_disk || replica.verdict().stray_ms(now) != 0) {
             return;
         }
@@ -240,9 +255,15 @@ impl Health {
         self.handed_over_at.insert(range, now.mono);
     }
 
-    /// Sets which writes are refused in the ranges that are served here.
-    pub(super) fn update_refusals(&mut self, now: Now, registry: &Registry, ranges: &mut Ranges<impl Engine>) {
-        for range in ranges.ids() {
+    /// Sets which writes are refused in these ranges, if they are served here.
+    pub(super) fn update_refusals(
+        &mut self,
+        now: Now,
+        ids: impl IntoIterator<Item = RangeId>,
+        registry: &Registry,
+        ranges: &mut Ranges<impl Engine>,
+    ) {
+        for range in ids {
             let before = self.served.remove(&range);
             let growth = match ranges.get(range).filter(|replica| replica.serving().is_some()) {
                 Some(replica) => {
