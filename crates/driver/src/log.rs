@@ -28,6 +28,8 @@ pub(crate) struct NodeLog {
     unflushed_bytes: usize,
     unflushed_bytes_max: usize,
     flushing_since: Option<Instant>,
+    is_flush_requested: bool,
+    was_flush_regular: bool,
     /// Set until the entries found at the start are applied.
     replay: Option<Replay>,
     /// The writes that are not submitted yet, and their tickets.
@@ -44,6 +46,8 @@ impl NodeLog {
             unflushed_bytes,
             unflushed_bytes_max,
             flushing_since: None,
+            is_flush_requested: false,
+            was_flush_regular: true,
             replay,
             ops: Vec::new(),
             tickets: Vec::new(),
@@ -83,16 +87,23 @@ impl NodeLog {
         self.log.submit(ops, Box::new(move |result| done(tickets, result)))
     }
 
-    /// Makes the next flush due.
+    /// Asks for a flush, however little was logged.
     pub(crate) fn request_flush(&mut self) {
-        self.unflushed_bytes = self.unflushed_bytes.max(self.unflushed_bytes_max);
+        self.is_flush_requested = true;
     }
 
-    /// Whether the caller must start a flush: the log has grown enough, and none is running.
+    /// Whether the log's growth has caused the last flush. Only such flushes cut it: ranges keep their logs for a number of them.
+    pub(crate) fn was_flush_regular(&self) -> bool {
+        self.was_flush_regular
+    }
+
+    /// Whether the caller must start a flush: the log has grown enough or one was requested, and none is running.
     pub(crate) fn poll_flush(&mut self, now: Instant) -> bool {
-        let is_due = self.flushing_since.is_none() && self.unflushed_bytes >= self.unflushed_bytes_max;
+        let has_grown = self.unflushed_bytes >= self.unflushed_bytes_max;
+        let is_due = (has_grown || self.is_flush_requested) && self.flushing_since.is_none();
         if is_due {
-            (self.flushing_since, self.unflushed_bytes) = (Some(now), 0);
+            (self.flushing_since, self.is_flush_requested, self.was_flush_regular) = (Some(now), false, has_grown);
+            self.unflushed_bytes = if has_grown { 0 } else { self.unflushed_bytes };
         }
         is_due
     }

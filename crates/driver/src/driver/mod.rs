@@ -389,7 +389,8 @@ impl<P: Platform> Application for Driver<P> {
             }
             Mail::Flushed(Ok(persisted)) => {
                 self.log.handle_flushed(net.now(), &persisted);
-                self.drive(net, |node| node.handle_flushed(now, &persisted));
+                let persisted = if self.log.was_flush_regular() { &persisted[..] } else { &[] };
+                self.drive(net, |node| node.handle_flushed(now, persisted));
             }
             Mail::Flushed(Err(error)) => self.fail(net, error),
             Mail::Snapshot(done) => {

@@ -413,6 +413,7 @@ impl<E: Engine> Node<E> {
         if now.mono >= self.next_tick {
             self.next_tick = now.mono + TICK_INTERVAL;
             self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
+            self.ranges.age_dropped_logs(self.backups.is_archiving(now.mono));
             self.ranges.remove_leftovers()?;
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
             self.ranges.engine().tick();

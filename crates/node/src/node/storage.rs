@@ -25,13 +25,14 @@ impl<E: Engine> Node<E> {
     }
 
     /// The engine was flushed: after a power loss each range has at least these entries. Cuts the log up to where no member needs it.
+    /// The list is empty after a flush that only [`Node::poll_flush`] has asked for.
     pub fn handle_flushed(&mut self, now: Now, persisted: &[(RangeId, LogIndex)]) {
         for (range, index) in persisted {
             if let Some(replica) = self.ranges.get_mut(*range) {
                 replica.handle_flushed(now.mono, *index, self.backups.is_archiving(now.mono));
             }
         }
-        match self.ranges.delete_retired_logs() {
+        match self.ranges.delete_retired_logs(!persisted.is_empty()) {
             Ok(deleted) => deleted.into_iter().for_each(|range| self.drain_range(now, range)),
             Err(error) => self.process.fail(error),
         }

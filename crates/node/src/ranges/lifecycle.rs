@@ -35,6 +35,9 @@ const EARLY_MESSAGES_MAX: usize = 16;
 /// The log of a removed replica stays for so many flushes, so that a backup can archive its end.
 const RETIRED_FLUSHES: u8 = 2;
 
+/// While a backup archives the log, that of a dropped replica stays for so many seconds.
+const ARCHIVED_SECONDS: u8 = 10;
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
@@ -49,6 +52,9 @@ pub(super) struct Lifecycle {
     doomed: BTreeSet<RangeId>,
     /// Removed replicas that still have a log, and the flushes since their markers became durable.
     retired: BTreeMap<RangeId, u8>,
+    /// Whether a backup archives the log, and the seconds for which the logs of dropped replicas stay for it.
+    is_archived: bool,
+    lingering: BTreeMap<RangeId, u8>,
     /// Whether a dropped replica's log waits for a flush.
     wants_flush: bool,
     /// The highest id of a dropped replica.
@@ -168,11 +174,25 @@ impl<E: Engine> Ranges<E> {
         self.close(id);
         self.lifecycle.retired.insert(id, RETIRED_FLUSHES);
         self.lifecycle.newest_dropped = self.lifecycle.newest_dropped.max(id.0);
-        self.lifecycle.wants_flush = true;
+        if self.lifecycle.is_archived {
+            self.lifecycle.lingering.insert(id, ARCHIVED_SECONDS);
+        } else {
+            self.lifecycle.wants_flush = true;
+        }
         if planted!(self, DeleteLogBeforeMarker) {
             self.lifecycle.retired.insert(id, u8::MAX);
             self.lifecycle.outputs.push_back(delete_log(id));
         }
+    }
+
+    /// Runs once a second.
+    pub(crate) fn age_dropped_logs(&mut self, is_archived: bool) {
+        self.lifecycle.is_archived = is_archived;
+        self.lifecycle.lingering.retain(|_, seconds| {
+            *seconds -= 1;
+            self.lifecycle.wants_flush |= *seconds == 0;
+            *seconds > 0
+        });
     }
 
     /// True once after a drop.
@@ -397,10 +417,13 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// The engine was flushed: deletes the logs of replicas whose markers have been durable for long enough. Returns their ranges.
-    pub(crate) fn delete_retired_logs(&mut self) -> Result<Vec<RangeId>, NodeError> {
+    pub(crate) fn delete_retired_logs(&mut self, is_regular: bool) -> Result<Vec<RangeId>, NodeError> {
         let mut deleted = Vec::new();
         for (&range, flushes) in &mut self.lifecycle.retired {
-            if *flushes <= RETIRED_FLUSHES && self.resources.engine.get_persisted(&local::retired_key(range))?.is_some()
+            let counts = *flushes == RETIRED_FLUSHES || (is_regular && *flushes < RETIRED_FLUSHES);
+            if counts
+                && !self.lifecycle.lingering.contains_key(&range)
+                && self.resources.engine.get_persisted(&local::retired_key(range))?.is_some()
             {
                 *flushes += 1;
                 deleted.extend((*flushes > RETIRED_FLUSHES).then_some(range));
