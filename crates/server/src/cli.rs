@@ -55,7 +55,7 @@ enum Command {
         long_about = "Run a whole cluster on this machine, to try it out: a process for each node, on loopback.\n\n\
             Prints addresses, process ids, and what to try. Nothing is restarted by itself: kill a node and see what \
             the others do. Ctrl-C stops all.",
-        after_help = "Examples:\n  dstore demo\n  dstore demo --nodes 5 --port 8001 --dir /data/demo --keep"
+        after_help = "Examples:\n  dstore demo\n  dstore demo --nodes 6 --port 8001 --dir /data/demo --keep"
     )]
     Demo(Demo),
 
@@ -216,7 +216,7 @@ struct Demo {
     #[arg(long)]
     tls: bool,
 
-    /// Split and merge ranges all the time, among the keys that exist
+    /// Split, merge and move ranges all the time, among the keys that exist
     #[arg(long)]
     churn: bool,
 

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
-use dstore_node::{Administer, Administered, Check, HandOver, Invite, Remove, SYSTEM_RANGE, USER_RANGE};
+use dstore_node::{
+    Administer, Administered, Check, HandOver, Invite, Move, Policy, PolicyChange, Remove, SYSTEM_RANGE, USER_RANGE,
+};
 
 use crate::config::PeerAddress;
 use crate::non_member::{NonMember, Silence};
@@ -113,6 +115,36 @@ impl Operator {
             Administer { remove: Some(Remove { node, force, names }), ..Administer::default() }
         };
         done(&self.until_done(request, tell)?)
+    }
+
+    /// Moves a replica, and waits until it has arrived. `tell` is called with the progress.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the cluster refuses.
+    pub fn relocate(
+        &mut self,
+        range: u64,
+        from: &NodeName,
+        to: &NodeName,
+        tell: impl FnMut(&str),
+    ) -> anyhow::Result<String> {
+        let names = |node: &NodeName| if node.id == 0 { node.names.clone() } else { vec![format!("{:016x}", node.id)] };
+        let wanted = Move { range, from: names(from), to: names(to) };
+        done(&self.until_done(|_| Administer { relocate: Some(wanted.clone()), ..Administer::default() }, tell)?)
+    }
+
+    /// Changes some fields of the policy, or none. Returns the whole policy.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the cluster refuses.
+    pub fn change_policy(&mut self, change: &PolicyChange) -> anyhow::Result<Policy> {
+        let answer =
+            self.until_done(|_| Administer { policy: Some(change.clone()), ..Administer::default() }, |_| {})?;
+        done(&answer)?;
+        let Some(policy) = answer.policy else { bail!("the node does not tell the policy") };
+        Ok(policy)
     }
 
     /// Invites a node to join, which does not know the cluster's secret. Returns the token for it.

@@ -1,16 +1,19 @@
-//! [`Churn`]: splits and merges ranges all the time, among the keys that exist, to try applications against that. It writes no key.
+//! [`Churn`]: splits, merges and moves ranges all the time, among the keys that exist, to try applications against that. It writes no key.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use dstore_resp::Reply;
 
+use super::administer::{NodeName, Operator};
 use super::ranges::{Cut, Range, Sharding, describe, escape};
 use crate::random;
 
 /// The number of ranges wanders between these.
 const RANGES_MIN: usize = 4;
 const RANGES_MAX: usize = 12;
+/// One in so many changes is a move, if a node lacks the range.
+const CHANGES_PER_MOVE: usize = 3;
 /// Pauses after a change, and after a failure.
 const PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
@@ -34,10 +37,11 @@ impl Churn {
         Ok(churn)
     }
 
-    /// Goes on for ever, also while nodes fail. `tell` is called with each change and each failure.
-    pub fn run(mut self, tell: impl Fn(&str)) -> ! {
+    /// Goes on for ever, also while nodes fail. An `operator` moves replicas. `tell` is called with each change and each failure.
+    pub fn run(mut self, mut operator: Option<Operator>, tell: impl Fn(&str)) -> ! {
         loop {
-            let pause = match self.step() {
+            let moved = operator.as_mut().and_then(|operator| self.maybe_move(operator).transpose());
+            let pause = match moved.unwrap_or_else(|| self.step()) {
                 Ok(done) => {
                     tell(&done);
                     PAUSE
@@ -50,6 +54,19 @@ impl Churn {
             };
             std::thread::sleep(pause);
         }
+    }
+
+    fn maybe_move(&mut self, operator: &mut Operator) -> anyhow::Result<Option<String>> {
+        if below(CHANGES_PER_MOVE)? > 0 {
+            return Ok(None);
+        }
+        let ranges = self.0.ranges()?;
+        let Some(range) = one_of(&ranges)? else { return Ok(None) };
+        let others = Vec::from_iter(self.0.addresses().into_keys().filter(|node| !range.replicas().contains(node)));
+        let (Some(from), Some(to)) = (one_of(range.replicas())?, one_of(&others)?) else { return Ok(None) };
+        let name = |node: &str| node.parse::<NodeName>().map_err(anyhow::Error::msg);
+        operator.relocate(range.id(), &name(from)?, &name(to)?, |_| {})?;
+        Ok(Some(format!("moved range {} from node {from} to node {to}", range.id())))
     }
 
     fn step(&mut self) -> anyhow::Result<String> {
@@ -74,7 +91,7 @@ impl Churn {
         let keyspace = client.call_text(&["INFO", "keyspace"])?;
         let used = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
         let used: Vec<u8> = used.collect();
-        let db = if used.is_empty() { 0 } else { used[below(used.len())?] };
+        let db = one_of(&used)?.copied().unwrap_or(0);
         client.call(&["SELECT", &db.to_string()])?;
         let key = match client.call(&["RANDOMKEY"]).context("cannot find a key")? {
             Reply::Bulk(key) => key[..key.len().min(CUT_BYTES_MAX)].to_vec(),
@@ -82,6 +99,10 @@ impl Churn {
         };
         Ok(Cut { db, key })
     }
+}
+
+fn one_of<T>(all: &[T]) -> anyhow::Result<Option<&T>> {
+    Ok(all.get(below(all.len().max(1))?))
 }
 
 fn below(bound: usize) -> anyhow::Result<usize> {

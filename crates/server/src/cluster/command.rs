@@ -13,6 +13,7 @@ use dstore_node::DATABASES;
 use super::access::{Credentials, LoginArgs};
 use super::administer::{NodeName, Operator};
 use super::churn::Churn;
+use super::policy::{self, PolicyArgs};
 use super::ranges::{self, Cut, Sharding};
 use super::status::{ClusterStatus, Verdict};
 use crate::console::say;
@@ -50,7 +51,7 @@ pub enum ClusterCommand {
     /// Remove a node from the cluster permanently
     #[command(
         long_about = "Take a node out of the cluster, for good.\n\n\
-            Waits until no range counts on it any more; a node that runs then stops by itself, with exit code 4. Its data \
+            Moves its replicas to other nodes first, and shows the time left. A node that runs then stops by itself, with exit code 4. Its data \
             directory never starts again: to come back, the machine joins with a new one. The removal goes on by itself if \
             this command is interrupted. It is refused while the others could not go on without the node, unless --force \
             is given.",
@@ -97,11 +98,28 @@ pub enum ClusterCommand {
     /// Remove the cut at a key, so that two ranges become one
     #[command(
         long_about = "Remove the cut at a key, so that two ranges become one, while clients work.\n\n\
-            All nodes must be up. The merge goes on by itself if this command is interrupted.",
+            Both ranges first move to the same nodes, all of which must be up.",
         after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\n\
             Example:\n  dstore cluster merge user:5000 --connect 10.0.0.1:6379"
     )]
     Merge(AtKey),
+
+    /// Move a replica of a range to another node
+    #[command(
+        long_about = "Move a replica of a range to another node, while clients work.\n\n\
+            Returns when the move is done; it goes on by itself if this command is interrupted. The planner leaves the range there for \
+            ten minutes, or while it is paused.",
+        after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
+            dstore cluster move 7 --from 4be1 --to 10.0.0.4:6379 --peer 10.0.0.1:6379 --cluster-secret-file secret"
+    )]
+    Move(MoveReplica),
+
+    /// Show or change how the cluster places its ranges; pause or resume that
+    #[command(
+        after_help = "Examples:\n  dstore cluster placement --peer 10.0.0.1:6379 --cluster-secret-file secret\n  \
+            dstore cluster placement --replicas 5 --leader-place zone=a --peer 10.0.0.1:6379 --cluster-secret-file secret"
+    )]
+    Placement(SetPolicy),
 
     /// Allow splits in a cluster that an older version has founded
     #[command(long_about = format!(
@@ -110,17 +128,18 @@ pub enum ClusterCommand {
     ))]
     EnableSharding(Connect),
 
-    /// Split and merge ranges all the time, to try applications against that
+    /// Split, merge and move ranges all the time, to try applications against that
     #[command(
         long_about = "Split and merge ranges all the time, among the keys that exist, to try applications against that.\n\n\
             Keeps 4 to 12 ranges, and removes cuts that others have made. Runs until it is stopped; the last cuts stay. \
             Not for production."
     )]
-    Churn(Connect),
+    Churn(RunChurn),
 }
 
 /// What an operator consents to.
-const CONSEQUENCES: &str = "From the first split on, also after all cuts are removed again:\n  \
+const CONSEQUENCES: &str = "The cluster now splits and moves ranges by itself. With more nodes than replicas, a node no longer holds all data.\n\
+    From the first split on, also after all cuts are removed again:\n  \
     - Versions (KV.VERSION, KV.CAS, KV.WATCH) are unique only within a range. Each key's version still rises.\n  \
     - Older versions of `dstore backup` are refused, and no node can go back to an older version.";
 
@@ -218,6 +237,50 @@ pub struct TransferLeader {
     to: Option<NodeName>,
 }
 
+/// `dstore cluster move`.
+#[derive(Args)]
+pub struct MoveReplica {
+    /// The range's id, as shown by `dstore cluster ranges`
+    #[arg(value_name = "RANGE")]
+    range: u64,
+
+    /// The node that gives the replica up: its id or the start of its id, or one of its addresses
+    #[arg(long, value_name = "NODE")]
+    from: NodeName,
+
+    /// The node that gets it
+    #[arg(long, value_name = "NODE")]
+    to: NodeName,
+
+    #[command(flatten)]
+    access: Access,
+}
+
+/// `dstore cluster placement`.
+#[derive(Args)]
+pub struct SetPolicy {
+    #[command(flatten)]
+    access: Access,
+
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    changes: PolicyArgs,
+}
+
+/// `dstore cluster churn`.
+#[derive(Args)]
+pub struct RunChurn {
+    /// File with the cluster's secret; with it, replicas are moved too
+    #[arg(long, value_name = "FILE")]
+    cluster_secret_file: Option<PathBuf>,
+
+    #[command(flatten)]
+    connect: Connect,
+}
+
 /// `dstore cluster check`.
 #[derive(Args)]
 pub struct CheckReplicas {
@@ -277,9 +340,19 @@ impl ClusterCommand {
                 sharding.merge(&cut).map_err(|error| sharding.name_silent_nodes(&cut, error))?
             }
             ClusterCommand::EnableSharding(connect) => format!("{}\n{CONSEQUENCES}", connect.sharding()?.enable()?),
-            ClusterCommand::Churn(connect) => {
+            ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
+                access.operator()?.relocate(range, &from, &to, progress)?
+            }
+            ClusterCommand::Placement(SetPolicy { access, json, changes }) => {
+                let policy = access.operator()?.change_policy(&changes.change())?;
+                if json { format!("{:#}", policy::json(&policy)) } else { policy::table(&policy) }
+            }
+            ClusterCommand::Churn(RunChurn { cluster_secret_file, connect }) => {
+                let access = cluster_secret_file
+                    .map(|cluster_secret_file| Access { peer: connect.connect.clone(), cluster_secret_file });
+                let operator = access.as_ref().map(Access::operator).transpose()?;
                 let tell = |line: &str| say(&format!("{line}\n"));
-                Churn::begin(connect.sharding()?, tell)?.run(tell)
+                Churn::begin(connect.sharding()?, tell)?.run(operator, tell)
             }
         };
         say(&format!("{done}\n"));

@@ -10,6 +10,7 @@ pub mod churn;
 pub mod command;
 pub mod info;
 pub mod placement;
+mod policy;
 pub mod ranges;
 pub mod status;
 mod survey;

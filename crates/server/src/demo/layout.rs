@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 
 use crate::cluster::access::Credentials;
+use crate::cluster::administer::Operator;
 use crate::config::ByteSize;
 use crate::console::say;
 use crate::data_dir::DataDir;
@@ -22,6 +23,9 @@ const ADMIN_ABOVE: u16 = 200;
 
 /// Maximum number of nodes: as many as can found a cluster.
 const NODES_MAX: u16 = 9;
+
+/// Copies of each range.
+const REPLICAS: u16 = 3;
 
 /// Minimum memory per node.
 const NODE_MEMORY_MIN: u64 = 16 << 20;
@@ -155,6 +159,38 @@ impl Layout {
         )
     }
 
+    /// Whether there are more nodes than copies of a range.
+    pub(super) fn spreads(&self) -> bool {
+        self.nodes.len() > usize::from(REPLICAS)
+    }
+
+    /// The lines that tell how to see ranges spread; empty if they do not.
+    pub(super) fn how_to_spread(&self) -> String {
+        if !self.spreads() {
+            return String::new();
+        }
+        format!(
+            "write a gigabyte, and watch it spread in the web console:\n  redis-benchmark{tls} -p {port} -t set -r 100000000 -n 250000 -d 4000\n\
+             have a dead node's data copied sooner than after five minutes:\n  \
+             {program} cluster placement --repair-after 20s --peer {peer} --cluster-secret-file {secret}\n",
+            tls = self.with_tls(" --tls --cacert"),
+            port = self.nodes[0].listen.port(),
+            program = self.program,
+            peer = self.nodes[0].peer,
+            secret = self.secret.display(),
+        )
+    }
+
+    /// An operator of the cluster; none for a single node, which has no port for peers.
+    ///
+    /// # Errors
+    ///
+    /// The secret cannot be read.
+    pub(super) fn operator(&self) -> anyhow::Result<Option<Operator>> {
+        let peers = self.nodes.iter().map(|node| node.peer.to_string().parse()).collect::<Result<Vec<_>, _>>()?;
+        (peers.len() > 1).then(|| Operator::new(peers, &self.secret)).transpose()
+    }
+
     /// `flags` and the file with the authority, for a command that connects to the nodes; empty without TLS.
     pub(super) fn with_tls(&self, flags: &str) -> String {
         let authority = self.certificates.as_ref().map(|dir| dir.join("ca.crt"));
@@ -239,6 +275,7 @@ impl Layout {
         if self.nodes.len() > 1 {
             let peers: Vec<String> = self.nodes.iter().map(|node| node.peer.to_string()).collect();
             settings.insert("peers".to_owned(), peers.into());
+            settings.insert("replicas".to_owned(), i64::from(REPLICAS).into());
             settings.insert("peer_listen".to_owned(), node.peer.to_string().into());
             settings.insert("cluster_secret_file".to_owned(), text(&self.secret)?);
         }

@@ -45,7 +45,7 @@ enum Event {
     Stop,
 }
 
-/// Runs a cluster until the user stops it. With `churns`, its ranges split and merge all the time.
+/// Runs a cluster until the user stops it. With `churns`, its ranges split, merge and move all the time.
 ///
 /// # Errors
 ///
@@ -156,9 +156,11 @@ impl Demo {
         let mut sharding = Sharding::connect(target)?;
         sharding.enable()?;
         let churn = Churn::begin(sharding, |_| {})?;
-        std::thread::Builder::new().name("churn".to_owned()).spawn(|| churn.run(|_| {}))?;
+        let operator = layout.operator()?;
+        std::thread::Builder::new().name("churn".to_owned()).spawn(|| churn.run(operator, |_| {}))?;
         let (program, first, tls) = (&layout.program, layout.nodes[0].listen, layout.with_tls(" --tls-ca-cert-file"));
-        say(&format!("ranges split and merge all the time:\n  {program} cluster ranges --connect {first}{tls}\n\n"));
+        let changes = if layout.spreads() { "split, merge and move" } else { "split and merge" };
+        say(&format!("ranges {changes} all the time:\n  {program} cluster ranges --connect {first}{tls}\n\n"));
         Ok(())
     }
 
@@ -185,7 +187,8 @@ impl Demo {
         format!(
             "{table}\ndata in {dir}{stays}\n\ntry it, on any node:\n  redis-cli{cli_tls} -p {first} set greeting hello\n  \
              redis-cli{cli_tls} -p {last} get greeting\nkill one, watch, and start it again:\n  kill -9 {pid}\n  \
-             {program} cluster status --node {nodes}{status_tls}\n  {program} start --config {config}\nadd one more (it stays when the demo ends):\n  {join}\nCtrl-C stops all.\n\n",
+             {program} cluster status --node {nodes}{status_tls}\n  {program} start --config {config}\nadd one more (it stays when the demo ends):\n  {join}\n{spread}Ctrl-C stops all.\n\n",
+            spread = layout.how_to_spread(),
             join = layout.how_to_join(),
             cli_tls = layout.with_tls(" --tls --cacert"),
             status_tls = layout.with_tls(" --tls-ca-cert-file"),

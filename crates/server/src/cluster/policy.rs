@@ -1,0 +1,104 @@
+//! `dstore cluster placement`: the flags that change a cluster's policy, and the policy as text.
+
+use clap::Args;
+use dstore_node::{Policy, PolicyChange};
+use serde_json::{Value, json};
+
+use crate::config::{ByteSize, Period};
+use crate::console::aligned;
+
+/// Changes to the policy.
+#[derive(Args)]
+#[command(next_help_heading = "Changes")]
+pub struct PolicyArgs {
+    /// Voting copies of each range
+    #[arg(long, value_name = "N")]
+    replicas: Option<u32>,
+
+    /// The replicas of a node that is silent for so long are copied elsewhere
+    #[arg(long, value_name = "TIME")]
+    repair_after: Option<Period>,
+
+    /// A larger range is split
+    #[arg(long, value_name = "SIZE")]
+    range_bytes_max: Option<ByteSize>,
+
+    /// No split for balance makes a smaller range
+    #[arg(long, value_name = "SIZE")]
+    range_bytes_min: Option<ByteSize>,
+
+    /// Maximum rate at which each node sends ranges to others; 0 for no limit
+    #[arg(long, value_name = "SIZE")]
+    move_bytes_per_second: Option<ByteSize>,
+
+    /// Keep leaders on the nodes with this label, such as zone=a; "" for anywhere
+    #[arg(long, value_name = "LABEL")]
+    leader_place: Option<String>,
+
+    /// The nodes with this label hold only copies without a vote; "" for no such nodes
+    #[arg(long, value_name = "LABEL")]
+    far_place: Option<String>,
+
+    /// Copies of each range in the far place
+    #[arg(long, value_name = "N")]
+    far_replicas: Option<u32>,
+
+    /// Stop splitting, merging, balancing and repairing. Moves under way and removals of nodes go on
+    #[arg(long, conflicts_with = "resume")]
+    pause: bool,
+
+    /// End a pause
+    #[arg(long)]
+    resume: bool,
+}
+
+impl PolicyArgs {
+    /// The request to the cluster.
+    pub fn change(self) -> PolicyChange {
+        PolicyChange {
+            replicas: self.replicas,
+            is_paused: (self.pause || self.resume).then_some(self.pause),
+            repair_after_ms: self.repair_after.map(|period| period.0),
+            range_bytes_max: self.range_bytes_max.map(|size| size.0),
+            range_bytes_min: self.range_bytes_min.map(|size| size.0),
+            move_bytes_per_second: self.move_bytes_per_second.map(|size| size.0),
+            leader_place: self.leader_place,
+            far_place: self.far_place,
+            far_replicas: self.far_replicas,
+        }
+    }
+}
+
+/// The policy for people, by the names of the flags.
+pub fn table(policy: &Policy) -> String {
+    let label = |label: &str| if label.is_empty() { "-" } else { label }.to_owned();
+    let rate = policy.move_bytes_per_second;
+    let rows = [
+        ("planner", if policy.is_paused { "paused" } else { "running" }.to_owned()),
+        ("replicas", policy.replicas.to_string()),
+        ("repair-after", Period(policy.repair_after_ms).to_string()),
+        ("range-bytes-max", ByteSize(policy.range_bytes_max).to_string()),
+        ("range-bytes-min", ByteSize(policy.range_bytes_min).to_string()),
+        ("move-bytes-per-second", if rate == 0 { "no limit".to_owned() } else { ByteSize(rate).to_string() }),
+        ("leader-place", label(&policy.leader_place)),
+        ("far-place", label(&policy.far_place)),
+        ("far-replicas", policy.far_replicas.to_string()),
+    ];
+    aligned(&rows.map(|(name, value)| [name.to_owned(), value])).trim_end().to_owned()
+}
+
+/// The policy for programs.
+pub fn json(policy: &Policy) -> Value {
+    let label = |label: &str| (!label.is_empty()).then(|| label.to_owned());
+    json!({
+        "paused": policy.is_paused,
+        "replicas": policy.replicas,
+        "repair_after_ms": policy.repair_after_ms,
+        "range_bytes_max": policy.range_bytes_max,
+        "range_bytes_min": policy.range_bytes_min,
+        "move_bytes_per_second": policy.move_bytes_per_second,
+        "leader_place": label(&policy.leader_place),
+        "far_place": label(&policy.far_place),
+        "far_replicas": policy.far_replicas,
+    })
+}
