@@ -188,3 +188,16 @@ fn a_demo_with_churn_cuts_an_empty_cluster_and_then_among_the_keys() {
     assert_eq!(read(nodes[2], "user:7").as_deref(), Some("seven"));
     assert_eq!(demo.stop().code(), Some(0));
 }
+
+#[test]
+fn a_demo_of_six_keeps_three_copies_and_its_churn_moves_them() {
+    let scratch = Scratch::new("demo");
+    let (demo, nodes) = start_demo(&scratch, &scratch.path().join("demo"), &["--nodes", "6", "--churn"]);
+    set(nodes[0], "user:7", "seven");
+    let has_three = |nodes: &serde_json::Value| nodes.as_array().unwrap().len() == 3;
+    until("each range has three nodes", || listed(nodes[1], "assigned").iter().all(has_three).then_some(()));
+    until("a replica moves", || listed(nodes[1], "reason").contains(&"operator".into()).then_some(()));
+    assert_eq!(read(nodes[2], "user:7").as_deref(), Some("seven"));
+    assert!(get(nodes[2], "/metrics").1.contains("dstore_placement_ranges_moving{reason=\"operator\"}"));
+    assert_eq!(demo.stop().code(), Some(0));
+}

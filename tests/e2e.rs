@@ -30,6 +30,7 @@ mod ranges;
 mod script_results;
 mod secrets;
 mod space;
+mod steering;
 mod stock;
 mod tls;
 mod tools;

@@ -30,7 +30,7 @@ pub(crate) fn listed(node: SocketAddr, field: &str) -> Vec<Value> {
     ranges.iter().map(|range| range[field].clone()).collect()
 }
 
-fn query<T: FromRedisValue>(node: SocketAddr, line: &str) -> T {
+pub(crate) fn query<T: FromRedisValue>(node: SocketAddr, line: &str) -> T {
     let words: Vec<&str> = line.split(' ').collect();
     redis::cmd(words[0]).arg(&words[1..]).query(&mut connect(node)).unwrap()
 }
