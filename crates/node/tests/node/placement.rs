@@ -88,8 +88,9 @@ fn a_replica_moves_away_and_straight_back_and_old_news_does_not_drop_it() {
 fn the_copies_of_a_dead_node_are_repaired_and_it_drops_them_when_it_returns() {
     let mut cluster = four_nodes();
     cluster.machine(1).away = true;
+    cluster.pass(350);
     resume(&mut cluster);
-    cluster.pass(500);
+    cluster.pass(400);
     assert!(RANGES.iter().all(|range| holders(&cluster, *range) == [2, 3]), "a restart moves nothing");
     cluster.until("repaired", |cluster| RANGES.iter().all(|range| holders(cluster, *range) == [2, 3, 4]));
     cluster.pass(200);
