@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_node::{
-    ADMINISTER, Administer, Administered, Applied, Check, ClientAddress, Join, Member, Node, NodeLimits, NodeParts,
-    Now, Output, Part, Reading, Remove, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
+    ADMINISTER, Administer, Administered, Applied, ClientAddress, Join, Member, Node, NodeLimits, NodeParts, Now,
+    Output, Part, Reading, SYSTEM_RANGE, ServerInfo, SessionId, USER_RANGE,
 };
 use dstore_raft::Time;
 use dstore_rpc::{
@@ -534,54 +534,6 @@ impl Cluster {
         self.start(id, address, &[]);
     }
 
-    pub(crate) fn remove(&mut self, node: u64, force: bool) -> Administered {
-        self.have(&Administer { remove: Some(Remove { node, force, ..Remove::default() }), ..Administer::default() })
-    }
-
-    /// Moves a replica.
-    pub(crate) fn relocate(&mut self, range: RangeId, from: u64, to: u64) -> Administered {
-        let [from, to] = [from, to].map(|node| vec![format!("{node:016x}")]);
-        self.have(&Administer {
-            relocate: Some(dstore_node::Move { range: range.0, from, to }),
-            ..Administer::default()
-        })
-    }
-
-    /// Makes a cut at a key of database 0.
-    pub(crate) fn split(&mut self, name: &str) -> Administered {
-        self.reshape(dstore_node::ReshapeKind::Split, name)
-    }
-
-    /// Removes it.
-    pub(crate) fn merge(&mut self, name: &str) -> Administered {
-        self.reshape(dstore_node::ReshapeKind::Merge, name)
-    }
-
-    pub(crate) fn reshape(&mut self, kind: dstore_node::ReshapeKind, name: &str) -> Administered {
-        let mut plan = 0;
-        for _ in 0..6000 {
-            match self.ask_to_reshape(kind, name, plan) {
-                Some(answer) if !answer.pending => return answer,
-                Some(answer) => plan = answer.plan,
-                None => {}
-            }
-            self.pass(1);
-        }
-        panic!("not in a minute: {kind:?} at {name}");
-    }
-
-    /// Asks once, if the system range has a leader.
-    pub(crate) fn ask_to_reshape(
-        &mut self,
-        kind: dstore_node::ReshapeKind,
-        name: &str,
-        plan: u64,
-    ) -> Option<Administered> {
-        let cut = dstore_storage::layout::key::encode_prefix(0, name.as_bytes()).into();
-        let reshape = Some(dstore_node::Reshape { kind: kind.into(), cut, plan });
-        Some(self.administer(self.leader(SYSTEM_RANGE)?, &Administer { reshape, ..Administer::default() }))
-    }
-
     /// The node's engine is flushed, and the node hears of it.
     pub(crate) fn flush_all(&mut self, id: u64) {
         let (now, machine) = (self.now_at(id), self.machine(id));
@@ -605,23 +557,6 @@ impl Cluster {
         let flipped: Vec<u8> =
             value.iter().enumerate().map(|(at, byte)| byte ^ u8::from(at + 1 == value.len())).collect();
         engine.write(&[WriteOp::Put { key: key.into(), value: flipped.into() }]).unwrap();
-    }
-
-    /// Has the replicas of a range compared.
-    pub(crate) fn check(&mut self, range: RangeId) -> Administered {
-        let mut id = 0;
-        for _ in 0..6000 {
-            if let Some(leader) = self.leader(range) {
-                let check = Check { range: range.0, id, ..Check::default() };
-                let answer = self.administer(leader, &Administer { check: Some(check), ..Administer::default() });
-                if !answer.pending {
-                    return answer;
-                }
-                id = answer.check;
-            }
-            self.pass(1);
-        }
-        panic!("no end of the check of range {range}");
     }
 
     pub(crate) fn connect(&mut self, id: u64) -> SessionId {

@@ -1,6 +1,7 @@
 //! A node driven by hand: what the tests of the core share.
 
 pub(crate) mod cluster;
+mod operator;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
