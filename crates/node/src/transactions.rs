@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{DraftOutput, Drafts, Pages, Range, ReadDone, SYSTEM_RANGE, Served};
 use dstore_storage::{Engine, RangeId, Term};
-use dstore_transaction::fetch::{Fetch, Page};
+use dstore_transaction::messages::fetch::{Fetch, Page};
 use dstore_transaction::messages::{Answer, Envelope, Step, Subject, Verdict};
 use dstore_transaction::{Coordinator, Drafted, Output as FromCoordinator};
 use dstore_wire::messages::TRANSACT;

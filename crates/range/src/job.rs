@@ -6,7 +6,7 @@ use dstore_kv::{Cursors, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
 use dstore_transaction::Drafted;
-use dstore_transaction::fetch::Page;
+use dstore_transaction::messages::fetch::Page;
 use dstore_wire::Done;
 
 use crate::division::Tally;

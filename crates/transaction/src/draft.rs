@@ -9,8 +9,8 @@ use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_wire::{Batch, Charge, Done, Work};
 
-use crate::fetch::State;
 use crate::locks::Locks;
+use crate::messages::fetch::State;
 use crate::messages::{Basis, Part, Room, WireChange};
 
 /// Asks the node for a draft.

@@ -20,7 +20,6 @@ macro_rules! mark {
 mod balance;
 mod coordinator;
 mod draft;
-pub mod fetch;
 mod history;
 mod holds;
 mod key_set;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dstore_kv::{Direction, View, ViewError, Visitor};
 use dstore_storage::layout::{Generation, key};
 use dstore_transaction::Drafted;
-use dstore_transaction::fetch::Scan;
+use dstore_transaction::messages::fetch::Scan;
 
 use super::evaluate::Sources;
 use super::source::{Place, Source};

@@ -22,8 +22,8 @@ use std::time::Duration;
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, Reader};
-use dstore_transaction::fetch::Page;
 use dstore_transaction::messages::Id;
+use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted};
 use dstore_wire::{Batch, CLAIM_INTERVAL, COORDINATOR, Claim, Done, NodeLimits, Now};
 
@@ -272,10 +272,16 @@ impl Drafts {
     }
 
     /// Goes on after an evaluation. Returns the result, if there is one.
-    fn conclude(&mut self, task: Task, evaluated: Evaluated, coordinator: &Coordinator) -> Option<(u64, Drafted)> {
+    fn conclude(&mut self, mut task: Task, evaluated: Evaluated, coordinator: &Coordinator) -> Option<(u64, Drafted)> {
         let drafted = match evaluated {
             Evaluated::Drafted(drafted) => Some(drafted),
-            Evaluated::TooMuch => None,
+            Evaluated::TooMuch => {
+                // These are pinned before the local data is frozen, so that no later split or move fails the draft.
+                for range in self.fetches.ranges(task.request.connection) {
+                    task.request.at_least.entry(range).or_default();
+                }
+                None
+            }
             Evaluated::Missed(misses, spent) => {
                 task.long.iter().for_each(|long| long.claim.clear());
                 self.fetches.begin_round((&task.request, task.long.is_some()), (misses, spent), coordinator);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_storage::RangeId;
 use dstore_storage::layout::tag;
 use dstore_transaction::KeyBag;
-use dstore_transaction::fetch::State;
+use dstore_transaction::messages::fetch::State;
 use dstore_wire::COORDINATOR;
 
 use super::remote::excerpt::Excerpt;

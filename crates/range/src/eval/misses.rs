@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
-use dstore_transaction::fetch::Scan;
+use dstore_transaction::messages::fetch::Scan;
 
 /// The memory of a fetched record besides its bytes.
 const RECORD_BYTES: u64 = 96;

@@ -1,11 +1,17 @@
 //! Drafts that fetch their records. Node 3 has no replica, and node 1 leads all ranges.
 
+use dstore_node::ReshapeKind;
 use dstore_testkit::babble::Babble;
-use dstore_transaction::fetch::{Fetch, Page};
+use dstore_transaction::messages::fetch::{Fetch, Page};
 
 use super::spread::{cut_cluster, cut_cluster_with};
 use super::*;
 use crate::driver::limits;
+
+scenarios! {
+    a_script_never_sees_records_of_two_moments: MixFetchedStates;
+    a_feed_has_the_changes_of_a_child_whose_news_is_late: FetchPastSpan;
+}
 
 /// Pages have 4 KiB.
 fn with_small_pages() -> Cluster {
@@ -120,9 +126,8 @@ fn few_pages_and_bytes_are_fetched() {
     }
 }
 
-#[test]
-fn a_script_never_sees_records_of_two_moments() {
-    let (cluster, mut rounds) = (&mut cut_cluster(), 0);
+fn a_script_never_sees_records_of_two_moments(cluster: &mut Cluster) {
+    let mut rounds = 0;
     run(cluster, 1, "MSET a b b current c unused");
     let (reply, _) = relay(cluster, "EVAL return(redis.call('get',redis.call('get','a'))) 2 a z", |cluster, _| {
         rounds += 1;
@@ -174,13 +179,46 @@ fn a_long_read_outlasts_a_restart_a_split_and_moves_of_its_range() {
         let (reply, _) = relay(cluster, "KEYS *", |cluster, fetches| {
             if fetches.iter().any(|fetch| fetch.number == 10) {
                 heal(cluster);
-                cluster.machine(1).reads_stand_still = true;
                 event(cluster);
-                cluster.read(1);
             }
         });
         assert!(reply.starts_with("*1001 "), "{reply}");
     }
+}
+
+#[test]
+fn long_work_ends_although_ranges_change_during_each_of_its_evaluations() {
+    for request in ["KEYS *k", "EVAL redis.call('set','a',1)return(redis.call('keys','*k')) 0"] {
+        let cluster = &mut cut_cluster();
+        run(cluster, 1, &format!("MSET k v {}", many("k# v m# v z# v", 3000)));
+        cluster.machine(3).reads_stand_still = true;
+        begin(cluster, 3, request);
+        let answered = [ReshapeKind::Split, ReshapeKind::Merge].repeat(20).into_iter().find_map(|kind| {
+            let drafts = std::mem::take(&mut cluster.machine(3).readings);
+            cluster.ask_to_reshape(kind, "l", 0);
+            cluster.pass(10);
+            let now = cluster.now;
+            drafts.into_iter().for_each(|draft| cluster.machine(3).node.handle_read(now, draft.run()).unwrap());
+            cluster.pass(5);
+            cluster.take_replies(3).pop()
+        });
+        assert_eq!(answered.as_deref(), Some("*1 $1 k"), "{request}");
+    }
+}
+
+fn a_feed_has_the_changes_of_a_child_whose_news_is_late(cluster: &mut Cluster) {
+    let begun = run(cluster, 3, "KV.WATCH k");
+    let follow = format!("KV.WATCH k FROM {}", begun.split(' ').nth(2).unwrap());
+    run(cluster, 1, "SET kz first");
+    cluster.withholds = |_, to, method, _| to == 3 && method != TRANSACT;
+    split(cluster, "km");
+    run(cluster, 1, "SET kz second; SET ka third");
+    begin(cluster, 3, &follow);
+    heal(cluster);
+    let reply = replies(cluster, 3, 1).remove(0);
+    assert_eq!(reply.matches(" $3 set ").count(), 3, "{reply}");
+    merge(cluster, "km");
+    assert_eq!(run(cluster, 3, &follow), reply);
 }
 
 #[test]

@@ -1,5 +1,24 @@
 //! Transactions across ranges. The keys `a`, `k` and `z` lie in the ranges 1, 3 and 4. At first, node 1 leads all ranges.
 
+/// Makes a test of each scenario. With the feature `planted`, the scenario must also fail with each of its bugs.
+macro_rules! scenarios {
+    ($($name:ident: $($bug:ident),+;)*) => {
+        mod rules {
+            $(#[test]
+            fn $name() {
+                super::$name(&mut super::cut_cluster());
+                #[cfg(feature = "planted")]
+                for bug in [$(dstore_node::Planted::$bug),+] {
+                    let mut cluster = super::cut_cluster();
+                    cluster.machines.values_mut().for_each(|machine| machine.node.plant(bug));
+                    let scenario = std::panic::AssertUnwindSafe(|| super::$name(&mut cluster));
+                    assert!(std::panic::catch_unwind(scenario).is_err(), "{bug:?} goes unnoticed");
+                }
+            })*
+        }
+    };
+}
+
 mod blocked;
 mod commands;
 mod contention;
@@ -7,6 +26,7 @@ mod crosswise;
 mod failures;
 mod fetches;
 mod large;
+mod outlasting;
 mod protocol;
 mod reshape;
 mod spread;
@@ -46,6 +66,16 @@ fn lead_at(cluster: &mut Cluster, to: u64) {
     }
     cluster.pass(10);
     assert_eq!(RANGES.map(|range| cluster.leader(range)), [Some(to); 4]);
+}
+
+#[track_caller]
+fn split(cluster: &mut Cluster, name: &str) {
+    assert_eq!(cluster.split(name).error, "");
+}
+
+#[track_caller]
+fn merge(cluster: &mut Cluster, name: &str) {
+    assert_eq!(cluster.merge(name).error, "");
 }
 
 fn status(cluster: &Cluster, node: u64, range: RangeId) -> RangeStatus {

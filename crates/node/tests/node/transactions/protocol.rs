@@ -6,25 +6,6 @@ use dstore_node::Applied;
 
 use super::*;
 
-/// Makes a test of each scenario. With the feature `planted`, the scenario must also fail with each of its bugs.
-macro_rules! scenarios {
-    ($($name:ident: $($bug:ident),+;)*) => {
-        mod rules {
-            $(#[test]
-            fn $name() {
-                super::$name(&mut super::cut_cluster());
-                #[cfg(feature = "planted")]
-                for bug in [$(dstore_node::Planted::$bug),+] {
-                    let mut cluster = super::cut_cluster();
-                    cluster.machines.values_mut().for_each(|machine| machine.node.plant(bug));
-                    let scenario = std::panic::AssertUnwindSafe(|| super::$name(&mut cluster));
-                    assert!(std::panic::catch_unwind(scenario).is_err(), "{bug:?} goes unnoticed");
-                }
-            })*
-        }
-    };
-}
-
 scenarios! {
     a_prepare_is_refused_after_a_probe_has_said_no: PrepareBehindFence, CommitAtFirstYes;
     a_range_votes_only_when_its_part_is_durable: VoteBeforeCommit;

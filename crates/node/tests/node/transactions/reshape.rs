@@ -51,16 +51,6 @@ fn indexed(cluster: &Cluster, range: u64) -> Vec<String> {
     names
 }
 
-#[track_caller]
-fn split(cluster: &mut Cluster, name: &str) {
-    assert_eq!(cluster.split(name).error, "");
-}
-
-#[track_caller]
-fn merge(cluster: &mut Cluster, name: &str) {
-    assert_eq!(cluster.merge(name).error, "");
-}
-
 #[test]
 fn the_first_split_keeps_keys_deadlines_scripts_and_users() {
     let mut cluster = Cluster::of_three();
@@ -168,41 +158,6 @@ fn nothing_is_left_of_a_range_that_was_merged_away() {
 }
 
 #[test]
-fn blocked_clients_keep_their_order() {
-    let mut cluster = cut_cluster();
-    begin(&mut cluster, 3, "BLPOP m 0");
-    begin(&mut cluster, 2, "BLPOP m 0");
-    split(&mut cluster, "l");
-    merge(&mut cluster, "h");
-    merge(&mut cluster, "l");
-    cluster.pass(50);
-    run(&mut cluster, 1, "RPUSH m first second");
-    assert!(replies(&mut cluster, 3, 1)[0].contains("first"));
-    assert!(replies(&mut cluster, 2, 1)[0].contains("second"));
-}
-
-#[test]
-fn exec_fails_only_if_a_watched_absent_key_has_existed_meanwhile() {
-    for (between, fails) in [("SET other 1", false), ("SET m 1; DEL m", true), ("SET m 1; FLUSHALL", true)] {
-        let mut cluster = cut_cluster();
-        let client = cluster.connect(3);
-        assert_eq!(cluster.request(3, client, "WATCH m"), "+OK");
-        split(&mut cluster, "l");
-        run(&mut cluster, 2, between);
-        merge(&mut cluster, "h");
-        merge(&mut cluster, "l");
-        cluster.administer(
-            1,
-            &Administer { hand_over: Some(HandOver { to: 2, names: Vec::new() }), ..Administer::default() },
-        );
-        cluster.pass(10);
-        cluster.request(3, client, "MULTI");
-        cluster.request(3, client, "INCR n");
-        assert_eq!(cluster.request(3, client, "EXEC").contains(":1"), !fails, "{between}");
-    }
-}
-
-#[test]
 fn a_feed_has_each_change_once_across_the_first_split_and_a_merge() {
     let mut cluster = Cluster::of_three();
     let begun = run(&mut cluster, 2, "KV.WATCH k");
@@ -218,26 +173,6 @@ fn a_feed_has_each_change_once_across_the_first_split_and_a_merge() {
         let values = Vec::from_iter(reply.match_indices("value-").map(|(at, _)| &reply[at..at + 10]));
         assert_eq!(values, written, "round {round}");
     }
-}
-
-#[test]
-fn the_transactions_of_a_removed_node_neither_prevent_a_merge_nor_count_as_refused() {
-    let mut cluster = cut_cluster();
-    withhold_steps(&mut cluster);
-    begin(&mut cluster, 3, "MSET a 1 z 2");
-    let prepares = take_steps(&mut cluster);
-    deliver(&mut cluster, 1, &prepares);
-    cluster.machine(3).away = true;
-    assert_eq!(cluster.remove(3, false).error, "");
-    cluster.until("the records are forgotten", |cluster| records(cluster, 1) == (0, 0));
-
-    cluster.withheld.clear();
-    cluster.withholds = |_, to, method, _| (to, method) == (3, TRANSACT);
-    let probes = prepares.iter().map(|step| Step { action: Some(Action::Probe(())), ..step.clone() });
-    deliver(&mut cluster, 1, &Vec::from_iter(probes.chain(prepares.clone())));
-    assert!(cluster.withheld.is_empty(), "any answer would be a No");
-    merge(&mut cluster, "p");
-    assert_eq!(run(&mut cluster, 2, "MGET a z"), "*2 $1 1 $1 2");
 }
 
 #[test]

@@ -12,10 +12,10 @@ mod contention;
 mod failures;
 #[path = "large.rs"]
 mod large;
+#[path = "outlasting.rs"]
+mod outlasting;
 #[path = "protocol.rs"]
 mod protocol;
-#[path = "reshape.rs"]
-mod reshape;
 
 use dstore_node::Policy;
 

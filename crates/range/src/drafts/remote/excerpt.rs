@@ -6,7 +6,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{Direction, Visitor};
-use dstore_transaction::fetch::{Page, State};
+use dstore_transaction::messages::fetch::{Page, State};
 use dstore_transaction::{KeyBag, KeySet};
 
 use crate::eval::misses::record_bytes;

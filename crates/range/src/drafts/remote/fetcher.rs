@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_transaction::fetch::{Fetch, Page, Pin, Scan, State};
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Scan, State};
 use dstore_wire::planted;
 
 use super::excerpt::Excerpt;

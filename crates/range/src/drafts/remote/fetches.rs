@@ -8,7 +8,7 @@ use dstore_raft::Time;
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
-use dstore_transaction::fetch::{Fetch, Page, Pin, Purpose};
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose};
 use dstore_transaction::messages::{Id, Subject};
 use dstore_transaction::{Coordinator, DraftRequest};
 use dstore_wire::{Batch, COORDINATOR, Charge, Command, Item, NodeLimits, ReplyBudget, Work};
@@ -190,6 +190,11 @@ impl Fetches {
         }
     }
 
+    /// The ranges that a draft has asked.
+    pub(crate) fn ranges(&self, connection: u64) -> impl Iterator<Item = RangeId> {
+        self.all.get(&connection).into_iter().flat_map(|fetching| fetching.ranges.keys().copied())
+    }
+
     /// Drops the excerpts of a draft, and releases its pins.
     pub(crate) fn end(&mut self, connection: u64) {
         let Some(fetching) = self.all.remove(&connection) else { return };
@@ -199,7 +204,7 @@ impl Fetches {
             self.outputs.extend(fetcher.pin(false).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
         }
         // Freeing millions of records would stall the loop.
-        if fetching.is_long {
+        if fetching.bytes() > SHORT_PAGES_MAX * page_bytes(&self.limits) {
             self.outputs.push_back(DraftOutput::Read(Reading::new(COORDINATOR, 0, move || {
                 drop(fetching);
                 Ok(Read::Nothing)

@@ -7,7 +7,7 @@ use dstore_kv::{Direction, View, ViewError};
 use dstore_resp::glob_matches;
 use dstore_storage::layout::{Head, key};
 use dstore_transaction::KeyBag;
-use dstore_transaction::fetch::{Fetch, Page, Purpose, Scan, State, Value};
+use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Value};
 
 use crate::eval::misses::record_bytes;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dstore_kv::ViewError;
 use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, RangeId, Reader};
-use dstore_transaction::fetch::{Fetch, Page, Pin, Purpose, Scan, State};
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, Scan, State};
 use dstore_transaction::messages::{Id, Subject};
 use dstore_wire::{COORDINATOR, NodeLimits, planted};
 

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use crate::messages::Subject;
+use super::Subject;
 
 /// Asks the leader of a range for records. Answer: a [`Page`].
 #[derive(Clone, PartialEq, prost::Message)]

@@ -1,12 +1,14 @@
 //! The messages between coordinators and leaders, and the record that a range keeps of a transaction. All are protobuf.
 
+pub mod fetch;
+
 use std::fmt;
 
 use bytes::Bytes;
 use dstore_kv::{Change, Growth, RangeState};
 use dstore_storage::layout::{Head, key};
 
-use crate::fetch::{Fetch, Page, Pin};
+use self::fetch::{Fetch, Page, Pin};
 use crate::key_set::KeySet;
 
 /// The body of [`TRANSACT`](dstore_wire::messages::TRANSACT): what one node has for another in a turn.
