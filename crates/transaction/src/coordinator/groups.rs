@@ -89,9 +89,13 @@ impl Groups {
         self.add_keys(connection, member.item()).waiting.push(member);
     }
 
+    pub(super) fn has_lines(&self) -> bool {
+        !self.lines.is_empty()
+    }
+
     /// Puts a new request in the line for one of its keys. Returns it if it must run now.
     pub(super) fn join(&mut self, member: Member) -> Option<Member> {
-        let may_wait = !self.lines.is_empty() && may_join(&member.request.batch);
+        let may_wait = self.has_lines() && may_join(&member.request.batch);
         let Some(connection) = may_wait.then(|| self.line_of(member.item())).flatten() else { return Some(member) };
         self.push(connection, member);
         None

@@ -137,18 +137,29 @@ impl Coordinator {
     pub fn handle_request(&mut self, now: Time, request: Request) {
         self.leave(now, request.origin.connection);
         if let Some(member) = self.groups.join(Member::new(request, now + self.context.request_timeout)) {
-            self.begin(now, member);
+            self.start(now, member, true);
         }
     }
 
-    fn begin(&mut self, now: Time, Member { request, deadline, .. }: Member) {
+    fn begin(&mut self, now: Time, member: Member) {
+        self.start(now, member, false);
+    }
+
+    fn start(&mut self, now: Time, Member { request, deadline, .. }: Member, is_new: bool) {
         let connection = request.origin.connection;
-        self.transactions.insert(connection, Transaction::new(deadline, request));
+        self.transactions.insert(connection, Transaction::new(deadline, request, is_new));
         self.with(now, connection, Transaction::begin_attempt);
     }
 
     /// Takes the result of [`Output::Draft`].
     pub fn handle_drafted(&mut self, now: Time, connection: u64, drafted: Drafted) {
+        // A line for its keys may have opened while it was fetching.
+        if self.groups.has_lines()
+            && let Some(member) = self.transactions.get(&connection).and_then(Transaction::as_new_member)
+            && self.groups.join(member).is_none()
+        {
+            return self.with(now, connection, Transaction::end);
+        }
         self.with(now, connection, |transaction, context| transaction.handle_drafted(drafted, context));
     }
 

@@ -22,7 +22,7 @@ use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Touched,
 
 use super::Context;
 use super::following::{Following, Next};
-use super::groups::is_group;
+use super::groups::{Member, is_group};
 use super::holding::{Awaits, Holding};
 use super::post::Output;
 use super::staging::Staging;
@@ -80,6 +80,8 @@ struct Blocking {
 #[derive(Debug)]
 pub(super) struct Transaction {
     request: Request,
+    /// It has not waited in a line, and has had no draft.
+    is_new: bool,
     phase: Phase,
     holding: Holding,
     following: Following,
@@ -101,12 +103,13 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new(deadline: Time, request: Request) -> Transaction {
+    pub(super) fn new(deadline: Time, request: Request, is_new: bool) -> Transaction {
         let timeout = request.batch.waiting_command().and_then(Command::waits).map(|wait| wait.timeout);
         let until = timeout.map_or(Time::default(), |timeout| request.batch.items[0].arrived + timeout);
         Transaction {
             holding: Holding::new(request.origin.connection),
             request,
+            is_new,
             following: Following::default(),
             phase: Phase::Backoff,
             draft: None,
@@ -134,6 +137,11 @@ impl Transaction {
     /// Its request, if an attempt has met a conflict.
     pub(super) fn contending(&self) -> Option<&Request> {
         (self.conflicts > 0).then_some(&self.request)
+    }
+
+    /// Its request, if that may still join a line.
+    pub(super) fn as_new_member(&self) -> Option<Member> {
+        self.is_new.then(|| Member::new(self.request.clone(), self.deadline))
     }
 
     pub(super) fn is_catching_up(&self) -> bool {
@@ -231,6 +239,7 @@ impl Transaction {
 
     pub(super) fn handle_drafted(&mut self, drafted: Drafted, context: &mut Context) {
         let is_validated = matches!(self.phase, Phase::Validating { .. });
+        self.is_new = false;
         match drafted {
             _ if !self.awaits_draft() => {}
             Drafted::Refused(error) => self.answer(Ok(vec![error]), context),
