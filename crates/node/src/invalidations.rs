@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dstore_raft::{Configuration, Time};
+use dstore_raft::{ProgressState, Time};
+use dstore_range::Range;
 use dstore_rpc::{Identity, NodeId};
-use dstore_storage::{RangeId, Term};
+use dstore_storage::{Engine, RangeId, Term};
 use dstore_wire::placement::{ChangedKey, INVALIDATION, Invalidation, SUBSCRIPTION, Subscription};
 use dstore_wire::{Origin, Touched, planted};
 
@@ -110,12 +111,16 @@ impl Invalidations {
     }
 
     /// Passes on the changes of a range that is led here.
-    pub(crate) fn publish(&mut self, touched: &Touched, members: &Configuration, out: &mut Outbox) {
-        if planted!(self, NoRemoteInvalidations) {
+    pub(crate) fn publish(&mut self, touched: &Touched, leader: &Range<impl Engine>, out: &mut Outbox) {
+        if self.subscribers.is_empty() || planted!(self, NoRemoteInvalidations) {
             return;
         }
-        for (node, subscriber) in
-            self.subscribers.iter_mut().filter(|(node, it)| it.until.is_some() && !members.is_voter(**node))
+        // A voter that waits for a snapshot applies nothing.
+        let peers = leader.status().peers;
+        let applies = |node: &NodeId| {
+            peers.iter().any(|it| it.id == *node && it.is_voter && it.state == ProgressState::Replicate)
+        };
+        for (node, subscriber) in self.subscribers.iter_mut().filter(|(node, it)| it.until.is_some() && !applies(node))
         {
             let all =
                 touched.all || touched.keys.iter().map(|(key, _)| key.len() + 16).sum::<usize>() > MESSAGE_BYTES_MAX;

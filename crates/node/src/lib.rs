@@ -19,7 +19,7 @@
 //! | `cluster::gossip`, `atlas` | what leaders tell all nodes about their ranges |
 //! | `cluster::steering` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
 //! | `invalidations` | changed keys, for clients that cache keys of ranges which their node lacks |
-//! | `cluster::placement`, `cluster::planner` | whom a range adds, promotes or removes |
+//! | `cluster::placement`, `cluster::member_changes` | whom a range adds, promotes or removes |
 //! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |

@@ -77,6 +77,8 @@ pub struct NodeLimits {
     pub place: Vec<String>,
     /// The policy that a cluster without one gets from this node. 0 replicas stand for `voters_max`.
     pub policy: Policy,
+    /// The free space on its disk that is not offered to replicas.
+    pub free_bytes_floor: u64,
 }
 
 impl Default for NodeLimits {
@@ -112,6 +114,7 @@ impl Default for NodeLimits {
             allows_sharding: true,
             moved_records_max: 1_000,
             place: Vec::new(),
+            free_bytes_floor: 0,
             policy: Policy { replicas: 0, ..Policy::default() },
         }
     }

@@ -24,6 +24,13 @@
 //! | 20 | call | [`OVERVIEW`](crate::overview::OVERVIEW): the web console of a node asks how another is |
 //! | 21 | call | [`FETCH`](crate::large_answer::FETCH): a gateway takes the next part of a large answer |
 //! | 22 | message | [`TRANSACT`]: steps of transactions across ranges, and their answers |
+//! | 23 | message | [`NEWS`](crate::placement::NEWS): the ranges that a node leads |
+//! | 24 | message | [`ORDER`](crate::placement::ORDER): the planner has a leader hand over, or find a cut |
+//! | 25 | message | [`VACANCY`](crate::placement::VACANCY): a node is ready for a replica |
+//! | 26 | message | [`INVALIDATION`](crate::placement::INVALIDATION): changed keys, for a node without a replica |
+//! | 27 | message | a node says that it serves a backup |
+//! | 28 | call | it asks for a piece of a range's data or log |
+//! | 29 | message | [`SUBSCRIPTION`](crate::placement::SUBSCRIPTION): a node asks for the messages 26 |
 //! | 32 | stream | [`SNAPSHOT`]: the data of a range; the opening says of which, the chunks are `dstore-storage`'s |
 //! | 33 | stream | [`SNAPSHOT_REST`]: the rest of a snapshot whose connection broke |
 //!

@@ -184,7 +184,7 @@ pub struct News {
     /// The last entry of the system range that it has applied.
     #[prost(uint64, tag = "3")]
     pub system_index: u64,
-    /// The free space on its disk, if measured.
+    /// The free space on its disk above `free_bytes_floor`, if measured.
     #[prost(uint64, optional, tag = "4")]
     pub free_bytes: Option<u64>,
 }

@@ -14,8 +14,9 @@ use dstore_wire::messages::{
 
 use super::Controller;
 use super::invitations::{self, Invitations};
+use super::member_changes::{MemberChanges, Target};
 use super::membership::{Membership, Registry};
-use super::planner::{Planner, Target};
+use super::steering::core_voters;
 use crate::host::Host;
 use crate::output::Outbox;
 use crate::ranges::Ranges;
@@ -247,9 +248,9 @@ fn remove(
         return Ok(Administered { members, node, bytes_left, ..progress });
     }
     // Any learner that follows the log counts: it has time to catch up.
-    let target = &Target { voters_max: ranges.resources().limits.voters_max, ..Target::default() };
-    let planner = Planner { now: now.mono, status, target, caught_up_at: LogIndex(0) };
-    if let Some(why) = planner.objection_to_removing(NodeId(node)).filter(|_| !wanted.force) {
+    let target = &Target { voters_max: core_voters(ranges), ..Target::default() };
+    let changes = MemberChanges { now: now.mono, status, target, caught_up_at: LogIndex(0) };
+    if let Some(why) = changes.objection_to_removing(NodeId(node)).filter(|_| !wanted.force) {
         mark!(RemovalRefused);
         return refuse(why);
     }

@@ -31,9 +31,15 @@ pub(crate) struct Gossip {
     next_round: Time,
     /// Ranges whose news cannot wait for it.
     urgent: BTreeSet<RangeId>,
-    /// When each peer was last heard, or first expected; and the free space on its disk.
-    heard: BTreeMap<NodeId, (Time, Option<u64>)>,
-    /// The last entry of the system range that any peer has applied.
+    heard: BTreeMap<NodeId, Heard>,
+}
+
+/// What a node has last told about itself.
+#[derive(Debug, Default)]
+struct Heard {
+    /// When that was, or when it was first expected.
+    at: Time,
+    free_bytes: Option<u64>,
     system_index: u64,
 }
 
@@ -82,7 +88,9 @@ impl Gossip {
             let interval = ranges.resources().limits.election_timeout;
             (ids, self.next_round) = (ranges.led(), now.mono + interval);
             ranges.atlas_mut().expire(now.mono, SILENT_ROUNDS_MAX * interval);
-            peers.iter().for_each(|peer| _ = self.heard.entry(*peer).or_insert((now.mono, None)));
+            peers
+                .iter()
+                .for_each(|peer| _ = self.heard.entry(*peer).or_insert(Heard { at: now.mono, ..Heard::default() }));
         }
         let mut news = News { ranges: Vec::new(), is_complete, system_index: system_index(ranges), free_bytes };
         for replica in ids.into_iter().filter_map(|id| ranges.get(id)) {
@@ -97,8 +105,7 @@ impl Gossip {
 
     /// Takes in a node's news.
     pub(super) fn hear(&mut self, now: Time, from: NodeId, news: News, ranges: &mut Ranges<impl Engine>) {
-        self.heard.insert(from, (now, news.free_bytes));
-        self.system_index = self.system_index.max(news.system_index);
+        self.heard.insert(from, Heard { at: now, free_bytes: news.free_bytes, system_index: news.system_index });
         if news.is_complete {
             let led = BTreeSet::from_iter(news.ranges.iter().map(|range| range.range));
             ranges.atlas_mut().doubt(|sighting| sighting.leader == from && !led.contains(&sighting.news.range));
@@ -112,12 +119,14 @@ impl Gossip {
 
     /// For how long a node has been silent, and the free space that it last told.
     pub(super) fn last_heard(&self, now: Time, node: NodeId) -> (Duration, Option<u64>) {
-        self.heard.get(&node).map_or((Duration::ZERO, None), |(at, free_bytes)| (now.since(*at), *free_bytes))
+        self.heard.get(&node).map_or((Duration::ZERO, None), |heard| (now.since(heard.at), heard.free_bytes))
     }
 
     /// Whether no peer is known to have later assignments than this node.
-    pub(super) fn is_informed(&self, ranges: &Ranges<impl Engine>) -> bool {
-        system_index(ranges) >= self.system_index
+    pub(super) fn is_informed(&self, now: Time, ranges: &Ranges<impl Engine>) -> bool {
+        self.heard
+            .values()
+            .all(|heard| heard.system_index <= system_index(ranges) || now.since(heard.at) > super::SILENT_AFTER)
     }
 }
 

@@ -6,10 +6,10 @@ mod gossip;
 pub(crate) mod health;
 mod invitations;
 mod level;
+mod member_changes;
 pub(crate) mod membership;
 mod moves;
 mod placement;
-mod planner;
 mod plans;
 pub(crate) mod snapshots;
 mod steering;
@@ -207,7 +207,7 @@ impl Controller {
     ) -> Result<(), NodeError> {
         self.health.check(now, self.membership.registry(), ranges, out);
         self.steer(now, ranges, out);
-        if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(ranges), ranges)? {
+        if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(now.mono, ranges), ranges)? {
             for range in ranges.served() {
                 self.placement.step(now, range, &records, &mut self.membership, ranges, out)?;
                 ranges.get_mut(range).map_or(Ok(()), |replica| replica.follow_level(now, self.level))?;
@@ -228,13 +228,9 @@ impl Controller {
         if !self.gossip.is_due(now.mono) || !(ranges.is_cut() || self.is_placing(ranges)) {
             return Ok(());
         }
-        self.gossip.tell(
-            now,
-            &self.membership.registry().peers(),
-            self.health.disks().status(None).free_bytes,
-            ranges,
-            out,
-        )
+        let floor = ranges.resources().limits.free_bytes_floor;
+        let room = self.health.disks().status(None).free_bytes.map(|free| free.saturating_sub(floor));
+        self.gossip.tell(now, &self.membership.registry().peers(), room, ranges, out)
     }
 
     pub(crate) fn handle_news(

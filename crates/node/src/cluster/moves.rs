@@ -112,11 +112,15 @@ impl Controller {
     /// Refuses the removal of a node that holds a range without a majority.
     pub(super) fn check_removal(&self, now: Now, node: u64, ranges: &Ranges<impl Engine>) -> Result<(), Failure> {
         let answers = |voter: &&u64| self.gossip.last_heard(now.mono, dstore_raft::NodeId(**voter)).0 < SILENT_AFTER;
-        let mut held = ranges.atlas().iter().filter(|it| it.shape.is_some() && it.news.has(node)).map(|it| &it.news);
-        match held.find(|news| 2 * news.voters.iter().filter(answers).count() <= news.voters.len()) {
-            Some(news) => refuse(format!(
-                "range {} has no majority, and may need node {node:016x}: bring its nodes back first, or say --force",
-                news.range
+        let lacks_majority = |id: &&RangeId| {
+            // A range that has had no leader since this node's start has no news.
+            let told = ranges.atlas().get(**id).map(|it| (&it.news.voters, it.news.has(node)));
+            let known = told.or_else(|| ranges.described().assignment(**id).map(|it| (&it.voters, it.has(node))));
+            known.is_some_and(|(voters, is_held)| is_held && 2 * voters.iter().filter(answers).count() <= voters.len())
+        };
+        match ranges.described().ranges.keys().filter(|id| !ranges.is_everywhere(**id)).find(lacks_majority) {
+            Some(range) => refuse(format!(
+                "range {range} has no majority, and may need node {node:016x}: bring its nodes back first, or say --force"
             )),
             None => Ok(()),
         }

@@ -1,5 +1,5 @@
 //! [`Placement`]: moves the members of the ranges that are served here towards their assignments and the node records,
-//! one step of the [`Planner`] at a time.
+//! one step of the [`MemberChanges`] at a time.
 //!
 //! A removed node runs until it has left every range *for good*. A range's leader may have an old copy of the system range in which the
 //! node is still a member, and would add it again. So each range records removed nodes itself, and no later leader adds them again.
@@ -17,8 +17,9 @@ use dstore_wire::placement::Vacancy;
 use dstore_wire::plan::ReshapeKind;
 use dstore_wire::{Now, planted};
 
+use super::member_changes::{Goal, MemberChanges, Step, Target};
 use super::membership::Membership;
-use super::planner::{Goal, Planner, Step, Target};
+use super::steering::core_voters;
 use crate::output::Outbox;
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
@@ -70,8 +71,13 @@ impl Placement {
             replica.shape().is_none_or(|shape| shape.phase.is_none() && shape.generation < described.horizon());
         let may_change = self.is_informed && is_at_rest && !described.is_reshaping(id);
         if replica.shape().is_none() || id == LIBRARY_RANGE {
-            let assignment = described.assignment(described.core()).filter(|_| may_change);
-            return Goal::Everywhere { voters: assignment.map_or(Vec::new(), |it| ids(&it.voters)) };
+            // The planner does not see the system range. That follows the library, whose news names extra voters during a change.
+            let told = ranges.atlas().get(described.core()).filter(|it| it.is_current && id == SYSTEM_RANGE);
+            let is_settled =
+                |voters: &Vec<NodeId>| ranges.library().is_some_and(|library| library.members().voters() == voters);
+            let followed = || told.map(|it| ids(&it.news.voters)).filter(is_settled);
+            let voters = described.assignment(described.core()).map(|it| ids(&it.voters)).or_else(followed);
+            return Goal::Everywhere { voters: voters.filter(|_| may_change).unwrap_or_default() };
         }
         let Some(assignment) = described.assignment(id).filter(|_| may_change) else { return Goal::Unchanged };
         let term = replica.applied().position.term.0;
@@ -137,7 +143,7 @@ impl Placement {
             kept: Vec::new(),
             // A node that has left the ranges of a plan never sees how it ends.
             needs_other_leader: plan.is_some(),
-            voters_max: ranges.resources().limits.voters_max,
+            voters_max: core_voters(ranges),
         };
         let removed = records.iter().filter(|record| record.is_removed());
         // Nodes leave the system range last: the leader of a range must be able to read the node records.
@@ -156,7 +162,7 @@ impl Placement {
         let status = &replica.status();
         let led = self.led.entry(range).or_default();
         let caught_up_at = std::mem::replace(&mut led.commit, status.commit);
-        let step = Planner { now: now.mono, status, target: &target, caught_up_at }.next_step();
+        let step = MemberChanges { now: now.mono, status, target: &target, caught_up_at }.next_step();
         if step != Step::Nothing || !target.kept.is_empty() {
             self.next_round = now.mono + ROUND_INTERVAL_BUSY;
         }

@@ -3,7 +3,7 @@
 //! All state is in the replicas. See `docs/internals/ranges.md`.
 
 use bytes::Bytes;
-use dstore_range::{LIBRARY_RANGE, SHARDING, SYSTEM_RANGE, Shape, library_span};
+use dstore_range::{LIBRARY_RANGE, PLACEMENT, SYSTEM_RANGE, Shape, library_span};
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_wire::messages::{Administered, Descriptor};
@@ -46,7 +46,7 @@ pub(super) fn administer(
         (Some(_), ReshapeKind::Allow) => return Ok(done("sharding is on")),
         (Some(last), _) => last,
         (None, _) if logged.is_some() || described.ranges.is_empty() => return Ok(pending("")),
-        (None, _) if controller.level() < SHARDING => {
+        (None, _) if controller.level() < PLACEMENT => {
             return refuse("not all nodes run a version that can split ranges");
         }
         (None, ReshapeKind::Allow) => {
@@ -56,7 +56,7 @@ pub(super) fn administer(
         }
         (None, _) => return refuse(NEEDS_CONSENT),
     };
-    if !is_cut(&wanted.cut, ranges.resources().limits.commands.key_bytes_max) {
+    if !is_valid_cut(&wanted.cut, ranges.resources().limits.commands.key_bytes_max) {
         return refuse("a range cannot begin there: the key is too long, or the database does not exist");
     }
     let begins_range = |range: &Descriptor| range.start == wanted.cut;
@@ -121,7 +121,7 @@ pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges:
             .atlas()
             .get(range)
             .and_then(|it| it.news.cut.as_ref())
-            .filter(|cut| is_cut(cut, key_bytes_max) && is_inside(cut))
+            .filter(|cut| is_valid_cut(cut, key_bytes_max) && is_inside(cut))
     };
     let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, described.horizon(), described)) else { return false };
     if let Some(system) = ranges.served_mut(SYSTEM_RANGE) {
@@ -131,7 +131,7 @@ pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges:
 }
 
 /// Whether a range may begin at these bytes: they are the prefix of a key.
-fn is_cut(cut: &[u8], key_bytes_max: usize) -> bool {
+fn is_valid_cut(cut: &[u8], key_bytes_max: usize) -> bool {
     let head = key::named_like(cut);
     let is_sound =
         |name: key::UserKey<'_>| name.sub.is_empty() && name.db < DATABASES && name.key.len() <= key_bytes_max;

@@ -48,6 +48,12 @@ pub(super) fn policy(ranges: &Ranges<impl Engine>) -> Policy {
     Policy { replicas: if policy.replicas == 0 { voters } else { policy.replicas }, ..policy }
 }
 
+/// How many nodes vote in the ranges that every node holds.
+pub(super) fn core_voters(ranges: &Ranges<impl Engine>) -> usize {
+    let replicas = ranges.described().policy.as_ref().map_or(0, |policy| policy.replicas);
+    ranges.resources().limits.voters_max.max(replicas as usize)
+}
+
 /// Whether this node leads the system range and has applied all of it. Only then may it change a descriptor.
 pub(super) fn is_settled(ranges: &Ranges<impl Engine>) -> bool {
     ranges.get(SYSTEM_RANGE).is_some_and(|system| {
@@ -88,7 +94,7 @@ impl Controller {
             policy: policy(ranges),
             nodes: nodes.map(|record| (record.node, self.node_state(now.mono, record))).collect(),
             core: described.ranges.get(&described.core()).map(state).unwrap_or_default(),
-            core_voters: ranges.resources().limits.voters_max.max(policy(ranges).replicas as usize),
+            core_voters: core_voters(ranges),
             ranges: with_keys.into_iter().map(state).collect(),
             may_reshape: described.running().is_none() && !plans::is_node_leaving(registry, ranges),
             may_move_leaders: !self.health.is_balance_paused(now.mono),

@@ -77,7 +77,7 @@ impl<E: Engine> Node<E> {
         if let Some(leader) =
             self.ranges.get(range).filter(|replica| replica.leads() && !self.ranges.is_everywhere(range))
         {
-            self.invalidations.publish(&touched, leader.members(), &mut self.outputs);
+            self.invalidations.publish(&touched, leader, &mut self.outputs);
         }
         if !self.invalidations.is_remote(range) {
             self.gateway.hear_range(at!(self, now), Told::Changed(touched));

@@ -23,7 +23,7 @@ impl<E: Engine> Ranges<E> {
         for id in Vec::from_iter(gone.map(Range::id)) {
             self.drop_replica(id, EntryId::default())?;
         }
-        if self.is_reshaping() || !self.is_cut() || !std::mem::take(&mut self.has_leftovers) {
+        if self.has_pending_change() || !self.is_cut() || !std::mem::take(&mut self.has_leftovers) {
             return Ok(());
         }
         self.has_leftovers = !planted!(self, KeepDroppedKeys) && self.delete_uncovered_keys()?;

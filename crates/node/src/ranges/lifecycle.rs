@@ -27,7 +27,7 @@ use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE, all_ranges, first_ranges};
 
 /// More ranges than any node has: a peer that asks for more is faulty.
-const RANGES_MAX: usize = 100_000;
+const REPLICAS_MAX: usize = 100_000;
 
 /// Messages that are kept for ranges which are about to be created: the votes of a few children.
 const EARLY_MESSAGES_MAX: usize = 16;
@@ -138,7 +138,7 @@ impl<E: Engine> Ranges<E> {
     /// Whether a range that is missing here may begin empty. After a drop, only when it is wanted again, and nothing of the old replica is left.
     pub(super) fn needs_empty_replica(&self, id: RangeId) -> Result<bool, NodeError> {
         if self.described().start_of(id).is_none()
-            || self.all.len() >= RANGES_MAX
+            || self.all.len() >= REPLICAS_MAX
             || self.has_log(id)
             || self.jobs.contains_key(&id)
         {
@@ -233,7 +233,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether a split, a merge or a snapshot waits for the engine, or for another replica.
     #[inline]
-    pub(super) fn is_reshaping(&self) -> bool {
+    pub(super) fn has_pending_change(&self) -> bool {
         let Lifecycle { at_boundary, incoming, doomed, .. } = &self.lifecycle;
         !at_boundary.is_empty() || !incoming.is_empty() || !doomed.is_empty()
     }

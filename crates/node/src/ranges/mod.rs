@@ -418,7 +418,7 @@ impl<E: Engine> Ranges<E> {
             }
         }
         self.writing.extend(&visited);
-        if self.is_reshaping() {
+        if self.has_pending_change() {
             self.reshape(now)?;
         }
         if self.atlas.has_changed() || !self.reshaped.is_empty() {
@@ -476,7 +476,7 @@ impl<E: Engine> Ranges<E> {
         }
         let first = self.summary.deadlines.first().map(|(deadline, _)| self.coalesced(*deadline));
         let write_back = Some(self.next_write_back).filter(|at| *at > now);
-        let apply = (self.is_behind() || self.is_reshaping()).then(|| now + BUSY_RETRY);
+        let apply = (self.is_behind() || self.has_pending_change()).then(|| now + BUSY_RETRY);
         let deadlines = first.into_iter().chain(self.group_commit.deadline()).chain(write_back).chain(apply);
         deadlines.min().map_or(Duration::MAX, |deadline| deadline.since(now))
     }

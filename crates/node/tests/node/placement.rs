@@ -1,9 +1,11 @@
 //! Nodes that hold only some ranges. The keys `a`, `k` and `z` lie in the ranges 1, 3 and 4.
 
-use dstore_node::{Administer, NodeLimits, Policy, PolicyChange, USER_RANGE, departed_at, ranges_in};
+use dstore_node::{
+    Administer, NodeLimits, Policy, PolicyChange, Remove, SYSTEM_RANGE, USER_RANGE, departed_at, ranges_in,
+};
 use dstore_storage::layout::tag;
 use dstore_storage::{Direction, Log, RangeId, Reader};
-use dstore_wire::placement::{INVALIDATION, NEWS, News};
+use dstore_wire::placement::{INVALIDATION, NEWS, News, VACANCY};
 use prost::Message as _;
 
 use crate::driver::cluster::Cluster;
@@ -198,4 +200,43 @@ fn maxmemory_counts_the_ranges_of_other_nodes() {
     assert_eq!(ask(&mut cluster, 1, &format!("SET a {}", "v".repeat(11_000))), "+OK");
     assert!((1..=4).all(|node| ask(&mut cluster, node, "SET z 2").starts_with("-OOM")));
     assert_eq!([ask(&mut cluster, 1, "DEL a"), ask(&mut cluster, 2, "SET z 2")], [":1", "+OK"]);
+}
+
+#[test]
+fn five_replicas_give_the_only_range_five_voters() {
+    let mut cluster = Cluster::of_three();
+    cluster.join(4, "four:1");
+    cluster.join(5, "five:1");
+    assert_eq!(change(&mut cluster, PolicyChange { replicas: Some(5), ..PolicyChange::default() }), "");
+    cluster.until("five vote", |cluster| cluster.vote(&[1, 2, 3, 4, 5]));
+}
+
+#[test]
+fn a_dead_node_loses_its_vote_in_the_system_range_before_its_drain_ends() {
+    let mut cluster = four_nodes();
+    cluster.machine(3).away = true;
+    cluster.withholds = |_, _, method, _| method == VACANCY.number;
+    cluster.pass(300);
+    let remove = Administer { remove: Some(Remove { node: 3, ..Remove::default() }), ..Administer::default() };
+    assert!(cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &remove).pending);
+    cluster.pass(500);
+    cluster.machine(2).away = true;
+    cluster.pass(500);
+    assert!(cluster.leader(SYSTEM_RANGE).is_some());
+}
+
+#[test]
+fn the_last_holder_of_a_range_is_not_removed_even_if_nobody_has_its_news() {
+    let mut cluster = four_nodes();
+    cluster.join(5, "five:1");
+    cluster.pass(300);
+    relocate(&mut cluster, USER_RANGE, 1, 4);
+    relocate(&mut cluster, USER_RANGE, 2, 5);
+    [4, 5].into_iter().for_each(|node| cluster.machine(node).away = true);
+    for (node, address) in [(3, "three:1"), (1, "one:1"), (2, "two:1")] {
+        cluster.flush_all(node);
+        cluster.restart(node, address, true);
+    }
+    cluster.pass(500);
+    assert!(cluster.remove(3, false).error.contains("range 1 has no majority"));
 }

@@ -19,7 +19,8 @@
 //! field 0x0d | db (u8)                              size of a database in a range with a span (u64); absent is 0
 //! field 0x0e | key of a feed or of a change         KV.WATCH for the range's keys, if it has a span
 //! field 0x10                                        the range's balance of committed transactions (u64); absent is 0
-//! field 0x11                                        the replica is removed: the index of its seal (u64), or empty
+//! field 0x11                                        the replica is removed: the index of its seal (u64), or empty;
+//!                                                   or it has moved away: term (u64) | index (u64)
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head

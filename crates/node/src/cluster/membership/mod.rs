@@ -108,7 +108,8 @@ impl Membership {
         self.has_left_all |= ranges.known().all(|range| self.left.contains(range));
         self.has_left_all |= planted!(ranges, LeaveAtOnce) && self.is_leaving;
         let mut needed = ranges.nodes();
-        if ranges.iter().any(|replica| !replica.members().is_member(ranges.me())) {
+        if ranges.iter().any(|replica| ranges.is_everywhere(replica.id()) && !replica.members().is_member(ranges.me()))
+        {
             // This copy predates this node's membership, so it does not tell which nodes the range needs.
             needed.extend(self.registry.all().map(|record| record.node));
         }

@@ -1,4 +1,4 @@
-//! [`Planner`]: decides whom a range adds, promotes or removes next. It reads only its own fields, and changes nothing.
+//! [`MemberChanges`]: decides whom a range adds, promotes or removes next. It reads only its own fields, and changes nothing.
 //!
 //! ```text
 //!  (no member) ──has a record──> learner ──has caught up, room among the voters──> voter ──marked as removed──> (no member)
@@ -61,7 +61,7 @@ pub(super) struct Target {
 }
 
 /// What a range's leader knows at one moment.
-pub(super) struct Planner<'a> {
+pub(super) struct MemberChanges<'a> {
     pub(super) now: Time,
     pub(super) status: &'a Status,
     pub(super) target: &'a Target,
@@ -69,7 +69,7 @@ pub(super) struct Planner<'a> {
     pub(super) caught_up_at: LogIndex,
 }
 
-impl Planner<'_> {
+impl MemberChanges<'_> {
     pub(super) fn next_step(&self) -> Step {
         if self.status.configuration.is_joint() {
             return Step::Wait;
@@ -96,7 +96,11 @@ impl Planner<'_> {
     fn step_to_assigned(&self, voters: &[NodeId], learners: &[NodeId], vacant: &[NodeId]) -> Step {
         let configuration = &self.status.configuration;
         let is_assigned = |node: &NodeId| voters.contains(node) || learners.contains(node);
-        let old = configuration.learners().iter().filter(|node| !is_assigned(node));
+        // A far copy stays until the one that replaces it has the data.
+        let lacks_copy =
+            learners.iter().any(|node| !self.is_removed(*node) && !self.ready_learners().any(|ready| ready == *node));
+        let is_needed = |node: &NodeId| lacks_copy && self.target.far.contains(node) && self.answers(*node);
+        let old = configuration.learners().iter().filter(|node| !is_assigned(node) && !is_needed(node));
         let new = vacant
             .iter()
             .filter(|node| is_assigned(node) && !self.is_removed(**node) && !configuration.is_member(**node));
@@ -243,8 +247,8 @@ mod tests {
     use super::*;
     use crate::cluster::testing::{NOW, leader_of};
 
-    /// Asks the planner in a cluster of the nodes 1 to 4, with three voters at most.
-    fn plan<T>(status: &Status, removed: &[u64], ask: impl Fn(Planner<'_>) -> T) -> T {
+    /// Asks in a cluster of the nodes 1 to 4, with three voters at most.
+    fn plan<T>(status: &Status, removed: &[u64], ask: impl Fn(MemberChanges<'_>) -> T) -> T {
         let (nodes, removed) = ((1..=4).map(NodeId).collect(), removed.iter().copied().collect());
         let target = &Target {
             goal: Goal::Everywhere { voters: Vec::new() },
@@ -253,11 +257,11 @@ mod tests {
             voters_max: 3,
             ..Target::default()
         };
-        ask(Planner { now: NOW, status, target, caught_up_at: status.commit })
+        ask(MemberChanges { now: NOW, status, target, caught_up_at: status.commit })
     }
 
     fn step(status: &Status, removed: &[u64]) -> Step {
-        plan(status, removed, |planner| planner.next_step())
+        plan(status, removed, |changes| changes.next_step())
     }
 
     #[test]
@@ -271,7 +275,7 @@ mod tests {
 
     #[test]
     fn a_voter_is_removed_only_if_a_majority_remains_with_its_replacement() {
-        let objects = |status| plan(status, &[], |planner| planner.objection_to_removing(NodeId(3)).is_some());
+        let objects = |status| plan(status, &[], |changes| changes.objection_to_removing(NodeId(3)).is_some());
         let (enough, too_few) = (leader_of(&[1, 2, 3], &[4], &[2]), leader_of(&[1, 2, 3], &[4], &[2, 4]));
         assert_eq!(step(&enough, &[3]), Step::Change(vec![Remove(NodeId(3)), AddVoter(NodeId(4))]));
         assert_eq!(step(&too_few, &[3]), Step::Nothing);
@@ -281,7 +285,7 @@ mod tests {
     fn step_to(status: &Status, voters: &[u64], vacant: &[u64]) -> Step {
         let [voters, vacant] = [voters, vacant].map(|nodes| nodes.iter().copied().map(NodeId).collect());
         let target = &Target { goal: Goal::Assigned { voters, learners: Vec::new(), vacant }, ..Target::default() };
-        Planner { now: NOW, status, target, caught_up_at: status.commit }.next_step()
+        MemberChanges { now: NOW, status, target, caught_up_at: status.commit }.next_step()
     }
 
     #[test]
@@ -293,6 +297,16 @@ mod tests {
         assert_eq!(step_to(&learning, &[2, 3, 4], &[]), Step::HandOver(NodeId(3)));
         assert_eq!(step_to(&learning, &[1, 2, 3], &[]), Step::Change(vec![Remove(NodeId(4))]));
         assert_eq!(step_to(&leader_of(&[1, 2, 3], &[], &[2]), &[1, 2], &[]), Step::Nothing, "no majority would remain");
+    }
+
+    #[test]
+    fn a_far_copy_goes_only_when_its_replacement_has_the_data() {
+        let goal = Goal::Assigned { voters: vec![NodeId(1)], learners: vec![NodeId(3)], vacant: Vec::new() };
+        let target = &Target { goal, far: vec![NodeId(2), NodeId(3)], ..Target::default() };
+        let step =
+            |status: &Status| MemberChanges { now: NOW, status, target, caught_up_at: status.commit }.next_step();
+        assert_eq!(step(&leader_of(&[1], &[2], &[])), Step::Nothing);
+        assert_eq!(step(&leader_of(&[1], &[2, 3], &[])), Step::Change(vec![Remove(NodeId(2))]));
     }
 
     #[test]
