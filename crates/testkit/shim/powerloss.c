@@ -41,6 +41,7 @@
 #define JOURNAL_BYTES_MAX (16ull << 30) /* sparse: only what is recorded takes space */
 #define FDS_MAX 65536
 #define FAULT_PATH_BYTES 256
+#define FAILED_PATH_BYTES 1024
 
 /* The words of the first page; the same list stands in src/powerloss/journal.rs. */
 struct header {
@@ -59,6 +60,8 @@ struct header {
     _Atomic uint64_t writes;         /* the same for writes */
     char fault_path[FAULT_PATH_BYTES]; /* faults fall on paths that contain this; empty: on all */
     _Atomic uint64_t read_stall_ms;  /* each pread of a file that the fault path names takes this much longer */
+    _Atomic uint64_t failed_path_bytes;  /* not 0 once a sync is bound to fail; stored after the path */
+    char failed_path[FAILED_PATH_BYTES]; /* the file of that sync */
 };
 
 enum kind {
@@ -513,6 +516,16 @@ int posix_fallocate64(int fd, off64_t offset, off64_t bytes) { return posix_fall
 
 /* ---- syncs ----------------------------------------------------------------------------------------------------- */
 
+/* Tells the test that the sync of this file fails. */
+static void report_failed_sync(int fd) {
+    char path[PATH_MAX];
+    if (!path_of(fd, path))
+        strcpy(path, "?");
+    size_t bytes = strnlen(path, FAILED_PATH_BYTES);
+    memcpy(header->failed_path, path, bytes);
+    atomic_store(&header->failed_path_bytes, bytes);
+}
+
 static int do_sync(long call, int fd) {
     uint64_t entry = header ? watched_entry(fd) : 0;
     if (!entry)
@@ -523,10 +536,14 @@ static int do_sync(long call, int fd) {
     int result = 0, fails = 0;
     if (entry & FD_FAULTY) {
         uint64_t number = 1 + atomic_fetch_add(&header->syncs, 1);
+        /* Decided before the stall, during which the test may change the faults. */
+        int lies = atomic_load(&header->sync_lies) != 0;
+        fails = !lies && number == atomic_load(&header->sync_fail_at);
+        if (fails)
+            report_failed_sync(fd);
         stall(atomic_load(&header->sync_stall_ms));
-        if (atomic_load(&header->sync_lies))
+        if (lies)
             return 0;
-        fails = number == atomic_load(&header->sync_fail_at);
     }
     if (fails) {
         errno = (int)atomic_load(&header->sync_fail_errno);

@@ -110,8 +110,8 @@ struct Node {
     is_armed: bool,
     /// Whether its process may exit because of that: a call was set to fail when it started, or since.
     may_fail: bool,
-    /// Set since one of its syncs has failed, after which it must exit.
-    must_end: Option<Instant>,
+    /// When one of its syncs has failed, and of which file. It must exit then.
+    must_end: Option<(Instant, PathBuf)>,
     is_paused: bool,
     /// Whether it was started with an empty directory and has not answered yet.
     is_joining: bool,
@@ -360,7 +360,7 @@ impl World {
         self.process(node)?.resume();
         let node = &mut self.nodes[node];
         if std::mem::take(&mut node.is_paused) {
-            node.must_end = node.must_end.map(|_| Instant::now()); // it could not exit while it was paused
+            node.must_end = node.must_end.take().map(|(_, file)| (Instant::now(), file)); // it could not exit while it was paused
         }
         Ok(())
     }
@@ -391,9 +391,11 @@ impl World {
     fn note_failed_sync(&mut self, node: usize) {
         let node = &mut self.nodes[node];
         // A journal that cannot be read is noticed elsewhere.
-        if node.process.is_some() && node.place.power().take_failed_sync().unwrap_or(false) {
+        if node.process.is_some()
+            && let Ok(Some(file)) = node.place.power().take_failed_sync()
+        {
             self.failed_syncs.asked_for += 1;
-            node.must_end = node.must_end.or(Some(Instant::now()));
+            node.must_end.get_or_insert((Instant::now(), file));
         }
     }
 
@@ -402,8 +404,13 @@ impl World {
         for node in 0..self.len() {
             self.note_failed_sync(node);
             let is_late = |since: &Instant| since.elapsed() > ENDS_WITHIN;
-            if !self.nodes[node].is_paused && self.nodes[node].must_end.take_if(|since| is_late(since)).is_some() {
-                self.blamed.push(format!("node {node} goes on {ENDS_WITHIN:?} after one of its syncs has failed"));
+            if !self.nodes[node].is_paused
+                && let Some((_, file)) = self.nodes[node].must_end.take_if(|(since, _)| is_late(since))
+            {
+                self.blamed.push(format!(
+                    "node {node} goes on {ENDS_WITHIN:?} after its sync of {} has failed",
+                    file.display()
+                ));
             }
         }
     }

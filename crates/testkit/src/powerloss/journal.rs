@@ -4,6 +4,8 @@
 //! 0     8 bytes   "DSPLOSS1"
 //! 8     12 words  of 64 bits, little-endian, in the order of [`Word`]
 //! 104   256 bytes fault path, ended by a zero byte
+//! 360   1 word    delay of reads
+//! 368   1 word    length of the path whose sync has failed, or 0; then that path, up to 1024 bytes
 //! 4096  records, each: kind u32 | flags u32 | number u64 | position u64 | payload bytes u64 | payload, padded to 8
 //! ```
 //!
@@ -22,6 +24,8 @@ const FAULT_PATH_AT: u64 = 104;
 const FAULT_PATH_BYTES: usize = 256;
 /// Position of the read delay, directly after the path.
 const READ_STALL_AT: u64 = FAULT_PATH_AT + FAULT_PATH_BYTES as u64;
+const FAILED_PATH_BYTES_AT: u64 = READ_STALL_AT + 8;
+const FAILED_PATH_AT: u64 = FAILED_PATH_BYTES_AT + 8;
 const RECORD_BYTES: usize = 32;
 
 /// The words of the first page. Must match `struct header` in the library.
@@ -98,13 +102,26 @@ impl Journal {
         Ok(self.file.write_all_at(&bytes, FAULT_PATH_AT)?)
     }
 
-    /// Deletes all records and the id of the process that wrote them. The switches stay unchanged.
+    /// The file whose sync the library has made fail since the last call.
+    pub(crate) fn take_failed_path(&self) -> Result<Option<PathBuf>, PowerLossError> {
+        let mut length = [0; 8];
+        self.file.read_exact_at(&mut length, FAILED_PATH_BYTES_AT)?;
+        let mut path = vec![0; u64::from_le_bytes(length) as usize];
+        if path.is_empty() {
+            return Ok(None);
+        }
+        self.file.read_exact_at(&mut path, FAILED_PATH_AT)?;
+        self.file.write_all_at(&[0; 8], FAILED_PATH_BYTES_AT)?;
+        Ok(Some(String::from_utf8_lossy(&path).into_owned().into()))
+    }
+
+    /// Deletes all records, the id of the process that wrote them, and its failed sync. The switches stay unchanged.
     pub(crate) fn clear(&self) -> Result<(), PowerLossError> {
         self.file.set_len(HEADER_BYTES)?;
         for word in [Word::Length, Word::Sequence, Word::Owner, Word::Busy] {
             self.set(word, 0)?;
         }
-        Ok(())
+        self.take_failed_path().map(drop)
     }
 
     /// All records so far, in order. `root` is the watched directory.

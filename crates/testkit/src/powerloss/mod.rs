@@ -186,14 +186,10 @@ impl PowerLoss {
         self.journal.set_read_stall(0)
     }
 
-    /// Whether the sync that was set to fail was called. Returns true only once.
-    pub fn take_failed_sync(&self) -> Result<bool, PowerLossError> {
-        let fails_at = self.journal.get(Word::SyncFailAt)?;
-        let has_failed = fails_at != 0 && self.syncs()? >= fails_at;
-        if has_failed {
-            self.journal.set(Word::SyncFailAt, 0)?;
-        }
-        Ok(has_failed)
+    /// The file of the sync that was set to fail, once the process has called it. The call may still be stalled, but is certain
+    /// to fail. Returns each failure only once.
+    pub fn take_failed_sync(&self) -> Result<Option<PathBuf>, PowerLossError> {
+        self.journal.take_failed_path()
     }
 
     /// Number of syncs that the process has called on files subject to faults.

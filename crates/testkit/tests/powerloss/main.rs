@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use dstore_testkit::powerloss::{Fault, PowerLoss, PowerLossError, Style, Tree};
+use dstore_testkit::process::until;
 
 /// A watched directory and the process that works in it.
 struct Toy {
@@ -225,14 +226,31 @@ fn the_nth_sync_fails_and_what_it_should_have_saved_stays_in_doubt() {
     life.run("os.write(f, b'a'); os.fsync(f)");
     toy.power.inject(Fault::SyncFails { nth: 2, errno: libc::EIO }).unwrap();
     assert_eq!(life.run("os.write(f, b'b'); os.fsync(f)"), "ok");
-    assert!(!toy.power.take_failed_sync().unwrap());
+    assert_eq!(toy.power.take_failed_sync().unwrap(), None);
     assert_eq!(life.run("os.write(f, b'c'); os.fsync(f)"), libc::EIO.to_string());
-    assert!(toy.power.take_failed_sync().unwrap());
-    assert!(!toy.power.take_failed_sync().unwrap());
+    assert!(toy.power.take_failed_sync().unwrap().unwrap().ends_with("f"));
+    assert_eq!(toy.power.take_failed_sync().unwrap(), None);
     assert_eq!(life.run("os.write(f, b'd'); os.fsync(f)"), "ok");
     life.kill();
     assert_eq!(toy.power.syncs().unwrap(), 4);
     assert_eq!(toy.outcomes(), set(&["f=ab.d", "f=abcd"]));
+}
+
+#[test]
+fn a_sync_that_is_reported_as_failed_while_it_stalls_does_fail() {
+    let toy = Toy::new(&[("f", "")]);
+    let mut life = toy.start();
+    life.run("f = os.open('f', os.O_RDWR)");
+    toy.power.inject(Fault::SyncsStallMs(500)).unwrap();
+    toy.power.inject(Fault::SyncFails { nth: 1, errno: libc::EIO }).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            until("the report", || toy.power.take_failed_sync().unwrap());
+            toy.power.clear_faults().unwrap();
+        });
+        assert_eq!(life.run("os.fsync(f)"), libc::EIO.to_string());
+    });
+    life.kill();
 }
 
 #[test]
