@@ -103,13 +103,21 @@ fn after_a_stop_no_flush_waits_for_compactions_that_do_not_fit() {
     small.engine.write(&[WriteOp::Put { key: key(3_000), value: value(3_000, 2_000) }]).unwrap();
     small.disk.leave(RESERVE + MIB).unwrap();
     small.engine.limit_compactions(Limits::default());
+    // Returns when the thread is blocked or has ended.
     let flush = || {
-        let small = small.clone();
-        std::thread::spawn(move || small.engine.flush().unwrap())
+        let (small, (tell, task)) = (small.clone(), std::sync::mpsc::channel());
+        let thread = std::thread::spawn(move || {
+            tell.send(std::fs::canonicalize("/proc/thread-self/status").unwrap()).unwrap();
+            small.engine.flush().unwrap();
+        });
+        let status = task.recv().unwrap();
+        let is_blocked = || std::fs::read_to_string(&status).is_ok_and(|text| text.contains("(sleeping)"));
+        until("the flush begins", || (is_blocked() || thread.is_finished()).then_some(()));
+        thread
     };
-    let waiting = flush();
     until("an abort", || small.engine.take_aborted().then_some(()));
-    std::thread::sleep(std::time::Duration::from_millis(200));
+    let waiting = flush();
+    assert!(small.engine.stats().stalled, "RocksDB starts no flush while level 0 is full");
     assert!(!waiting.is_finished() && !small.engine.is_flush_waiting(), "it waits, and not for space");
 
     small.engine.stop_compacting();
