@@ -53,7 +53,7 @@ pub(crate) struct Database {
     pub(crate) reserve_bytes: u64,
     /// Automatic compactions are held for good. Locked while their limits change.
     pub(crate) has_stopped_compacting: Mutex<bool>,
-    /// Last, so that it is dropped after `db`.
+    /// Last, so that it is dropped after `db`, `trash` and `options`.
     pub(crate) guard: Guard,
 }
 
@@ -76,10 +76,12 @@ impl Database {
             })?;
         }
         let (mut db_options, cache) = rocksdb_options(options)?;
-        let trash = Trash::attach(&mut db_options);
-        // SAFETY: the guard is dropped after `db`, here and in the struct. Table writers keep the struct alive.
+        // SAFETY: the guard is dropped after `db`, the trash and the options, here and in the struct. Table writers keep the struct alive.
         #[allow(unsafe_code)]
         let guard = unsafe { Guard::attach(&mut db_options) };
+        // Declared again to be dropped before the guard: the options keep the trash alive.
+        let mut db_options = db_options;
+        let trash = Trash::attach(&mut db_options);
         guard.set_reserve(options.reserve_bytes);
         // The first attempt shows that no other process has the lock and writes to the manifest.
         let db = match (open_db(&db_options, path), torn_at) {
@@ -128,8 +130,13 @@ impl Database {
     pub(crate) fn check(&self) -> Result<(), EngineError> {
         match self.failed.get() {
             Some(first) => Err(EngineError::Failed(first.clone())),
-            None => Ok(()),
+            None => self.check_syncs(),
         }
+    }
+
+    /// Fails the engine if a sync has failed, even one that RocksDB ignores.
+    pub(crate) fn check_syncs(&self) -> Result<(), EngineError> {
+        self.guard.failed_sync().get().map_or(Ok(()), |text| Err(self.stick(EngineError::Io(text.to_owned()))))
     }
 
     /// Records an error if it is the first failure, and returns it.
@@ -162,6 +169,7 @@ impl Database {
     /// Checks whether RocksDB has failed in the background. A background error counts even if RocksDB has recovered
     /// from it, which it does by itself when a full disk has space again.
     pub(crate) fn check_background(&self) -> Result<(), EngineError> {
+        self.check_syncs()?;
         let errors = self.background_errors();
         if errors > 0 {
             return Err(

@@ -43,6 +43,14 @@ impl RocksEngine {
         &self.database
     }
 
+    /// Checks that no sync has failed, without blocking. Writes and flushes check this too; an idle node polls it.
+    ///
+    /// # Errors
+    /// [`EngineError::Io`], which names the file. The engine has failed.
+    pub fn check_syncs(&self) -> Result<(), EngineError> {
+        self.database.check_syncs()
+    }
+
     fn cursor<'a>(
         &'a self,
         options: ReadOptions,

@@ -9,7 +9,7 @@ use rocksdb::ErrorKind;
 /// Maps RocksDB's error to the engine's. RocksDB's errors can only be distinguished by their text.
 pub(crate) fn classify(error: &rocksdb::Error) -> EngineError {
     let text = error.as_ref().to_owned();
-    if text.contains("No space left on device") || text.contains("Disk quota exceeded") {
+    if is_full(&text) {
         return EngineError::Full(text);
     }
     match error.kind() {
@@ -17,6 +17,11 @@ pub(crate) fn classify(error: &rocksdb::Error) -> EngineError {
         ErrorKind::Corruption => EngineError::Corrupt(text),
         _ => EngineError::Io(text),
     }
+}
+
+/// Whether the text of an error says that the disk is full.
+pub(crate) fn is_full(text: &str) -> bool {
+    text.contains("No space left on device") || text.contains("Disk quota exceeded")
 }
 
 /// As `classify`, for reads. RocksDB returns "incomplete" for a read that would need the disk but must not.

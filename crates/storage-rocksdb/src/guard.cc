@@ -29,6 +29,17 @@ struct dstore_guard_shared_t {
   std::atomic<bool> has_given_up;
 };
 
+// `SyncReporter` in `guard.rs`.
+struct dstore_sync_reporter_t {
+  const void* context;
+  void (*report)(const void* context, const char* text);
+
+  IOStatus Check(const std::string& path, IOStatus status) const {
+    if (!status.ok() && !status.IsNotSupported()) report(context, ("sync " + path + ": " + status.ToString()).c_str());
+    return status;
+  }
+};
+
 namespace {
 
 // A flush leaves this much for the manifest, and for the small files of the next start.
@@ -96,6 +107,44 @@ class GuardedFile : public FSWritableFileOwnerWrapper {
   dstore_guard_shared_t& shared_;
 };
 
+// A file that reports its failed syncs.
+class ReportingFile : public FSWritableFileOwnerWrapper {
+ public:
+  ReportingFile(std::unique_ptr<FSWritableFile> file, const std::string& path, dstore_sync_reporter_t reporter)
+      : FSWritableFileOwnerWrapper(std::move(file)), path_(path), reporter_(reporter) {}
+
+  IOStatus Sync(const IOOptions& options, IODebugContext* debug) override { return reporter_.Check(path_, target()->Sync(options, debug)); }
+
+  IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override { return reporter_.Check(path_, target()->Fsync(options, debug)); }
+
+  IOStatus RangeSync(uint64_t offset, uint64_t bytes, const IOOptions& options, IODebugContext* debug) override {
+    return reporter_.Check(path_, target()->RangeSync(offset, bytes, options, debug));
+  }
+
+ private:
+  const std::string path_;
+  const dstore_sync_reporter_t reporter_;
+};
+
+// A directory that reports its failed syncs.
+class ReportingDirectory : public FSDirectoryWrapper {
+ public:
+  ReportingDirectory(std::unique_ptr<FSDirectory> directory, const std::string& path, dstore_sync_reporter_t reporter)
+      : FSDirectoryWrapper(std::move(directory)), path_(path), reporter_(reporter) {}
+
+  IOStatus Fsync(const IOOptions& options, IODebugContext* debug) override {
+    return reporter_.Check(path_, FSDirectoryWrapper::Fsync(options, debug));
+  }
+
+  IOStatus FsyncWithDirOptions(const IOOptions& options, IODebugContext* debug, const DirFsyncOptions& reason) override {
+    return reporter_.Check(path_, FSDirectoryWrapper::FsyncWithDirOptions(options, debug, reason));
+  }
+
+ private:
+  const std::string path_;
+  const dstore_sync_reporter_t reporter_;
+};
+
 // The first bytes of a file.
 class Prefix : public FSSequentialFileOwnerWrapper {
  public:
@@ -113,15 +162,36 @@ class Prefix : public FSSequentialFileOwnerWrapper {
 
 class GuardedFileSystem : public FileSystemWrapper {
  public:
-  explicit GuardedFileSystem(dstore_guard_shared_t& shared) : FileSystemWrapper(FileSystem::Default()), shared_(shared) {}
+  GuardedFileSystem(dstore_guard_shared_t& shared, dstore_sync_reporter_t reporter)
+      : FileSystemWrapper(FileSystem::Default()), shared_(shared), reporter_(reporter) {}
 
   const char* Name() const override { return "DstoreGuard"; }
 
   IOStatus NewWritableFile(const std::string& path, const FileOptions& options, std::unique_ptr<FSWritableFile>* file,
                            IODebugContext* debug) override {
     IOStatus status = target()->NewWritableFile(path, options, file, debug);
+    if (status.ok()) *file = std::make_unique<ReportingFile>(std::move(*file), path, reporter_);
     if (status.ok() && shared_.reserve_bytes > 0) *file = std::make_unique<GuardedFile>(std::move(*file), path, shared_);
     return status;
+  }
+
+  IOStatus ReopenWritableFile(const std::string& path, const FileOptions& options, std::unique_ptr<FSWritableFile>* file,
+                              IODebugContext* debug) override {
+    IOStatus status = target()->ReopenWritableFile(path, options, file, debug);
+    if (status.ok()) *file = std::make_unique<ReportingFile>(std::move(*file), path, reporter_);
+    return status;
+  }
+
+  IOStatus NewDirectory(const std::string& path, const IOOptions& options, std::unique_ptr<FSDirectory>* directory,
+                        IODebugContext* debug) override {
+    IOStatus status = target()->NewDirectory(path, options, directory, debug);
+    if (status.ok()) *directory = std::make_unique<ReportingDirectory>(std::move(*directory), path, reporter_);
+    return status;
+  }
+
+  IOStatus SyncFile(const std::string& path, const FileOptions& file_options, const IOOptions& options, bool use_fsync,
+                    IODebugContext* debug) override {
+    return reporter_.Check(path, target()->SyncFile(path, file_options, options, use_fsync, debug));
   }
 
   IOStatus NewSequentialFile(const std::string& path, const FileOptions& options, std::unique_ptr<FSSequentialFile>* file,
@@ -135,12 +205,13 @@ class GuardedFileSystem : public FileSystemWrapper {
 
  private:
   dstore_guard_shared_t& shared_;
+  const dstore_sync_reporter_t reporter_;
 };
 
 }  // namespace
 
-extern "C" Env* dstore_guard_attach(rocksdb_options_t* options, dstore_guard_shared_t* shared) noexcept {
-  return options->rep.env = NewCompositeEnv(std::make_shared<GuardedFileSystem>(*shared)).release();
+extern "C" Env* dstore_guard_attach(rocksdb_options_t* options, dstore_guard_shared_t* shared, dstore_sync_reporter_t reporter) noexcept {
+  return options->rep.env = NewCompositeEnv(std::make_shared<GuardedFileSystem>(*shared, reporter)).release();
 }
 
 extern "C" void dstore_guard_destroy(Env* env) noexcept { delete env; }

@@ -13,7 +13,7 @@
 //!   flushes for this.
 //! - **Writes do not block the event loop.** They request no slowdown; when compactions or flushes are behind, a write
 //!   is refused with [`EngineError::Busy`](dstore_storage::EngineError::Busy) and changes nothing.
-//! - **Failures are permanent.** After the first failed write or flush, or any background error, the engine refuses all
+//! - **Failures are permanent.** After the first failed write, flush or sync, or any background error, the engine refuses all
 //!   writes. RocksDB's own retries are turned off.
 //! - **Background work never fills the disk**, if [`RocksOptions::reserve_bytes`] is set. See `guard`.
 //! - **A refused database is unchanged.** Its files are checked read-only first. See [`Checked`].

@@ -186,6 +186,7 @@ impl RocksEngine {
         let (held, moved) = ((limits.held || *has_stopped).to_string(), limits.moved.to_string());
         let options = [("disable_auto_compactions", &*held), ("blob_garbage_collection_age_cutoff", &moved)];
         // RocksDB first applies options, and then saves them in a file, which nothing reads. A full disk must not prevent this.
+        // The guard reports a failed sync.
         if let Err(error) = database.db.set_options_cf(database.data(), &options) {
             tracing::debug!(%error, "the options of the data are not saved");
         }

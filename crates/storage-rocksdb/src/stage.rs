@@ -41,6 +41,7 @@ use rocksdb::IngestExternalFileOptions;
 
 use crate::database::Database;
 use crate::error::{classify, io_error};
+use crate::guard::FailedSync;
 use crate::owned::OwnedTableWriter;
 use crate::staging::StagingDirectory;
 
@@ -187,7 +188,7 @@ impl Stage for RocksStage {
                 self.begin(&span.start)?
             }
         };
-        table.put(key, value)?;
+        table.put(key, value, self.database.guard.failed_sync())?;
         self.writer = Some(table);
         Ok(())
     }
@@ -238,11 +239,14 @@ impl Table {
         Ok(Table { writer, path, file, synced_bytes: 0, start })
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
+    fn put(&mut self, key: &[u8], value: &[u8], failed_sync: &FailedSync) -> Result<(), EngineError> {
         self.writer.put(key, value).map_err(|error| classify(&error))?;
         let bytes = self.writer.file_bytes();
         if bytes >= self.synced_bytes + SYNC_BYTES {
-            self.file.sync_data().map_err(|error| io_error("sync", &self.path, &error))?;
+            self.file.sync_data().map_err(|error| {
+                failed_sync.report(&format!("sync {}: {error}", self.path.display()));
+                io_error("sync", &self.path, &error)
+            })?;
             self.synced_bytes = bytes;
         }
         Ok(())

@@ -20,7 +20,8 @@ const SHARE_MAX: f64 = 0.25;
 
 unsafe extern "C" {
     /// In `trash.cc`. Never returns null.
-    safe fn dstore_sst_file_manager_create(
+    fn dstore_sst_file_manager_create(
+        options: *const ffi::rocksdb_options_t,
         trash_share_max: f64,
         step_bytes: u64,
     ) -> *mut ffi::rocksdb_sst_file_manager_t;
@@ -36,9 +37,10 @@ struct Manager(*mut ffi::rocksdb_sst_file_manager_t);
 unsafe impl Send for Manager {}
 
 impl Trash {
-    /// Gives a trash to the database that will be opened with these options.
+    /// Gives a trash to the database that will be opened with these options. It uses their file system, so attach the guard first.
     pub(crate) fn attach(options: &mut Options) -> Trash {
-        let manager = Manager(dstore_sst_file_manager_create(SHARE_MAX, STEP_BYTES));
+        // SAFETY: the handle is valid, and is only read.
+        let manager = Manager(unsafe { dstore_sst_file_manager_create(options.as_raw_ptr(), SHARE_MAX, STEP_BYTES) });
         // SAFETY: both handles are valid, and the options are borrowed exclusively. They keep a reference of their own.
         unsafe { ffi::rocksdb_options_set_sst_file_manager(options.as_raw_ptr(), manager.0) };
         Trash(Mutex::new(manager))
