@@ -61,4 +61,4 @@ pub use identity::{ClusterId, Identity, Incarnation, Lane, NodeId};
 pub use keys::{Invitations, KeyPair, KnownKeys, PublicKey, Secret, Secrets};
 pub use metrics::Metrics;
 pub use service::Answer;
-pub use status::{Code, Execution, Status};
+pub use status::{Cause, Code, Execution, Status};

@@ -11,8 +11,16 @@ use prost::Message;
 /// Maximum length of a status message on the wire; longer ones are cut.
 const MESSAGE_BYTES_MAX: usize = 256;
 
-/// The message of a call that was not sent because of its size.
-pub const BODY_TOO_LARGE: &str = "the body exceeds what the peer accepts";
+/// Why a call failed, where its [`Code`] has several causes. See [`Status::failure_cause`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// The request was not sent, because its body exceeds what the peer accepts.
+    BodyTooLarge,
+}
+
+/// The payload that stands for [`Cause::BodyTooLarge`].
+const BODY_TOO_LARGE: &[u8] = &[1];
 
 /// The kind of error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
@@ -85,7 +93,7 @@ pub struct Status {
     pub execution: Execution,
     /// Details for people.
     pub message: String,
-    /// Details for programs: the application's own error, with [`Code::Application`].
+    /// Details for programs: the application's own error, with [`Code::Application`]. With other codes, see [`Status::failure_cause`].
     pub payload: Bytes,
 }
 
@@ -104,6 +112,17 @@ impl Status {
             message: message.into(),
             payload: payload.into(),
         }
+    }
+
+    pub(crate) fn body_too_large() -> Status {
+        let status =
+            Status::new(Code::InvalidRequest, Execution::NotExecuted, "the body exceeds what the peer accepts");
+        Status { payload: Bytes::from_static(BODY_TOO_LARGE), ..status }
+    }
+
+    /// The cause, if more is known than the code.
+    pub fn failure_cause(&self) -> Option<Cause> {
+        (self.code == Code::InvalidRequest && self.payload == BODY_TOO_LARGE).then_some(Cause::BodyTooLarge)
     }
 
     /// Whether the request was certainly not executed, so that a retry is safe.
@@ -177,6 +196,14 @@ mod tests {
                 assert_eq!(Status::from_wire(status.to_wire()), Some(status));
             }
         }
+    }
+
+    #[test]
+    fn the_cause_depends_neither_on_the_message_nor_on_an_applications_payload() {
+        let status = Status::body_too_large();
+        assert_eq!(Status { message: String::new(), ..status.clone() }.failure_cause(), Some(Cause::BodyTooLarge));
+        assert_eq!(Status::new(status.code, status.execution, status.message).failure_cause(), None);
+        assert_eq!(Status::application(status.payload, "").failure_cause(), None);
     }
 
     #[test]

@@ -26,8 +26,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_resp::Reply;
-use dstore_rpc::status::BODY_TOO_LARGE;
-use dstore_rpc::{Code, Execution, Identity, Status};
+use dstore_rpc::{Cause, Code, Execution, Identity, Status};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unblock};
@@ -252,15 +251,14 @@ impl Router {
             Ok(Ok(executed)) => self.take_back(now, id, first, executed.refused()),
             Ok(Err(error)) => return self.give_up_unreadable(id, &error.to_string(), out),
             // Resending it would not help.
-            Err(Status { code: Code::InvalidRequest | Code::InvalidReply, execution, message, .. }) => {
-                if execution != Execution::NotExecuted {
-                    return self.give_up_unreadable(id, &message, out);
+            Err(status @ Status { code: Code::InvalidRequest | Code::InvalidReply, .. }) => {
+                if status.execution != Execution::NotExecuted {
+                    return self.give_up_unreadable(id, &status.message, out);
                 }
-                let why = match &*message {
-                    BODY_TOO_LARGE => {
-                        "the command or MULTI is larger than half of log_segment_bytes; send less at once"
-                    }
-                    other => other,
+                let why = if status.failure_cause() == Some(Cause::BodyTooLarge) {
+                    "the command or MULTI is larger than half of log_segment_bytes; send less at once"
+                } else {
+                    &status.message
                 };
                 let text = format!("ERR not executed: the leader does not take it: {why}");
                 return self.give_up(id, &text, false, out);

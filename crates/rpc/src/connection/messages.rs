@@ -11,7 +11,7 @@ use super::requests::Answering;
 use super::{Connection, Phase};
 use crate::frame::{BODY_BYTES_MAX, Header, Kind};
 use crate::identity::Lane;
-use crate::status::{BODY_TOO_LARGE, Code, Execution, Status};
+use crate::status::{Code, Execution, Status};
 
 impl Connection {
     /// Calls `method`. The call ends with exactly one [`Event::Completed`], which may be ready at once.
@@ -21,8 +21,7 @@ impl Connection {
         let refusal = self.refuse_call(now, &body, options.deadline);
         self.calls.insert(id, method, now, options.deadline);
         match refusal {
-            Some((code, message)) => {
-                let status = Status::new(code, Execution::NotExecuted, message);
+            Some(status) => {
                 self.complete_call(now, id, Err(status));
             }
             None => {
@@ -33,20 +32,21 @@ impl Connection {
         CallId(id)
     }
 
-    fn refuse_call(&self, now: Instant, body: &Bytes, deadline: Option<Instant>) -> Option<(Code, &'static str)> {
+    fn refuse_call(&self, now: Instant, body: &Bytes, deadline: Option<Instant>) -> Option<Status> {
+        let refuse = |code, message| Some(Status::new(code, Execution::NotExecuted, message));
         let limits = &self.config.limits;
         if self.is_closed() {
-            Some((Code::Unavailable, "the connection is closed"))
+            refuse(Code::Unavailable, "the connection is closed")
         } else if self.lane != Some(Lane::Messages) {
-            Some((Code::InvalidRequest, "calls need a connection for messages"))
+            refuse(Code::InvalidRequest, "calls need a connection for messages")
         } else if deadline.is_some_and(|deadline| deadline <= now) {
-            Some((Code::DeadlineExceeded, "the deadline had passed before the call"))
+            refuse(Code::DeadlineExceeded, "the deadline had passed before the call")
         } else if body.len() > self.body_bytes_max() {
-            Some((Code::InvalidRequest, BODY_TOO_LARGE))
+            Some(Status::body_too_large())
         } else if self.calls.len() >= limits.calls_inflight_max {
-            Some((Code::Overloaded, "too many calls in flight to this peer"))
+            refuse(Code::Overloaded, "too many calls in flight to this peer")
         } else if self.output.queued_bytes() >= limits.output_bytes_max {
-            Some((Code::Overloaded, "too many bytes wait for this peer"))
+            refuse(Code::Overloaded, "too many bytes wait for this peer")
         } else {
             None
         }

@@ -52,7 +52,7 @@ use crate::metrics::Metrics;
 use crate::noise::Session;
 use crate::peer::{Peer, Refusal};
 use crate::records::{ReadError, Reader};
-use crate::status::{BODY_TOO_LARGE, Code, Execution, Status};
+use crate::status::{Code, Execution, Status};
 
 /// Maximum number of frames queued for a peer that does not read, beyond the bounded replies: refusals and the like. If
 /// more pile up, the connection is closed.
@@ -348,8 +348,7 @@ impl Connection {
         self.lane = Some(peer.lane);
         self.event(Event::Established(peer));
         for id in self.output.forget_requests_above(peer.body_bytes_max) {
-            let status = Status::new(Code::InvalidRequest, Execution::NotExecuted, BODY_TOO_LARGE);
-            self.complete_call(now, id, Err(status));
+            self.complete_call(now, id, Err(Status::body_too_large()));
             self.finish_stream(id, "the opening body exceeds what the peer accepts");
         }
         self.output.open();
