@@ -108,13 +108,21 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn remove(&mut self, node: &NodeName, force: bool, tell: impl FnMut(&str)) -> anyhow::Result<String> {
-        let request = |found: u64| {
+    pub fn remove(&mut self, node: &NodeName, force: bool, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
+        let request = |node, names| Administer { remove: Some(Remove { node, force, names }), ..Administer::default() };
+        let mut last = String::new();
+        let answer = self.until_done(request(node.id, node.names.clone()), |pending, next| {
             // Once the id is known, use only that: another node may get the same address.
-            let (node, names) = if found == 0 { (node.id, node.names.clone()) } else { (found, Vec::new()) };
-            Administer { remove: Some(Remove { node, force, names }), ..Administer::default() }
-        };
-        done(&self.until_done(request, tell)?)
+            if pending.node != 0 {
+                *next = request(pending.node, Vec::new());
+            }
+            if pending.done != last && !pending.done.is_empty() {
+                tell(&pending.done);
+                last = pending.done;
+            }
+            Ok(())
+        })?;
+        done(&answer)
     }
 
     /// Moves a replica, and waits until it has arrived. `tell` is called with the progress.
@@ -156,8 +164,8 @@ impl Operator {
         let token = JoinToken::draw()?;
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let invite = Invite { token: Bytes::copy_from_slice(token.reveal()), valid_ms };
-        let request = |_| Administer { invite: Some(invite.clone()), ..Administer::default() };
-        done(&self.until_done(request, |_| {})?).map(|_| token)
+        let request = Administer { invite: Some(invite), ..Administer::default() };
+        done(&self.until_done(request, |_, _| Ok(()))?).map(|_| token)
     }
 
     /// Withdraws all invitations that were not used. Returns a description of the result.
@@ -166,8 +174,8 @@ impl Operator {
     ///
     /// No node answers.
     pub fn withdraw_invitations(&mut self) -> anyhow::Result<String> {
-        let request = |_| Administer { invite: Some(Invite::default()), ..Administer::default() };
-        done(&self.until_done(request, |_| {})?)
+        let request = Administer { invite: Some(Invite::default()), ..Administer::default() };
+        done(&self.until_done(request, |_, _| Ok(()))?)
     }
 
     /// Compares the replicas of each range and waits for the results. `tell` is called with the progress.
@@ -180,8 +188,7 @@ impl Operator {
         // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
         while let Some(check) = next.pop() {
-            let ask = |id| Administer { check: Some(Check { id, ..check.clone() }), ..Administer::default() };
-            let answer = self.until_done(ask, &mut tell)?;
+            let answer = self.check_range(&check, &mut tell)?;
             outcomes.push(done(&answer)?);
             lacks_some |= lacks_replicas(&answer);
             next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
@@ -193,36 +200,40 @@ impl Operator {
         Ok(outcomes.join("\n"))
     }
 
-    /// Repeats a request until it is done. Later requests use the id from the first answer.
+    /// Waits for the comparison of one range.
+    fn check_range(&mut self, check: &Check, mut tell: impl FnMut(&str)) -> anyhow::Result<Administered> {
+        let request = |id| Administer { check: Some(Check { id, ..check.clone() }), ..Administer::default() };
+        let mut led_at = Instant::now();
+        self.until_done(request(0), |pending, next| {
+            if !lacks_leader(&pending) {
+                led_at = Instant::now();
+            } else if led_at.elapsed() >= LEADERLESS_MAX {
+                bail!("{}: a comparison needs a majority of the nodes; see `dstore cluster status`", pending.done);
+            }
+            // A comparison ends with its leader's term. The id is 0 then, which begins another.
+            *next = request(pending.check);
+            // The result repeats the checksums that have arrived so far.
+            let has_checksums = pending.replicas_missing.is_some();
+            if !pending.done.is_empty() && !has_checksums {
+                tell(&pending.done);
+            }
+            Ok(())
+        })
+    }
+
+    /// Repeats a request until it is done. `on_pending` gets every answer before the last, and may change the request or give up.
     fn until_done(
         &mut self,
-        request: impl Fn(u64) -> Administer,
-        mut tell: impl FnMut(&str),
+        mut request: Administer,
+        mut on_pending: impl FnMut(Administered, &mut Administer) -> anyhow::Result<()>,
     ) -> anyhow::Result<Administered> {
-        let (mut name, mut last, mut silent) = (0, String::new(), None);
-        let (is_check, mut led_at) = (request(0).check.is_some(), Instant::now());
+        let mut silent = None;
         loop {
-            match (self.ask(&request(name)), silent) {
+            match (self.ask(&request), silent) {
                 (Ok(answer), _) if !answer.pending => return Ok(answer),
                 (Ok(answer), _) => {
                     silent = Some(0);
-                    if !(is_check && lacks_leader(&answer)) {
-                        led_at = Instant::now();
-                    } else if led_at.elapsed() >= LEADERLESS_MAX {
-                        bail!(
-                            "{}: a comparison needs a majority of the nodes; see `dstore cluster status`",
-                            answer.done
-                        );
-                    }
-                    // A comparison ends with its leader's term, and must then begin again.
-                    let kept = if is_check { 0 } else { name };
-                    name = [answer.check, answer.node].into_iter().find(|told| *told != 0).unwrap_or(kept);
-                    // The result repeats the checksums that have arrived so far.
-                    let has_checksums = answer.replicas_missing.is_some();
-                    if answer.done != last && !answer.done.is_empty() && !has_checksums {
-                        tell(&answer.done);
-                        last = answer.done;
-                    }
+                    on_pending(answer, &mut request)?;
                 }
                 (Err(error), None) => return Err(error),
                 (Err(_), Some(rounds)) if rounds < SILENT_ROUNDS_MAX => silent = Some(rounds + 1),
