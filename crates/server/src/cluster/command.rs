@@ -1,11 +1,11 @@
 //! The command line of `dstore cluster`.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_node::DATABASES;
@@ -173,8 +173,8 @@ pub struct ListRanges {
 #[derive(Args)]
 pub struct AtKey {
     /// The key; \xNN stands for a byte, as in the output of `dstore cluster ranges`
-    #[arg(value_name = "KEY", value_parser = OsStringValueParser::new().try_map(check_escapes))]
-    key: OsString,
+    #[arg(value_name = "KEY", value_parser = OsStringValueParser::new().try_map(|text| ranges::unescape(text.as_encoded_bytes()).map(Bytes::from)))]
+    key: Bytes,
 
     /// The key's database
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
@@ -373,19 +373,9 @@ impl Connect {
     }
 }
 
-/// Refuses a mistyped `\xNN`, which would name another key.
-fn check_escapes(key: OsString) -> Result<OsString, &'static str> {
-    let is_byte = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
-    if key.to_string_lossy().split("\\x").skip(1).all(is_byte) {
-        Ok(key)
-    } else {
-        Err("\\x needs two hexadecimal digits; write \\x5c for a backslash")
-    }
-}
-
 impl AtKey {
     fn cut(&self) -> Cut {
-        Cut { db: self.db, key: ranges::unescape(self.key.as_encoded_bytes()) }
+        Cut { db: self.db, key: self.key.to_vec() }
     }
 }
 

@@ -81,21 +81,25 @@ pub fn escape(key: &[u8]) -> String {
 }
 
 /// The key that an argument names: `\xNN` is a byte, and all else stands for itself.
-pub fn unescape(mut text: &[u8]) -> Vec<u8> {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).map(|digit| digit as u8);
+///
+/// # Errors
+///
+/// A `\xNN` is mistyped, and would name another key.
+pub fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
+    let digit = |byte: Option<&u8>| {
+        let digit = byte.and_then(|byte| char::from(*byte).to_digit(16));
+        digit.map(|digit| digit as u8).ok_or("\\x needs two hexadecimal digits; write \\x5c for a backslash")
+    };
     let mut key = Vec::new();
     while let [first, rest @ ..] = text {
-        let escaped = match text {
-            [b'\\', b'x', high, low, rest @ ..] => {
-                digit(high).zip(digit(low)).map(|(high, low)| (high * 16 + low, rest))
-            }
-            _ => None,
+        let (byte, rest) = match text.strip_prefix(b"\\x") {
+            Some(digits) => (digit(digits.first())? * 16 + digit(digits.get(1))?, &digits[2..]),
+            None => (*first, rest),
         };
-        let (byte, rest) = escaped.unwrap_or((*first, rest));
         key.push(byte);
         text = rest;
     }
-    key
+    Ok(key)
 }
 
 /// A key in a table or a sentence.
@@ -159,7 +163,7 @@ impl Range {
 
     /// Its first key.
     pub fn start(&self) -> Cut {
-        Cut { db: self.start_db, key: unescape(self.start.as_bytes()) }
+        Cut { db: self.start_db, key: unescape(self.start.as_bytes()).expect("`escape` has made the text") }
     }
 }
 
@@ -390,7 +394,13 @@ mod tests {
     fn text_stays_and_other_bytes_are_escaped() {
         assert_eq!(escape("user:7 \"größe\" a\\b".as_bytes()), "user:7 \"größe\" a\\b");
         assert_eq!(escape(b"\0\n\xff\x1b[2J\\x41"), "\\x00\\x0a\\xff\\x1b[2J\\x5cx41");
-        assert_eq!(unescape(b"\\x4\\xzz\\x"), b"\\x4\\xzz\\x");
+    }
+
+    #[test]
+    fn a_mistyped_escape_is_refused() {
+        for text in ["\\x", "a\\x4", "\\xzz", "\\x4\\x41", "\\x+4"] {
+            assert!(unescape(text.as_bytes()).is_err(), "{text}");
+        }
     }
 
     #[test]
@@ -398,7 +408,7 @@ mod tests {
         let bytes = [b'\\', b'x', b'4', 0, 0xc3, 0xa4, 0xff];
         for number in 0..bytes.len().pow(5) {
             let key: Vec<u8> = (0..5).map(|place| bytes[number / bytes.len().pow(place) % bytes.len()]).collect();
-            assert_eq!(unescape(escape(&key).as_bytes()), key);
+            assert_eq!(unescape(escape(&key).as_bytes()), Ok(key));
         }
     }
 }
