@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use dstore_e2e::connect;
 use dstore_e2e::load::Load;
 use dstore_testkit::powerloss::{Choose, Fault, PowerLoss, Seeded, Style};
-use dstore_testkit::process::{Dstore, PATIENCE, Refused, Server};
+use dstore_testkit::process::{Dstore, PATIENCE, Refused, Server, until};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
 
@@ -39,7 +39,7 @@ impl Node {
         self.dstore.start_watched(&self.scratch, &self.power)
     }
 
-    /// Until the log's next segment is prepared. What fails while it is being prepared stops nobody: the node says so and tries
+    /// Until the log's next segment is prepared. A lack of space for it stops nobody: the node says so and tries
     /// again later.
     fn wait_for_spare_segment(&self) {
         let log = self.scratch.path().join("data/log");
@@ -172,6 +172,45 @@ fn a_later_start_that_fails_at_a_sync_names_the_file_and_the_disk_is_to_blame() 
     node.power.clear_faults().unwrap();
     node.power.cut(Style::Scattered, seed()).unwrap();
     assert_eq!(node.start().unwrap().stop().code(), Some(0));
+}
+
+/// Starts a node again, without clients, and with a fault on the files that have `name` in theirs. It must stop and name the file.
+fn stops_while_idle(name: &str, fault: Fault) {
+    let mut node = Node::new();
+    assert_eq!(node.start().unwrap().stop().code(), Some(0));
+    node.power.cut(Style::Worst, 1).unwrap();
+    // With other sizes, the spare segment and the ballast are made anew.
+    let sizes = ["--value-bytes-max", "2MiB", "--log-segment-bytes", "13MiB", "--ballast-bytes", "8MiB"];
+    node.dstore = Dstore::on(&node.scratch.path().join("data")).flags(&sizes);
+    node.power.only_in(name).unwrap();
+    node.power.inject(fault).unwrap();
+    let (stderr, status) = match node.start() {
+        Ok(server) => (
+            until("the node stops", || {
+                Some(server.stderr()).filter(|said| said.contains("\ndstore: ") && said.ends_with('\n'))
+            }),
+            server.wait(),
+        ),
+        Err(Refused { status, stderr }) => (stderr, status),
+    };
+    assert!(status.code() == Some(3) && stderr.lines().last().unwrap().contains(name), "{status}: {stderr}");
+}
+
+#[test]
+fn an_idle_node_stops_after_a_failed_sync_of_the_engines_options() {
+    // The first sync is part of opening the engine.
+    stops_while_idle("OPTIONS-", Fault::SyncFails { nth: 2, errno: libc::EIO });
+}
+
+#[test]
+fn an_idle_node_stops_after_a_failed_sync_of_a_spare_segment() {
+    stops_while_idle("spare-", Fault::SyncFails { nth: 1, errno: libc::EIO });
+}
+
+#[test]
+fn an_idle_node_stops_when_the_disk_fails_under_the_ballast() {
+    // The ballast is synced only on filesystems that cannot allocate.
+    stops_while_idle("BALLAST", Fault::WriteFails { nth: 1, errno: libc::EIO });
 }
 
 #[test]

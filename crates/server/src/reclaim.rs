@@ -109,6 +109,10 @@ impl Reclaimer {
     /// Reacts to the current level of free space, without blocking.
     pub fn note(&mut self, now: Instant, level: Space) {
         self.log_waiting_flush();
+        // Compactions and deletions sync too, and an idle node has no write that would report their failure.
+        if let Err(error) = self.engine.check_syncs() {
+            return drop(self.mailbox.post(Mail::Flushed(Err(error.into()))));
+        }
         if lock(&self.schedule).busy {
             return;
         }

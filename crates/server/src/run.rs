@@ -219,18 +219,25 @@ fn end_soon(fatal: &Fatal) {
     let _ = std::thread::Builder::new().name("end".to_owned()).spawn(wait);
 }
 
-/// Starts to watch the free space on the disk. The same thread decides about huge pages.
+/// Starts to watch the free space on the disk. The same thread reports failed syncs of background work, and decides about
+/// huge pages.
 fn watch_space(
     config: &Config,
     dir: &DataDir,
-    log: Arc<dyn Log>,
+    log: Arc<SegmentLog>,
     mut reclaimer: Reclaimer,
     mut huge_pages: HugePages,
     mailbox: Mailbox<Mail>,
 ) -> anyhow::Result<Watcher> {
     let rooms = [dir.log_dir(), dir.engine_dir()];
-    let watch = Watch::new(dir.path(), &rooms, config.space, log).context("cannot tell how much room there is")?;
+    let watch =
+        Watch::new(dir.path(), &rooms, config.space, log.clone()).context("cannot tell how much room there is")?;
+    let failures = mailbox.clone();
     let note = move |now, level| {
+        if let Err(error) = log.check_disk() {
+            // Mail is refused only by a loop that has ended.
+            let _ = failures.post(Mail::Durable(Vec::new(), Err(error)));
+        }
         reclaimer.note(now, level);
         huge_pages.allow_if_large();
     };
@@ -240,7 +247,7 @@ fn watch_space(
 /// The opened log and data, with the core over them.
 struct Opened {
     engine: SharedEngine,
-    log: Arc<dyn Log>,
+    log: Arc<SegmentLog>,
     replay: Replay,
     node: Node<SharedEngine>,
 }
@@ -256,7 +263,6 @@ fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) ->
     let engine: SharedEngine = Arc::new(checked.open()?);
     phases.end("data");
     let replay = Replay::find(&*engine, &log, Instant::now())?;
-    let log: Arc<dyn Log> = log;
     let node = open_node(config, dir, founded, engine.clone(), log.clone())?;
     phases.end("state");
     let memory = ByteSize(config.memory_bytes_max as u64);

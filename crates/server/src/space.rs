@@ -14,6 +14,7 @@
 //!   the level. A level improves only when free space is a quarter above its threshold. So levels do not flap.
 //! - By default both are small fractions of a small filesystem. Configured values are used as given; 0 disables them.
 //! - If the log cannot allocate its next file, the level counts as critical, whatever the numbers say, until it can.
+//! - A ballast that cannot be made stops the node only if the disk has failed.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -26,10 +27,11 @@ use std::time::{Duration, Instant};
 use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_node::Space;
-use dstore_storage::Log;
+use dstore_storage::{EngineError, Log};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::io::Errno;
 
 /// File name of the ballast, in the data directory.
 pub const BALLAST: &str = "BALLAST";
@@ -118,6 +120,8 @@ struct Ballast {
     bytes: u64,
     held: u64,
     not_before: Option<Instant>,
+    /// A failure of the disk that is not reported yet.
+    disk_error: Option<EngineError>,
 }
 
 impl Ballast {
@@ -125,7 +129,7 @@ impl Ballast {
         let path = dir.join(BALLAST);
         // Use the allocated space, not the file's nominal length.
         let held = fs::metadata(&path).map_or(0, |file| file.blocks() * 512);
-        Ballast { path, bytes, held, not_before: None }
+        Ballast { path, bytes, held, not_before: None, disk_error: None }
     }
 
     fn is_right(&self) -> bool {
@@ -164,6 +168,9 @@ impl Ballast {
                 self.held = 0;
                 self.not_before = Some(now + BALLAST_AGAIN);
                 tracing::warn!("cannot make a ballast of {} MiB at {}: {error}", self.bytes >> 20, self.path.display());
+                if matches!(Errno::from_io_error(&error), Some(Errno::IO | Errno::ROFS)) {
+                    self.disk_error = Some(EngineError::Io(format!("write {}: {error}", self.path.display())));
+                }
             }
         }
     }
@@ -173,7 +180,7 @@ impl Ballast {
 fn make_file(path: &Path, bytes: u64) -> io::Result<()> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => fill_if_sparse(file, bytes),
+        Ok(()) | Err(Errno::OPNOTSUPP) => fill_if_sparse(file, bytes),
         Err(error) => Err(error.into()),
     }
 }
@@ -332,7 +339,11 @@ fn watch_until(mut watch: Watch, mut note: impl FnMut(Instant, Space), end: &Rec
         let now = Instant::now();
         let (level, free_bytes) = watch.look(now);
         note(now, level);
-        if mailbox.post(Mail::Space(level, free_bytes)).is_err() {
+        let mail = match watch.ballast.disk_error.take() {
+            Some(error) => Mail::Flushed(Err(error.into())),
+            None => Mail::Space(level, free_bytes),
+        };
+        if mailbox.post(mail).is_err() {
             return;
         }
         let interval = if watch.is_near(free_bytes) { INTERVAL_NEAR } else { INTERVAL };

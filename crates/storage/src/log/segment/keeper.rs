@@ -5,11 +5,13 @@
 //! next, so that the remaining segments never have a gap. After a failure no more are retired.
 //!
 //! If a segment cannot be prepared, the error is reported in the statistics while the log still works. The writer fails
-//! only if it needs the segment and another attempt fails.
+//! only if it needs the segment and another attempt fails. An error that shows a failing disk is kept for [`Keeper::check_disk`].
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use rustix::io::Errno;
 
 use super::file::SegmentFile;
 use crate::log::disk::{Disk, DiskFile};
@@ -47,6 +49,8 @@ struct State {
     error: Option<LogError>,
     /// Why retiring has stopped permanently.
     retire_error: Option<LogError>,
+    /// The first error that shows a failing disk. A later success does not clear it.
+    disk_error: Option<LogError>,
     closed: bool,
 }
 
@@ -137,6 +141,10 @@ impl Keeper {
         (state.ready.len() as u64, error.map(ToString::to_string))
     }
 
+    pub(crate) fn check_disk(&self) -> Result<(), LogError> {
+        self.lock().disk_error.clone().map_or(Ok(()), Err)
+    }
+
     /// Works until closed. Runs on the keeper's thread.
     pub(crate) fn run(&self) {
         loop {
@@ -174,6 +182,7 @@ impl Keeper {
                     Ok(None) => {}
                     Err(error) => {
                         tracing::error!(%error, "log segments can no longer be removed");
+                        state.note_error(&error);
                         state.retire_error = Some(error);
                     }
                 }
@@ -186,6 +195,7 @@ impl Keeper {
                     Ok(spare) => state.add(spare),
                     Err(error) => {
                         tracing::error!(%error, "the next log segment could not be prepared");
+                        state.note_error(&error);
                         state.error = Some(error);
                     }
                 }
@@ -242,6 +252,15 @@ impl Keeper {
 impl State {
     fn add(&mut self, spare: Spare) {
         self.ready.push_back((spare, Instant::now()));
+    }
+
+    /// A lack of space or of descriptors may pass, and does not count.
+    fn note_error(&mut self, error: &LogError) {
+        if let LogError::Io { error: cause, .. } = error
+            && matches!(Errno::from_io_error(cause), Some(Errno::IO | Errno::ROFS))
+        {
+            self.disk_error.get_or_insert_with(|| error.clone());
+        }
     }
 
     fn take_surplus(&mut self, unused_for: Duration) -> Option<Spare> {

@@ -160,6 +160,15 @@ impl SegmentLog {
         threads.last()
     }
 
+    /// Checks that the disk has not failed while a segment was prepared or retired. No entry depends on that work, so the log
+    /// itself goes on.
+    ///
+    /// # Errors
+    /// The first such failure. Stop the node.
+    pub fn check_disk(&self) -> Result<(), LogError> {
+        self.keeper.check_disk()
+    }
+
     /// Whether opening has created the log. If the node already has data or an identity, its log is missing.
     #[must_use]
     pub fn created(&self) -> bool {
