@@ -285,6 +285,7 @@ fn open_node(
     engine: SharedEngine,
     log: Arc<dyn Log>,
 ) -> anyhow::Result<Node<SharedEngine>> {
+    let (disk_bytes, _) = space::measure(&config.data_dir).context("cannot tell how much room there is")?;
     let parts = NodeParts {
         engine,
         identity: founded.identity,
@@ -294,7 +295,7 @@ fn open_node(
         contacts: founded.contacts.clone(),
         peer_address: founded.peer_address.clone(),
         pass: founded.pass.clone(),
-        limits: node_limits(config, &*log),
+        limits: NodeLimits { free_bytes_floor: config.space.floor_of(disk_bytes), ..node_limits(config, &*log) },
         facts: facts(config, dir, founded)?,
         host: Box::new(Process::new(log.clone(), config.log_segment_bytes as u64, founded.secrets.clone())),
         seed: random::nonzero_u64()?,

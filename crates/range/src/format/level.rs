@@ -39,10 +39,7 @@ const SHORT_CURSORS: u32 = 5;
 /// The level that adds the record of replicas that differ.
 pub(crate) const SUSPECTS: u32 = 5;
 
-/// The level that adds splits, merges and transactions across ranges. They also need the operator's consent.
-pub const SHARDING: u32 = 6;
-
-/// The level that adds the placement of ranges on some of the nodes.
+/// The level that adds the placement of ranges on some of the nodes. Sharding needs it, and the operator's consent.
 pub const PLACEMENT: u32 = 7;
 
 /// The features that commands may use at a level.
