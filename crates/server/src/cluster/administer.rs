@@ -139,7 +139,13 @@ impl Operator {
     ) -> anyhow::Result<String> {
         let names = |node: &NodeName| if node.id == 0 { node.names.clone() } else { vec![format!("{:016x}", node.id)] };
         let wanted = Move { range, from: names(from), to: names(to) };
-        done(&self.until_done(|_| Administer { relocate: Some(wanted.clone()), ..Administer::default() }, tell)?)
+        let mut tell = without_repeats(tell);
+        done(&self.until_done(Administer { relocate: Some(wanted), ..Administer::default() }, |pending, _| {
+            if !pending.done.is_empty() {
+                tell(&pending.done);
+            }
+            Ok(())
+        })?)
     }
 
     /// Changes some fields of the policy, or none. Returns the whole policy.
@@ -149,7 +155,7 @@ impl Operator {
     /// No node answers, or the cluster refuses.
     pub fn change_policy(&mut self, change: &PolicyChange) -> anyhow::Result<Policy> {
         let answer =
-            self.until_done(|_| Administer { policy: Some(change.clone()), ..Administer::default() }, |_| {})?;
+            self.until_done(Administer { policy: Some(change.clone()), ..Administer::default() }, |_, _| Ok(()))?;
         done(&answer)?;
         let Some(policy) = answer.policy else { bail!("the node does not tell the policy") };
         Ok(policy)
