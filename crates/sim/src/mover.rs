@@ -57,7 +57,7 @@ impl Mover {
         Mover {
             zones: *random.pick(&[0, 2, 3, 4]),
             is_frugal: random.one_in(3),
-            pause_mean: *random.pick(&[20 * MILLI, 200 * MILLI, 200 * MILLI, 2 * SECOND]),
+            pause_mean: *random.pick(&[20 * MILLI, 200 * MILLI, 200 * MILLI, 2 * SECOND, 20 * SECOND]),
             policy_permille: *random.pick(&[0, 50, 300]),
             return_permille: *random.pick(&[0, 300, 800]),
             last: None,
@@ -107,7 +107,7 @@ impl Mover {
             0 => change.is_paused = Some(random.one_in(2)),
             1 => change.repair_after_ms = Some(*random.pick(&REPAIR_AFTER_MS)),
             2 => change.range_bytes_max = Some(*random.pick(&RANGE_BYTES_MAX)),
-            3 => change.move_bytes_per_second = Some(*random.pick(&[0, 1 << 20])),
+            3 => change.move_bytes_per_second = Some(*random.pick(&[0, 1 << 18, 1 << 20])),
             4 => change.leader_place = Some(label),
             5 | 6 if self.is_frugal => {
                 (change.far_place, change.far_replicas) = (Some(label), Some(*random.pick(&[1, 2])));

@@ -160,7 +160,7 @@ impl Way {
     /// How this method is invoked.
     pub fn of(method: u32) -> Way {
         match method {
-            0..16 | TRANSACT => Way::Message,
+            0..16 | TRANSACT..28 | 29 => Way::Message,
             16..32 => Way::Call,
             _ => Way::Stream,
         }

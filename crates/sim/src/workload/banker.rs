@@ -24,6 +24,10 @@ const RECOVERY_READS: u32 = 2;
 const TRANSFER: &str = "local from, to = redis.call('GET', ARGV[1]), redis.call('GET', ARGV[2]) \
     redis.call('SET', ARGV[1], from - ARGV[3]) redis.call('SET', ARGV[2], to + ARGV[3]) return 1";
 
+/// Reads all keys, each only after it has the balance before. A node without their ranges fetches several times.
+const READ_IN_TURN: &str = "local values = {} for at, key in ipairs(ARGV) do values[at] = redis.call('GET', key) \
+    if not values[at] and key:find('money') then break end end return values";
+
 /// The key of an account's balance.
 pub(super) fn money(account: u64) -> String {
     format!("a{account}:money")
@@ -105,7 +109,7 @@ impl Bank {
         let from = random.below(ACCOUNTS);
         let to = another(from, random);
         let (payer, payee, amount) = (money(from), money(to), amount.to_string());
-        match random.below(7) {
+        match random.below(8) {
             0 => (Step::Transfer, block([encode(&["DECRBY", &payer, &amount]), encode(&["INCRBY", &payee, &amount])])),
             1 => (Step::Transfer, vec![encode(&["EVAL", TRANSFER, "0", &payer, &payee, &amount])]),
             2 => (Step::Watch(from, to), vec![encode(&["WATCH", &payer, &payee]), encode(&["MGET", &payer, &payee])]),
@@ -114,7 +118,11 @@ impl Bank {
                 (Step::Rename(next), vec![encode(&["RENAME", &token(self.holder), &token(next)])])
             }
             4 => (Step::Mget, vec![encode(&std::iter::once("MGET".to_owned()).chain(keys()).collect::<Vec<_>>())]),
-            5 => (Step::ReadInBlock, block(keys().map(|key| encode(&["GET", &key])))),
+            5 => {
+                let call = ["EVAL", READ_IN_TURN, "0"].map(str::to_owned).into_iter().chain(keys());
+                (Step::Mget, vec![encode(&Vec::from_iter(call))])
+            }
+            6 => (Step::ReadInBlock, block(keys().map(|key| encode(&["GET", &key])))),
             _ => {
                 let walk = Walk { reverse: random.one_in(2), limit: None };
                 (Step::Range(walk), vec![request::range("a", "b", walk)])

@@ -158,7 +158,7 @@ impl Errand for Cache {
     }
 
     fn recover(&mut self, now: Moment) {
-        self.compares_from = Some(now + QUIET);
+        self.compares_from = Some(now + if self.roams { QUIET / 2 } else { QUIET });
     }
 
     fn is_done(&self) -> bool {

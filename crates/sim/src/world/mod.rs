@@ -30,7 +30,7 @@ use crate::peers::node_of;
 use crate::placement::Catalog;
 use crate::process::{Input, Surroundings};
 use crate::random::Random;
-use crate::time::{MILLI, Moment};
+use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
     Bank, Banker, Cache, Cacher, Client, ClientAction, Habits, Publish, Publisher, Recorder, Visitor, Watch, Watcher,
@@ -42,7 +42,7 @@ use moves::Moves;
 use reshapes::Reshapes;
 
 /// With several ranges, a condition is costly to check. It is checked so often, and not after each event.
-const POLL: Moment = 10 * MILLI;
+const POLL: Moment = 20 * MILLI;
 
 /// A client and its connection.
 struct Connected {
@@ -276,6 +276,11 @@ impl World {
         }
         while self.now < until && !self.queue.is_empty() && !self.has_failed() && !done(self) {
             self.run(self.now + POLL, |_| false);
+            if self.now % SECOND < POLL
+                && let Some(what) = self.unfinished_reshape()
+            {
+                self.trace.note(self.now, format_args!("not at rest: {what}"));
+            }
         }
     }
 
