@@ -14,7 +14,7 @@ use crate::error::classify;
 use crate::guard::Guard;
 use crate::options::{RocksOptions, rocksdb_options};
 use crate::pace::Pace;
-use crate::removed::Removed;
+use crate::removals::Removals;
 use crate::trash::Trash;
 use crate::{manifest, place, staging};
 
@@ -48,7 +48,7 @@ pub(crate) struct Database {
     pub(crate) stages: AtomicU64,
     /// Number of key ranges removed or replaced since then.
     pub(crate) ranges_removed: AtomicU64,
-    pub(crate) removed: Removed,
+    pub(crate) removals: Removals,
     pub(crate) file_bytes: u64,
     pub(crate) reserve_bytes: u64,
     /// Automatic compactions are held for good. Locked while their limits change.
@@ -115,7 +115,7 @@ impl Database {
             busy_total: AtomicU64::new(0),
             stages: AtomicU64::new(0),
             ranges_removed: AtomicU64::new(0),
-            removed: Removed::default(),
+            removals: Removals::default(),
             file_bytes: options.file_bytes(),
             reserve_bytes: options.reserve_bytes,
             has_stopped_compacting: Mutex::new(false),

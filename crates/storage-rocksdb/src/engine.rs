@@ -124,7 +124,7 @@ impl Engine for RocksEngine {
         })?;
         self.database.ranges_removed.fetch_add(removed.len() as u64, Ordering::Relaxed);
         for span in removed {
-            self.database.removed.add(span, self.database.db.latest_sequence_number());
+            self.database.removals.add(span, self.database.db.latest_sequence_number());
         }
         Ok(())
     }

@@ -43,6 +43,7 @@ mod pace;
 mod place;
 mod purge;
 mod reclaim;
+mod removals;
 mod removed;
 mod stage;
 mod staging;

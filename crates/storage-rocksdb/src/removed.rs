@@ -7,8 +7,7 @@
 //! The notes are in memory. After a restart, the space returns with RocksDB's own compactions, or when the disk fills up (`reclaim`).
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use dstore_storage::layout::key;
@@ -18,8 +17,6 @@ use crate::database::{BLOB_FILES, BLOB_GARBAGE, Database};
 use crate::engine::RocksEngine;
 use crate::files;
 
-/// Further spans are left to RocksDB.
-const SPANS_MAX: usize = 4096;
 /// Less is not worth a compaction, which also rewrites the tables at both ends of the span.
 const WORTH_BYTES: u64 = 1 << 20;
 /// Long values are moved if that rewrites at most so many bytes for each one that it frees.
@@ -27,61 +24,15 @@ const REWRITTEN_PER_FREED: u64 = 8;
 /// Bytes of blob files that one step empties, unless the tables are larger: each step rewrites those too.
 const STEP_BYTES: u64 = 256 << 20;
 
-/// The removals whose space has not returned.
-#[derive(Default)]
-pub(crate) struct Removed {
-    work: Mutex<Work>,
-    is_cancelled: AtomicBool,
-}
-
-#[derive(Default)]
-struct Work {
-    /// Each with the sequence number of its removal, oldest first.
-    spans: Vec<(Range<Bytes>, u64)>,
-    /// Bytes of the blob files that may have values of compacted spans.
-    blob_bytes: u64,
-}
-
-impl Removed {
-    fn work(&self) -> MutexGuard<'_, Work> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn add(&self, span: Range<&[u8]>, sequence: u64) {
-        let spans = &mut self.work().spans;
-        spans.retain(|(older, _)| older.start < span.start || older.end > span.end);
-        if spans.len() < SPANS_MAX {
-            spans.push((Bytes::copy_from_slice(span.start)..Bytes::copy_from_slice(span.end), sequence));
-        }
-    }
-
-    /// Takes the spans that were removed up to a sequence number. Those that touch are joined.
-    fn take(&self, sequence_max: u64) -> Vec<Range<Bytes>> {
-        let mut due: Vec<_> =
-            self.work().spans.extract_if(.., |(_, sequence)| *sequence <= sequence_max).map(|(span, _)| span).collect();
-        due.sort_by(|a, b| a.start.cmp(&b.start));
-        due.dedup_by(|next, joined| {
-            let touches = next.start <= joined.end;
-            if touches && next.end > joined.end {
-                joined.end = next.end.clone();
-            }
-            touches
-        });
-        due
-    }
-}
-
 impl RocksEngine {
     /// Whether [`RocksEngine::compact_removed`] has something to do.
     pub fn has_removed_spans(&self) -> bool {
-        let seen_by_all = self.oldest_view().unwrap_or(u64::MAX);
-        let work = self.database().removed.work();
-        work.blob_bytes > 0 || work.spans.first().is_some_and(|(_, sequence)| *sequence <= seen_by_all)
+        self.database().removals.has_work(self.oldest_view().unwrap_or(u64::MAX))
     }
 
     /// Ends a running [`RocksEngine::compact_removed`] early, and all later ones.
     pub fn stop_compacting_removed(&self) {
-        self.database().removed.is_cancelled.store(true, Ordering::Release);
+        self.database().removals.cancellation().store(true, Ordering::Release);
     }
 
     /// Does one step to return the space of removed spans. Returns by how many bytes the data has shrunk. Blocks on the disk.
@@ -91,11 +42,11 @@ impl RocksEngine {
     pub fn compact_removed(&self) -> Result<u64, EngineError> {
         let (database, before) = (self.database(), self.stats().disk_bytes);
         database.check()?;
-        for span in database.removed.take(self.oldest_view().unwrap_or(u64::MAX)) {
+        for span in database.removals.take(self.oldest_view().unwrap_or(u64::MAX)) {
             if database.is_worth_compacting(&span) {
                 database.compact_span(Some(&span), 0.0)?;
                 let (_, blob_bytes) = database.disk_bytes();
-                database.removed.work().blob_bytes = blob_bytes;
+                database.removals.replace_blob_bytes(blob_bytes);
             }
         }
         database.empty_oldest_blob_files()?;
@@ -111,7 +62,7 @@ impl Database {
     }
 
     fn empty_oldest_blob_files(&self) -> Result<(), EngineError> {
-        let left = std::mem::take(&mut self.removed.work().blob_bytes);
+        let left = self.removals.replace_blob_bytes(0);
         let ((tables, blobs), garbage) = (self.disk_bytes(), self.property(BLOB_GARBAGE));
         // Emptied files hold no garbage, so only the others count.
         let left = left.min(blobs);
@@ -126,12 +77,12 @@ impl Database {
         // RocksDB counts files, and rounds down.
         let share = step as f64 / blobs as f64 + 1.0 / self.property(BLOB_FILES).max(1) as f64;
         self.compact_span(None, share.min(1.0))?;
-        self.removed.work().blob_bytes = left - step;
+        self.removals.replace_blob_bytes(left - step);
         Ok(())
     }
 
     fn compact_span(&self, span: Option<&Range<Bytes>>, blobs_moved: f64) -> Result<(), EngineError> {
-        files::compact_span(&self.db, self.data(), span, blobs_moved, &self.removed.is_cancelled)
+        files::compact_span(&self.db, self.data(), span, blobs_moved, self.removals.cancellation())
             .map_err(|error| self.stick(error))
     }
 }
