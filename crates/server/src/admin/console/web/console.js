@@ -7,7 +7,7 @@ const HOUR = 3600;
 /// Rows of the table of moves.
 const MOVES_MAX = 12;
 /// The busiest range has the full colour if it serves at least so many commands a second.
-const HOT = 1000;
+const HOT = 100;
 const $ = (id) => document.getElementById(id);
 
 /// Makes an element. `attributes` may be left out.
@@ -151,7 +151,7 @@ function strips(ranges, { nodes, notable }) {
     left += box.width;
     const title = `Range ${range}${start ? ` from ${start.name}` : ""}: ${bytes(size)}, ${count(commands_per_second)} commands/s`;
     heat.append(piece(box, "heat", title, box.width > 4 ? start?.name : null));
-    heat.lastChild.style.setProperty("--heat", commands_per_second / Math.max(HOT, hottest));
+    heat.lastChild.style.setProperty("--heat", Math.sqrt(commands_per_second / Math.max(HOT, hottest)));
     const { from = [], to = [] } = moves.get(range) ?? {};
     const part = ({ node, repair_in_ms }) => {
       if (repair_in_ms !== null) return "down";
