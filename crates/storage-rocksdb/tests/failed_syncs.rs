@@ -46,6 +46,7 @@ fn fails_the_engine(count: usize, part: &str, nth: u64, work: fn(&RocksEngine)) 
     assert!(said.contains(&format!("sync {}: ", file.display())), "sync {nth}, of {file:?}: {said}");
 }
 
+#[allow(clippy::print_stdout)] // The parent reads it.
 fn be_child(dir: &Path, count: usize, work: fn(&RocksEngine)) -> ! {
     // With a reserve, compactions are held.
     let options = RocksOptions { reserve_bytes: 1, ..RocksOptions::default() };
