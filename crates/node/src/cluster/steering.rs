@@ -89,12 +89,15 @@ impl Controller {
         let mut with_keys = Vec::from_iter(described.ranges.values().filter(|range| range.range != described.core().0));
         with_keys.sort_by_key(|range| &range.start);
         let state = |descriptor| self.range_state(now.mono, descriptor, ranges);
+        let core = described.ranges.get(&described.core()).map(state).unwrap_or_default();
+        // All founders vote, however many they are, and a repair does not change their number.
+        let voting = core.assignment.as_ref().map_or(&core.voters, |assignment| &assignment.voters).len();
         Cluster {
             now_ms: now.wall_ms(),
             policy: policy(ranges),
             nodes: nodes.map(|record| (record.node, self.node_state(now.mono, record))).collect(),
-            core: described.ranges.get(&described.core()).map(state).unwrap_or_default(),
-            core_voters: core_voters(ranges),
+            core,
+            core_voters: core_voters(ranges).max(voting),
             ranges: with_keys.into_iter().map(state).collect(),
             may_reshape: described.running().is_none() && !plans::is_node_leaving(registry, ranges),
             may_move_leaders: !self.health.is_balance_paused(now.mono),
