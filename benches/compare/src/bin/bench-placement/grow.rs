@@ -82,7 +82,9 @@ fn settle(cluster: &Cluster, ids: &[String], phase: &str, begun: Instant) -> any
         copied = copied.or(has_copies.then_some(now));
         // A learner may still be empty.
         let voted = Vec::from_iter(ranges.iter().map(|range| spread::Range { learners: Vec::new(), ..range.clone() }));
-        shared = shared.or(Some(now)).filter(|_| spread::shares(&voted, ids).iter().all(|share| SHARE.contains(share)));
+        shared = shared
+            .or(Some(now))
+            .filter(|_| has_copies && spread::shares(&voted, ids).iter().all(|share| SHARE.contains(share)));
         calm = calm.or(Some(now)).filter(|_| ranges.iter().all(|range| range.has_three_of(ids)));
         if let (Some(copied), Some(shared), Some(calm)) = (copied, shared, calm)
             && now - calm >= CALM
