@@ -134,20 +134,23 @@ fn a_node_is_drained_before_it_is_removed() {
 
 #[test]
 fn the_loss_of_a_zone_loses_nothing() {
-    let mut cluster = start_in_zones("placement-zones", &["a", "a", "b", "b", "c"]);
+    let mut cluster = start_in_zones("placement-zones", &["a", "a", "a", "b", "b", "c"]);
     let (mut data, ids) = (fill(&cluster, 2), spread::ids(&cluster));
+    let zones = [&ids[..3], &ids[3..5], &ids[5..]];
     let is_apart =
-        |voters: &[String]| ids.chunks(2).all(|zone| voters.iter().filter(|id| zone.contains(id)).count() == 1);
+        |voters: &[String]| zones.iter().all(|zone| voters.iter().filter(|id| zone.contains(id)).count() == 1);
     wait_all(&cluster, 4, "each zone has one copy", |range| is_apart(&range.voters));
-    cluster.wait("one voter of the system range in each zone", |cluster| {
+    // All founders voted in the system range, and half of them are in one zone.
+    cluster.wait("a majority of voters outside the first zone", |cluster| {
         let voters = cluster.raft(4)?.parts.into_iter().filter(|(_, part)| part == "voter");
-        is_apart(&Vec::from_iter(voters.map(|(id, _)| id))).then_some(())
+        let (inside, outside): (Vec<_>, Vec<_>) = voters.partition(|(id, _)| zones[0].contains(id));
+        (inside.len() < outside.len()).then_some(())
     });
     administer(&cluster, 4, &["placement", "--repair-after", "3s"]);
-    (0..2).for_each(|node| cluster.kill(node));
-    data.add(&mut client(&cluster, 2), 100, 1000).unwrap();
+    (0..3).for_each(|node| cluster.kill(node));
+    data.add(&mut client(&cluster, 5), 100, 1000).unwrap();
     data.verify(&mut client(&cluster, 3));
-    wait_all(&cluster, 4, "the other zones have all copies", |range| range.has_three_of(&ids[2..]));
+    wait_all(&cluster, 4, "the other zones have all copies", |range| range.has_three_of(&ids[3..]));
     data.verify(&mut client(&cluster, 4));
 }
 

@@ -37,7 +37,7 @@ enum Target {
 
 pub(crate) fn plan(round: &mut Round<'_>) {
     let (policy, is_steady) = (&round.cluster.policy, round.is_steady());
-    let core_goal = Goal::new(round, VOTER, round.cluster.core_voters.max(1));
+    let core_goal = Goal::new(round, VOTER, core_voters(round));
     revise(round, round.core(), &[core_goal], is_steady);
 
     let counts = [policy.replicas.max(1), policy.far_replicas];
@@ -48,6 +48,18 @@ pub(crate) fn plan(round: &mut Round<'_>) {
         (voters.clone().filter(|node| node.is_heard()).count(), voters.filter(|node| node.is_up()).count())
     });
     due.into_iter().for_each(|at| revise(round, at, &goals, is_steady));
+}
+
+/// How many nodes should vote in the core: fewer than wanted if only that keeps a quorum after the loss of any zone.
+fn core_voters(round: &Round<'_>) -> usize {
+    // Dead nodes count, so a lost zone does not change the number.
+    let mut zones = vec![0; round.nodes().len()];
+    for (at, node) in round.nodes().iter().enumerate() {
+        zones[round.places.widest(at).unwrap_or(at)] += usize::from(node.role == VOTER && !node.is_leaving);
+    }
+    let survives = |count: &usize| zones.iter().map(|nodes| ((count - 1) / 2).min(*nodes)).sum::<usize>() >= *count;
+    let wanted = round.cluster.core_voters.max(1);
+    (round.cluster.policy.replicas.max(1) as usize..=wanted).rev().find(survives).unwrap_or(wanted)
 }
 
 /// A quick test that nearly all ranges pass.
@@ -83,6 +95,11 @@ fn revise(round: &mut Round<'_>, at: usize, goals: &[Goal], is_steady: bool) {
         learners.retain(|node| !voters.contains(node));
     }
     match reason {
+        Some(Reason::Copies)
+            if is_core && core_voters(round) < round.cluster.core_voters.min(range.members[VOTER].len()) =>
+        {
+            round.assign(at, members, Reason::Place);
+        }
         // The core does these by itself.
         None | Some(Reason::Copies | Reason::Drain) if is_core && is_unassigned => {}
         None if !is_unassigned => {}

@@ -120,3 +120,14 @@ fn the_first_range_is_handed_over_only_if_no_other_can_be() {
     [4, 5].into_iter().for_each(|node| world.node(node).takes_leadership = false);
     assert_eq!(plan(&world.cluster), [Step::Lead(2, 2, Reason::Balance)]);
 }
+
+#[test]
+fn all_founders_keep_their_votes_unless_only_fewer_survive_the_loss_of_a_zone() {
+    for (zones, founders, after) in [(0, 4, 4), (1, 4, 4), (2, 4, 4), (3, 5, 5), (3, 4, 3)] {
+        let mut world = World::new(1, founders, zones);
+        (world.cluster.core.voters, world.cluster.core.learners) = ((1..=founders).collect(), Vec::new());
+        world.cluster.core_voters = founders as usize;
+        world.run(5);
+        assert_eq!(world.cluster.core.voters, Vec::from_iter(1..=after));
+    }
+}
