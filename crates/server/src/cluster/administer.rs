@@ -14,6 +14,7 @@ use dstore_node::{
     Administer, Administered, Check, HandOver, Invite, Move, Policy, PolicyChange, Remove, SYSTEM_RANGE, USER_RANGE,
 };
 
+use super::drain::Drain;
 use crate::config::PeerAddress;
 use crate::non_member::{NonMember, Silence};
 use crate::secrets;
@@ -110,14 +111,14 @@ impl Operator {
     /// No node answers, or the cluster refuses.
     pub fn remove(&mut self, node: &NodeName, force: bool, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
         let request = |node, names| Administer { remove: Some(Remove { node, force, names }), ..Administer::default() };
-        let mut last = String::new();
+        let (mut last, mut drain, began) = (String::new(), Drain::default(), Instant::now());
         let answer = self.until_done(request(node.id, node.names.clone()), |pending, next| {
             // Once the id is known, use only that: another node may get the same address.
             if pending.node != 0 {
                 *next = request(pending.node, Vec::new());
             }
             if pending.done != last && !pending.done.is_empty() {
-                tell(&pending.done);
+                tell(&drain.describe(&pending.done, pending.bytes_left, began.elapsed()));
                 last = pending.done;
             }
             Ok(())
