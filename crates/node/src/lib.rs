@@ -23,7 +23,7 @@
 //! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
-//! | `backups`, `answers` | frozen data and large answers, until they are fetched |
+//! | `backups`, `backup_pieces`, `answers` | frozen data and large answers, until they are fetched |
 //! | `sharding` | clients' requests to list, split and merge, while another node answers them |
 //! | `status` | nothing: it reads the others, for INFO, metrics and the console |
 //!
@@ -39,6 +39,7 @@ macro_rules! mark {
 
 mod answers;
 mod atlas;
+mod backup_pieces;
 mod backups;
 mod cluster;
 mod directory;
@@ -56,7 +57,7 @@ mod sharding;
 mod status;
 mod transactions;
 
-pub use backups::{BackupDone, BackupRead};
+pub use backup_pieces::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
 pub use cluster::snapshots::is_urgent_snapshot;

@@ -12,7 +12,7 @@ use dstore_storage::snapshot::{Checksum, Export, Install};
 use dstore_storage::{LogOp, RangeId};
 use dstore_wire::SessionId;
 
-use crate::backups::BackupRead;
+use crate::backup_pieces::BackupRead;
 
 /// An action for the driver. Outputs are carried out in order.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use dstore_range::{Applied, backup_spans_of};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, RangeId};
 
-use super::messages::Wanted;
+use crate::backup_pieces::messages::Wanted;
 use crate::ranges::Ranges;
 
 /// Backups that are open at one node at a time. More would only compete for the disks.

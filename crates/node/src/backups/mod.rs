@@ -3,9 +3,7 @@
 //! A cluster's only range is read from this node. Several ranges are frozen wherever a point was drafted, and this node relays them.
 
 mod frozen;
-pub(crate) mod messages;
 mod open;
-mod read;
 mod searches;
 
 use std::collections::VecDeque;
@@ -25,11 +23,10 @@ use prost::Message as _;
 
 pub(crate) use self::frozen::Frozen;
 use self::frozen::FrozenRanges;
-use self::messages::{INTEREST, Interest, Kind, PIECE, Piece, Wanted};
 use self::open::OpenBackups;
-use self::read::{Asker, Source};
-pub use self::read::{BackupDone, BackupRead};
 use self::searches::{GONE, Searches, numbers};
+use crate::backup_pieces::messages::{INTEREST, Interest, Kind, PIECE, Piece, Wanted};
+use crate::backup_pieces::{Asker, BackupDone, BackupRead, Source};
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use dstore_resp::Reply;
 use dstore_wire::SessionId;
 
-use super::messages::{Kind, Piece, Wanted};
+use crate::backup_pieces::messages::{Kind, Piece, Wanted};
 
 pub(super) const GONE: &str = "GONE the log does not have these entries any more";
 

@@ -20,7 +20,7 @@ use prost::Message as _;
 
 use super::Node;
 use crate::NodeError;
-use crate::backups::messages::{INTEREST, PIECE};
+use crate::backup_pieces::messages::{INTEREST, PIECE};
 use crate::cluster::membership::admits;
 use crate::cluster::snapshots::IncomingSnapshot;
 use crate::output::{Caller, Output};

@@ -7,7 +7,7 @@ use dstore_wire::{COORDINATOR, Now};
 
 use super::Node;
 use crate::NodeError;
-use crate::backups::BackupDone;
+use crate::backup_pieces::BackupDone;
 use crate::cluster::health::Space;
 #[cfg(doc)]
 use crate::output::Output;

@@ -13,25 +13,25 @@ pub(crate) const PIECE: CallMethod<Wanted, Piece> = CallMethod::new(28, "backup_
 pub(crate) struct Interest {
     /// The sender's connections that have opened a backup.
     #[prost(uint64, repeated, tag = "1")]
-    pub(super) connections: Vec<u64>,
+    pub(crate) connections: Vec<u64>,
 }
 
 /// Names a piece.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub(crate) struct Wanted {
     #[prost(enumeration = "Kind", tag = "1")]
-    pub(super) kind: i32,
+    pub(crate) kind: i32,
     #[prost(uint64, tag = "2")]
-    pub(super) range: u64,
+    pub(crate) range: u64,
     /// The entry at which the range is frozen, or that the wanted entries follow.
     #[prost(uint64, tag = "3")]
-    pub(super) index: u64,
+    pub(crate) index: u64,
     /// The node at which the backup was opened.
     #[prost(fixed64, tag = "4")]
-    pub(super) node: u64,
+    pub(crate) node: u64,
     /// The connection that opened it.
     #[prost(uint64, tag = "5")]
-    pub(super) connection: u64,
+    pub(crate) connection: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -49,14 +49,14 @@ pub(crate) enum Kind {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Piece {
     #[prost(bool, tag = "1")]
-    pub(super) is_found: bool,
+    pub(crate) is_found: bool,
     /// The node expects to get these entries.
     #[prost(bool, tag = "2")]
-    pub(super) is_behind: bool,
+    pub(crate) is_behind: bool,
     /// Index, term and stamp.
     #[prost(uint64, repeated, tag = "3")]
-    pub(super) position: Vec<u64>,
+    pub(crate) position: Vec<u64>,
     /// A chunk, or entries. None behind the last chunk.
     #[prost(bytes = "bytes", optional, tag = "4")]
-    pub(super) content: Option<Bytes>,
+    pub(crate) content: Option<Bytes>,
 }

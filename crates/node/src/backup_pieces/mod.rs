@@ -1,5 +1,7 @@
 //! [`BackupRead`]: reads a chunk of frozen data, or entries of a log, off the loop.
 
+pub(crate) mod messages;
+
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -10,7 +12,7 @@ use dstore_storage::snapshot::{Export, Records};
 use dstore_storage::{Log, LogError, LogIndex, RangeId};
 use dstore_wire::{SessionId, kind_number};
 
-use super::messages::Wanted;
+use self::messages::Wanted;
 use crate::NodeError;
 
 /// Bytes of log entries that are handed out together; a single larger one is allowed.
@@ -18,7 +20,7 @@ const LOG_BYTES: usize = 1 << 20;
 
 /// Whom a piece is read for.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Asker {
+pub(crate) enum Asker {
     /// A client of a cluster with one range.
     Client(SessionId),
     /// The search for the client with this id.
@@ -30,11 +32,11 @@ pub(super) enum Asker {
 #[derive(Debug)]
 pub struct BackupRead {
     /// Boxed to keep the outputs of a node small.
-    pub(super) asker: Box<Asker>,
-    pub(super) source: Source,
+    pub(crate) asker: Box<Asker>,
+    pub(crate) source: Source,
 }
 
-pub(super) enum Source {
+pub(crate) enum Source {
     Data(Export),
     /// The entries behind the first index, up to the last one.
     Log(Arc<dyn Log>, RangeId, Range<LogIndex>),
@@ -52,11 +54,11 @@ impl std::fmt::Debug for Source {
 /// A piece of a backup that was read.
 #[derive(Debug)]
 pub struct BackupDone {
-    pub(super) asker: Asker,
+    pub(crate) asker: Asker,
     /// The source of the next chunk.
-    pub(super) export: Option<Export>,
+    pub(crate) export: Option<Export>,
     /// None at the end.
-    pub(super) piece: Result<Option<Bytes>, NodeError>,
+    pub(crate) piece: Result<Option<Bytes>, NodeError>,
 }
 
 impl BackupRead {
