@@ -68,6 +68,12 @@ impl Bank {
         self.done.load(Ordering::Relaxed)
     }
 
+    /// Waits until the clients of a killed cluster have failed.
+    pub(crate) fn fail(self) -> u64 {
+        self.clients.into_iter().for_each(|client| assert!(client.join().is_err()));
+        self.done.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn close(self) -> u64 {
         self.is_over.store(true, Ordering::Relaxed);
         self.clients.into_iter().for_each(|client| client.join().unwrap());

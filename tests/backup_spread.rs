@@ -44,10 +44,14 @@ fn peer_address() -> String {
     format!("127.0.0.1:{}", free_ports(1)[0])
 }
 
-/// Starts the first directory, lets the others join, and waits until each range has a copy on each of them.
+/// Starts the first directory, lets the others join, and waits until each range has its copies.
 fn assemble(cluster: &Cluster, directories: &[String]) -> Vec<Server> {
     let first = peer_address();
-    let mut nodes = vec![node(cluster, &directories[0], &["--peer-listen", &first]).start(cluster.scratch()).unwrap()];
+    let mut nodes = vec![
+        node(cluster, &directories[0], &["--peer-listen", &first, "--replicas", "3", "--placement-paused", "true"])
+            .start(cluster.scratch())
+            .unwrap(),
+    ];
     for data in &directories[1..] {
         nodes.push(
             node(cluster, data, &["--peer-listen", &peer_address(), "--join", &first])
@@ -55,11 +59,13 @@ fn assemble(cluster: &Cluster, directories: &[String]) -> Vec<Server> {
                 .unwrap(),
         );
     }
+    let secret = path(cluster, "secret");
+    run(&mut dstore(&["cluster", "placement", "--resume", "--peer", &first, "--cluster-secret-file", &secret]), b"");
     until("all copies", || {
         let listed = run(&mut ranges::command(&[nodes[0].address()], &["ranges", "--json"]), b"");
         let rows: Vec<serde_json::Value> = serde_json::from_str(&listed).unwrap();
         rows.iter()
-            .all(|row| row["state"] == "active" && row["replicas"].as_array().unwrap().len() == nodes.len())
+            .all(|row| row["state"] == "active" && row["replicas"].as_array().unwrap().len() == nodes.len().min(3))
             .then_some(())
     });
     nodes
@@ -245,6 +251,33 @@ fn two_survivors_with_some_ranges_each_go_on_together() {
     let nodes = assemble(&cluster, &directories);
     ranges::split(nodes[0].address(), "b,j");
     nodes.iter().for_each(|node| assert_eq!(audit(node.address()), all));
+}
+
+#[test]
+fn nothing_is_lost_or_torn_if_all_nodes_die_during_splits_merges_and_moves_and_one_is_given_up() {
+    let mut cluster = spread::start(Plan::new("recover-churn").nodes(5).flags(&FILES), "h,p");
+    let bank = Bank::open(&cluster);
+    let following = Following(follow(&path(&cluster, "backups"), &cluster.address(0).to_string()));
+    let churn = ranges::Churn::with_moves(&cluster.addresses(cluster.nodes()), cluster.scratch());
+    churn.wait_for_changes(6);
+    let name = back_up(&cluster);
+    churn.wait_for_changes(6);
+    let archived = bank.done();
+    assert!(!following.stop().contains("a new backup follows"));
+    cluster.kill_all();
+    let all = bank.fail();
+    drop(churn);
+    run(&mut dstore(&["backup", "verify", &path(&cluster, "backups")]), b"");
+    audit(restore(&cluster, &["--at", &name]).address());
+    assert!(audit(restore(&cluster, &[]).address()) >= archived);
+
+    let (files, mut directories) = ([1, 2, 3, 4].map(|node| inventory(&cluster, node)).join(","), Vec::new());
+    for node in 1..5 {
+        let is_first = run(&mut recover(&cluster, node, &["--with", &files, CONSENT]), b"").contains("start it first");
+        directories.insert(if is_first { 0 } else { node - 1 }, cluster.data(node).to_str().unwrap().to_owned());
+    }
+    let nodes = assemble(&cluster, &directories);
+    assert!((all..=all + CLIENTS).contains(&audit(nodes[3].address())));
 }
 
 #[test]

@@ -37,7 +37,20 @@ impl Churn {
     ///
     /// If the cluster refuses.
     pub fn start(nodes: &[SocketAddr], scratch: &Scratch) -> Churn {
-        let started = Server::start(command(nodes, &["churn"]), scratch, "churn.stderr", |_| Some(nodes[0]));
+        Churn::run(nodes, scratch, &["churn"])
+    }
+
+    /// The same, and it moves replicas too. `scratch` is the cluster's.
+    pub fn with_moves(nodes: &[SocketAddr], scratch: &Scratch) -> Churn {
+        Churn::run(
+            nodes,
+            scratch,
+            &["churn", "--cluster-secret-file", &scratch.path().join("secret").to_string_lossy()],
+        )
+    }
+
+    fn run(nodes: &[SocketAddr], scratch: &Scratch, words: &[&str]) -> Churn {
+        let started = Server::start(command(nodes, words), scratch, "churn.stderr", |_| Some(nodes[0]));
         Churn(started.unwrap_or_else(|refused| panic!("{refused:?}")))
     }
 
