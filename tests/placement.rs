@@ -9,13 +9,18 @@ use dstore_e2e::recorder::Recorder;
 use dstore_e2e::{ask, call};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{PATIENCE, until};
+use dstore_testkit::process::{PATIENCE, SMALL, until};
 use dstore_testkit::ranges::split;
 use dstore_testkit::seed::seed;
 use dstore_testkit::spread::{self, Range, administer, is_even};
 
 /// Four equal parts of a [`Dataset`].
 const CUTS: &str = "k4,k8,kc";
+
+/// With the default sizes, preparing the nodes' logs would take most of a test's time.
+fn plan(name: &str) -> Plan {
+    Plan::new(name).flags(&SMALL)
+}
 
 fn client(cluster: &Cluster, node: usize) -> Client {
     Client::connect(cluster.address(node), PATIENCE).unwrap()
@@ -54,7 +59,7 @@ fn holds_any(cluster: &Cluster, node: usize, ranges: &[Range]) -> bool {
 
 /// A cut cluster with a node in each of these zones.
 fn start_in_zones(name: &str, zones: &[&str]) -> Cluster {
-    let mut cluster = Plan::new(name).nodes(zones.len()).prepare();
+    let mut cluster = plan(name).nodes(zones.len()).prepare();
     for (node, zone) in zones.iter().enumerate() {
         cluster.add_flags(node, &["--place", &format!("zone={zone},host=m{node}")]);
     }
@@ -66,7 +71,7 @@ fn start_in_zones(name: &str, zones: &[&str]) -> Cluster {
 /// Three nodes with ranges that part at `m`, and the number of a fourth without a replica.
 fn start_with_empty_node(name: &str, flags: &[&str]) -> (Cluster, usize) {
     // An election may lose events, and invalidates all tracked keys.
-    let mut cluster = spread::start(Plan::new(name).flags(flags).flags(&["--election-timeout-ms", "3000"]), "m");
+    let mut cluster = spread::start(plan(name).flags(flags).flags(&["--election-timeout-ms", "3000"]), "m");
     spread::wait_for_leaders(&cluster);
     let empty = spread::join_empty(&mut cluster);
     let ranges = spread::list(&cluster, 0);
@@ -82,7 +87,7 @@ fn message(listener: &mut Client) -> Reply {
 
 #[test]
 fn a_cluster_spreads_by_itself_and_a_new_node_gets_its_share() {
-    let mut cluster = Plan::new("placement-spread").nodes(4).flags(&["--range-bytes-min", "64KiB"]).start();
+    let mut cluster = plan("placement-spread").nodes(4).flags(&["--range-bytes-min", "64KiB"]).start();
     let data = fill(&cluster, 20);
     let wait_for_shares = |cluster: &Cluster| {
         let ids = spread::ids(cluster);
@@ -100,7 +105,7 @@ fn a_cluster_spreads_by_itself_and_a_new_node_gets_its_share() {
 
 #[test]
 fn a_dead_nodes_copies_are_repaired_and_it_drops_them_when_it_returns() {
-    let mut cluster = spread::start(Plan::new("placement-repair").nodes(4), CUTS);
+    let mut cluster = spread::start(plan("placement-repair").nodes(4), CUTS);
     let (mut data, ids) = (fill(&cluster, 2), spread::ids(&cluster));
     assert!(holds_any(&cluster, 3, &spread::list(&cluster, 0)));
     administer(&cluster, 0, &["placement", "--repair-after", "3s"]);
@@ -122,7 +127,7 @@ fn a_dead_nodes_copies_are_repaired_and_it_drops_them_when_it_returns() {
 
 #[test]
 fn a_node_is_drained_before_it_is_removed() {
-    let mut cluster = spread::start(Plan::new("placement-drain").nodes(4), CUTS);
+    let mut cluster = spread::start(plan("placement-drain").nodes(4), CUTS);
     let (data, ids) = (fill(&cluster, 2), spread::ids(&cluster));
     cluster.remove(0, 3, &ids[3]);
     // No repair may make up for an incomplete drain.
