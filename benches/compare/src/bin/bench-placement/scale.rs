@@ -18,6 +18,8 @@ const KEYS: usize = 90_000;
 const VALUE: [u8; 100] = [b'x'; 100];
 const CONNECTIONS_PER_NODE: usize = 50;
 const DURING: Duration = Duration::from_millis(1200);
+/// With the default sizes, the 21 nodes would prepare 7 GiB of log during the first runs.
+const FLAGS: [&str; 4] = ["--value-bytes-max", "1MiB", "--log-segment-bytes", "32MiB"];
 
 /// The parts of a name define its load.
 const ROWS: [&str; 8] =
@@ -74,7 +76,7 @@ impl Sum {
 /// A filled cluster whose ranges and leaders have spread, and stay where they are.
 fn start(nodes: usize, ranges: usize) -> anyhow::Result<Cluster> {
     let cuts = Vec::from_iter((1..ranges).map(|range| key(range * KEYS / ranges))).join(",");
-    let cluster = spread::start(Plan::new("bench-scale").nodes(nodes), &cuts);
+    let cluster = spread::start(Plan::new("bench-scale").nodes(nodes).flags(&FLAGS), &cuts);
     spread::wait_for_leaders(&cluster);
     spread::administer(&cluster, 0, &["placement", "--pause"]);
     let fill = Load { verb: Verb::Fill(VALUE.len()), connections: 10, pipeline: 64, keys: KEYS };
