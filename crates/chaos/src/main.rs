@@ -40,7 +40,7 @@ struct Arguments {
     /// Let clients use TLS, or not; by default with every second seed.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     tls: Option<bool>,
-    /// Let ranges split and merge, or not; by default with four of five seeds.
+    /// Let ranges split, merge and move, or not; by default with four of five seeds.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     churn: Option<bool>,
     /// Another build of dstore. Every other start of a node uses it, so that two versions run side by side and take

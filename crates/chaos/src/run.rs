@@ -60,7 +60,7 @@ pub struct Options {
     pub lie: bool,
     /// Whether clients use TLS.
     pub tls: bool,
-    /// Whether ranges split and merge. Not beside another build, and not while syncs lie.
+    /// Whether ranges split, merge and move. Not beside another build, and not while syncs lie.
     pub churn: bool,
     /// Another build of the program, which runs alongside the first.
     pub other: Option<PathBuf>,
@@ -137,10 +137,11 @@ pub fn run(options: &Options, interrupted: &AtomicBool) -> Result<Report> {
 fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool) -> Result<Report> {
     let network = network(options.nodes, options.loopback);
     let means = Means { has_network: network.is_some(), has_mounts: !options.loopback && may_mount(directory) };
-    let Plan { setting, mut steps } = draw(options.seed, options.length, options.nodes, means);
+    let Plan { mut setting, mut steps } = draw(options.seed, options.length, options.nodes, means);
     if options.lie {
         steps = lies(options.length, options.nodes, options.seed);
     } else if options.churn && options.other.is_none() {
+        setting.has_churn = true;
         add_churn(options.seed, options.length, &mut steps);
     }
     let tls = if options.tls { ", TLS" } else { "" };
@@ -305,7 +306,7 @@ fn recover(
     Ok(None)
 }
 
-/// Reads everything through every node, and lets the nodes compare their replicas.
+/// Reads everything through every node, waits for the last moves, and lets the nodes compare their replicas.
 fn audit(world: &World, auditor: &crate::judge::auditor::Auditor, expected: &Expected, verdict: &mut Verdict) {
     let mut found = Vec::new();
     for (node, address) in world.addresses() {
@@ -323,6 +324,14 @@ fn audit(world: &World, auditor: &crate::judge::auditor::Auditor, expected: &Exp
         }
     }
     expected.judge(&found, verdict);
+    let begun = Instant::now();
+    while !world.ranges_are_at_rest() {
+        if begun.elapsed() > LIVELY_WITHIN {
+            verdict.blame(format!("ranges still move or lack copies {LIVELY_WITHIN:?} after the last write"));
+            break;
+        }
+        std::thread::sleep(10 * TICK); // there is no event to wait for
+    }
     if let Err(error) = world.check() {
         verdict.blame(format!("{error:#}"));
     }

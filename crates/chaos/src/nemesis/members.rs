@@ -44,7 +44,7 @@ impl Fault for Transfer {
     fn end(&mut self, _id: u64, _world: &mut World) {}
 }
 
-/// Splits and merges ranges among the clients' keys. The last cuts stay.
+/// Splits, merges and moves ranges among the clients' keys. The last cuts stay.
 #[derive(Debug)]
 pub struct Churn;
 

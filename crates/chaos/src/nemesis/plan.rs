@@ -116,7 +116,7 @@ pub fn draw(seed: u64, length: Duration, nodes: usize, means: Means) -> Plan {
     Plan { setting, steps }
 }
 
-/// Adds splits and merges to a plan: at its start, and in two of three chapters. The other faults of the seed stay the same.
+/// Adds splits, merges and moves to a plan: at its start, and in two of three chapters. The other faults of the seed stay the same.
 pub fn add_churn(seed: u64, length: Duration, steps: &mut Vec<Step>) {
     let mut random = Seeded::new(!seed);
     let chapters = (0..).map(|chapter| CHAPTER * chapter).take_while(|at| *at < length);
@@ -132,7 +132,7 @@ fn draw_setting(random: &mut Seeded, nodes: usize, means: Means) -> Setting {
     let pairs = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to))).filter(|(from, to)| from != to);
     // Half of the links have a proxy.
     let links = if means.has_network { pairs.filter(|_| random.choose(2) == 0).collect() } else { Vec::new() };
-    Setting { nodes, voters, small_disks, links }
+    Setting { nodes, voters, has_churn: false, small_disks, links }
 }
 
 fn chapter(

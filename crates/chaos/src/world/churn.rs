@@ -7,6 +7,20 @@ use std::process::Command;
 use super::AGAIN;
 use super::process::Process;
 
+/// The flags of a node in a run with churn: the planner splits, moves and repairs by itself too. Without churn, it keeps the one range.
+pub(super) fn placement_flags(node: usize, has_churn: bool) -> String {
+    if !has_churn {
+        return "--placement-paused true".to_owned();
+    }
+    format!("--replicas 3 --repair-after 3s --range-bytes-max 32MiB --range-bytes-min 1MiB --place zone={}", node % 4)
+}
+
+/// Whether the output of `dstore cluster status --json` shows no range that moves or lacks a copy.
+pub(super) fn is_at_rest(status: &[u8]) -> bool {
+    let status: String = String::from_utf8_lossy(status).split_whitespace().collect();
+    ["ranges_moving", "ranges_short"].iter().all(|field| status.contains(&format!("\"{field}\":0")))
+}
+
 /// See the [module](self).
 #[derive(Debug)]
 pub(super) struct Churner {
@@ -35,9 +49,9 @@ impl Churner {
         self.process.take_if(|_| self.faults.is_empty());
     }
 
-    /// The numbers of splits and of merges that it has seen done.
-    pub(super) fn changes(&self) -> [(&'static str, u64); 2] {
+    /// The numbers of splits, merges and moves that it has seen done.
+    pub(super) fn changes(&self) -> [(&'static str, u64); 3] {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-        ["split", "merge"].map(|kind| (kind, log.lines().filter(|line| line.starts_with(kind)).count() as u64))
+        ["split", "merge", "move"].map(|kind| (kind, log.lines().filter(|line| line.starts_with(kind)).count() as u64))
     }
 }

@@ -83,6 +83,8 @@ pub struct Setting {
     pub nodes: usize,
     /// Number of voters.
     pub voters: usize,
+    /// Whether ranges split, merge and move. Each has three copies then.
+    pub has_churn: bool,
     /// The nodes with a small disk.
     pub small_disks: Vec<usize>,
     /// Links on which bytes can be delayed: from, to.
@@ -135,6 +137,7 @@ pub struct World {
     /// None if clients do not use TLS.
     certificates: Option<Certificates>,
     voters: usize,
+    has_churn: bool,
     /// For each fault: the nodes whose packets are dropped, and which packets.
     drops: BTreeMap<u64, Vec<(usize, Drops)>>,
     removal: Option<Removal>,
@@ -215,6 +218,7 @@ impl World {
             secret,
             certificates,
             voters: setting.voters,
+            has_churn: setting.has_churn,
             drops: BTreeMap::new(),
             removal: None,
             commands: Vec::new(),
@@ -276,6 +280,10 @@ impl World {
         self.certificates.iter().for_each(|certificates| certificates.flags(&mut dstore));
         dstore.args(&entry).arg("--cluster-secret-file").arg(&self.secret);
         dstore.args(["--voters-max", &self.voters.to_string()]);
+        // Another build may not know these.
+        if dstore.get_program() == self.programs[0] {
+            dstore.args(churn::placement_flags(node, self.has_churn).split(' '));
+        }
         let place = &mut self.nodes[node].place;
         let bound = process::bound_to_us(&place.watched(&dstore));
         let command = match &self.network {
@@ -513,23 +521,33 @@ impl World {
         }
     }
 
-    /// Lets ranges split and merge among the clients' keys, until [`World::end_churn`].
-    pub fn begin_churn(&mut self, fault: u64) -> Act {
+    /// A command of the operator that connects as a client.
+    fn as_client(&self, words: &[&str]) -> Command {
         let nodes = self.nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
         let mut dstore = Command::new(&self.programs[0]);
-        dstore.args(["cluster", "churn", "--connect", &nodes]);
+        dstore.arg("cluster").args(words).args(["--connect", &nodes]);
         self.certificates.iter().for_each(|certificates| certificates.client_flags(&mut dstore));
-        let command = self.beside_clients(&dstore);
+        self.beside_clients(&dstore)
+    }
+
+    /// Whether all moves have ended, and each range has its copies.
+    pub fn ranges_are_at_rest(&self) -> bool {
+        !self.has_churn || self.as_client(&["status", "--json"]).output().is_ok_and(|it| churn::is_at_rest(&it.stdout))
+    }
+
+    /// Lets ranges split, merge and move among the clients' keys, until [`World::end_churn`].
+    pub fn begin_churn(&mut self, fault: u64) -> Act {
+        let command = self.as_client(&["churn", "--cluster-secret-file", &self.secret.to_string_lossy()]);
         self.churner.begin(fault, command).map_err(|error| error.to_string())
     }
 
-    /// The ranges stay as they are, once the running change is done.
+    /// Only the planner changes ranges, once the running change is done.
     pub fn end_churn(&mut self, fault: u64) {
         self.churner.end(fault);
     }
 
-    /// The numbers of splits and of merges.
-    pub fn changes_of_ranges(&self) -> [(&'static str, u64); 2] {
+    /// The numbers of splits, merges and moves.
+    pub fn changes_of_ranges(&self) -> [(&'static str, u64); 3] {
         self.churner.changes()
     }
 
