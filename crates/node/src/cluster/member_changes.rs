@@ -77,7 +77,9 @@ impl MemberChanges<'_> {
         let successor = self.successor().filter(|_| self.is_removed(self.status.id));
         match (&self.target.goal, successor) {
             (Goal::Everywhere { voters }, _) => match self.step_to_all_nodes() {
-                Step::Nothing if self.may_prefer(voters) => self.step_to_voters(voters, &self.target.nodes),
+                Step::Nothing if self.may_prefer(voters) => {
+                    self.step_to_voters(voters, &self.status.configuration.members())
+                }
                 step => step,
             },
             (_, Some(to)) => Step::HandOver(to),
