@@ -194,11 +194,14 @@ impl Health {
         status.peers.iter().filter(is_fit).map(|peer| peer.id).collect()
     }
 
-    /// Gives each range the verdict of its voters' clocks.
+    /// Gives each range the verdict of its voters' clocks. Fewer than three cannot outvote a clock, so the system range's voters judge for them.
     fn update_verdicts(&self, now: Now, ranges: &mut Ranges<impl Engine>) {
         let (me, mut verdicts) = (ranges.me().0, BTreeMap::new());
+        let core =
+            ranges.get(SYSTEM_RANGE).filter(|_| ranges.is_cut()).map(|system| system.members().voters().to_vec());
         for replica in ranges.iter_mut() {
             let voters = replica.members().voters();
+            let voters = core.as_deref().filter(|_| voters.len() < 3).unwrap_or(voters);
             if !verdicts.contains_key(voters) {
                 verdicts.insert(voters.to_vec(), self.clocks.verdict(now.mono, voters, me));
             }
