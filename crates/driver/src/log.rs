@@ -93,8 +93,8 @@ impl NodeLog {
     }
 
     /// Whether the log's growth has caused the last flush. Only such flushes cut it: ranges keep their logs for a number of them.
-    pub(crate) fn was_flush_regular(&self) -> bool {
-        self.was_flush_regular
+    pub(crate) fn was_flush_regular(&mut self) -> bool {
+        std::mem::replace(&mut self.was_flush_regular, true)
     }
 
     /// Whether the caller must start a flush: the log has grown enough or one was requested, and none is running.
