@@ -34,11 +34,11 @@ impl<E: Engine> Ranges<E> {
             self.delete_portion(vec![tag::FEED]..vec![tag::FEED + 1])?;
         }
         for id in metadata::ranges_with_records(self.engine())? {
-            if self.has_log(id) {
+            if self.has_log(id) && !self.is_retired(id) {
                 continue;
             } else if annexes.contains(&id) {
                 self.has_leftovers = true;
-            } else if self.is_gone(id) {
+            } else if self.is_gone(id) && !self.has_log(id) {
                 // The marker is the last of them.
                 self.delete_portion(local::span(id))?;
             } else {

@@ -164,6 +164,11 @@ impl<E: Engine> Ranges<E> {
         self.all.contains_key(&id) || unborn.contains_key(&id) || doomed.contains(&id) || retired.contains_key(&id)
     }
 
+    /// Whether only the log and the marker of a range are left here.
+    pub(super) fn is_retired(&self, id: RangeId) -> bool {
+        self.lifecycle.retired.contains_key(&id)
+    }
+
     /// Whether no split or snapshot that is under way here can depend on a replica.
     pub(super) fn may_drop(&self, id: RangeId) -> bool {
         self.lifecycle.unborn.is_empty() && self.lifecycle.incoming.is_empty() && !self.is_covered(id)
