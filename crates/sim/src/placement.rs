@@ -162,10 +162,14 @@ pub(crate) fn is_redundant(members: &[&Machine]) -> bool {
 }
 
 /// Describes a node that has dropped its replica, although it votes at that entry or a later one, which `witness` has applied.
+/// The marker of a range that is gone names no entry.
 pub(crate) fn dropped_voter(machines: &[Machine], witness: &Machine, range: RangeId) -> Option<String> {
     let applied = witness.applied(range)?.position.index;
     voters(&witness.members_of(range)?).into_iter().find_map(|voter| {
-        let dropped = machines.get(machine_of(voter))?.dropped_at(range).filter(|dropped| *dropped <= applied)?;
+        let dropped = machines
+            .get(machine_of(voter))?
+            .dropped_at(range)
+            .filter(|dropped| (1..=applied.0).contains(&dropped.0))?;
         Some(format!("n{voter} votes at entry {applied}, and has dropped its replica at entry {dropped}"))
     })
 }
