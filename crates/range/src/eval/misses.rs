@@ -17,9 +17,6 @@ const BYTES_MAX: u64 = 4 << 20;
 /// A scan reads at least so far: about twenty small records.
 const AHEAD_BYTES_MIN: u64 = 2 << 10;
 
-/// A round with no more misses than this gains little by itself.
-const FEW: u64 = 4;
-
 /// The memory of a fetched record.
 pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
     RECORD_BYTES + (key.len() + value.len()) as u64
@@ -39,6 +36,8 @@ pub(crate) struct Wanted {
 pub(crate) struct Misses {
     ranges: BTreeMap<RangeId, Wanted>,
     bytes: u64,
+    /// Where the last miss was, unless it was that of a walk. It has probably stopped the evaluation.
+    last: Option<(RangeId, Bytes)>,
 }
 
 impl Misses {
@@ -61,8 +60,10 @@ impl Misses {
     }
 
     pub(crate) fn add_key(&mut self, range: RangeId, key: &[u8]) {
-        if self.ranges.get_mut(&range).is_some_and(|wanted| wanted.keys.insert(Bytes::copy_from_slice(key))) {
-            self.bytes += record_bytes(key, &[]);
+        let key = Bytes::copy_from_slice(key);
+        if self.ranges.get_mut(&range).is_some_and(|wanted| wanted.keys.insert(key.clone())) {
+            self.bytes += record_bytes(&key, &[]);
+            self.last = Some((range, key));
         }
     }
 
@@ -71,16 +72,17 @@ impl Misses {
             && scans.last().is_none_or(|(last, _)| *last != scan)
         {
             self.bytes += record_bytes(&scan.start, &scan.end);
+            let edge = if scan.is_backward { &scan.end } else { &scan.start };
+            self.last = (!scan.leaps).then(|| (range, edge.clone()));
             scans.push((scan, continues));
         }
     }
 
-    /// Decides how far the scans read. Those that continue share `far` bytes, and the others `near`. With `widens`, a few misses also
-    /// fetch their neighbours, which a script that finds its keys one by one often needs next.
+    /// Decides how far the scans read. Those that continue share `far` bytes, and the others `near`. With `widens`, the last miss also
+    /// fetches its neighbours: scripts find their keys one by one, and sorted sets their pages.
     pub(crate) fn read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, Wanted> {
-        let count: u64 = self.ranges.values().map(|wanted| (wanted.keys.len() + wanted.scans.len()) as u64).sum();
-        if widens && count <= FEW {
-            self.ranges.values_mut().for_each(Wanted::widen);
+        if let Some((range, at)) = self.last.filter(|_| widens) {
+            self.ranges.entry(range).and_modify(|wanted| wanted.widen(at));
         }
         let count = |kind| self.ranges.values().flat_map(|wanted| &wanted.scans).filter(|scan| scan.1 == kind).count();
         let (near, far) = (near / count(false).max(1) as u64, far / count(true).max(1) as u64);
@@ -92,10 +94,8 @@ impl Misses {
 }
 
 impl Wanted {
-    fn widen(&mut self) {
-        let scans = self.scans.iter().map(|(scan, _)| scan).filter(|scan| !scan.leaps);
-        let edges = scans.map(|scan| if scan.is_backward { &scan.end } else { &scan.start });
-        for at in Vec::from_iter(self.keys.iter().chain(edges).filter(|at| self.span.contains(*at)).cloned()) {
+    fn widen(&mut self, at: Bytes) {
+        if self.span.contains(&at) {
             let (Range { start, end }, leaps) = (self.span.clone(), key::is_head(&at) == Ok(true));
             self.scans.push((Scan { start: at.clone(), end, is_backward: false, leaps, bytes: 0 }, false));
             self.scans.push((Scan { start, end: at, is_backward: true, leaps, bytes: 0 }, false));

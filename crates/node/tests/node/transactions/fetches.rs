@@ -139,6 +139,14 @@ fn a_script_never_sees_records_of_two_moments(cluster: &mut Cluster) {
 }
 
 #[test]
+fn the_pages_of_a_sorted_set_are_read_ahead_while_other_records_are_missing() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, &format!("ZADD k {}; SADD z more {}", many("# member#", 20_000), many("member#", 20_000)));
+    let (reply, pages) = relay(cluster, "ZINTERCARD 2 k z", |_, _| {});
+    assert!(reply == ":20000" && pages.len() < 120, "{reply}, {} pages", pages.len());
+}
+
+#[test]
 fn scripts_end_that_loop_on_a_wrong_guess_or_name_keys_after_the_time() {
     let cluster = &mut cut_cluster();
     run(cluster, 1, "SET z 1");

@@ -25,7 +25,7 @@ const SHORT_ROUNDS_MAX: u32 = 24;
 /// So is one whose pages have cost more than so many full ones.
 const SHORT_PAGES_MAX: u64 = 4;
 
-/// After so many rounds, a draft fetches the neighbours of its misses.
+/// After so many rounds, a draft fetches the neighbours of its last miss.
 const NARROW_ROUNDS_MAX: u32 = 5;
 
 /// A long draft may fetch twice the largest reply, and at least so much.
@@ -134,11 +134,12 @@ impl Fetches {
             Fetching { id: self.last_id, is_long, ..Fetching::default() }
         });
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
-        // A round may cost what the evaluation has cost, so the excerpts grow geometrically. Guesses must not use up the limit.
-        let (bytes, is_keys) = (fetching.bytes(), is_keys(&request.batch));
-        let near = if is_keys { u64::MAX } else { spent.min((bytes_max / LARGE_SHARE).saturating_sub(bytes)) / 8 };
-        let far = spent.min(bytes_max.saturating_sub(bytes) / 2).max(near);
-        let widens = fetching.rounds > NARROW_ROUNDS_MAX && near > 0;
+        // Each round fetches a share of what its evaluation has cost. So the excerpts grow geometrically, and their limit bounds the work.
+        let (bytes, large) = (fetching.bytes(), bytes_max / LARGE_SHARE);
+        let far = spent.min(bytes_max.saturating_sub(bytes) / 2);
+        let near = (spent / if bytes < large { 4 } else { 32 }).min(far).min(large);
+        let (near, far) = if is_keys(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
+        let widens = fetching.rounds > NARROW_ROUNDS_MAX;
         for (range, wanted) in misses.read_ahead(near, far, widens) {
             let fetcher = fetching.ranges.entry(range).or_insert_with(|| {
                 let fetch = Fetch {
