@@ -36,7 +36,8 @@ class Names:
     def __init__(self, items, root):
         self.items = {item.removesuffix(" VALUE") for item in items}
         self.words = set(re.findall(r"[\w-]+", " ".join(items))) | FOREIGN
-        self.targets = set(re.findall(r"(?m)^([\w-]+):", (root / "Makefile").read_text()))
+        rules = re.findall(r"(?m)^([\w -]+):(?!=)", (root / "Makefile").read_text())
+        self.targets = {target for rule in rules for target in rule.split()}
         # Pages on internals also name items of the code, and flags of the test programs.
         patterns = ("crates/**/*.rs", "benches/**/*.rs", "tests/**/*.rs", "scripts/*", "Makefile")
         sources = " ".join(path.read_text() for pattern in patterns for path in root.glob(pattern) if path.is_file())
