@@ -14,9 +14,7 @@ impl Bug {
         } else if self != Bug::Core(CoreBug::KeepCopies) {
             habits.cachers = 0;
         }
-        if matches!(self, Bug::Core(CoreBug::CursorPassesSlowRange | CoreBug::FetchPastSpan))
-            && habits.clear_permille == 0
-        {
+        if self == Bug::Core(CoreBug::CursorPassesSlowRange) && habits.clear_permille == 0 {
             habits.watchers = 3;
         }
     }
@@ -59,9 +57,7 @@ impl Bug {
                 &[Kind::Flush]
             }
             Bug::Core(CoreBug::ForgetPrepared) => &[Kind::HandOver, Kind::Crash],
-            Bug::Core(CoreBug::DropOnStaleNews | CoreBug::IgnoreInvalidationGap | CoreBug::FetchPastSpan) => {
-                &[Kind::Flush]
-            }
+            Bug::Core(CoreBug::DropOnStaleNews | CoreBug::IgnoreInvalidationGap) => &[Kind::Flush],
             Bug::Core(CoreBug::NoRemoteInvalidations | CoreBug::MixFetchedStates) => &[],
             Bug::Core(CoreBug::DeleteLogBeforeMarker | CoreBug::RefoundDroppedRange) => &[Kind::Crash, Kind::Blackout],
             _ => return,
