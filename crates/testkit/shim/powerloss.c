@@ -653,7 +653,7 @@ int mkdir(const char *path, mode_t mode) { return mkdirat(AT_FDCWD, path, mode);
 
 void *mmap(void *at, size_t bytes, int protection, int flags, int fd, off_t offset) {
     void *result = (void *)syscall(SYS_mmap, at, bytes, protection, flags, fd, offset);
-    if (result != MAP_FAILED && (flags & MAP_SHARED) && (protection & PROT_WRITE) && entry_of(fd)) {
+    if (result != MAP_FAILED && (flags & MAP_SHARED) && (protection & PROT_WRITE) && watched_entry(fd)) {
         enter();
         append_text(UNTRACKED, 0, 0, "a writable shared mapping of a watched file");
         leave();
