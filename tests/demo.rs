@@ -32,6 +32,9 @@ fn start_demo(scratch: &Scratch, dir: &Path, flags: &[&str]) -> (Server, Vec<Soc
                 let nodes = (port..port + NODES).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
                 return (demo, nodes.collect());
             }
+            // A connection of another test may also take a port after the demo has checked it.
+            Err(refused)
+                if refused.stderr.contains("ended with") && refused.stderr.contains("Address already in use") => {}
             Err(refused) => assert!(refused.stderr.contains("Choose other ports"), "{refused:?}"),
         }
     }
