@@ -1,6 +1,6 @@
 //! [`Gossip`]: tells all nodes about the ranges that are led here, and notes who was heard when.
 //!
-//! Each node tells everything once in an election timeout. A new term, shape or set of members is told at once.
+//! Each node tells everything in rounds. A new term, shape or set of members is told at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,8 +16,11 @@ use crate::output::{Outbox, Output};
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
 
-/// A leader is unknown again after so many rounds without news.
-const SILENT_ROUNDS_MAX: u32 = 3;
+/// Interval between two rounds, unless the election timeout is shorter. The planner takes a silence of a few seconds for a failure.
+const ROUND_INTERVAL: Duration = Duration::from_millis(700);
+
+/// A leader is unknown again after so many election timeouts without news.
+const SILENT_TIMEOUTS_MAX: u32 = 3;
 
 /// With a `maxmemory`, a range tells its size when that has changed by this share: a hundredth.
 const SIZE_SHARE: u64 = 100;
@@ -85,9 +88,9 @@ impl Gossip {
     ) -> Result<(), NodeError> {
         let (mut ids, is_complete) = (Vec::from_iter(std::mem::take(&mut self.urgent)), now.mono >= self.next_round);
         if is_complete {
-            let interval = ranges.resources().limits.election_timeout;
-            (ids, self.next_round) = (ranges.led(), now.mono + interval);
-            ranges.atlas_mut().expire(now.mono, SILENT_ROUNDS_MAX * interval);
+            let timeout = ranges.resources().limits.election_timeout;
+            (ids, self.next_round) = (ranges.led(), now.mono + timeout.min(ROUND_INTERVAL));
+            ranges.atlas_mut().expire(now.mono, SILENT_TIMEOUTS_MAX * timeout);
             peers
                 .iter()
                 .for_each(|peer| _ = self.heard.entry(*peer).or_insert(Heard { at: now.mono, ..Heard::default() }));

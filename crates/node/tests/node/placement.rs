@@ -240,3 +240,15 @@ fn the_last_holder_of_a_range_is_not_removed_even_if_nobody_has_its_news() {
     cluster.pass(500);
     assert!(cluster.remove(3, false).error.contains("range 1 has no majority"));
 }
+
+#[test]
+fn a_long_election_timeout_does_not_make_nodes_look_dead() {
+    let policy = Policy { is_paused: true, ..Policy::default() };
+    let limits = NodeLimits { policy, election_timeout: std::time::Duration::from_secs(10), ..limits() };
+    let mut cluster = Cluster::with_limits(limits, &["h"], &[(1, "one:1")]);
+    cluster.join(2, "two:1");
+    for (from, to) in [(1, 2), (2, 1), (1, 2), (2, 1)] {
+        cluster.pass(300);
+        relocate(&mut cluster, USER_RANGE, from, to);
+    }
+}
