@@ -312,6 +312,15 @@ mod tests {
     }
 
     #[test]
+    fn a_founder_without_a_record_loses_only_its_vote() {
+        let (status, nodes) = (&leader_of(&[1, 2, 3, 4], &[], &[4]), Vec::from_iter((1..=3).map(NodeId)));
+        let target =
+            &Target { goal: Goal::Everywhere { voters: nodes.clone() }, nodes, voters_max: 3, ..Target::default() };
+        let step = Planner { now: NOW, status, target, caught_up_at: status.commit }.next_step();
+        assert_eq!(step, Step::Change(vec![AddLearner(NodeId(4))]));
+    }
+
+    #[test]
     fn a_removed_leader_hands_over_and_a_sole_voter_promotes_a_learner_first() {
         assert_eq!(step(&leader_of(&[1, 2, 3], &[4], &[3]), &[1]), Step::HandOver(NodeId(2)));
         assert_eq!(step(&leader_of(&[1], &[2], &[]), &[1]), Step::Change(vec![AddVoter(NodeId(2))]));
