@@ -22,7 +22,7 @@ use dstore_storage::layout::{local, tag};
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, WriteOp};
 use dstore_wire::{Now, planted};
 
-use super::{Place, Ranges};
+use super::Ranges;
 use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE, all_ranges, first_ranges};
 
@@ -293,7 +293,7 @@ impl<E: Engine> Ranges<E> {
             if planted!(self, AbsorbBeforeSeal) && self.all.contains_key(&right) {
                 return self.merge(id, right);
             }
-            let Some(Place { range: replica, .. }) = self.all.get_mut(&right) else { return Ok(false) };
+            let Some(replica) = self.all.get_mut(&right).map(|place| &mut place.range) else { return Ok(false) };
             if replica.applied().position.index < seal.index {
                 if replica.learn_commit(seal) {
                     mark!(SealLearned);

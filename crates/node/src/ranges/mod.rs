@@ -26,13 +26,14 @@ use crate::metadata::USER_RANGE;
 /// Delay before a write that a busy engine refused is retried.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
 
-/// From so many replicas on, their timers may be late: by this time for each, up to half a heartbeat interval.
+/// From so many replicas on, their timers may be late: by this time for each, up to a heartbeat interval.
 const COALESCED_RANGES_MIN: usize = 16;
 const SLACK_PER_RANGE: Duration = Duration::from_micros(100);
 
 /// See the [module](self).
 pub(crate) struct Ranges<E> {
-    all: BTreeMap<RangeId, Place<E>>,
+    /// Boxed, so that a search among many reads few pages.
+    all: BTreeMap<RangeId, Box<Place<E>>>,
     /// Ranges that were given input since they were last visited.
     touched: Vec<RangeId>,
     /// Ranges that have work in the next turn even without new input.
@@ -189,13 +190,13 @@ impl<E: Engine> Ranges<E> {
         self.planted.into_iter().for_each(|bug| range.plant(bug));
         self.all.insert(
             id,
-            Place {
+            Box::new(Place {
                 range,
                 is_touched: true,
                 deadline: Time::default(),
                 load: Load::default(),
                 size: DataSize::default(),
-            },
+            }),
         );
         self.summary.deadlines.insert((Time::default(), id));
         self.touched.push(id);
@@ -204,7 +205,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Takes a replica out of all tables.
     fn remove(&mut self, id: RangeId) -> Option<Range<E>> {
-        let Place { range, deadline, load, size, .. } = self.all.remove(&id)?;
+        let Place { range, deadline, load, size, .. } = *self.all.remove(&id)?;
         self.summary.deadlines.remove(&(deadline, id));
         self.summary.load.replace(load, Load::default());
         self.summary.behind.remove(&id);
@@ -358,7 +359,9 @@ impl<E: Engine> Ranges<E> {
             self.summary.update(id, place);
             if let Some(size) = place.range.stored_size() {
                 let before = std::mem::replace(&mut place.size, size);
-                self.update_size(before, size);
+                if before != size || id == LIBRARY_RANGE {
+                    self.update_size(before, size);
+                }
             }
         }
         output
@@ -487,7 +490,7 @@ impl<E: Engine> Ranges<E> {
         if self.all.len() < COALESCED_RANGES_MIN {
             return deadline;
         }
-        let slack = (SLACK_PER_RANGE * self.all.len() as u32).min(self.resources.limits.heartbeat_interval / 2);
+        let slack = (SLACK_PER_RANGE * self.all.len() as u32).min(self.resources.limits.heartbeat_interval);
         deadline.as_nanos().checked_next_multiple_of(slack.as_nanos() as u64).map_or(deadline, Time::from_nanos)
     }
 
