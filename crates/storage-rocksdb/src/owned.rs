@@ -6,7 +6,7 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
-use rocksdb::{DB, SnapshotWithThreadMode, SstFileWriter};
+use rocksdb::{DB, DBCompressionType, Options, SnapshotWithThreadMode, SstFileWriter};
 
 use crate::database::Database;
 
@@ -40,20 +40,25 @@ impl OwnedSnapshot {
 
 /// A writer of one table file. It uses the options of a database that it keeps open.
 pub(crate) struct OwnedTableWriter {
-    /// Borrows the options in `_database`. Fields are dropped in declaration order, so the writer is dropped first.
+    /// Borrows `_options`, which refer to `_database`. Fields are dropped in declaration order, so the writer is dropped first.
     writer: SstFileWriter<'static>,
+    _options: Arc<Options>,
     _database: Arc<Database>,
 }
 
 impl OwnedTableWriter {
     pub(crate) fn open(database: Arc<Database>, path: &Path) -> Result<OwnedTableWriter, rocksdb::Error> {
-        let writer = SstFileWriter::create(&database.options);
+        // The bottom level's compression would bound the rate of a move. Later compactions apply it.
+        let mut options = database.options.clone();
+        options.set_bottommost_compression_type(DBCompressionType::Lz4);
+        let options = Arc::new(options);
+        let writer = SstFileWriter::create(&options);
         writer.open(path)?;
         // SAFETY: only the lifetime changes. The options are inside the `Arc`'s allocation, which does not move, are never
-        // borrowed mutably, and live until `_database` is dropped, after the writer. The 'static writer never leaves this
+        // borrowed mutably, and live until `_options` is dropped, after the writer. The 'static writer never leaves this
         // struct.
         let writer = unsafe { mem::transmute::<SstFileWriter<'_>, SstFileWriter<'static>>(writer) };
-        Ok(OwnedTableWriter { writer, _database: database })
+        Ok(OwnedTableWriter { writer, _options: options, _database: database })
     }
 
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), rocksdb::Error> {
