@@ -316,7 +316,7 @@ mod tests {
         let (status, nodes) = (&leader_of(&[1, 2, 3, 4], &[], &[4]), Vec::from_iter((1..=3).map(NodeId)));
         let target =
             &Target { goal: Goal::Everywhere { voters: nodes.clone() }, nodes, voters_max: 3, ..Target::default() };
-        let step = Planner { now: NOW, status, target, caught_up_at: status.commit }.next_step();
+        let step = MemberChanges { now: NOW, status, target, caught_up_at: status.commit }.next_step();
         assert_eq!(step, Step::Change(vec![AddLearner(NodeId(4))]));
     }
 
