@@ -11,8 +11,8 @@ use dstore_sim::narrow::Narrow;
 use dstore_sim::run::{Options, Outcome, run};
 
 const SEEDS_DEFAULT: u64 = 300;
-const CUT_SEEDS_DEFAULT: u64 = 40;
-const CHURN_SEEDS_DEFAULT: u64 = 30;
+const CUT_SEEDS_DEFAULT: u64 = 60;
+const CHURN_SEEDS_DEFAULT: u64 = 40;
 const MOVE_SEEDS_DEFAULT: u64 = 15;
 
 fn number(variable: &str) -> Option<u64> {
