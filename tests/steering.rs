@@ -51,6 +51,11 @@ fn the_policy_begins_with_the_settings_and_then_belongs_to_the_cluster() {
         "move_bytes_per_second": 0, "leader_place": "zone=a", "far_place": "site=b", "far_replicas": 2,
     });
     assert_eq!(policy(&cluster, changes), second);
+    let notes = String::from_utf8(attempt(&cluster, &["placement"]).stderr).unwrap();
+    for note in ["no node is in zone=a", "no node is in site=b", "--replicas 5 needs"] {
+        assert!(notes.contains(note), "{notes}");
+    }
+    refused(&attempt(&cluster, &["placement", "--range-bytes-max", "1KiB"]), "1048576 and 1024 bytes");
     refused(&attempt(&cluster, &["placement", "--replicas", "0"]), "between 1 and");
     refused(&attempt(&cluster, &["placement", "--leader-place", "a"]), "such as zone=a");
     assert_eq!(attempt(&cluster, &["placement", "--pause", "--resume"]).status.code(), Some(2));
@@ -88,6 +93,9 @@ fn a_node_without_keys_tells_of_the_whole_cluster_and_takes_a_replica_by_hand() 
     assert!(first.has(&ids[empty]) && !first.has(&ids[0]), "{first:?}");
     assert_eq!(listed(address, "keys"), [2, 1, 1]);
     wait_for_status(&cluster, "healthy: 4 of 4");
+    until("a repeated move does nothing", || {
+        moved("1", &ids[0], &ids[empty]).stdout.starts_with(b"nothing had to move").then_some(())
+    });
 
     // The ranges that every node holds keep their majority.
     [1, empty].into_iter().for_each(|node| cluster.kill(node));

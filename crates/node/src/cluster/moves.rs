@@ -5,7 +5,7 @@ use dstore_storage::layout::system;
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::Administered;
-use dstore_wire::placement::{Assignment, Move, PolicyChange, Reason};
+use dstore_wire::placement::{Assignment, Move, Policy, PolicyChange, Reason};
 
 use super::admin::{Answer, Failure, done, pending, refuse, served};
 use super::steering::{assign, is_settled, policy};
@@ -21,9 +21,16 @@ impl Controller {
         }
         let new = change.clone().applied_to(policy(ranges));
         if ranges.described().policy.as_ref() == Some(&new) {
-            return Ok(Administered { policy: Some(new), ..done("the policy is in force") });
+            let places = Vec::from_iter(self.registry().members().map(|record| &record.place[..]));
+            let text = format!("the policy is in force{}", notes(&new, &places));
+            return Ok(Administered { policy: Some(new), ..done(text) });
         } else if let Some(why) = new.objection() {
-            return refuse(why);
+            let Policy { range_bytes_min: min, range_bytes_max: max, .. } = new;
+            return refuse(if why.starts_with("range_bytes_min") {
+                format!("{why}, but they would be {min} and {max} bytes: set --range-bytes-min to fit")
+            } else {
+                why
+            });
         } else if self.registry().members().all(|record| record.place.contains(&new.far_place)) {
             return refuse(format!("all nodes are in {}, so none could vote", new.far_place));
         }
@@ -150,4 +157,20 @@ impl Controller {
         };
         refuse(format!("node {node:016x} {why}, so no replica can move there"))
     }
+}
+
+/// What nodes with these places cannot fulfil of a policy. Each note begins a new line.
+fn notes(policy: &Policy, places: &[&[String]]) -> String {
+    let count = |label| places.iter().filter(|place| place.contains(label)).count();
+    let mut text = String::new();
+    for (flag, label) in [("--leader-place", &policy.leader_place), ("--far-place", &policy.far_place)] {
+        if !label.is_empty() && count(label) == 0 {
+            text += &format!("\nnote: no node is in {label}, so {flag} has no effect yet");
+        }
+    }
+    let (near, replicas) = (places.len() - count(&policy.far_place), policy.replicas);
+    if near < replicas as usize {
+        text += &format!("\nnote: --replicas {replicas} needs as many nodes that can vote; the cluster has {near}");
+    }
+    text
 }

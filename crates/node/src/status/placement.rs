@@ -5,6 +5,7 @@ use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::Descriptor;
 use dstore_wire::overview::{PlacedNode, PlacedRange, PlacementOverview, Share};
+use dstore_wire::placement::Reason;
 use dstore_wire::plan::ReshapeKind;
 
 use super::ranges::{RangeState, cut, share};
@@ -15,7 +16,10 @@ use crate::ranges::Ranges;
 /// A connected node seems to be down when it has sent no news for so many election timeouts.
 const SILENT_TIMEOUTS: u64 = 4;
 
-/// None until sharding is allowed.
+/// For so long the planner leaves a range alone that was moved by hand.
+const PINNED_MS: u64 = 600_000;
+
+/// None until sharding is allowed. A range at rest has the reason `Operator` only while it is pinned.
 pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Option<PlacementOverview>, NodeError> {
     let NodeView { ranges, cluster, .. } = *node;
     if ranges.described().plan.is_none() {
@@ -37,9 +41,15 @@ pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Op
     };
     let may_vote =
         survey.nodes.values().filter(|state| !state.is_leaving && !state.place.contains(&survey.policy.far_place));
+    let mut all = placed_ranges(ranges)?;
+    for assignment in all.iter_mut().filter(|it| it.destination().is_none()).flat_map(|it| &mut it.assignment) {
+        if assignment.reason() == Reason::Operator && now.wall_ms().abs_diff(assignment.since_ms) >= PINNED_MS {
+            assignment.set_reason(Reason::default());
+        }
+    }
     Ok(Some(PlacementOverview {
         nodes: survey.nodes.iter().map(placed).collect(),
-        ranges: placed_ranges(ranges)?,
+        ranges: all,
         copies: u64::from(survey.policy.replicas).min(may_vote.count() as u64),
         system_index: ranges.described().index.0,
         policy: survey.policy,

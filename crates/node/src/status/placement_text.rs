@@ -29,6 +29,7 @@ pub(super) fn lines(placement: &PlacementOverview) -> Vec<String> {
     let mut lines = vec![
         format!("placement_paused:{}", u8::from(placement.policy.is_paused)),
         format!("placement_repair_after_ms:{}", placement.policy.repair_after_ms),
+        format!("placement_far_place:{}", placement.policy.far_place),
         format!("placement_copies:{}", placement.copies),
         format!("placement_system_index:{}", placement.system_index),
     ];
@@ -42,7 +43,8 @@ pub(super) fn lines(placement: &PlacementOverview) -> Vec<String> {
         let PlacedRange { range, share, leader, voters, learners, reads, writes, state, .. } = placed;
         let (voters, learners, bytes) = (node_list(voters), node_list(learners), share.bytes.unwrap_or(0));
         let leader = if *leader == 0 { String::new() } else { node_list(&[*leader]) };
-        let to = placed.destination().map_or_else(String::new, |to| {
+        let pinned = placed.assignment.as_ref().filter(|it| it.reason() == Reason::Operator);
+        let to = placed.destination().or(pinned).map_or_else(String::new, |to| {
             let (voters, learners) = (node_list(&to.voters), node_list(&to.learners));
             format!(",to_voters={voters},to_learners={learners},reason={}", reason_name(to.reason()))
         });
@@ -58,8 +60,9 @@ pub(super) fn lines(placement: &PlacementOverview) -> Vec<String> {
 pub fn parse_placement(info: &str) -> Option<PlacementOverview> {
     let all = Fields(info.lines().filter_map(|line| line.strip_prefix("placement_")?.split_once(':')).collect());
     let (is_paused, repair_after_ms) = (all.number("paused")? == 1, all.number("repair_after_ms")?);
+    let far_place = all.text("far_place").unwrap_or_default().to_owned();
     Some(PlacementOverview {
-        policy: Policy { is_paused, repair_after_ms, ..Policy::default() },
+        policy: Policy { is_paused, repair_after_ms, far_place, ..Policy::default() },
         nodes: all.rows("node", parse_node)?,
         ranges: all.rows("range", parse_range)?,
         copies: all.number("copies")?,
@@ -128,7 +131,8 @@ mod tests {
         let to = Assignment { voters: vec![1, 0xab], reason: Reason::Operator.into(), ..Assignment::default() };
         let moving =
             PlacedRange { range: 4, leader: 1, voters: vec![1, 2], assignment: Some(to), reads: 3, ..bare.clone() };
-        let (nodes, ranges) = (vec![node, PlacedNode::default()], vec![moving, bare]);
+        let pinned = PlacedRange { voters: vec![1, 0xab], ..moving.clone() };
+        let (nodes, ranges) = (vec![node, PlacedNode::default()], vec![moving, pinned, bare]);
         let placement = PlacementOverview { nodes, ranges, copies: 2, system_index: 8, ..PlacementOverview::default() };
         assert_eq!(parse_placement(&lines(&placement).join("\r\n")), Some(placement));
         assert_eq!(parse_placement("# Placement\r\n"), None);

@@ -12,6 +12,7 @@ use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId};
 use dstore_transaction::Coordinator;
 use dstore_wire::Now;
 use dstore_wire::messages::{Awaited, NodeRecord};
+use dstore_wire::placement::Reason;
 
 use super::ranges::{RangeState, share};
 use super::totals::Totals;
@@ -159,7 +160,16 @@ impl<E: Engine> NodeView<'_, E> {
         let id = NodeId(record.node);
         let nodes = self.cluster.registry().members().count();
         let holds_all = self.ranges.described().policy.as_ref().is_none_or(|policy| nodes <= policy.replicas as usize);
-        let mut shared = self.current_replicas().filter(|replica| holds_all || self.ranges.is_everywhere(replica.id()));
+        // A range that was moved by hand gets no further copy for a while. It needs none if it survives as many failures without.
+        let does_without = |replica: &Range<E>| {
+            self.ranges.described().assignment(replica.id()).is_some_and(|it| {
+                let settled = it.voters.iter().filter(|voter| replica.members().is_settled_voter(NodeId(**voter)));
+                it.reason() == Reason::Operator && !it.has(id.0) && settled.count().div_ceil(2) >= nodes.div_ceil(2)
+            })
+        };
+        let mut shared = self
+            .current_replicas()
+            .filter(|replica| (holds_all && !does_without(replica)) || self.ranges.is_everywhere(replica.id()));
         // Only then can the others do without the voters that there were before.
         let votes = shared.all(|replica| replica.members().is_settled_voter(id));
         // The target of a move is not behind.

@@ -141,23 +141,27 @@ impl Operator {
         let names = |node: &NodeName| if node.id == 0 { node.names.clone() } else { vec![format!("{:016x}", node.id)] };
         let wanted = Move { range, from: names(from), to: names(to) };
         let mut tell = without_repeats(tell);
-        done(&self.until_done(Administer { relocate: Some(wanted), ..Administer::default() }, |pending, _| {
+        let mut has_waited = false;
+        let request = Administer { relocate: Some(wanted), ..Administer::default() };
+        let text = done(&self.until_done(request, |pending, _| {
             if !pending.done.is_empty() {
+                has_waited = true;
                 tell(&pending.done);
             }
             Ok(())
-        })?)
+        })?)?;
+        Ok(if has_waited { text } else { format!("nothing had to move: {text}") })
     }
 
-    /// Changes some fields of the policy, or none. Returns the whole policy.
+    /// Changes some fields of the policy, or none. Returns the whole policy. `tell` is called with each note on it.
     ///
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn change_policy(&mut self, change: &PolicyChange) -> anyhow::Result<Policy> {
+    pub fn change_policy(&mut self, change: &PolicyChange, tell: impl FnMut(&str)) -> anyhow::Result<Policy> {
         let answer =
             self.until_done(Administer { policy: Some(change.clone()), ..Administer::default() }, |_, _| Ok(()))?;
-        done(&answer)?;
+        done(&answer)?.lines().skip(1).for_each(tell);
         let Some(policy) = answer.policy else { bail!("the node does not tell the policy") };
         Ok(policy)
     }

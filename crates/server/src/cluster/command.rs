@@ -16,7 +16,8 @@ use super::churn::Churn;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, Cut, Sharding};
 use super::status::{ClusterStatus, Verdict};
-use crate::console::say;
+use crate::console::{printable, say};
+use crate::exit::complain;
 use crate::private::{read_private, read_secret};
 use crate::tls::client::TlsArgs;
 
@@ -344,7 +345,7 @@ impl ClusterCommand {
                 access.operator()?.relocate(range, &from, &to, progress)?
             }
             ClusterCommand::Placement(SetPolicy { access, json, changes }) => {
-                let policy = access.operator()?.change_policy(&changes.change())?;
+                let policy = access.operator()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::json(&policy)) } else { policy::table(&policy) }
             }
             ClusterCommand::Churn(RunChurn { cluster_secret_file, connect }) => {

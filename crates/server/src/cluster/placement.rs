@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dstore_node::{PlacedNode, PlacedRange, PlacementOverview, reason_name};
+use dstore_node::{PlacedNode, PlacedRange, PlacementOverview, Reason, reason_name};
 use dstore_rpc::NodeId;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use serde::Serialize;
@@ -33,6 +33,8 @@ pub struct Placement {
     pub nodes: Vec<Holding>,
     /// The ranges that move, lack copies or lack a leader; those with the fewest live copies first.
     pub notable: Vec<NotableRange>,
+    /// The ranges at rest whose voters share the widest place, although there is a choice.
+    pub crowded: Vec<u64>,
 }
 
 /// What a node holds.
@@ -73,6 +75,12 @@ pub struct NotableRange {
     pub from: Vec<String>,
     /// The nodes that get one.
     pub to: Vec<String>,
+    /// Whether it has too few voters because it was moved by hand.
+    #[serde(skip)]
+    is_held_short: bool,
+    /// Whether none of its voters is a node of the cluster.
+    #[serde(skip)]
+    lacks_nodes: bool,
 }
 
 impl Placement {
@@ -97,7 +105,8 @@ impl Placement {
                     leader.commands_per_second.saturating_add(range.reads).saturating_add(range.writes);
             }
         }
-        let mut notable = Vec::from_iter(overview.ranges.iter().map(|range| NotableRange::of(range, &nodes)));
+        let mut notable =
+            Vec::from_iter(overview.ranges.iter().map(|range| NotableRange::of(range, &nodes, overview.copies)));
         notable.retain(|range| range.reason.is_some() || range.live_copies < overview.copies || !range.has_leader);
         notable.sort_by_key(|range| (range.live_copies, range.reason.is_none()));
         Placement {
@@ -109,6 +118,7 @@ impl Placement {
             ranges_leaderless: notable.iter().filter(|range| !range.has_leader).count() as u64,
             nodes: nodes.into_values().collect(),
             notable,
+            crowded: overview.ranges.iter().filter(|it| is_crowded(it, overview)).map(|it| it.range).collect(),
         }
     }
 
@@ -121,7 +131,8 @@ impl Placement {
     pub fn shortage(&self) -> Option<String> {
         let Placement { ranges, ranges_short, copies, .. } = *self;
         let have = if ranges_short == 1 { "has" } else { "have" };
-        (ranges_short > 0).then(|| format!("{ranges_short} of {ranges} ranges {have} fewer than {copies} live copies"))
+        let few = if copies == 1 { "no live copy".to_owned() } else { format!("fewer than {copies} live copies") };
+        (ranges_short > 0).then(|| format!("{ranges_short} of {ranges} ranges {have} {few}"))
     }
 
     /// What happens about the missing copies.
@@ -129,12 +140,18 @@ impl Placement {
         let down = self.nodes.iter().filter(|node| node.replicas > 0).filter_map(|node| node.repair_in_ms);
         let up = self.nodes.iter().filter(|node| node.repair_in_ms.is_none()).count() as u64;
         let short = || self.notable.iter().filter(|range| range.live_copies < self.copies);
+        if let Some(range) = short().find(|range| range.lacks_nodes) {
+            return format!("the nodes of range {} have not joined, or are unknown", range.range);
+        }
         match down.min() {
             _ if short().all(|range| !range.has_leader) => "repair needs a majority of a range's copies".to_owned(),
             _ if short().any(|range| range.reason.is_some()) => "copies are being made".to_owned(),
             _ if self.paused => "the planner is paused, and makes no copies".to_owned(),
             Some(ms @ 1..) if up >= self.copies => {
                 format!("repair begins in {}", HumanDuration(Duration::from_millis(ms)))
+            }
+            _ if up >= self.copies && short().any(|range| range.is_held_short) => {
+                "a range that was moved by hand keeps its nodes for ten minutes".to_owned()
             }
             _ => "repair needs another node with room".to_owned(),
         }
@@ -154,6 +171,11 @@ impl Placement {
         let mut text =
             format!("\n{}\nranges: {}, moving: {}{paused}\n", aligned(&rows), self.ranges, self.ranges_moving);
         text.extend(self.shortage().map(|shortage| format!("{shortage}; {}\n", self.repair())));
+        if !self.crowded.is_empty() {
+            let ids = Vec::from_iter(self.crowded.iter().take(LISTED_MAX).map(u64::to_string)).join(", ");
+            let more = if self.crowded.len() > LISTED_MAX { ", ..." } else { "" };
+            text += &format!("ranges whose voters share a place although there is a choice: {ids}{more}\n");
+        }
         if !self.notable.is_empty() {
             let head = ["range", "size", "live copies", "moves from", "to", "reason"].map(str::to_owned);
             let rows = self.notable.iter().take(LISTED_MAX).map(NotableRange::row);
@@ -182,7 +204,7 @@ impl Holding {
 }
 
 impl NotableRange {
-    fn of(range: &PlacedRange, nodes: &BTreeMap<u64, Holding>) -> NotableRange {
+    fn of(range: &PlacedRange, nodes: &BTreeMap<u64, Holding>, copies: u64) -> NotableRange {
         let is_live = |voter: &&u64| nodes.get(voter).is_some_and(|node| node.repair_in_ms.is_none());
         let (mut from, mut to) = (Vec::new(), Vec::new());
         if let Some(wanted) = range.destination() {
@@ -200,6 +222,9 @@ impl NotableRange {
             reason: range.destination().map(|wanted| reason_name(wanted.reason())),
             from: names(from),
             to: names(to),
+            is_held_short: (range.voters.len() as u64) < copies
+                && range.assignment.as_ref().is_some_and(|it| it.reason() == Reason::Operator),
+            lacks_nodes: !range.voters.iter().any(|voter| nodes.contains_key(voter)),
         }
     }
 
@@ -215,6 +240,18 @@ impl NotableRange {
     }
 }
 
+/// Whether a range is at rest, and one move would spread its voters better over the widest places.
+fn is_crowded(range: &PlacedRange, overview: &PlacementOverview) -> bool {
+    let labelled = overview.nodes.iter().filter(|node| !node.place.is_empty());
+    let (voters, others): (Vec<_>, Vec<_>) = labelled.partition(|node| range.voters.contains(&node.node));
+    let beside = |node: &PlacedNode| voters.iter().filter(|voter| voter.place.first() == node.place.first()).count();
+    let most = voters.iter().copied().map(beside).max().unwrap_or(0);
+    let may_vote = |node: &PlacedNode| {
+        node.silent_ms.is_none() && node.share_bytes > 0 && !node.place.contains(&overview.policy.far_place)
+    };
+    range.destination().is_none() && others.iter().any(|node| may_vote(node) && beside(node) + 1 < most)
+}
+
 /// Nodes in one cell of a table, by the starts of their ids.
 pub fn short_names(nodes: &[String]) -> String {
     let names = Vec::from_iter(nodes.iter().map(|node| node.get(..4).unwrap_or(node)));
@@ -223,9 +260,29 @@ pub fn short_names(nodes: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use dstore_node::{Assignment, Reason};
+    use dstore_node::Assignment;
 
     use super::*;
+
+    #[test]
+    fn a_move_by_hand_may_leave_a_range_crowded_or_short() {
+        let node = |(node, zone)| PlacedNode {
+            node,
+            place: vec![format!("zone={zone}")],
+            share_bytes: 1,
+            ..PlacedNode::default()
+        };
+        let voters = vec![1, 2, 3];
+        let assignment =
+            Some(Assignment { voters: voters.clone(), reason: Reason::Operator.into(), ..Assignment::default() });
+        let ranges = vec![PlacedRange { range: 7, leader: 1, voters, assignment, ..PlacedRange::default() }];
+        let nodes = (1..).zip("aabc".chars()).map(node).collect();
+        let mut overview = PlacementOverview { nodes, ranges, copies: 4, ..PlacementOverview::default() };
+        let text = Placement::of(&overview).text();
+        assert!(text.contains("moved by hand") && text.contains("there is a choice: 7\n"), "{text}");
+        overview.policy.far_place = "zone=c".to_owned();
+        assert!(Placement::of(&overview).crowded.is_empty());
+    }
 
     #[test]
     fn the_copies_of_a_silent_node_are_missing_until_they_have_moved() {

@@ -152,6 +152,7 @@ impl ClusterStatus {
         if !leaders.is_empty() {
             let _ =
                 writeln!(text, "\nroles and indexes are those of the first range; ranges led: {}", leaders.join(", "));
+            text += "a voter votes in the system range; a learner too may vote in other ranges, and lead them\n";
         }
         text.extend(self.placement.as_ref().map(Placement::text));
         // Writing to a String cannot fail.
@@ -175,6 +176,9 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
     }
     let overview = newest_placement(asked);
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
+    if !placed.is_empty() && status.verdict == Verdict::Healthy && status.nodes.iter().any(|node| node.part != VOTER) {
+        status.summary += " in the system range";
+    }
     // A node may still have a replica of a range that is gone, and all nodes of another range may be down.
     let ids = if placed.is_empty() { replicas.ids() } else { placed.keys().copied().collect() };
     for range in ids {
@@ -304,6 +308,9 @@ fn judge_range(asked: &[Asked], scene: &Scene<'_>) -> ClusterStatus {
         Some(_) if well == all && voting == all => (Verdict::Healthy, format!("healthy: {well} of {all}")),
         Some(_) if well == all => (Verdict::Healthy, format!("healthy: {well} of {all}, {voting} of them vote")),
         Some(_) => (Verdict::Degraded, format!("degraded: {well} of {all} nodes are well; the cluster serves")),
+        None if all == 0 => {
+            (Verdict::NoQuorum, "no quorum: the range's nodes have not joined, or are unknown".to_owned())
+        }
         None if answering >= majority => (
             Verdict::NoQuorum,
             format!("no quorum: {answering} of {voting} {who} answer, but no majority follows one leader"),
@@ -448,6 +455,17 @@ healthy: 3 of 3
         };
         assert_eq!([verdict(10, "splitting"), verdict(5, "merging")], [Verdict::Healthy; 2]);
         assert_eq!([verdict(5, "active"), verdict(10, "active")], [Verdict::NoQuorum; 2]);
+    }
+
+    #[test]
+    fn a_range_may_wait_for_its_nodes_to_join() {
+        let mut asked = cluster([LEADER, FOLLOWER, FOLLOWER]);
+        let ranges = vec![PlacedRange { range: 3, voters: vec![9], ..PlacedRange::default() }];
+        asked[0].answer.as_mut().unwrap().placement =
+            Some(PlacementOverview { ranges, copies: 1, ..PlacementOverview::default() });
+        let status = judge(&asked);
+        assert_eq!(status.summary, "no quorum: the range's nodes have not joined, or are unknown (range 3)");
+        assert!(status.table().contains("has no live copy; the nodes of range 3 have not joined"));
     }
 
     #[test]

@@ -32,6 +32,7 @@ use self::part::Part;
 use crate::console::say;
 use crate::data_dir::DataDir;
 use crate::debug::recover::write;
+use crate::exit::complain;
 use crate::founding::plan_alone;
 use crate::identity::{Identity, Membership, Plan, node_text};
 use crate::progress::Line;
@@ -236,6 +237,7 @@ impl Restore {
         for part in parts {
             say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.source.place));
         }
+        complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
         Ok(())
     }
 
@@ -251,7 +253,7 @@ impl Restore {
         let own = Vec::from_iter(all.iter().filter(|range| range.node == node.0).cloned());
         let cluster = part.cluster(&choice.manifest, choice.point());
         let (membership, how) = if part.is_first() {
-            (Membership::Member(Plan::alone(cluster, node, "")), "first, with --peer-listen and without --peers")
+            (Membership::Member(Plan::alone(cluster, node, "")), "first, without --peers")
         } else {
             (Membership::Expected(cluster), "with --join and the address of the first node")
         };
@@ -268,12 +270,17 @@ impl Restore {
             }
             Ok(restored)
         })?;
+        let flag = if part.is_first() { "--placement-paused true" } else { "--join FIRST_NODE" };
         say(&format!(
             "A part of the state of {} UTC is restored: {} keys. The cluster needs all parts.\n\
-             It is node {} of the new cluster {cluster}. Start it {how}.\n",
+             It is node {} of the new cluster {cluster}. Start it {how}:\n  \
+             dstore start --data-dir {} --peer-listen HOST:PORT --cluster-secret-file FILE {flag} ...\n\
+             When all parts have joined:\n  \
+             dstore cluster placement --resume --peer HOST:PORT --cluster-secret-file FILE\n",
             time(restored.state_ms),
             HumanCount(keys),
-            node_text(node)
+            node_text(node),
+            path.display()
         ));
         Ok(())
     }
