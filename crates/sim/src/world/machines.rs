@@ -145,6 +145,10 @@ impl World {
             if process.fetches() {
                 duration += self.timing.exponential(self.temper.read_mean);
             }
+        } else if self.settings.is_sharded() && self.machines[number].process.as_ref().is_some_and(|it| it.fetches()) {
+            // Jobs run one at a time here, but a real node has so many readers. With tiny pages, one remote read takes dozens of jobs.
+            const READERS: Moment = 8;
+            duration /= READERS;
         }
         self.machines[number].working = true;
         self.push(self.now + duration, Event::Work(number));
