@@ -4,7 +4,7 @@ use dstore_node::Planted as CoreBug;
 
 use crate::nemesis::{KINDS, Kind, Temper};
 use crate::planted::Bug;
-use crate::time::Stopped;
+use crate::time::{MILLI, Stopped};
 
 impl Bug {
     /// Leaves out clients that would change the course of the seeds that are known to catch it, and adds those that it needs.
@@ -16,6 +16,13 @@ impl Bug {
         }
         if self == Bug::Core(CoreBug::CursorPassesSlowRange) && habits.clear_permille == 0 {
             habits.watchers = 3;
+        }
+        if self == Bug::Core(CoreBug::SkipReadLocks) {
+            // Write skew needs blocks that overlap in time, on few keys.
+            (habits.keys, habits.block_permille, habits.read_permille, habits.think_mean) = (4, 500, 500, 30 * MILLI);
+            (habits.counter_permille, habits.register_permille, habits.set_permille, habits.clear_permille) =
+                (0, 0, 0, 0);
+            (habits.workers, habits.watchers, habits.partial_permille) = (0, 0, 0);
         }
     }
 
@@ -50,12 +57,15 @@ impl Bug {
             }
             Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
             Bug::Core(CoreBug::RetryCommitted) => &[Kind::Pause, Kind::Partition],
-            Bug::Core(CoreBug::SkipFences | CoreBug::SkipReadLocks | CoreBug::ReadPastPrepared) => &[],
+            Bug::Core(CoreBug::SkipFences | CoreBug::ReadPastPrepared) => &[],
             Bug::Core(CoreBug::CursorPassesSlowRange) => &[Kind::Slow, Kind::HandOver],
             // A harmless fault, so that messages of transactions are lost too.
-            Bug::Core(CoreBug::PrepareBehindFence | CoreBug::ForgetAtFinish | CoreBug::TrustEndedHold) => {
-                &[Kind::Flush]
-            }
+            Bug::Core(
+                CoreBug::PrepareBehindFence
+                | CoreBug::SkipReadLocks
+                | CoreBug::ForgetAtFinish
+                | CoreBug::TrustEndedHold,
+            ) => &[Kind::Flush],
             Bug::Core(CoreBug::ForgetPrepared) => &[Kind::HandOver, Kind::Crash],
             Bug::Core(CoreBug::DropOnStaleNews | CoreBug::IgnoreInvalidationGap) => &[Kind::Flush],
             Bug::Core(CoreBug::NoRemoteInvalidations | CoreBug::MixFetchedStates) => &[],
