@@ -9,7 +9,7 @@ use super::recovery::{Recovery, RecoveryError};
 use super::survey::Coverage;
 use super::transactions::Account;
 
-/// See the [module](self).
+/// What one survivor holds of each range.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Inventory {
     /// The survivor's id.

@@ -20,7 +20,7 @@ use super::survey::{Coverage, founding};
 use super::transactions::Ledger;
 use crate::metadata::{self, USER_RANGE};
 
-/// See the [module](self).
+/// One survivor's part of a recovery from several.
 #[derive(Clone, Debug)]
 pub struct JointRecovery {
     chosen: Vec<Chosen>,
