@@ -169,6 +169,8 @@ pub struct Features {
     pub has_late_counts: bool,
     /// The same for SCAN cursors of 53 bits.
     pub has_short_cursors: bool,
+    /// What the commands and options of Redis 8 store.
+    pub has_redis_8: bool,
 }
 
 impl Default for Features {
@@ -179,6 +181,7 @@ impl Default for Features {
             has_users: true,
             has_late_counts: true,
             has_short_cursors: true,
+            has_redis_8: true,
         }
     }
 }

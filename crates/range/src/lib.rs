@@ -52,7 +52,7 @@ pub use error::{HandOverError, NodeError};
 pub use eval::ownership::{stored_shape, stored_span};
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
-pub use format::level::{LEVEL, ORDERED_MESSAGES, PLACEMENT, decode_level, encode_level};
+pub use format::level::{LEVEL, ORDERED_MESSAGES, PLACEMENT, REDIS_8, decode_level, encode_level};
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
 pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, library_span, spans_of};
 pub use format::transaction_record::is_prepared;

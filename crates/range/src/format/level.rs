@@ -8,6 +8,7 @@
 //! level 5    SCAN cursors of 53 bits; the record of replicas that differ
 //! level 6    several ranges: shapes, plans and transactions
 //! level 7    nodes with only some ranges: the policy, assignments, and markers of dropped replicas
+//! level 8    the commands and options of Redis 8, and what they store
 //! ```
 
 use bytes::Bytes;
@@ -16,7 +17,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 7;
+pub const LEVEL: u32 = 8;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -42,6 +43,9 @@ pub(crate) const SUSPECTS: u32 = 5;
 /// The level that adds the placement of ranges on some of the nodes. Sharding needs it, and the operator's consent.
 pub const PLACEMENT: u32 = 7;
 
+/// The level that adds the commands and options of Redis 8, and what they store.
+pub const REDIS_8: u32 = 8;
+
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {
     Features {
@@ -50,6 +54,7 @@ pub(crate) fn features(level: u32) -> Features {
         has_users: level >= USERS,
         has_late_counts: level >= LATE_COUNTS,
         has_short_cursors: level >= SHORT_CURSORS,
+        has_redis_8: level >= REDIS_8,
     }
 }
 
