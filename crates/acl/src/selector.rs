@@ -82,7 +82,7 @@ impl Selector {
                 [sign @ (b'+' | b'-'), b'@', name @ ..] => self.change_category(*sign == b'+', name)?,
                 // ACL files of Redis name commands that do not exist here. Such a rule has no effect.
                 [b'+' | b'-', name @ ..]
-                    if instead(name.split(|byte| *byte == b'|').next().unwrap_or(name)).is_some() => {}
+                    if instead(name).or_else(|| instead(name.split(|byte| *byte == b'|').next()?)).is_some() => {}
                 [b'+', name @ ..] => self.allow(name)?,
                 [b'-', name @ ..] => {
                     let spec = CommandSpec::lookup_full(name).ok_or(RuleError::Unknown)?;

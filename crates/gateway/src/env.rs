@@ -43,6 +43,9 @@ pub trait LocalNode {
 
     /// Whether all nodes know the fences between messages, and PUBLISH within a block.
     fn orders_messages(&self) -> bool;
+
+    /// Whether the cluster is known to have a level from before the commands of Redis 8.
+    fn lacks_redis_8(&self) -> bool;
 }
 
 /// A member of the cluster, for clients that discover nodes.

@@ -49,6 +49,10 @@ impl LocalNode for Alone {
         Awaited::default()
     }
 
+    fn lacks_redis_8(&self) -> bool {
+        false
+    }
+
     fn orders_messages(&self) -> bool {
         true
     }

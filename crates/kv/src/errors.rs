@@ -15,6 +15,9 @@ pub(crate) const NO_USERS: &str =
     "ERR users cannot be changed yet: some node of the cluster runs a version that does not know them";
 pub(crate) const NO_STREAMS: &str =
     "ERR streams cannot be written yet: some node of the cluster runs a version that does not know them";
+/// The error for a command or option of Redis 8 during an upgrade.
+pub const NO_REDIS_8: &str =
+    "ERR this command or option cannot be used yet: some node of the cluster runs a version that does not know it";
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";

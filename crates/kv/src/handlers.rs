@@ -292,7 +292,7 @@ const fn of_keys(id: CommandId) -> Option<Handler> {
         CommandId::MemoryUsage => object::memory_usage,
         CommandId::Sort | CommandId::SortRo => sort::sort,
         CommandId::Dump => dump::dump,
-        CommandId::Restore => dump::restore,
+        CommandId::Restore | CommandId::RestoreAsking => dump::restore,
         CommandId::KvVersion => versions::version,
         CommandId::KvStamp => versions::stamp,
         CommandId::KvCas => versions::cas,

@@ -97,6 +97,7 @@ pub use collection::members::NamedMember;
 pub use context::{Context, Features, Limits, Mode, Outcome, RangeState};
 pub use cursors::{CursorTable, Cursors};
 pub use error::{CorruptReason, ViewError};
+pub use errors::NO_REDIS_8;
 pub use evaluate::{evaluate, evaluates};
 pub use events::{Events, Happening, Message};
 pub use evict::{Evicted, evict};

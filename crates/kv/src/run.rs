@@ -29,6 +29,9 @@ pub(crate) fn run(
     if !spec.arity_allows(command.args.len()) {
         return Ok(Outcome::unchanged(spec.arity_error()));
     }
+    if !context.state.features.has_redis_8 && spec.needs_redis_8(command.args) {
+        return Ok(Outcome::unchanged(errors::constant(errors::NO_REDIS_8)));
+    }
     let mut evaluation = Evaluation::new(view, context.borrowed());
     let result = catch_unwind(AssertUnwindSafe(|| handler(&mut evaluation, command)));
     let result = result.unwrap_or_else(|_| Err(Stop::error(errors::BUG)));

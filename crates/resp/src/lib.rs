@@ -16,7 +16,7 @@ mod reply;
 
 pub use command::{
     Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, Group, KeyFlags, KeyPositions, Kind,
-    Traits, absent, answer_command, help, instead, resolve, wrong_subcommand,
+    REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, wrong_subcommand,
 };
 pub use decode::{
     ARG_OVERHEAD_BYTES, Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder, SMALL_ARG_BYTES_MAX,

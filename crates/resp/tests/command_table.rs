@@ -41,6 +41,7 @@ fn containers_know_their_subcommands() {
         names,
         [
             "caching",
+            "capa",
             "getname",
             "getredir",
             "help",
@@ -48,7 +49,9 @@ fn containers_know_their_subcommands() {
             "info",
             "kill",
             "list",
+            "maint_notifications",
             "no-evict",
+            "no-touch",
             "pause",
             "reply",
             "setinfo",
@@ -82,7 +85,7 @@ fn a_wrong_number_of_arguments_is_named_as_redis_names_it() {
 
 #[test]
 fn unknown_commands_are_quoted_and_cut_as_redis_does() {
-    assert_eq!(error_of(&args("foo")), "ERR unknown command 'foo', with args beginning with: ");
+    assert_eq!(error_of(&args("foo")), "ERR unknown command 'foo'");
     assert_eq!(error_of(&args("foo a b")), "ERR unknown command 'foo', with args beginning with: 'a' 'b' ");
     assert_eq!(error_of(&args("client nope x")), "ERR unknown subcommand 'nope'. Try CLIENT HELP.");
     let long = "x".repeat(200);

@@ -163,7 +163,7 @@ fn help_shows_each_subcommand_with_its_arguments() {
     let lines: Vec<_> = lines.iter().map(|line| encoded(line, ProtocolVersion::Resp2)).collect();
     assert_eq!(lines[0], r"+CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n");
     assert!(lines.contains(&r"+SETNAME <connection-name>\r\n".to_owned()), "{lines:#?}");
-    let list = r"+LIST [TYPE NORMAL|MASTER|REPLICA|PUBSUB] [ID <client-id> [<client-id> ...]]\r\n";
-    assert!(lines.contains(&list.to_owned()), "{lines:#?}");
-    assert_eq!(lines[lines.len() - 2..], [r"+HELP\r\n", r"+    Prints this help.\r\n"]);
+    let tracking = r"+TRACKING (ON|OFF) [REDIRECT <client-id>] [PREFIX <prefix> [PREFIX <prefix> ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]\r\n";
+    assert!(lines.contains(&tracking.to_owned()), "{lines:#?}");
+    assert_eq!(lines[lines.len() - 2..], [r"+HELP\r\n", r"+    Print this help.\r\n"]);
 }

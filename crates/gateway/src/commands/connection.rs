@@ -10,7 +10,7 @@ use crate::reply::{OrError, SYNTAX, fail, integer, one_line};
 use crate::session::Session;
 
 /// The Redis version whose behaviour we reproduce, as reported by HELLO and INFO.
-pub const REDIS_VERSION: &str = "7.2.4";
+pub const REDIS_VERSION: &str = dstore_resp::REDIS_VERSION;
 /// The error for a wrong password.
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 /// Maximum length of a client's name, which every CLIENT LIST shows.

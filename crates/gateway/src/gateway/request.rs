@@ -126,6 +126,10 @@ impl Gateway {
         if in_multi && spec.id == CommandId::ClientReply {
             return fail("ERR CLIENT REPLY is not allowed inside a transaction");
         }
+        // An older leader would refuse the whole batch, with the connection's other commands.
+        if spec.needs_redis_8(args) && env.node.lacks_redis_8() {
+            return fail(dstore_kv::NO_REDIS_8);
+        }
         // KEYS and SCAN check their patterns themselves.
         let is_long = |arg: &Bytes| arg.len() > self.settings.limits().commands.pattern_bytes_max;
         if spec.traits.has(Traits::MATCHES) && args.iter().any(is_long) {

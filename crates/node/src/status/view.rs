@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_gateway::{ClientStats, ClusterNode, LocalNode, Replication};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
-use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
+use dstore_range::{ORDERED_MESSAGES, REDIS_8, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId};
 use dstore_transaction::Coordinator;
@@ -98,6 +98,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
 
     fn orders_messages(&self) -> bool {
         self.cluster.level() >= ORDERED_MESSAGES
+    }
+
+    fn lacks_redis_8(&self) -> bool {
+        // A node that has just joined or founded its cluster knows no level yet.
+        (1..REDIS_8).contains(&self.cluster.level())
     }
 }
 

@@ -413,7 +413,7 @@ fn shutdown_stops_the_node_and_nothing_else_does() {
 fn what_is_not_here_says_what_to_use_instead() {
     let mut driver = Driver::new();
     let client = driver.connect();
-    let absent = "SAVE BGSAVE BGREWRITEAOF LASTSAVE REPLICAOF SLAVEOF MODULE FAILOVER PSYNC SYNC MIGRATE SWAPDB";
+    let absent = "SAVE BGSAVE FAILOVER PSYNC SYNC MIGRATE HOTKEYS ARSET VADD";
     for name in absent.split_whitespace() {
         let reply = driver.settle(client, &format!("{name} a b"));
         assert!(reply.starts_with(&format!("-ERR {name} is not supported: ")), "{reply}");
@@ -495,7 +495,7 @@ fn memory_and_the_rest() {
     ]);
     let mut driver = Driver::new();
     let client = driver.connect();
-    assert!(driver.settle(client, "LOLWUT").contains("Redis ver. 7.2.4"));
+    assert!(driver.settle(client, "LOLWUT").contains("Redis ver. 8.8.0"));
     assert!(driver.settle(client, "MEMORY STATS").contains("$10 keys.count :0"));
     assert!(driver.settle(client, "MEMORY DOCTOR").contains("Memory is bounded"));
 }

@@ -8,19 +8,44 @@ const WORD_BYTES_MAX: usize = 32;
 /// What to use instead of a Redis command that does not exist here, such as `save` or `cluster|reset`. None for other names.
 pub fn instead(name: &[u8]) -> Option<&'static str> {
     Some(match name.to_ascii_lowercase().as_slice() {
-        b"save" | b"bgsave" | b"bgrewriteaof" | b"lastsave" => {
-            "every answered write is already on the disks of a majority; there is nothing to save"
+        b"save" | b"bgsave" | b"psync" | b"sync" => {
+            "every answered write is already on disk; write an .rdb file with `dstore export dump.rdb --connect HOST:PORT`"
         }
-        b"replicaof" | b"slaveof" | b"psync" | b"sync" | b"replconf" | b"failover" | b"restore-asking" => {
-            "replication is the cluster's own, by Raft; see INFO raft for the members and who leads"
-        }
-        b"module" => "there are no modules",
-        b"migrate" => "copy keys with DUMP and RESTORE",
-        b"cluster|addslots" | b"cluster|delslots" | b"cluster|failover" | b"cluster|forget" | b"cluster|meet"
-        | b"cluster|replicate" | b"cluster|reset" | b"cluster|setslot" => {
-            "nodes join and leave with `dstore start --join` and `dstore cluster remove`"
-        }
-        b"swapdb" => "write to a new database and SELECT it",
+        b"failover" => "the cluster elects its leaders by Raft; see INFO raft",
+        b"module|load" | b"module|loadex" | b"module|unload" => "there are no modules",
+        b"migrate" => "nodes connect to no other servers; copy keys with DUMP and RESTORE, or all with `dstore export`",
+        b"cluster|addslots"
+        | b"cluster|bumpepoch"
+        | b"cluster|delslots"
+        | b"cluster|failover"
+        | b"cluster|forget"
+        | b"cluster|meet"
+        | b"cluster|replicate"
+        | b"cluster|reset"
+        | b"cluster|saveconfig"
+        | b"cluster|set-config-epoch"
+        | b"cluster|setslot" => "nodes join and leave with `dstore start --join` and `dstore cluster remove`",
+        b"cluster|addslotsrange"
+        | b"cluster|cancelslotmigrations"
+        | b"cluster|countkeysinslot"
+        | b"cluster|delslotsrange"
+        | b"cluster|flushslot"
+        | b"cluster|flushslots"
+        | b"cluster|getkeysinslot"
+        | b"cluster|getslotmigrations"
+        | b"cluster|migrateslots"
+        | b"cluster|migration"
+        | b"cluster|slot-stats"
+        | b"cluster|syncslots"
+        | b"trimslots" => "keys are stored in ranges, not in hash slots; see `dstore cluster ranges`",
+        b"clusterscan" => "SCAN covers the whole cluster",
+        b"client|import-source" => "`dstore import` copies another server",
+        b"hotkeys" => "the web console shows the hot keys",
+        b"arcount" | b"ardel" | b"ardelrange" | b"arget" | b"argetrange" | b"argrep" | b"arinfo" | b"arinsert"
+        | b"arlastitems" | b"arlen" | b"armget" | b"armset" | b"arnext" | b"arop" | b"arring" | b"arscan"
+        | b"arseek" | b"arset" => "there are no arrays; use a list or a hash",
+        b"vadd" | b"vcard" | b"vdim" | b"vemb" | b"vgetattr" | b"vinfo" | b"vismember" | b"vlinks" | b"vrandmember"
+        | b"vrange" | b"vrem" | b"vsetattr" | b"vsim" => "there are no vector sets",
         _ => return None,
     })
 }

@@ -11,6 +11,7 @@
 //! EX=seconds:integer         the word EX and then the argument
 //! condition(NX|XX)           one of several
 //! 'ip:port':string           a name in quotes may hold any sign
+//! addr#host:string           a name, and another text to show for it
 //! pair{key value:string}     several together, a "block"
 //! ...? ...* ...@6.0.0 ...!7.0.0   suffixes, in this order: optional, may repeat (`**`: with its word), since which
 //!                            version, since which version it is deprecated
@@ -26,6 +27,7 @@ use crate::reply::Reply;
 #[derive(Debug)]
 pub(super) struct Argument {
     name: String,
+    display_text: Option<&'static str>,
     kind: &'static str,
     token: Option<&'static str>,
     since: Option<&'static str>,
@@ -35,6 +37,12 @@ pub(super) struct Argument {
     /// Whether its word is repeated with it.
     multiple_token: bool,
     inner: Vec<Argument>,
+}
+
+impl Argument {
+    fn shown(&self) -> &str {
+        self.display_text.unwrap_or(&self.name)
+    }
 }
 
 /// Parses the notation.
@@ -66,8 +74,10 @@ impl Parser {
             self.rest = rest;
             return word;
         }
-        let end =
-            self.rest.find([' ', ':', '=', '(', ')', '{', '}', '|', '?', '*', '@', '!']).unwrap_or(self.rest.len());
+        let end = self
+            .rest
+            .find([' ', ':', '=', '(', ')', '{', '}', '|', '?', '*', '@', '!', '#'])
+            .unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
         assert!(!word.is_empty(), "command table: a word is missing before {rest:?}");
         self.rest = rest;
@@ -89,6 +99,7 @@ impl Parser {
             token = Some(name);
             name = self.word();
         }
+        let display_text = self.take('#').then(|| self.word());
         let mut inner = Vec::new();
         let kind = if self.take(':') {
             self.word()
@@ -113,6 +124,7 @@ impl Parser {
         let deprecated_since = self.take('!').then(|| self.word());
         Argument {
             name: name.to_ascii_lowercase(),
+            display_text,
             kind,
             token,
             since,
@@ -146,6 +158,9 @@ fn describe_one(argument: &Argument) -> Reply {
         (Reply::bulk_static("name"), Reply::Bulk(Bytes::from(argument.name.clone()))),
         (Reply::bulk_static("type"), Reply::bulk_static(kind)),
     ];
+    if argument.inner.is_empty() {
+        fields.push((Reply::bulk_static("display_text"), Reply::Bulk(argument.shown().to_owned().into())));
+    }
     if let Some(index) = key_spec_index {
         fields.push((Reply::bulk_static("key_spec_index"), Reply::Integer(index)));
     }
@@ -180,7 +195,7 @@ fn usage_of_one(argument: &Argument) -> String {
         "pure-token" => String::new(),
         "oneof" => usage(&argument.inner, "|"),
         "block" => usage(&argument.inner, " "),
-        _ => format!("<{}>", argument.name),
+        _ => format!("<{}>", argument.shown()),
     };
     let mut text = match argument.token {
         Some(token) if value.is_empty() => token.to_owned(),

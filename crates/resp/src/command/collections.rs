@@ -10,14 +10,14 @@ macro_rules! with_collections {
             // Hashes.
             HSet "hset" -4 [WRITE DENYOOM FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
                 in Hash("2.0.0", "O(N) in the number of fields", "Sets fields of a hash")
-                args("key field_value{field:string value:string}*");
+                args("key data{field:string value:string}*");
             HSetNx "hsetnx" 4 [WRITE DENYOOM FAST] @[HASH] keys(1, 1, 1: RW INSERT)
                 in Hash("2.0.0", "O(1)", "Sets a field of a hash if the hash does not have it")
                 args("key field:string value:string");
             HMSet "hmset" -4 [WRITE DENYOOM FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
                 in Hash("2.0.0", "O(N) in the number of fields", "Sets fields of a hash")
                 instead("4.0.0", "`HSET` with multiple field-value pairs")
-                args("key field_value{field:string value:string}*");
+                args("key data{field:string value:string}*");
             HGet "hget" 3 [READONLY FAST] @[HASH] keys(1, 1, 1: RO ACCESS)
                 in Hash("2.0.0", "O(1)", "Gives the value of a field")
                 args("key field:string");
@@ -60,53 +60,52 @@ macro_rules! with_collections {
                 tips("nondeterministic_output");
             HScan "hscan" -3 [READONLY] @[HASH] keys(1, 1, 1: RO ACCESS)
                 in Hash("2.8.0", "O(1) for each call", "Walks over the fields of a hash")
-                args("key cursor:integer MATCH=pattern:pattern? COUNT=count:integer?")
+                args("key cursor:integer MATCH=pattern:pattern? COUNT=count:integer? NOVALUES?")
                 tips("nondeterministic_output");
             HExpire "hexpire" -6 [WRITE FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
-                in Hash("9.0.0", "O(N) in the number of fields", "Has fields expire after some seconds")
+                in Hash("7.4.0", "O(N) in the number of fields", "Has fields expire after some seconds")
                 args("key seconds:integer condition(NX|XX|GT|LT)? FIELDS=fields{numfields:integer field:string*}");
             HPExpire "hpexpire" -6 [WRITE FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
-                in Hash("9.0.0", "O(N) in the number of fields", "Has fields expire after some milliseconds")
+                in Hash("7.4.0", "O(N) in the number of fields", "Has fields expire after some milliseconds")
                 args("key milliseconds:integer condition(NX|XX|GT|LT)? FIELDS=fields{numfields:integer field:string*}");
             HExpireAt "hexpireat" -6 [WRITE FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
-                in Hash("9.0.0", "O(N) in the number of fields", "Has fields expire at a time in seconds")
+                in Hash("7.4.0", "O(N) in the number of fields", "Has fields expire at a time in seconds")
                 args("key unix-time-seconds:unix-time condition(NX|XX|GT|LT)? FIELDS=fields{numfields:integer field:string*}");
             HPExpireAt "hpexpireat" -6 [WRITE FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
-                in Hash("9.0.0", "O(N) in the number of fields", "Has fields expire at a time in milliseconds")
-                args(
-                    "key unix-time-milliseconds:unix-time condition(NX|XX|GT|LT)? FIELDS=fields{numfields:integer ",
-                    "field:string*}"
-                );
+                in Hash("7.4.0", "O(N) in the number of fields", "Has fields expire at a time in milliseconds")
+                args("key unix-time-milliseconds:unix-time condition(NX|XX|GT|LT)? FIELDS=fields{numfields:integer field:string*}");
             HPersist "hpersist" -5 [WRITE FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
-                in Hash("9.0.0", "O(N) in the number of fields", "Removes the expiry of fields")
+                in Hash("7.4.0", "O(N) in the number of fields", "Removes the expiry of fields")
                 args("key FIELDS=fields{numfields:integer field:string*}");
             HTtl "httl" -5 [READONLY FAST] @[HASH] keys(1, 1, 1: RO ACCESS)
-                in Hash("9.0.0", "O(N) in the number of fields", "Tells in how many seconds fields expire")
-                args("key FIELDS=fields{numfields:integer field:string*}");
+                in Hash("7.4.0", "O(N) in the number of fields", "Tells in how many seconds fields expire")
+                args("key FIELDS=fields{numfields:integer field:string*}")
+                tips("nondeterministic_output");
             HPTtl "hpttl" -5 [READONLY FAST] @[HASH] keys(1, 1, 1: RO ACCESS)
-                in Hash("9.0.0", "O(N) in the number of fields", "Tells in how many milliseconds fields expire")
-                args("key FIELDS=fields{numfields:integer field:string*}");
+                in Hash("7.4.0", "O(N) in the number of fields", "Tells in how many milliseconds fields expire")
+                args("key FIELDS=fields{numfields:integer field:string*}")
+                tips("nondeterministic_output");
             HExpireTime "hexpiretime" -5 [READONLY FAST] @[HASH] keys(1, 1, 1: RO ACCESS)
-                in Hash("9.0.0", "O(N) in the number of fields", "Tells when fields expire, in seconds")
+                in Hash("7.4.0", "O(N) in the number of fields", "Tells when fields expire, in seconds")
                 args("key FIELDS=fields{numfields:integer field:string*}");
             HPExpireTime "hpexpiretime" -5 [READONLY FAST] @[HASH] keys(1, 1, 1: RO ACCESS)
-                in Hash("9.0.0", "O(N) in the number of fields", "Tells when fields expire, in milliseconds")
+                in Hash("7.4.0", "O(N) in the number of fields", "Tells when fields expire, in milliseconds")
                 args("key FIELDS=fields{numfields:integer field:string*}");
-            HGetEx "hgetex" -5 [WRITE FAST] @[HASH] keys(1, 1, 1: RW ACCESS UPDATE)
-                in Hash("9.0.0", "O(N) in the number of fields", "Gives the values of fields and sets or removes their expiry")
+            HGetEx "hgetex" -5 [WRITE FAST] @[HASH] keys(1, 1, 1: RW ACCESS UPDATE, "RW and UPDATE because it changes the TTL")
+                in Hash("8.0.0", "O(N) in the number of fields", "Gives the values of fields and sets or removes their expiry")
                 args(
                     "key expiration(EX=seconds:integer|PX=milliseconds:integer|EXAT=unix-time-seconds:unix-time|",
                     "PXAT=unix-time-milliseconds:unix-time|PERSIST)? FIELDS=fields{numfields:integer field:string*}"
                 );
             HGetDel "hgetdel" -5 [WRITE FAST] @[HASH] keys(1, 1, 1: RW ACCESS DELETE)
-                in Hash("9.1.0", "O(N) in the number of fields", "Gives the values of fields and deletes them")
+                in Hash("8.0.0", "O(N) in the number of fields", "Gives the values of fields and deletes them")
                 args("key FIELDS=fields{numfields:integer field:string*}");
-            HSetEx "hsetex" -6 [WRITE DENYOOM FAST] @[HASH] keys(1, 1, 1: RW INSERT)
-                in Hash("9.0.0", "O(N) in the number of fields", "Sets fields that expire")
+            HSetEx "hsetex" -6 [WRITE DENYOOM FAST] @[HASH] keys(1, 1, 1: RW UPDATE)
+                in Hash("8.0.0", "O(N) in the number of fields", "Sets fields that expire")
                 args(
-                    "key key-condition(NX|XX)? fields-condition(FNX|FXX)? expiration(EX=seconds:integer|",
-                    "PX=milliseconds:integer|EXAT=unix-time-seconds:unix-time|PXAT=unix-time-milliseconds:unix-time|",
-                    "KEEPTTL)? FIELDS=fields{numfields:integer data{field:string value:string}*}"
+                    "key key-condition(NX|XX)? fields-condition(FNX|FXX)? expiration(EX=seconds:integer|PX=milliseconds:integer|",
+                    "EXAT=unix-time-seconds:unix-time|PXAT=unix-time-milliseconds:unix-time|KEEPTTL)? ",
+                    "FIELDS=fields{numfields:integer data{field:string value:string}*}"
                 );
             // Sets.
             SAdd "sadd" -3 [WRITE DENYOOM FAST] @[SET] keys(1, 1, 1: RW INSERT)
@@ -155,7 +154,7 @@ macro_rules! with_collections {
                 in Set("1.0.0", "O(N) in all members", "Gives the members that only the first set has")
                 args("key*")
                 tips("nondeterministic_output_order");
-            SInterStore "sinterstore" -3 [WRITE DENYOOM] @[SET] keys(1, 1, 1: RW UPDATE) then(2, -1, 1: RO ACCESS)
+            SInterStore "sinterstore" -3 [WRITE DENYOOM] @[SET] keys(1, 1, 1: OW UPDATE) then(2, -1, 1: RO ACCESS)
                 in Set("1.0.0", "O(N*M): members of the smallest set, and sets", "Stores the members that all sets have")
                 args("destination:key key:key2*");
             SUnionStore "sunionstore" -3 [WRITE DENYOOM] @[SET] keys(1, 1, 1: OW UPDATE) then(2, -1, 1: RO ACCESS)
@@ -172,7 +171,7 @@ macro_rules! with_collections {
                 in SortedSet("1.2.0", "O(log(N)) for each member", "Adds members with scores, or changes their scores")
                 args(
                     "key condition(NX|XX)?@3.0.2 comparison(GT|LT)?@6.2.0 CH=change:pure-token?@3.0.2 ",
-                    "INCR=increment:pure-token?@3.0.2 score_member{score:double member:string}*"
+                    "INCR=increment:pure-token?@3.0.2 data{score:double member:string}*"
                 );
             ZIncrBy "zincrby" 4 [WRITE DENYOOM FAST] @[SORTEDSET] keys(1, 1, 1: RW ACCESS UPDATE)
                 in SortedSet("1.2.0", "O(log(N)) in the number of members", "Adds to the score of a member")
@@ -189,15 +188,15 @@ macro_rules! with_collections {
             ZMScore "zmscore" -3 [READONLY FAST] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("6.2.0", "O(N) in the number of members", "Gives the scores of several members")
                 args("key member:string*");
-            ZRank "zrank" 3 [READONLY FAST] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
+            ZRank "zrank" -3 [READONLY FAST] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("2.0.0", "O(log(N)) in the number of members", "Gives the position of a member, from the lowest score on")
-                args("key member:string");
-            ZRevRank "zrevrank" 3 [READONLY FAST] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
+                args("key member:string WITHSCORE?");
+            ZRevRank "zrevrank" -3 [READONLY FAST] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("2.0.0", "O(log(N)) in the number of members", "Gives the position of a member, from the highest score on")
-                args("key member:string");
+                args("key member:string WITHSCORE?");
             ZScan "zscan" -3 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("2.8.0", "O(1) for each call", "Walks over the members of a sorted set")
-                args("key cursor:integer MATCH=pattern:pattern? COUNT=count:integer?")
+                args("key cursor:integer MATCH=pattern:pattern? COUNT=count:integer? NOSCORES?")
                 tips("nondeterministic_output");
             ZRandMember "zrandmember" -2 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("6.2.0", "O(N) in the number of members that are given", "Gives members at random")
@@ -206,8 +205,8 @@ macro_rules! with_collections {
             ZRange "zrange" -4 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("1.2.0", "O(log(N)+M): M members are given", "Gives the members of a range")
                 args(
-                    "key start:string stop:string sortby(BYSCORE|BYLEX)?@6.2.0 REV?@6.2.0 ",
-                    "LIMIT=offset_count{offset:integer count:integer}?@6.2.0 WITHSCORES?"
+                    "key start:string stop:string sortby(BYSCORE|BYLEX)?@6.2.0 REV?@6.2.0 LIMIT=limit{offset:integer ",
+                    "count:integer}?@6.2.0 WITHSCORES?"
                 );
             ZRevRange "zrevrange" -4 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("1.2.0", "O(log(N)+M): M members are given", "Gives the members between two positions from the highest score on")
@@ -216,25 +215,22 @@ macro_rules! with_collections {
             ZRangeByScore "zrangebyscore" -4 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("1.0.5", "O(log(N)+M): M members are given", "Gives the members between two scores")
                 instead("6.2.0", "`ZRANGE` with the `BYSCORE` argument")
-                args("key min:double max:double WITHSCORES?@2.0.0 LIMIT=offset_count{offset:integer count:integer}?");
+                args("key min:double max:double WITHSCORES?@2.0.0 LIMIT=limit{offset:integer count:integer}?");
             ZRevRangeByScore "zrevrangebyscore" -4 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("2.2.0", "O(log(N)+M): M members are given", "Gives the members between two scores, the highest first")
                 instead("6.2.0", "`ZRANGE` with the `REV` and `BYSCORE` arguments")
-                args("key max:double min:double WITHSCORES? LIMIT=offset_count{offset:integer count:integer}?");
+                args("key max:double min:double WITHSCORES? LIMIT=limit{offset:integer count:integer}?");
             ZRangeByLex "zrangebylex" -4 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("2.8.9", "O(log(N)+M): M members are given", "Gives the members between two names, where all scores are the same")
                 instead("6.2.0", "`ZRANGE` with the `BYLEX` argument")
-                args("key min:string max:string LIMIT=offset_count{offset:integer count:integer}?");
+                args("key min:string max:string LIMIT=limit{offset:integer count:integer}?");
             ZRevRangeByLex "zrevrangebylex" -4 [READONLY] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("2.8.9", "O(log(N)+M): M members are given", "Gives the members between two names, the last first")
                 instead("6.2.0", "`ZRANGE` with the `REV` and `BYLEX` arguments")
-                args("key max:string min:string LIMIT=offset_count{offset:integer count:integer}?");
+                args("key max:string min:string LIMIT=limit{offset:integer count:integer}?");
             ZRangeStore "zrangestore" -5 [WRITE DENYOOM] @[SORTEDSET] keys(1, 1, 1: OW UPDATE) then(2, 2, 1: RO ACCESS)
                 in SortedSet("6.2.0", "O(log(N)+M): M members are stored", "Stores the members of a range")
-                args(
-                    "dst:key src:key2 min:string max:string sortby(BYSCORE|BYLEX)? REV? ",
-                    "LIMIT=offset_count{offset:integer count:integer}?"
-                );
+                args("dst:key src:key2 min:string max:string sortby(BYSCORE|BYLEX)? REV? LIMIT=limit{offset:integer count:integer}?");
             ZCount "zcount" 4 [READONLY FAST] @[SORTEDSET] keys(1, 1, 1: RO ACCESS)
                 in SortedSet("2.0.0", "O(log(N)) in the number of members", "Counts the members between two scores")
                 args("key min:double max:double");
@@ -261,21 +257,21 @@ macro_rules! with_collections {
                 args("numkeys:integer key* where(MIN|MAX) COUNT=count:integer?");
             ZUnion "zunion" -3 [READONLY MOVABLE_KEYS] @[SORTEDSET] counted(1: RO ACCESS)
                 in SortedSet("6.2.0", "O(N*log(N)) in all members", "Gives the members that any of the sorted sets has")
-                args("numkeys:integer key* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX)? WITHSCORES?");
+                args("numkeys:integer key* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX|COUNT@8.8.0)? WITHSCORES?");
             ZInter "zinter" -3 [READONLY MOVABLE_KEYS] @[SORTEDSET] counted(1: RO ACCESS)
                 in SortedSet("6.2.0", "O(N*K): members of the smallest, and sorted sets", "Gives the members that all sorted sets have")
-                args("numkeys:integer key* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX)? WITHSCORES?");
+                args("numkeys:integer key* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX|COUNT@8.8.0)? WITHSCORES?");
             ZDiff "zdiff" -3 [READONLY MOVABLE_KEYS] @[SORTEDSET] counted(1: RO ACCESS)
                 in SortedSet("6.2.0", "O(N*K): members of the first, and sorted sets", "Gives the members that only the first sorted set has")
                 args("numkeys:integer key* WITHSCORES?");
             ZUnionStore "zunionstore" -4 [WRITE DENYOOM MOVABLE_KEYS] @[SORTEDSET] keys(1, 1, 1: OW UPDATE)
                 counted(2: RO ACCESS)
                 in SortedSet("2.0.0", "O(N*log(N)) in all members", "Stores the members that any of the sorted sets has")
-                args("destination:key numkeys:integer key:key2* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX)?");
+                args("destination:key numkeys:integer key:key2* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX|COUNT@8.8.0)?");
             ZInterStore "zinterstore" -4 [WRITE DENYOOM MOVABLE_KEYS] @[SORTEDSET] keys(1, 1, 1: OW UPDATE)
                 counted(2: RO ACCESS)
                 in SortedSet("2.0.0", "O(N*K): members of the smallest, and sorted sets", "Stores the members that all sorted sets have")
-                args("destination:key numkeys:integer key:key2* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX)?");
+                args("destination:key numkeys:integer key:key2* WEIGHTS=weight:integer?* AGGREGATE=aggregate(SUM|MIN|MAX|COUNT@8.8.0)?");
             ZDiffStore "zdiffstore" -4 [WRITE DENYOOM MOVABLE_KEYS] @[SORTEDSET] keys(1, 1, 1: OW UPDATE)
                 counted(2: RO ACCESS)
                 in SortedSet("6.2.0", "O(N*K): members of the first, and sorted sets", "Stores the members that only the first sorted set has")
@@ -338,17 +334,17 @@ macro_rules! with_collections {
                 args("key element:string RANK=rank:integer? COUNT=num-matches:integer? MAXLEN=len:integer?");
 
             // Blocking commands.
-            BLPop "blpop" -3 [WRITE NOSCRIPT BLOCKING] @[LIST] keys(1, -2, 1: RW ACCESS DELETE)
+            BLPop "blpop" -3 [WRITE BLOCKING] @[LIST] keys(1, -2, 1: RW ACCESS DELETE)
                 in List("2.0.0", "O(N) in the number of keys", "Takes the first element of the first list that has any, and waits for one")
                 args("key* timeout:double");
-            BRPop "brpop" -3 [WRITE NOSCRIPT BLOCKING] @[LIST] keys(1, -2, 1: RW ACCESS DELETE)
+            BRPop "brpop" -3 [WRITE BLOCKING] @[LIST] keys(1, -2, 1: RW ACCESS DELETE)
                 in List("2.0.0", "O(N) in the number of keys", "Takes the last element of the first list that has any, and waits for one")
                 args("key* timeout:double");
-            BLMove "blmove" 6 [WRITE DENYOOM NOSCRIPT BLOCKING] @[LIST] keys(1, 1, 1: RW ACCESS DELETE)
+            BLMove "blmove" 6 [WRITE DENYOOM BLOCKING] @[LIST] keys(1, 1, 1: RW ACCESS DELETE)
                 then(2, 2, 1: RW INSERT)
                 in List("6.2.0", "O(1)", "Takes an element from an end of one list to an end of another, and waits for it")
                 args("source:key destination:key2 wherefrom(LEFT|RIGHT) whereto(LEFT|RIGHT) timeout:double");
-            BRPopLPush "brpoplpush" 4 [WRITE DENYOOM NOSCRIPT BLOCKING] @[LIST] keys(1, 1, 1: RW ACCESS DELETE)
+            BRPopLPush "brpoplpush" 4 [WRITE DENYOOM BLOCKING] @[LIST] keys(1, 1, 1: RW ACCESS DELETE)
                 then(2, 2, 1: RW INSERT)
                 in List("2.2.0", "O(1)", "Takes the last element of a list to the front of another, and waits for it")
                 instead("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
@@ -356,10 +352,10 @@ macro_rules! with_collections {
             BLMPop "blmpop" -5 [WRITE BLOCKING MOVABLE_KEYS] @[LIST] counted(2: RW ACCESS DELETE)
                 in List("7.0.0", "O(N+M): N keys, M elements are given", "Takes elements from the first list that has any, and waits for them")
                 args("timeout:double numkeys:integer key* where(LEFT|RIGHT) COUNT=count:integer?");
-            BZPopMin "bzpopmin" -3 [WRITE NOSCRIPT BLOCKING FAST] @[SORTEDSET] keys(1, -2, 1: RW ACCESS DELETE)
+            BZPopMin "bzpopmin" -3 [WRITE BLOCKING FAST] @[SORTEDSET] keys(1, -2, 1: RW ACCESS DELETE)
                 in SortedSet("5.0.0", "O(log(N))", "Takes the member with the lowest score of the first sorted set that has any, and waits for one")
                 args("key* timeout:double");
-            BZPopMax "bzpopmax" -3 [WRITE NOSCRIPT BLOCKING FAST] @[SORTEDSET] keys(1, -2, 1: RW ACCESS DELETE)
+            BZPopMax "bzpopmax" -3 [WRITE BLOCKING FAST] @[SORTEDSET] keys(1, -2, 1: RW ACCESS DELETE)
                 in SortedSet("5.0.0", "O(log(N))", "Takes the member with the highest score of the first sorted set that has any, and waits for one")
                 args("key* timeout:double");
             BZMPop "bzmpop" -5 [WRITE BLOCKING MOVABLE_KEYS] @[SORTEDSET] counted(2: RW ACCESS DELETE)
@@ -375,7 +371,7 @@ macro_rules! with_collections {
                 args("key*");
             PfMerge "pfmerge" -2 [WRITE DENYOOM] @[HYPERLOGLOG] keys(1, 1, 1: RW ACCESS INSERT) then(2, -1, 1: RO ACCESS)
                 in HyperLogLog("2.8.9", "O(N) in the number of keys", "Has a key count what several others have counted")
-                args("destkey:key sourcekey:key2*");
+                args("destkey:key sourcekey:key2?*");
             PfDebug "pfdebug" 3 [WRITE DENYOOM ADMIN] @[HYPERLOGLOG] keys(2, 2, 1: RW ACCESS)
                 in HyperLogLog("2.8.9", "N/A", "Shows the registers or the encoding of a HyperLogLog")
                 args("subcommand:string key");
@@ -384,61 +380,61 @@ macro_rules! with_collections {
             // Geo.
             GeoAdd "geoadd" -5 [WRITE DENYOOM] @[GEO] keys(1, 1, 1: RW UPDATE)
                 in Geo("3.2.0", "O(log(N)) for each member", "Adds members with their places")
-                args(
-                    "key condition(NX|XX)?@6.2.0 CH=change:pure-token?@6.2.0 longitude_latitude_member{longitude:double ",
-                    "latitude:double member:string}*"
-                );
+                args("key condition(NX|XX)?@6.2.0 CH=change:pure-token?@6.2.0 data{longitude:double latitude:double member:string}*");
             GeoDist "geodist" -4 [READONLY] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("3.2.0", "O(1)", "Tells how far two members are from each other")
                 args("key member1:string member2:string unit(M|KM|FT|MI)?");
             GeoHash "geohash" -2 [READONLY] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("3.2.0", "O(N) in the number of members", "Gives the places of members as geohashes")
-                args("key member:string*");
+                args("key member:string?*");
             GeoPos "geopos" -2 [READONLY] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("3.2.0", "O(N) in the number of members", "Gives longitude and latitude of members")
-                args("key member:string*");
+                args("key member:string?*");
             GeoRadius "georadius" -6 [WRITE DENYOOM MOVABLE_KEYS] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("3.2.0", "O(N+log(M)): N members around, M that are given", "Gives the members around a place, or stores them")
                 instead("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` argument")
                 args(
                     "key longitude:double latitude:double radius:double unit(M|KM|FT|MI) WITHCOORD? WITHDIST? WITHHASH? ",
-                    "count{COUNT=count:integer ANY?@6.2.0}? order(ASC|DESC)? STORE=key:key2? STOREDIST=key:key3?"
+                    "count-block{COUNT=count:integer ANY?@6.2.0}? order(ASC|DESC)? store(STORE=storekey#key:key2|",
+                    "STOREDIST=storedistkey#key:key3)?"
                 );
             GeoRadiusRo "georadius_ro" -6 [READONLY] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("3.2.10", "O(N+log(M)): N members around, M that are given", "Gives the members around a place")
                 instead("6.2.0", "`GEOSEARCH` with the `BYRADIUS` argument")
                 args(
                     "key longitude:double latitude:double radius:double unit(M|KM|FT|MI) WITHCOORD? WITHDIST? WITHHASH? ",
-                    "count{COUNT=count:integer ANY?@6.2.0}? order(ASC|DESC)?"
+                    "count-block{COUNT=count:integer ANY?@6.2.0}? order(ASC|DESC)?"
                 );
             GeoRadiusByMember "georadiusbymember" -5 [WRITE DENYOOM MOVABLE_KEYS] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("3.2.0", "O(N+log(M)): N members around, M that are given", "Gives the members around another, or stores them")
                 instead("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with the `BYRADIUS` and `FROMMEMBER` arguments")
                 args(
                     "key member:string radius:double unit(M|KM|FT|MI) WITHCOORD? WITHDIST? WITHHASH? ",
-                    "count{COUNT=count:integer ANY?}? order(ASC|DESC)? STORE=key:key2? STOREDIST=key:key3?"
+                    "count-block{COUNT=count:integer ANY?}? order(ASC|DESC)? store(STORE=storekey#key:key2|",
+                    "STOREDIST=storedistkey#key:key3)?"
                 );
             GeoRadiusByMemberRo "georadiusbymember_ro" -5 [READONLY] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("3.2.10", "O(N+log(M)): N members around, M that are given", "Gives the members around another")
                 instead("6.2.0", "`GEOSEARCH` with the `BYRADIUS` and `FROMMEMBER` arguments")
                 args(
                     "key member:string radius:double unit(M|KM|FT|MI) WITHCOORD? WITHDIST? WITHHASH? ",
-                    "count{COUNT=count:integer ANY?}? order(ASC|DESC)?"
+                    "count-block{COUNT=count:integer ANY?}? order(ASC|DESC)?"
                 );
             GeoSearch "geosearch" -7 [READONLY] @[GEO] keys(1, 1, 1: RO ACCESS)
                 in Geo("6.2.0", "O(N+log(M)): N members around, M that are given", "Gives the members within a circle or a box")
                 args(
-                    "key from(FROMMEMBER=member:string|FROMLONLAT=longitude_latitude{longitude:double latitude:double}) ",
-                    "by(circle{BYRADIUS=radius:double unit(M|KM|FT|MI)}|box{BYBOX=width:double height:double unit(M|KM|",
-                    "FT|MI)}) order(ASC|DESC)? count{COUNT=count:integer ANY?}? WITHCOORD? WITHDIST? WITHHASH?"
+                    "key from(FROMMEMBER=member:string|FROMLONLAT=fromlonlat{longitude:double latitude:double})? ",
+                    "by(circle{BYRADIUS=radius:double unit(M|KM|FT|MI)}|box{BYBOX=width:double height:double unit(M|KM|FT|MI)}|",
+                    "polygon{BYPOLYGON=num-vertices:integer vertices{longitude:double latitude:double}*}@9.0.0) order(ASC|DESC)? ",
+                    "count-block{COUNT=count:integer ANY?}? WITHCOORD? WITHDIST? WITHHASH?"
                 );
             GeoSearchStore "geosearchstore" -8 [WRITE DENYOOM] @[GEO] keys(1, 1, 1: OW UPDATE) then(2, 2, 1: RO ACCESS)
                 in Geo("6.2.0", "O(N+log(M)): N members around, M that are given", "Stores the members within a circle or a box")
                 args(
-                    "destination:key source:key2 from(FROMMEMBER=member:string|",
-                    "FROMLONLAT=longitude_latitude{longitude:double latitude:double}) by(circle{BYRADIUS=radius:double ",
-                    "unit(M|KM|FT|MI)}|box{BYBOX=width:double height:double unit(M|KM|FT|MI)}) order(ASC|DESC)? ",
-                    "count{COUNT=count:integer ANY?}? STOREDIST?"
+                    "destination:key source:key2 from(FROMMEMBER=member:string|FROMLONLAT=fromlonlat{longitude:double ",
+                    "latitude:double})? by(circle{BYRADIUS=radius:double unit(M|KM|FT|MI)}|box{BYBOX=width:double height:double ",
+                    "unit(M|KM|FT|MI)}|polygon{BYPOLYGON=num-vertices:integer vertices{longitude:double ",
+                    "latitude:double}*}@9.0.0) order(ASC|DESC)? count-block{COUNT=count:integer ANY?}? STOREDIST?"
                 );
         }
     };

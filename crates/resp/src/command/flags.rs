@@ -71,6 +71,8 @@ bit_set! {
         SKIP_MONITOR = "skip_monitor",
         /// Not recorded in the slow log.
         SKIP_SLOWLOG = "skip_slowlog",
+        /// Implies ASKING in Redis Cluster.
+        ASKING = "asking",
         /// Constant or logarithmic time.
         FAST = "fast",
         /// Allowed before the connection has authenticated.
@@ -79,6 +81,8 @@ bit_set! {
         MAY_REPLICATE = "may_replicate",
         /// Its keys are optional.
         NO_MANDATORY_KEYS = "no_mandatory_keys",
+        /// Not allowed while a replica of Redis loads data in the background.
+        NO_ASYNC_LOADING = "no_async_loading",
         /// Not inside MULTI.
         NO_MULTI = "no_multi",
         /// The positions of its keys depend on its arguments.
@@ -108,6 +112,8 @@ bit_set! {
         HASH = "@hash",
         /// Works on strings.
         STRING = "@string",
+        /// Works on arrays. No command here does, but rules of Redis name it.
+        ARRAY = "@array",
         /// Works on strings as bitmaps.
         BITMAP = "@bitmap",
         /// Works on HyperLogLogs.

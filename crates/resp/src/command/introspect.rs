@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::arguments;
-use super::flags::{Categories, KeyFlags};
+use super::flags::{Categories, CommandFlags, KeyFlags};
 use super::key_positions::KeyPositions;
 use super::table::{CommandId, CommandSpec};
 use crate::glob::glob_matches_nocase;
@@ -39,7 +39,7 @@ pub fn help(container: CommandId) -> Reply {
         lines.push(format!("    {}.", subcommand.summary));
     }
     lines.push("HELP".to_owned());
-    lines.push("    Prints this help.".to_owned());
+    lines.push("    Print this help.".to_owned());
     Reply::Array(lines.into_iter().map(|line| Reply::Status(Bytes::from(line))).collect())
 }
 
@@ -197,7 +197,10 @@ fn document(spec: &'static CommandSpec) -> Reply {
         fields.push((text("deprecated_since"), text(since)));
         fields.push((text("replaced_by"), text(instead)));
     }
-    if matches!(spec.id, CommandId::Debug | CommandId::PfDebug | CommandId::PfSelfTest) {
+    if matches!(
+        spec.id,
+        CommandId::Debug | CommandId::PfDebug | CommandId::PfSelfTest | CommandId::ReplConf | CommandId::RestoreAsking
+    ) {
         fields.push((text("doc_flags"), Reply::Set(vec![Reply::Simple("syscmd")])));
     }
     if !spec.arguments.is_empty() {
@@ -253,7 +256,7 @@ fn get_keys(args: &[Bytes], describe: impl Fn(KeyFlags, &Bytes) -> Reply) -> Rep
         return Reply::error("ERR Invalid number of arguments specified for command");
     }
     let found: Vec<Reply> = spec.key_uses(args).map(|(at, flags)| describe(flags, &args[at])).collect();
-    if found.is_empty() {
+    if found.is_empty() && !spec.flags.has(CommandFlags::NO_MANDATORY_KEYS) {
         return Reply::error("ERR Invalid arguments specified for command");
     }
     Reply::Array(found)

@@ -8,6 +8,9 @@ use super::flags::{KeyFlags, Traits};
 use super::key_positions::KeyPositions;
 use super::table::{CommandId, CommandSpec};
 
+/// The options of SET and DELEX that look at the value.
+const CONDITIONS: &[&[u8]] = &[b"ifeq", b"ifne", b"ifdeq", b"ifdne"];
+
 /// The keys of a request. Most have one, which is found without a look at everything else.
 enum Keys<'a, I> {
     One(Option<&'a Bytes>),
@@ -82,7 +85,7 @@ impl CommandSpec {
         }
         while let Some(option) = args.get(at) {
             at += match option.to_ascii_lowercase().as_slice() {
-                b"block" | b"count" => 2,
+                b"block" | b"count" | b"claim" => 2,
                 b"group" => 3,
                 b"noack" => 1,
                 b"streams" => {
@@ -166,6 +169,9 @@ impl CommandSpec {
         };
         match self.id {
             CommandId::Set if given(&[b"get"], 3) => KeyFlags::RW.with(KeyFlags::ACCESS).with(KeyFlags::UPDATE),
+            CommandId::Set if given(CONDITIONS, 3) => KeyFlags::RW.with(KeyFlags::UPDATE),
+            CommandId::DelEx if given(CONDITIONS, 2) => KeyFlags::RW.with(KeyFlags::DELETE),
+            CommandId::DelEx => KeyFlags::RM.with(KeyFlags::DELETE),
             CommandId::Set => KeyFlags::OW.with(KeyFlags::UPDATE),
             CommandId::BitField if bitfield_only_reads(args) => KeyFlags::RO.with(KeyFlags::ACCESS),
             CommandId::BitField => KeyFlags::RW.with(KeyFlags::ACCESS).with(KeyFlags::UPDATE),

@@ -1,5 +1,7 @@
 //! Finds the row of a command: by its id, or by its name with a hash table built at compile time.
 
+use std::sync::LazyLock;
+
 use bytes::Bytes;
 
 use super::table::{COMMAND_COUNT, COMMANDS, CommandId, CommandSpec, NAMES, PARENTS, bar_position};
@@ -40,6 +42,26 @@ static LAST_WORDS: [&[u8]; COMMAND_COUNT] = {
     }
     words
 };
+
+/// Whether each row has subcommands.
+static IS_CONTAINER: [bool; COMMAND_COUNT] = {
+    let mut is_container = [false; COMMAND_COUNT];
+    let mut row = 0;
+    while row < COMMAND_COUNT {
+        if let Some(parent) = PARENTS[row] {
+            is_container[parent as usize] = true;
+        }
+        row += 1;
+    }
+    is_container
+};
+
+/// The subcommands, sorted by container and name. In the table, those that came later stand apart from their containers.
+static SUBCOMMANDS: LazyLock<Vec<CommandSpec>> = LazyLock::new(|| {
+    let mut rows: Vec<_> = COMMANDS.iter().filter(|spec| spec.parent.is_some()).cloned().collect();
+    rows.sort_by_key(|spec| (spec.parent, spec.full_name));
+    rows
+});
 
 /// The slot of a name: FNV-1a over the container and the name in lower case.
 const fn slot_of(parent: Option<CommandId>, name: &[u8]) -> usize {
@@ -122,15 +144,15 @@ impl CommandSpec {
 
     /// The subcommands of a container; empty for any other command.
     pub fn subcommands(&'static self) -> &'static [CommandSpec] {
-        let first = self.id as usize + 1;
-        let rest = &COMMANDS[first..];
+        let first = SUBCOMMANDS.partition_point(|spec| spec.parent < Some(self.id));
+        let rest = &SUBCOMMANDS[first..];
         let count = rest.iter().take_while(|spec| spec.parent == Some(self.id)).count();
         &rest[..count]
     }
 
     /// Whether this is a container such as CLIENT, which does nothing without a subcommand.
     pub fn is_container(&self) -> bool {
-        COMMANDS.get(self.id as usize + 1).is_some_and(|next| next.parent == Some(self.id))
+        IS_CONTAINER[self.id as usize]
     }
 
     /// The command or subcommand that a request names, if it exists.

@@ -15,7 +15,7 @@
 //! assert_eq!(spec.keys(&args).collect::<Vec<_>>(), [&args[1]]);
 //! ```
 //!
-//! A subcommand (`CLIENT SETNAME`) has its own row and id, directly after its container.
+//! A subcommand (`CLIENT SETNAME`) has its own row and id.
 
 mod absent;
 mod arguments;
@@ -48,4 +48,4 @@ pub use self::introspect::{answer_command, help};
 pub use self::key_positions::KeyPositions;
 pub use self::kind::Kind;
 pub use self::resolve::{resolve, wrong_subcommand};
-pub use self::table::{COMMAND_COUNT, CommandId, CommandSpec};
+pub use self::table::{COMMAND_COUNT, CommandId, CommandSpec, REDIS_VERSION};

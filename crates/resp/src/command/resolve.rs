@@ -53,7 +53,8 @@ fn unknown_command(args: &[Bytes]) -> Reply {
         beginning.extend_from_slice(b"' ");
     }
     let name = quotable(&args[0], QUOTED_BYTES_MAX);
-    one_line(&[b"ERR unknown command '", name, b"', with args beginning with: ", &beginning])
+    let between: &[u8] = if args.len() > 1 { b"', with args beginning with: " } else { b"'" };
+    one_line(&[b"ERR unknown command '", name, between, &beginning])
 }
 
 /// The error `unknown subcommand 'foo'. Try CLIENT HELP.`

@@ -32,7 +32,7 @@ macro_rules! with_scripts {
                 tips("request_policy:all_shards", "response_policy:agg_logical_and");
             ScriptFlush "script|flush" -2 [NOSCRIPT] @[SCRIPTING] does(MAY_WRITE)
                 in Scripting("2.6.0", "O(N) in the number of scripts", "Forgets all scripts")
-                args("async(ASYNC|SYNC)?@6.2.0")
+                args("flush-type(ASYNC|SYNC)?@6.2.0")
                 tips("request_policy:all_nodes", "response_policy:all_succeeded");
             ScriptHelp "script|help" 2 [LOADING STALE] @[SCRIPTING]
                 in Scripting("5.0.0", "O(1)", "Explains the subcommands");
@@ -61,7 +61,7 @@ macro_rules! with_scripts {
                 in Scripting("7.0.0", "O(N) in the number of functions", "Gives all libraries in the form that FUNCTION RESTORE takes");
             FunctionFlush "function|flush" -2 [WRITE NOSCRIPT] @[SCRIPTING]
                 in Scripting("7.0.0", "O(N) in the number of functions", "Removes all libraries")
-                args("async(ASYNC|SYNC)?")
+                args("flush-type(ASYNC|SYNC)?")
                 tips("request_policy:all_shards", "response_policy:all_succeeded");
             FunctionHelp "function|help" 2 [LOADING STALE] @[SCRIPTING]
                 in Scripting("7.0.0", "O(1)", "Explains the subcommands");

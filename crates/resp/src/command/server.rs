@@ -11,10 +11,11 @@ macro_rules! with_server {
                 in Server("6.0.0", "Depends on the subcommand", "Holds the commands about users");
             AclCat "acl|cat" -2 [NOSCRIPT LOADING STALE] @[]
                 in Server("6.0.0", "O(1)", "Lists the categories of commands, or the commands of one")
-                args("categoryname:string?");
+                args("category:string?");
             AclDelUser "acl|deluser" -3 [ADMIN NOSCRIPT LOADING STALE] @[]
                 in Server("6.0.0", "O(N) in the number of users", "Removes users of the whole cluster, and disconnects their clients")
-                args("username:string*");
+                args("username:string*")
+                tips("request_policy:all_nodes", "response_policy:all_succeeded");
             AclDryRun "acl|dryrun" -4 [ADMIN NOSCRIPT LOADING STALE] @[]
                 in Server("7.0.0", "O(N) in the number of keys", "Tells whether a user may run a command, without running it")
                 args("username:string command:string arg:string?*");
@@ -34,10 +35,12 @@ macro_rules! with_server {
                 in Server("6.0.0", "O(N) in the number of entries", "Gives what clients of this node were refused")
                 args("operation(count:integer|RESET)?");
             AclSave "acl|save" 2 [ADMIN NOSCRIPT LOADING STALE] @[]
-                in Server("6.0.0", "O(1)", "Does nothing: the cluster keeps its users");
+                in Server("6.0.0", "O(1)", "Does nothing: the cluster keeps its users")
+                tips("request_policy:all_nodes", "response_policy:all_succeeded");
             AclSetUser "acl|setuser" -3 [ADMIN NOSCRIPT LOADING STALE] @[]
                 in Server("6.0.0", "O(N) in the number of rules", "Creates or changes a user of the whole cluster")
-                args("username:string rule:string?*");
+                args("username:string rule:string?*")
+                tips("request_policy:all_nodes", "response_policy:all_succeeded");
             AclUsers "acl|users" 2 [ADMIN NOSCRIPT LOADING STALE] @[]
                 in Server("6.0.0", "O(N) in the number of users", "Lists the names of the users");
             AclWhoAmI "acl|whoami" 2 [NOSCRIPT LOADING STALE] @[]
@@ -51,10 +54,12 @@ macro_rules! with_server {
                 in Server("7.0.0", "O(N) in the number of commands", "Documents commands")
                 args("command-name:string?*")
                 tips("nondeterministic_output_order");
-            CommandGetKeys "command|getkeys" -4 [LOADING STALE] @[CONNECTION]
-                in Server("2.8.13", "O(N) in the number of arguments", "Picks the keys out of a whole command");
-            CommandGetKeysAndFlags "command|getkeysandflags" -4 [LOADING STALE] @[CONNECTION]
-                in Server("7.0.0", "O(N) in the number of arguments", "Does GETKEYS, with the flags of each key");
+            CommandGetKeys "command|getkeys" -3 [LOADING STALE] @[CONNECTION]
+                in Server("2.8.13", "O(N) in the number of arguments", "Picks the keys out of a whole command")
+                args("command:string arg:string?*");
+            CommandGetKeysAndFlags "command|getkeysandflags" -3 [LOADING STALE] @[CONNECTION]
+                in Server("7.0.0", "O(N) in the number of arguments", "Does GETKEYS, with the flags of each key")
+                args("command:string arg:string?*");
             CommandHelp "command|help" 2 [LOADING STALE] @[CONNECTION]
                 in Server("5.0.0", "O(1)", "Explains the subcommands");
             CommandInfo "command|info" -2 [LOADING STALE] @[CONNECTION]
@@ -69,16 +74,18 @@ macro_rules! with_server {
                 in Server("2.0.0", "Depends on the subcommand", "Holds the commands about the configuration");
             ConfigGet "config|get" -3 [ADMIN NOSCRIPT LOADING STALE] @[]
                 does(MATCHES) in Server("2.0.0", "O(N) in the number of settings", "Gives the settings that match patterns")
-                args("parameter{parameter:string}*");
+                args("parameter:string*");
             ConfigHelp "config|help" 2 [LOADING STALE] @[]
                 in Server("5.0.0", "O(1)", "Explains the subcommands");
             ConfigResetStat "config|resetstat" 2 [ADMIN NOSCRIPT LOADING STALE] @[]
-                in Server("2.0.0", "O(1)", "Sets the counters of this node back");
+                in Server("2.0.0", "O(1)", "Sets the counters of this node back")
+                tips("request_policy:all_nodes", "response_policy:all_succeeded");
             ConfigRewrite "config|rewrite" 2 [ADMIN NOSCRIPT LOADING STALE] @[]
-                in Server("2.8.0", "O(1)", "Refuses: the configuration file belongs to the operator");
+                in Server("2.8.0", "O(1)", "Refuses: the configuration file belongs to the operator")
+                tips("request_policy:all_nodes", "response_policy:all_succeeded");
             ConfigSet "config|set" -4 [ADMIN NOSCRIPT LOADING STALE] @[]
                 in Server("2.0.0", "O(N) in the number of settings", "Changes settings of this node until it is started again")
-                args("parameter_value{parameter:string value:string}*")
+                args("data{parameter:string value:string}*")
                 tips("request_policy:all_nodes", "response_policy:all_succeeded");
             Debug "debug" -2 [ADMIN NOSCRIPT LOADING STALE] @[]
                 in Server("1.0.0", "Depends on the subcommand", "Sleeps; nothing else of it is here");
@@ -111,7 +118,7 @@ macro_rules! with_server {
             LatencyReset "latency|reset" -2 [ADMIN NOSCRIPT LOADING STALE] @[]
                 in Server("2.8.13", "O(1)", "Forgets the times of events")
                 args("event:string?*")
-                tips("request_policy:all_nodes", "response_policy:all_succeeded");
+                tips("request_policy:all_nodes", "response_policy:agg_sum");
             Lolwut "lolwut" -1 [READONLY FAST] @[]
                 in Server("5.0.0", "O(1)", "Tells the version, with a picture")
                 args("VERSION=version:integer?");
@@ -138,7 +145,10 @@ macro_rules! with_server {
                 in Server("1.0.0", "O(1)", "Shows the commands that clients send to this node");
             Shutdown "shutdown" -1 [ADMIN NOSCRIPT LOADING STALE NO_MULTI ALLOW_BUSY] @[]
                 in Server("1.0.0", "O(1)", "Stops this node")
-                args("nosave_save(NOSAVE|SAVE)? NOW?@7.0.0 FORCE?@7.0.0 ABORT?@7.0.0");
+                args(
+                    "abort-selector(save-selector-block{save-selector(NOSAVE|SAVE)? NOW?@7.0.0 FORCE?@7.0.0 SAFE?@9.0.0 ",
+                    "FAILOVER?@9.0.0}|ABORT@7.0.0)?"
+                );
             SlowLog "slowlog" -2 [] @[]
                 in Server("2.2.12", "Depends on the subcommand", "Holds the commands about the slow log");
             SlowLogGet "slowlog|get" -2 [ADMIN LOADING STALE] @[]
@@ -156,7 +166,7 @@ macro_rules! with_server {
             Time "time" 1 [LOADING STALE FAST] @[]
                 in Server("2.6.0", "O(1)", "Tells the server's time")
                 tips("nondeterministic_output");
-            Wait "wait" 3 [NOSCRIPT] @[CONNECTION]
+            Wait "wait" 3 [BLOCKING] @[CONNECTION]
                 by Gateway in Generic("3.0.0", "O(1)", "Waits until replicas have the writes of the connection on disk")
                 args("numreplicas:integer timeout:integer")
                 tips("request_policy:all_shards", "response_policy:agg_min");
@@ -171,30 +181,30 @@ macro_rules! with_server {
                 in Cluster("3.0.0", "Depends on the subcommand", "Holds the commands of clients that look for the nodes of a cluster");
             ClusterHelp "cluster|help" 2 [LOADING STALE] @[]
                 in Cluster("5.0.0", "O(1)", "Explains the subcommands");
-            ClusterInfo "cluster|info" 2 [STALE] @[]
+            ClusterInfo "cluster|info" 2 [LOADING STALE] @[]
                 in Cluster("3.0.0", "O(1)", "Tells how many nodes there are")
                 tips("nondeterministic_output");
-            ClusterKeySlot "cluster|keyslot" 3 [STALE] @[]
+            ClusterKeySlot "cluster|keyslot" 3 [LOADING STALE] @[]
                 in Cluster("3.0.0", "O(N) in the length of the key", "Gives the hash slot of a key")
                 args("key:string");
-            ClusterMyId "cluster|myid" 2 [STALE] @[]
+            ClusterMyId "cluster|myid" 2 [LOADING STALE] @[]
                 in Cluster("3.0.0", "O(1)", "Gives the id of this node");
-            ClusterNodes "cluster|nodes" 2 [STALE] @[]
+            ClusterNodes "cluster|nodes" 2 [LOADING STALE] @[]
                 in Cluster("3.0.0", "O(N) in the number of nodes", "Lists the nodes, one a line")
                 tips("nondeterministic_output");
-            ClusterReplicas "cluster|replicas" 3 [ADMIN STALE] @[]
+            ClusterReplicas "cluster|replicas" 3 [ADMIN LOADING STALE] @[]
                 in Cluster("5.0.0", "O(1)", "Lists the replicas of a node: it has none, since each takes writes")
                 args("node-id:string")
                 tips("nondeterministic_output");
-            ClusterShards "cluster|shards" 2 [STALE] @[]
+            ClusterShards "cluster|shards" 2 [LOADING STALE] @[]
                 in Cluster("7.0.0", "O(N) in the number of nodes", "Tells which node clients may ask for which hash slots")
                 tips("nondeterministic_output");
-            ClusterSlaves "cluster|slaves" 3 [ADMIN STALE] @[]
+            ClusterSlaves "cluster|slaves" 3 [ADMIN LOADING STALE] @[]
                 in Cluster("3.0.0", "O(1)", "Lists the replicas of a node")
                 instead("5.0.0", "`CLUSTER REPLICAS`")
                 args("node-id:string")
                 tips("nondeterministic_output");
-            ClusterSlots "cluster|slots" 2 [STALE] @[]
+            ClusterSlots "cluster|slots" 2 [LOADING STALE] @[]
                 in Cluster("3.0.0", "O(N) in the number of nodes", "Tells which node clients may ask for which hash slots")
                 instead("7.0.0", "`CLUSTER SHARDS`")
                 tips("nondeterministic_output");

@@ -9,15 +9,18 @@
 //! * documentation (group, since, complexity, summary); `instead`: since when it is deprecated, and its replacement;
 //! * arguments (in the notation of the module `arguments`) and tips.
 //!
-//! A subcommand directly follows its container. To add a command, add a row: the id, the lookup and `COMMAND` follow from it, and
+//! A subcommand stands anywhere below its container. To add a command, add a row: the id, the lookup and `COMMAND` follow from it, and
 //! tests then name what must answer it.
 
 use super::flags::{Categories, CommandFlags, KeyFlags, Traits};
 use super::group::{Answerer, Group};
 use super::key_positions::KeyPositions;
 
+/// The version of Redis whose core commands the table has. Nodes report it, and clients choose their commands by it.
+pub const REDIS_VERSION: &str = "8.8.0";
+
 /// One row of the command table.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CommandSpec {
     /// The id that dispatch matches on.
     pub id: CommandId,
@@ -86,6 +89,15 @@ impl CommandSpec {
         self.answerer == Answerer::Range
     }
 
+    /// Whether a range evaluates this request, and a node from before the commands of Redis 8 cannot even decode it.
+    #[inline]
+    pub fn needs_redis_8(&self, args: &[bytes::Bytes]) -> bool {
+        match self.id {
+            CommandId::ZRank | CommandId::ZRevRank => args.len() > 3,
+            id => id >= CommandId::DelEx && self.is_evaluated(),
+        }
+    }
+
     /// All access categories: those in the table and those that follow from the flags.
     pub fn categories(&self) -> Categories {
         let mut all = self.own_categories;
@@ -119,9 +131,9 @@ with_server! {
         keys(1, 1, 1: RW ACCESS UPDATE VARIABLE_FLAGS, "RW and ACCESS due to the optional `GET` argument")
         in String("1.0.0", "O(1)", "Sets the value of a key, whatever it held before")
         args(
-            "key value:string condition(NX|XX|IFEQ=comparison-value:string@8.1.0)?@2.6.12 GET?@6.2.0 ",
-            "expiration(EX=seconds:integer@2.6.12|",
-            "PX=milliseconds:integer@2.6.12|EXAT=unix-time-seconds:unix-time@6.2.0|",
+            "key value:string condition(NX|XX|IFEQ=ifeq-value:string@8.4.0|IFNE=ifne-value:string@8.4.0|",
+            "IFDEQ=ifdeq-digest:integer@8.4.0|IFDNE=ifdne-digest:integer@8.4.0)?@2.6.12 GET?@6.2.0 ",
+            "expiration(EX=seconds:integer@2.6.12|PX=milliseconds:integer@2.6.12|EXAT=unix-time-seconds:unix-time@6.2.0|",
             "PXAT=unix-time-milliseconds:unix-time@6.2.0|KEEPTTL@6.0.0)?"
         );
     GetEx "getex" -2 [WRITE FAST] @[STRING]
@@ -143,14 +155,13 @@ with_server! {
         tips("request_policy:multi_shard");
     MSet "mset" -3 [WRITE DENYOOM] @[STRING] keys(1, -1, 2: OW UPDATE)
         in String("1.0.1", "O(N) in the number of keys", "Sets several keys at once")
-        args("key_value{key value:string}*")
+        args("data{key value:string}*")
         tips("request_policy:multi_shard", "response_policy:all_succeeded");
     MSetNx "msetnx" -3 [WRITE DENYOOM] @[STRING] keys(1, -1, 2: OW INSERT)
         in String("1.0.1", "O(N) in the number of keys", "Sets several keys at once if none of them exists")
-        args("key_value{key value:string}*")
-        tips("request_policy:multi_shard", "response_policy:agg_min");
+        args("data{key value:string}*");
     MSetEx "msetex" -4 [WRITE DENYOOM MOVABLE_KEYS] @[STRING] counted(1, 2: OW UPDATE)
-        in String("9.1.0", "O(N) in the number of keys", "Sets several keys at once, which may expire")
+        in String("8.4.0", "O(N) in the number of keys", "Sets several keys at once, which may expire")
         args(
             "numkeys:integer data{key value:string}* condition(NX|XX)? expiration(EX=seconds:integer|",
             "PX=milliseconds:integer|EXAT=unix-time-seconds:unix-time|PXAT=unix-time-milliseconds:unix-time|KEEPTTL)?"
@@ -158,6 +169,7 @@ with_server! {
         tips("request_policy:multi_shard", "response_policy:all_succeeded");
     SetNx "setnx" 3 [WRITE DENYOOM FAST] @[STRING] keys(1, 1, 1: OW INSERT)
         in String("1.0.0", "O(1)", "Sets the value of a key if the key does not exist")
+        instead("2.6.12", "`SET` with the `NX` argument")
         args("key value:string");
     Append "append" 3 [WRITE DENYOOM FAST] @[STRING] keys(1, 1, 1: RW INSERT)
         in String("2.0.0", "O(N) in the length of the resulting value", "Appends to the value of a key")
@@ -183,9 +195,11 @@ with_server! {
 
     SetEx "setex" 4 [WRITE DENYOOM] @[STRING] keys(1, 1, 1: OW UPDATE)
         in String("2.0.0", "O(1)", "Sets the value of a key, which expires after some seconds")
+        instead("2.6.12", "`SET` with the `EX` argument")
         args("key seconds:integer value:string");
     PSetEx "psetex" 4 [WRITE DENYOOM] @[STRING] keys(1, 1, 1: OW UPDATE)
         in String("2.6.0", "O(1)", "Sets the value of a key, which expires after some milliseconds")
+        instead("2.6.12", "`SET` with the `PX` argument")
         args("key milliseconds:integer value:string");
     GetSet "getset" 3 [WRITE DENYOOM FAST] @[STRING] keys(1, 1, 1: RW ACCESS UPDATE)
         in String("1.0.0", "O(1)", "Sets the value of a key and gives the one before")
@@ -203,7 +217,7 @@ with_server! {
         args("key offset:integer value:string");
     Lcs "lcs" -3 [READONLY] @[STRING] keys(1, 2, 1: RO ACCESS)
         in String("7.0.0", "O(N*M) in the lengths of the two values", "Finds the longest common subsequence")
-        args("key1:key key2:key LEN? IDX? MINMATCHLEN=len:integer? WITHMATCHLEN?");
+        args("key1:key key2:key LEN? IDX? MINMATCHLEN=min-match-len:integer? WITHMATCHLEN?");
 
     // Bitmaps.
     SetBit "setbit" 4 [WRITE DENYOOM] @[BITMAP] keys(1, 1, 1: RW ACCESS UPDATE)
@@ -214,25 +228,24 @@ with_server! {
         args("key offset:integer");
     BitCount "bitcount" -2 [READONLY] @[BITMAP] keys(1, 1, 1: RO ACCESS)
         in Bitmap("2.6.0", "O(N) in the length of the range", "Counts the bits that are set in the value of a key")
-        args("key index{start:integer end:integer index_unit(BYTE|BIT)?@7.0.0}?");
+        args("key range{start:integer end:integer unit(BYTE|BIT)?@7.0.0}?");
     BitPos "bitpos" -3 [READONLY] @[BITMAP] keys(1, 1, 1: RO ACCESS)
         in Bitmap("2.8.7", "O(N) in the length of the range", "Finds the first bit that is set, or clear")
-        args("key bit:integer index{start:integer end_index{end:integer index_unit(BYTE|BIT)?@7.0.0}?}?");
+        args("key bit:integer range{start:integer end-unit-block{end:integer unit(BYTE|BIT)?@7.0.0}?}?");
     BitOp "bitop" -4 [WRITE DENYOOM] @[BITMAP] keys(2, 2, 1: OW UPDATE) then(3, -1, 1: RO ACCESS)
         in Bitmap("2.6.0", "O(N) in the length of all values", "Combines values bit by bit and stores the result")
-        args("operation:string destkey:key key:key2*");
+        args("operation(AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE) destkey:key key:key2*");
     BitField "bitfield" -2 [WRITE DENYOOM] @[BITMAP]
         keys(1, 1, 1: RW ACCESS UPDATE VARIABLE_FLAGS, "This command allows both access and modification of the key")
         in Bitmap("3.2.0", "O(1) for each operation", "Reads and writes integers of any width in the value of a key")
         args(
-            "key operation(GET=encoding_offset{encoding:string offset:integer}|",
-            "write{OVERFLOW=wrap_sat_fail(WRAP|SAT|FAIL)? write_operation(",
-            "SET=encoding_offset_value{encoding:string offset:integer value:integer}|",
-            "INCRBY=encoding_offset_increment{encoding:string offset:integer increment:integer})})?*"
+            "key operation(GET=get-block{encoding:string offset:integer}|write{OVERFLOW=overflow-block(WRAP|SAT|FAIL)? ",
+            "write-operation(SET=set-block{encoding:string offset:integer value:integer}|",
+            "INCRBY=incrby-block{encoding:string offset:integer increment:integer})})?*"
         );
     BitFieldRo "bitfield_ro" -2 [READONLY FAST] @[BITMAP] keys(1, 1, 1: RO ACCESS)
         in Bitmap("6.0.0", "O(1) for each operation", "Reads integers of any width in the value of a key")
-        args("key GET=encoding_offset{encoding:string offset:integer}?**");
+        args("key GET=get-block{encoding:string offset:integer}?**");
 
     // Keys.
     Del "del" -2 [WRITE] @[KEYSPACE] keys(1, -1, 1: RM DELETE)
@@ -297,7 +310,7 @@ with_server! {
         tips("request_policy:multi_shard", "response_policy:agg_sum");
     RandomKey "randomkey" 1 [READONLY] @[KEYSPACE]
         in Generic("1.0.0", "O(1)", "Gives some key")
-        tips("request_policy:all_shards", "nondeterministic_output");
+        tips("request_policy:all_shards", "response_policy:special", "nondeterministic_output");
     Object "object" -2 [] @[]
         in Generic("2.2.3", "Depends on the subcommand", "Holds the commands about how values are stored");
     ObjectEncoding "object|encoding" 3 [READONLY] @[KEYSPACE] keys(2, 2, 1: RO)
@@ -325,25 +338,25 @@ with_server! {
     Restore "restore" -4 [WRITE DENYOOM] @[KEYSPACE DANGEROUS] keys(1, 1, 1: OW UPDATE)
         in Generic("2.6.0", "O(N) in the length of the value", "Makes a key of what DUMP gave")
         args(
-            "key ttl:integer serialized-value:string REPLACE?@3.0.0 ABSTTL?@5.0.0 ",
-            "IDLETIME=seconds:integer?@5.0.0 FREQ=frequency:integer?@5.0.0"
+            "key ttl:integer serialized-value:string REPLACE?@3.0.0 ABSTTL?@5.0.0 IDLETIME=seconds:integer?@5.0.0 ",
+            "FREQ=frequency:integer?@5.0.0"
         );
     Sort "sort" -2 [WRITE DENYOOM MOVABLE_KEYS] @[SET SORTEDSET LIST DANGEROUS] keys(1, 1, 1: RO ACCESS)
         in Generic("1.0.0", "O(N log N) in the number of elements", "Sorts the elements of a collection")
         args(
-            "key BY=pattern:pattern1? LIMIT=offset_count{offset:integer count:integer}? GET=pattern:pattern1?** ",
-            "order(ASC|DESC)? ALPHA=sorting:pure-token? STORE=destination:key3?"
+            "key BY=by-pattern#pattern:pattern1? LIMIT=limit{offset:integer count:integer}? ",
+            "GET=get-pattern#pattern:pattern1?** order(ASC|DESC)? ALPHA=sorting:pure-token? STORE=destination:key3?"
         );
     SortRo "sort_ro" -2 [READONLY MOVABLE_KEYS] @[SET SORTEDSET LIST DANGEROUS] keys(1, 1, 1: RO ACCESS)
         in Generic("7.0.0", "O(N log N) in the number of elements", "Sorts the elements of a collection, stores nothing")
         args(
-            "key BY=pattern:pattern1? LIMIT=offset_count{offset:integer count:integer}? GET=pattern:pattern1?** ",
-            "order(ASC|DESC)? ALPHA=sorting:pure-token?"
+            "key BY=by-pattern#pattern:pattern1? LIMIT=limit{offset:integer count:integer}? ",
+            "GET=get-pattern#pattern:pattern1?** order(ASC|DESC)? ALPHA=sorting:pure-token?"
         );
     Scan "scan" -2 [READONLY] @[KEYSPACE]
         in Generic("2.8.0", "O(1) for a call, O(N) for all keys", "Walks the keys in small steps")
         args("cursor:integer MATCH=pattern:pattern? COUNT=count:integer? TYPE=type:string?@6.0.0")
-        tips("nondeterministic_output", "request_policy:special");
+        tips("nondeterministic_output", "request_policy:special", "response_policy:special");
     Keys "keys" 2 [READONLY] @[KEYSPACE DANGEROUS]
         does(WALKS) in Generic("1.0.0", "O(N) in the number of keys of the database", "Lists the keys that match a pattern")
         args("pattern:pattern")
@@ -353,11 +366,11 @@ with_server! {
         tips("request_policy:all_shards", "response_policy:agg_sum");
     FlushAll "flushall" -1 [WRITE] @[KEYSPACE DANGEROUS]
         does(REMOVES) by Range in Server("1.0.0", "O(1)", "Deletes all keys of all databases")
-        args("async(ASYNC@4.0.0|SYNC@6.2.0)?")
+        args("flush-type(ASYNC@4.0.0|SYNC@6.2.0)?")
         tips("request_policy:all_shards", "response_policy:all_succeeded");
     FlushDb "flushdb" -1 [WRITE] @[KEYSPACE DANGEROUS]
         does(REMOVES) by Range in Server("1.0.0", "O(1)", "Deletes all keys of the selected database")
-        args("async(ASYNC@4.0.0|SYNC@6.2.0)?")
+        args("flush-type(ASYNC@4.0.0|SYNC@6.2.0)?")
         tips("request_policy:all_shards", "response_policy:all_succeeded");
 
     // Transactions.
@@ -374,19 +387,19 @@ with_server! {
         in Transactions("2.2.0", "O(1)", "Forgets the watched keys");
 
     // Publish/subscribe.
-    Subscribe "subscribe" -2 [PUBSUB NOSCRIPT LOADING STALE] @[]
+    Subscribe "subscribe" -2 [DENYOOM PUBSUB NOSCRIPT LOADING STALE] @[]
         does(SUBSCRIBES) in PubSub("2.0.0", "O(N) in the number of channels", "Gives the connection the messages of channels")
         args("channel:string*");
     Unsubscribe "unsubscribe" -1 [PUBSUB NOSCRIPT LOADING STALE] @[]
         in PubSub("2.0.0", "O(N) in the number of channels", "Ends what SUBSCRIBE began")
         args("channel:string?*");
-    PSubscribe "psubscribe" -2 [PUBSUB NOSCRIPT LOADING STALE] @[]
+    PSubscribe "psubscribe" -2 [DENYOOM PUBSUB NOSCRIPT LOADING STALE] @[]
         does(SUBSCRIBES) in PubSub("2.0.0", "O(N) in the number of patterns", "Gives the connection the messages of all channels that match")
-        args("pattern{pattern:pattern}*");
+        args("pattern:pattern*");
     PUnsubscribe "punsubscribe" -1 [PUBSUB NOSCRIPT LOADING STALE] @[]
         in PubSub("2.0.0", "O(N) in the number of patterns", "Ends what PSUBSCRIBE began")
         args("pattern:pattern?*");
-    SSubscribe "ssubscribe" -2 [PUBSUB NOSCRIPT LOADING STALE] @[] keys(1, -1, 1: NOT_KEY)
+    SSubscribe "ssubscribe" -2 [DENYOOM PUBSUB NOSCRIPT LOADING STALE] @[] keys(1, -1, 1: NOT_KEY)
         does(SUBSCRIBES) in PubSub("7.0.0", "O(N) in the number of channels", "Gives the connection the messages of shard channels")
         args("shardchannel:string*");
     SUnsubscribe "sunsubscribe" -1 [PUBSUB NOSCRIPT LOADING STALE] @[] keys(1, -1, 1: NOT_KEY)
@@ -427,10 +440,7 @@ with_server! {
         args("message:string");
     Hello "hello" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] @[CONNECTION]
         in Connection("6.0.0", "O(1)", "Chooses the protocol version and greets")
-        args(
-            "arguments{protover:integer AUTH=username_password{username:string password:string}? ",
-            "SETNAME=clientname:string?}?"
-        );
+        args("arguments{protover:integer AUTH=auth{username:string password:string}? SETNAME=clientname:string?}?");
     Auth "auth" -2 [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] @[CONNECTION]
         in Connection("1.0.0", "O(N) in the number of passwords of the user", "Authenticates the connection")
         args("username:string?@6.0.0 password:string");
@@ -438,7 +448,8 @@ with_server! {
         in Connection("1.0.0", "O(1)", "Chooses the database of the connection")
         args("index:integer");
     Quit "quit" -1 [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] @[CONNECTION]
-        does(CONTROLS) in Connection("1.0.0", "O(1)", "Closes the connection");
+        does(CONTROLS) in Connection("1.0.0", "O(1)", "Closes the connection")
+        instead("7.2.0", "just closing the connection");
     Reset "reset" 1 [NOSCRIPT LOADING STALE FAST NO_AUTH ALLOW_BUSY] @[CONNECTION]
         does(CONTROLS) in Connection("6.2.0", "O(1)", "Makes the connection as it was when new");
     Client "client" -2 [] @[]
@@ -460,33 +471,50 @@ with_server! {
     ClientKill "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("2.4.0", "O(N) in the number of connections", "Closes connections")
         args(
-            "filter('ip:port':string!2.8.12|new-format(ID=client-id:integer?@2.8.12|",
-            "TYPE=normal_master_slave_pubsub(NORMAL|MASTER@3.2.0|SLAVE|REPLICA@5.0.0|PUBSUB)?@2.8.12|",
-            "USER=username:string?|ADDR='ip:port':string?|LADDR='ip:port':string?@6.2.0|",
-            "SKIPME=yes/no:string?)*)"
+            "filter(old-format#'ip:port':string!2.8.12|new-format(ID=client-id:integer?*@2.8.12|TYPE=client-type(NORMAL|",
+            "MASTER@3.2.0|PRIMARY@8.0.0|SLAVE|REPLICA@5.0.0|PUBSUB)?@2.8.12|USER=username:string?|",
+            "ADDR=addr#'ip:port':string?|LADDR=laddr#'ip:port':string?@6.2.0|SKIPME=skipme(YES|NO)?|",
+            "MAXAGE=maxage:integer?@8.0.0|NAME=name:string?@9.0.0|IDLE=idle:integer?@9.0.0|FLAGS=flags:string?@9.0.0|",
+            "LIB-NAME=lib-name:string?@9.0.0|LIB-VER=lib-ver:string?@9.0.0|DB=db:integer?@9.0.0|CAPA=capa:string?@9.0.0|",
+            "IP=ip:string?@9.0.0|NOT-TYPE=not-client-type(NORMAL|MASTER|PRIMARY|SLAVE|REPLICA|PUBSUB)?@9.0.0|",
+            "NOT-ID=not-client-id:integer?*@9.0.0|NOT-USER=not-username:string?@9.0.0|",
+            "NOT-ADDR=not-addr#'ip:port':string?@9.0.0|NOT-LADDR=not-laddr#'ip:port':string?@9.0.0|",
+            "NOT-NAME=not-name:string?@9.0.0|NOT-FLAGS=not-flags:string?@9.0.0|NOT-LIB-NAME=not-lib-name:string?@9.0.0|",
+            "NOT-LIB-VER=not-lib-ver:string?@9.0.0|NOT-DB=not-db:integer?@9.0.0|NOT-CAPA=not-capa:string?@9.0.0|",
+            "NOT-IP=not-ip:string?@9.0.0)*)"
         );
     ClientList "client|list" -2 [ADMIN NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("2.4.0", "O(N) in the number of connections", "Describes all connections")
         args(
-            "TYPE=normal_master_replica_pubsub(NORMAL|MASTER|REPLICA|PUBSUB)?@5.0.0 ",
-            "ID=id{client-id:integer*}?@6.2.0"
+            "TYPE=client-type(NORMAL|MASTER|REPLICA|PUBSUB)?@5.0.0 ID=client-id:integer?*@6.2.0 ",
+            "USER=username:string?@8.1.0 ADDR=addr#'ip:port':string?@8.1.0 LADDR=laddr#'ip:port':string?@8.1.0 ",
+            "SKIPME=skipme(YES|NO)?@8.1.0 MAXAGE=maxage:integer?@8.1.0 NAME=name:string?@9.0.0 IDLE=idle:integer?@9.0.0 ",
+            "FLAGS=flags:string?@9.0.0 LIB-NAME=lib-name:string?@9.0.0 LIB-VER=lib-ver:string?@9.0.0 ",
+            "DB=db:integer?@9.0.0 CAPA=capa:string?@9.0.0 IP=ip:string?@9.0.0 NOT-TYPE=not-client-type(NORMAL|MASTER|",
+            "REPLICA|PUBSUB)?@9.0.0 NOT-ID=not-client-id:integer?*@9.0.0 NOT-USER=not-username:string?@9.0.0 ",
+            "NOT-ADDR=not-addr#'ip:port':string?@9.0.0 NOT-LADDR=not-laddr#'ip:port':string?@9.0.0 ",
+            "NOT-NAME=not-name:string?@9.0.0 NOT-FLAGS=not-flags:string?@9.0.0 NOT-LIB-NAME=not-lib-name:string?@9.0.0 ",
+            "NOT-LIB-VER=not-lib-ver:string?@9.0.0 NOT-DB=not-db:integer?@9.0.0 NOT-CAPA=not-capa:string?@9.0.0 ",
+            "NOT-IP=not-ip:string?@9.0.0"
         )
         tips("nondeterministic_output");
     ClientNoEvict "client|no-evict" 3 [ADMIN NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("7.0.0", "O(1)", "Chooses whether the connection is closed last when clients use too much memory")
         args("enabled(ON|OFF)");
     ClientPause "client|pause" -3 [ADMIN NOSCRIPT LOADING STALE] @[CONNECTION]
-        in Connection("2.9.50", "O(1)", "Makes the commands of this node's clients wait")
+        in Connection("3.0.0", "O(1)", "Makes the commands of this node's clients wait")
         args("timeout:integer mode(WRITE|ALL)?@6.2.0");
     ClientReply "client|reply" 3 [NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("3.2.0", "O(1)", "Chooses whether the connection gets replies")
-        args("on_off_skip(ON|OFF|SKIP)");
+        args("action(ON|OFF|SKIP)");
     ClientSetInfo "client|setinfo" 4 [NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("7.2.0", "O(1)", "Tells the name or version of the client's library")
-        args("attr(LIB-NAME=libname:string|LIB-VER=libver:string)");
+        args("attr(LIB-NAME=libname:string|LIB-VER=libver:string)")
+        tips("request_policy:all_nodes", "response_policy:all_succeeded");
     ClientSetName "client|setname" 3 [NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("2.6.9", "O(1)", "Names the connection")
-        args("connection-name:string");
+        args("connection-name:string")
+        tips("request_policy:all_nodes", "response_policy:all_succeeded");
     ClientTracking "client|tracking" -3 [NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("6.0.0", "O(1)", "Tells a client which of the keys that it has read change, or of all with a prefix")
         args("status(ON|OFF) REDIRECT=client-id:integer? PREFIX=prefix:string?** BCAST? OPTIN? OPTOUT? NOLOOP?");
@@ -494,21 +522,24 @@ with_server! {
         in Connection("6.2.0", "O(1)", "Tells how keys are tracked for the connection");
     ClientUnblock "client|unblock" -3 [ADMIN NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("5.0.0", "O(1)", "Ends the waiting of another connection")
-        args("client-id:integer timeout_error(TIMEOUT|ERROR)?");
+        args("client-id:integer unblock-type(TIMEOUT|ERROR)?");
     ClientUnpause "client|unpause" 2 [ADMIN NOSCRIPT LOADING STALE] @[CONNECTION]
         in Connection("6.2.0", "O(N) in the number of connections", "Ends CLIENT PAUSE");
 }
 
-/// The container of each row: the nearest row above it whose name has no `|`.
+/// The container of each row: the row above it whose name stands before its `|`.
 pub(super) const PARENTS: [Option<CommandId>; COMMAND_COUNT] = {
     let mut parents = [None; COMMAND_COUNT];
-    let mut container = CommandId::ALL[0];
     let mut row = 0;
     while row < COMMAND_COUNT {
-        if bar_position(NAMES[row].as_bytes()) == NAMES[row].len() {
-            container = CommandId::ALL[row];
-        } else {
-            parents[row] = Some(container);
+        let name = NAMES[row].as_bytes();
+        let (container, subcommand) = name.split_at(bar_position(name));
+        if !subcommand.is_empty() {
+            let mut above = row;
+            while !NAMES[above].as_bytes().eq_ignore_ascii_case(container) {
+                above -= 1;
+            }
+            parents[row] = Some(CommandId::ALL[above]);
         }
         row += 1;
     }
