@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use dstore_rdb::{Dialect, Element, Kind, Packing, PayloadReader, RdbError, Shape, ValueWriter, seal_payload};
+use dstore_rdb::{Dialect, RdbError, has_field_deadlines, rewrite_hash};
 
 use crate::report::Report;
 
@@ -75,28 +75,11 @@ impl Deadlines {
 
     /// A DUMP payload with the deadlines of its fields postponed. None if it needs no change.
     pub(crate) fn of_payload(&self, payload: &[u8], bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
-        // These are the types of hashes with deadlines.
-        if !self.postpones() || !matches!(payload.first(), Some(22..=25)) {
+        if !self.postpones() || !has_field_deadlines(payload) {
             return Ok(None);
         }
-        // Valkey's form does not store the earliest deadline.
-        let mut shape = Shape { kind: Kind::Hash, len: 0, earliest_deadline_ms: Some(0) };
-        let mut reader = PayloadReader::new(payload, bytes_max)?;
-        while reader.next()?.is_some() {
-            shape.len += 1;
-        }
-        let (mut reader, mut out) = (PayloadReader::new(payload, bytes_max)?, Vec::new());
-        let mut writer = ValueWriter::new(shape, Dialect::Valkey, Packing::default(), &mut out)?;
-        while let Some(Element::Field { name, value, deadline_ms }) = reader.next()? {
-            let deadline_ms = deadline_ms.map(|ms| self.of_field(ms.cast_signed()).cast_unsigned());
-            writer.push(Element::Field { name, value, deadline_ms }, &mut out);
-            if out.len() > bytes_max {
-                return Err(RdbError::TooLong(out.len() as u64));
-            }
-        }
-        let version = writer.finish(&mut out);
-        seal_payload(&mut out, version);
-        Ok(Some(out))
+        rewrite_hash(payload, Dialect::Valkey, bytes_max, &|ms| self.of_field(ms.cast_signed()).cast_unsigned())
+            .map(Some)
     }
 }
 

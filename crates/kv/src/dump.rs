@@ -1,6 +1,6 @@
 //! DUMP and RESTORE: values in Redis's serialization format, implemented by `dstore_rdb`.
 //!
-//! Redis 7.2 and later can restore the output of DUMP; for a hash with expiring fields it must be Valkey 9.0 or later.
+//! Redis 7.2 and later can restore the output of DUMP; for a hash with expiring fields it must be Redis 7.4 or later.
 //! RESTORE accepts dumps of any Redis or Valkey version.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_rdb::{
-    Dialect, Element, Kind, Packing, PayloadReader, RdbError, Shape, StreamPart, ValueWriter, dump_string, seal_payload,
+    Dialect, Element, Kind, Packing, PayloadReader, REDIS_FIELD_DEADLINE_MS_MAX, RdbError, Shape, StreamPart,
+    ValueWriter, dump_string, seal_payload,
 };
 use dstore_resp::Reply;
 use dstore_storage::layout;
@@ -80,16 +81,19 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
 
 /// None if all fields have expired: such a hash is not there any more, and has no payload.
 fn dump_hash(evaluation: &Evaluation<'_>, hash: &Hash<'_>) -> Result<Option<Vec<u8>>, Stop> {
-    let mut shape = Shape::new(Kind::Hash, 0);
+    let (mut shape, mut dialect) = (Shape::new(Kind::Hash, 0), Dialect::Redis);
     hash.each(evaluation, &mut |_, field| {
         shape.len += 1;
+        if field.deadline_ms > Some(REDIS_FIELD_DEADLINE_MS_MAX) {
+            dialect = Dialect::Valkey;
+        }
         shape.earliest_deadline_ms = shape.earliest_deadline_ms.into_iter().chain(field.deadline_ms).min();
         Ok(ControlFlow::Continue(()))
     })?;
     if shape.len == 0 {
         return Ok(None);
     }
-    let mut out = Payload::new(evaluation, shape)?;
+    let mut out = Payload::in_dialect(evaluation, shape, dialect)?;
     hash.each(evaluation, &mut |name, field| {
         let (name, value) = (name[..].into(), field.value[..].into());
         out.push(Element::Field { name, value, deadline_ms: field.deadline_ms })?;
@@ -107,9 +111,13 @@ struct Payload<'a> {
 
 impl<'a> Payload<'a> {
     fn new(evaluation: &Evaluation<'a>, shape: Shape) -> Result<Payload<'a>, Stop> {
+        Payload::in_dialect(evaluation, shape, Dialect::Redis)
+    }
+
+    fn in_dialect(evaluation: &Evaluation<'a>, shape: Shape, dialect: Dialect) -> Result<Payload<'a>, Stop> {
         let limits = evaluation.context.limits;
         let mut bytes = Vec::new();
-        let writer = ValueWriter::new(shape, Dialect::Valkey, packing(limits), &mut bytes);
+        let writer = ValueWriter::new(shape, dialect, packing(limits), &mut bytes);
         let writer = writer.expect("there are no values of modules here");
         Ok(Payload { writer, bytes, room: ReplyRoom::new(evaluation) })
     }
