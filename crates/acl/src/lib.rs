@@ -29,6 +29,7 @@
 
 mod answers;
 mod denied;
+mod line;
 mod modifiers;
 mod selector;
 mod user;

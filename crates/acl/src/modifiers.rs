@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// Why a modifier is refused. The texts are Redis's.
+/// Why a modifier is refused. The texts are Redis's, where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
     /// It makes no sense.
@@ -32,6 +32,9 @@ pub enum RuleError {
     /// `+container|subcommand|argument`
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgument,
+    /// Valkey's `db=0,1` or `resetdbs`. Ignoring it would give the user more rights.
+    #[error("Users cannot be limited to databases. Remove db= and resetdbs, and limit their keys with ~pattern")]
+    Databases,
 }
 
 /// Puts together selectors that are spread over several arguments: `(+get`, `~x)` becomes `(+get ~x)`.

@@ -76,6 +76,8 @@ impl Selector {
             b"resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
             b"allcommands" | b"+@all" => self.reset_commands(true),
             b"nocommands" | b"-@all" => self.reset_commands(false),
+            b"alldbs" => {}
+            b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(RuleError::Databases),
             _ => match modifier {
                 [b'~' | b'%', ..] => self.add_keys(modifier)?,
                 [b'&', pattern @ ..] => self.add_channels(pattern)?,

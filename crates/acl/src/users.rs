@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_resp::Reply;
 
+use crate::line::words;
 use crate::modifiers::{RuleError, has_space, merge_selectors};
 use crate::user::User;
 
@@ -47,20 +48,18 @@ impl Users {
         Reply::Array(self.by_name.keys().map(|name| Reply::Bulk(name.clone())).collect())
     }
 
-    /// Reads a Redis ACL file: lines `user NAME modifier ...`, and empty lines.
+    /// Reads a Redis ACL file: lines `user NAME modifier ...`, comments, and empty lines.
     ///
     /// # Errors
     /// Redis's description of everything that is wrong, without `ERR`.
     pub fn parse(text: &[u8]) -> Result<Users, String> {
+        if text.starts_with(b"\xFF\xFE") || text.starts_with(b"\xFE\xFF") {
+            return Err(format!("{FILE} is in UTF-16. Save it as UTF-8"));
+        }
         let (mut users, mut errors) = (Users::default(), String::new());
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         for (line, number) in text.split(|byte| *byte == b'\n').zip(1..) {
-            let words: Vec<Bytes> = line
-                .trim_ascii()
-                .split(|byte| *byte == b' ')
-                .filter(|word| !word.is_empty())
-                .map(Bytes::copy_from_slice)
-                .collect();
+            let words = words(line);
             let (name, modifiers) = match &words[..] {
                 [] => continue,
                 [first, ..] if first.starts_with(b"#") => continue,

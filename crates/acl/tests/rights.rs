@@ -230,6 +230,26 @@ fn an_acl_file_is_read_or_all_its_mistakes_are_told() {
 }
 
 #[test]
+fn files_of_newer_servers_and_of_people_are_loaded() {
+    for (text, plain) in [
+        (
+            "user default on nopass sanitize-payload ~* &* alldbs +@all",
+            "user default on nopass sanitize-payload ~* &* +@all",
+        ),
+        ("user a +@all -@json -FT.search -arset -cluster|meet (+json.get ~k +get +@search)", "user a +@all (~k +get)"),
+        ("user\ta\u{a0}on ~k\t+get # reads", "user a on ~k +get"),
+        (" 1) \"user a on\"\n10) \"user b off\"", "user a on\nuser b"),
+    ] {
+        assert_eq!(Users::parse(text.as_bytes()).unwrap(), Users::parse(plain.as_bytes()).unwrap(), "{text}");
+    }
+    let users = Users::parse("user a on >x\u{a0}y ~* +@all -xackdel -@array".as_bytes()).unwrap();
+    let (user, request) = (users.get(b"a").unwrap(), words("XACKDEL s g IDS 1 1-1"));
+    assert!(user.accepts("x\u{a0}y".as_bytes()) && user.check(resolve(&request).unwrap(), &request).is_err());
+    assert!(Users::parse(b"user a on db=0,1 +@all").unwrap_err().contains("limited to databases"));
+    assert!(Users::parse(b"\xFF\xFEu\0").unwrap_err().contains("UTF-16"));
+}
+
+#[test]
 fn answers_need_no_state() {
     let Reply::Array(all) = categories(None) else { panic!("no array") };
     assert_eq!((all.len(), &all[0]), (21, &Reply::bulk_static("keyspace")));
