@@ -15,11 +15,19 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use dstore_resp::{Decoded, Limits, RequestDecoder};
+use dstore_resp::{CommandSpec, Decoded, Limits, RequestDecoder};
 use flate2::read::MultiGzDecoder;
 
 const BOM: &[u8] = b"\xEF\xBB\xBF";
 const GZIP: &[u8] = b"\x1F\x8B";
+/// The first bytes of other packed files, and the command that unpacks each.
+const PACKED: [(&[u8], &str); 5] = [
+    (b"\x28\xB5\x2F\xFD", "zstd -dc"),
+    (b"\xFD7zXZ", "xz -dc"),
+    (b"BZh", "bzip2 -dc"),
+    (b"\x04\x22\x4D\x18", "lz4 -dc"),
+    (b"PK\x03\x04", "unzip -p"),
+];
 /// A manifest has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
@@ -39,7 +47,10 @@ pub(crate) fn open(path: &Path) -> anyhow::Result<Vec<Part>> {
     let paths = find(path).with_context(|| cannot_read(path))?;
     paths
         .iter()
-        .map(|part| open_part(part, part != path || paths.len() > 1).with_context(|| cannot_read(part)))
+        .map(|part| {
+            open_part(part, (part != path && parse_name(part).is_some()) || paths.len() > 1)
+                .with_context(|| cannot_read(part))
+        })
         .collect()
 }
 
@@ -71,7 +82,11 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
     let has_rdb = start.starts_with(b"REDIS") || start.starts_with(b"VALKEY");
     match start.trim_ascii_start().first() {
         None => ensure!(may_be_empty, "it is empty"),
-        Some(first) => ensure!(has_rdb || b"*#".contains(first), "it is neither an RDB nor an append-only file"),
+        Some(first) => ensure!(
+            has_rdb || b"*#".contains(first),
+            "it is neither an RDB nor an append-only file{}",
+            remedy(path, &start)
+        ),
     }
     let may_have_commands = !(has_rdb && ends_as_rdb || start.is_empty());
     Ok(Part {
@@ -83,6 +98,22 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
     })
 }
 
+/// What to do with a file of another kind, as the end of a sentence.
+fn remedy(path: &Path, start: &[u8]) -> String {
+    let first_word = start.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+    if name_of(path).split('.').any(|part| matches!(part, "tar" | "tgz")) {
+        ": unpack it with tar, and name the directory".to_owned()
+    } else if let Some((_, unpack)) = PACKED.iter().find(|(magic, _)| start.starts_with(magic)) {
+        format!(": use `{unpack} FILE | dstore import -`")
+    } else if start.starts_with(b"\xFF\xFE") {
+        ": it was converted to UTF-16, as by `>` in PowerShell. Copy the original file".to_owned()
+    } else if CommandSpec::lookup(first_word).is_some() {
+        ": for commands as text, use `redis-cli --pipe < FILE`".to_owned()
+    } else {
+        String::new()
+    }
+}
+
 fn read_up_to(content: impl Read, bytes: u64) -> std::io::Result<Vec<u8>> {
     let mut start = Vec::new();
     content.take(bytes).read_to_end(&mut start)?;
@@ -90,14 +121,8 @@ fn read_up_to(content: impl Read, bytes: u64) -> std::io::Result<Vec<u8>> {
 }
 
 fn find(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let is_manifest = |path: &Path| path.extension().is_some_and(|extension| extension == "manifest");
     if path.is_dir() {
-        let mut manifests = list(path)?;
-        manifests.retain(|path| is_manifest(path) && !name_of(path).starts_with("temp-"));
-        let [manifest] = &manifests[..] else {
-            bail!("it has {} manifests of append-only files: name the file to import", manifests.len())
-        };
-        return read_manifest(manifest);
+        return find(&data_in(path)?);
     }
     if is_manifest(path) {
         return read_manifest(path);
@@ -123,6 +148,33 @@ fn find(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
         manifest.display()
     );
     Ok(parts)
+}
+
+fn is_manifest(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "manifest")
+}
+
+/// The manifest in a directory, or else its only data. If a server has left both a dump and a log, either may be outdated.
+fn data_in(directory: &Path) -> anyhow::Result<PathBuf> {
+    let mut found = list(directory)?;
+    found.retain(|path| !name_of(path).starts_with("temp-") && !name_of(path).starts_with('.'));
+    let has_manifest = found.iter().any(|path| is_manifest(path));
+    let is_data =
+        |name: &str| [".rdb", ".aof", "appendonlydir"].iter().any(|end| name.trim_end_matches(".gz").ends_with(end));
+    found.retain(|path| if has_manifest { is_manifest(path) } else { is_data(name_of(path)) });
+    found.sort();
+    match &found[..] {
+        [] => bail!("it has no dump and no append-only file"),
+        // Named directly, a part without its manifest gets a warning.
+        [one] if parse_name(one).is_none() => Ok(one.clone()),
+        _ => bail!("name the one to import: {}", found.iter().map(|path| name_of(path)).collect::<Vec<_>>().join(", ")),
+    }
+}
+
+/// The file, or what gzip has made of it.
+fn or_gzipped(path: PathBuf) -> PathBuf {
+    let packed = path.with_file_name(format!("{}.gz", name_of(&path)));
+    if !path.exists() && packed.exists() { packed } else { path }
 }
 
 fn list(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
@@ -164,12 +216,32 @@ fn read_manifest(path: &Path) -> anyhow::Result<Vec<PathBuf>> {
         }
     }
     ensure!(bases.len() + increments.len() > 0, "the manifest lists no files");
-    Ok([bases, increments].concat())
+    Ok(bases.into_iter().chain(increments).map(or_gzipped).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_stands_for_its_only_data_and_other_files_get_a_remedy() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name: &str| directory.path().join(name);
+        let refusal = |name: &str| format!("{:#}", open(&at(name)).err().unwrap());
+        for (name, start, remedy) in
+            [("d.bz2", "BZh9", "bzip2 -dc"), ("d.tar", "dump", "with tar"), ("d.txt", "SET a 1", "--pipe")]
+        {
+            std::fs::write(at(name), start).unwrap();
+            assert!(refusal(name).contains(remedy), "{name}");
+        }
+        assert!(refusal("").contains("no dump"));
+        std::fs::create_dir(at("appendonlydir")).unwrap();
+        std::fs::write(at("appendonlydir/a.manifest"), "file a.1.base.rdb seq 1 type b").unwrap();
+        std::fs::write(at("appendonlydir/a.1.base.rdb.gz"), "").unwrap();
+        assert_eq!(find(&at("")).unwrap(), [at("appendonlydir/a.1.base.rdb.gz")]);
+        std::fs::write(at("dump.rdb"), "").unwrap();
+        assert!(refusal("").ends_with("appendonlydir, dump.rdb"));
+    }
 
     #[test]
     fn any_part_stands_for_all_parts_in_order() {
