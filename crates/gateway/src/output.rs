@@ -9,7 +9,7 @@ use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, RangeId};
-use dstore_wire::messages::{Forget, Unblock};
+use dstore_wire::messages::{Administer, Forget, Unblock};
 use dstore_wire::plan::Reshape;
 use dstore_wire::{Origin, ReplyBudget, SessionId};
 
@@ -120,6 +120,8 @@ pub enum Sharding {
     List,
     /// Change them, or ask how far a change is.
     Reshape(Box<Reshape>),
+    /// Manage their replicas, or the nodes that hold them.
+    Administer(Box<Administer>),
 }
 
 /// A gateway's notice to a range about its clients.

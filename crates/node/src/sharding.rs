@@ -1,7 +1,7 @@
 //! [`ShardingCalls`]: clients' requests to list, split and merge ranges, on their way to the system range's leader; and the replies to them.
 //!
 //! That leader also lists the ranges, because it has the result of every plan that it has reported as done. If it does not answer, this
-//! node lists what it knows.
+//! node lists what it knows. Requests about replicas and nodes go to the leader that this node's own answer names.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -43,6 +43,7 @@ impl ShardingCalls {
     pub(crate) fn begin(&mut self, session: SessionId, request: Sharding, leader: NodeId) -> Output {
         let (method, body) = match &request {
             Sharding::List => (OVERVIEW.number, OverviewAsked { after_s: u64::MAX }.encode_to_vec()),
+            Sharding::Administer(administer) => (ADMINISTER.number, administer.encode_to_vec()),
             Sharding::Reshape(reshape) => {
                 let administer = Administer { reshape: Some(*reshape.clone()), ..Administer::default() };
                 (ADMINISTER.number, administer.encode_to_vec())
@@ -69,6 +70,15 @@ pub(crate) fn progress(answer: Administered, plan: u64) -> Reply {
     } else {
         Reply::error(format!("ERR {}", answer.error))
     }
+}
+
+/// The reply to KV.CLUSTER. Without an answer from the responsible node, the client asks again.
+pub(crate) fn relayed(answer: Option<Administered>) -> Reply {
+    let Some(answer) = answer.filter(|answer| answer.peer_address.is_empty()) else {
+        return Reply::error("NOQUORUM the range's leader does not answer");
+    };
+    let encoded = Reply::Bulk(answer.encode_to_vec().into());
+    if answer.pending || !answer.error.is_empty() { Reply::Array(vec![encoded]) } else { encoded }
 }
 
 /// A row of the list of ranges. Those of a cut key space also tell what the planner knows.

@@ -6,6 +6,7 @@ pub(crate) mod client_query;
 pub(crate) mod config;
 pub(crate) mod connection;
 pub(crate) mod monitor;
+pub(crate) mod operator;
 pub(crate) mod sentinel;
 pub(crate) mod server;
 pub(crate) mod sharding;

@@ -15,9 +15,9 @@ use crate::auth::{audit, script_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, Query};
 use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
-use crate::commands::{client, config, connection, server, sharding};
+use crate::commands::{client, config, connection, operator, server, sharding};
 use crate::env::Env;
-use crate::output::Output;
+use crate::output::{Output, Sharding};
 use crate::pubsub::{ACK_TIMEOUT, Topic};
 use crate::reply::{OrError, either, error_text, fail};
 use crate::router::leader_publishes_for;
@@ -101,6 +101,12 @@ impl Gateway {
             CommandId::KvSharding => {
                 out.push(Output::Shard(id, sharding::parse(session, command)?));
                 self.sessions.block(id, Blocked::Sharding(text_of(args).into()), Time::FAR_FUTURE);
+            }
+            CommandId::KvCluster => {
+                let request = operator::parse(session, command)?;
+                let what = operator::audit_text(&request);
+                out.push(Output::Shard(id, Sharding::Administer(request)));
+                self.sessions.block(id, Blocked::Sharding(what.into()), Time::FAR_FUTURE);
             }
             CommandId::Debug => self.sessions.block(id, Blocked::Sleep, now + server::debug_sleep(args)?),
             CommandId::Shutdown => server::shutdown(session, args, out)?,

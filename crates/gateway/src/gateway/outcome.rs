@@ -55,7 +55,7 @@ impl Gateway {
     pub fn sharded(&mut self, env: Env<'_>, id: SessionId, reply: Reply) {
         let Some(session) = self.sessions.get(id) else { return };
         let Some(Blocked::Sharding(what)) = session.blocked() else { return };
-        if matches!(reply, Reply::Bulk(_)) {
+        if matches!(reply, Reply::Bulk(_)) && !what.is_empty() {
             crate::auth::audit(session, "changed", || what.to_string());
         }
         self.answer(id, reply);

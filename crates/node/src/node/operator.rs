@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dstore_gateway::{Attempt, ClientCounts, LogIn, Sharding, Viewer};
 use dstore_range::{Applied, SYSTEM_RANGE};
 use dstore_resp::Reply;
-use dstore_rpc::Status;
+use dstore_rpc::{NodeId, Status};
 use dstore_storage::{Engine, LogIndex, RangeId};
 use dstore_wire::messages::{ADMINISTER, Administer};
 use dstore_wire::overview::{OVERVIEW, Overview, PlacedRange, PlacementOverview};
@@ -13,7 +13,7 @@ use dstore_wire::{Now, SessionId};
 use super::Node;
 use crate::NodeError;
 use crate::cluster::membership::Announced;
-use crate::sharding::{NO_LEADER, estimate_bytes, progress, row};
+use crate::sharding::{NO_LEADER, estimate_bytes, progress, relayed, row};
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
 use crate::status::view::NodeView;
@@ -61,6 +61,7 @@ impl<E: Engine> Node<E> {
     pub(super) fn shard(&mut self, now: Now, session: SessionId, request: Sharding) {
         let is_about_one_range = matches!(request, Sharding::List) && !self.transactions.has_cuts();
         let reply = match (self.ranges.leader(SYSTEM_RANGE), request) {
+            (_, Sharding::Administer(request)) => return self.relay(now, session, request),
             (Some(leader), request) if leader != self.ranges.me() && !is_about_one_range => {
                 return self.outputs.push_back(self.sharding.begin(session, request, leader));
             }
@@ -75,7 +76,23 @@ impl<E: Engine> Node<E> {
         self.answer_sharding(now, session, reply);
     }
 
-    /// The call to the system range's leader has ended.
+    /// Carries out a client's KV.CLUSTER, or passes it on to the node that is responsible.
+    fn relay(&mut self, now: Now, session: SessionId, request: Box<Administer>) {
+        let (me, host) = (self.ranges.me(), self.process.host());
+        let answer = match self.cluster.administer(now, me, &request, host, &mut self.ranges, &mut self.outputs) {
+            Ok(answer) => answer,
+            Err(error) => return self.process.fail(error),
+        };
+        // A node that leaves may still lead, and a new one may have taken the address of one that is gone.
+        let others = self.cluster.registry().all().filter(|it| it.node != me.0 && !it.peer_address.is_empty());
+        let named = others.filter(|it| it.peer_address == answer.peer_address);
+        match named.max_by_key(|it| (!it.is_removed(), it.removed_at_ms)).map(|it| NodeId(it.node)) {
+            Some(leader) => self.outputs.push_back(self.sharding.begin(session, Sharding::Administer(request), leader)),
+            None => self.answer_sharding(now, session, Ok(relayed(Some(answer)))),
+        }
+    }
+
+    /// The call to a leader has ended.
     pub(super) fn handle_sharding_reply(&mut self, now: Now, call: u64, result: Result<Bytes, Status>) {
         let Some((session, request)) = self.sharding.end(call) else { return };
         let reply = match request {
@@ -83,6 +100,7 @@ impl<E: Engine> Node<E> {
                 let told = OVERVIEW.decode_reply(result).ok().and_then(|told| told.placement);
                 self.list_ranges(told.map(|placement| placement.ranges).unwrap_or_default())
             }
+            Sharding::Administer(_) => Ok(relayed(ADMINISTER.decode_reply(result).ok())),
             Sharding::Reshape(asked) => {
                 let answer = ADMINISTER.decode_reply(result);
                 Ok(answer.map_or_else(|_| Reply::error(NO_LEADER), |answer| progress(answer, asked.plan)))

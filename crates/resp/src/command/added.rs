@@ -126,6 +126,9 @@ macro_rules! with_added {
             SentinelPrimary "sentinel|primary" 3 [LOADING STALE] @[]
                 in Cluster("8.0.0", "O(1)", "The same as MASTER")
                 args("primary-name:string");
+            KvCluster "kv.cluster" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_MONITOR SKIP_SLOWLOG] @[]
+                in Server("0.1.0", "O(N) in the number of ranges", "Manages nodes and replicas, for `dstore cluster`")
+                args("operation(CHECK|INVITE|MOVE|PLACEMENT|REMOVE|TRANSFER-LEADER) request:string");
         }
     };
 }

@@ -1,0 +1,62 @@
+//! KV.CLUSTER: an operator's requests about nodes and replicas, for `dstore cluster`. The node answers them.
+//!
+//! ```text
+//!  KV.CLUSTER CHECK|INVITE|MOVE|PLACEMENT|REMOVE|TRANSFER-LEADER request
+//! ```
+//!
+//! The request is the part of [`Administer`] that the word names, so a rule such as `+kv.cluster|check` allows just that. The reply is an
+//! `Administered`: as a string if the work is done, otherwise in an array.
+
+use bytes::Bytes;
+use dstore_wire::Command;
+use dstore_wire::messages::Administer;
+use dstore_wire::placement::PolicyChange;
+
+use crate::reply::{OrError, SYNTAX, fail};
+use crate::session::Session;
+
+/// A request has a few names, or the key at a cut.
+const REQUEST_BYTES_MAX: usize = 8 << 10;
+
+/// Checks the command and the user's rights.
+pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> OrError<Box<Administer>> {
+    if !session.user().may_read_all(spec, args) {
+        return fail("NOPERM replicas hold any keys, and this user may not read all of them");
+    }
+    let mut request = Box::<Administer>::default();
+    match args[1].to_ascii_uppercase().as_slice() {
+        b"CHECK" => request.check = Some(decode(&args[2])?),
+        b"INVITE" if !session.user().is_unrestricted() => {
+            return fail(
+                "NOPERM an invited node gets all data and the cluster's secret, so this takes a user with all rights",
+            );
+        }
+        b"INVITE" => request.invite = Some(decode(&args[2])?),
+        b"MOVE" => request.relocate = Some(decode(&args[2])?),
+        b"PLACEMENT" => request.policy = Some(decode(&args[2])?),
+        b"REMOVE" => request.remove = Some(decode(&args[2])?),
+        b"TRANSFER-LEADER" => request.hand_over = Some(decode(&args[2])?),
+        _ => return fail(SYNTAX),
+    }
+    Ok(request)
+}
+
+/// The request for the audit log, without the token of an invitation. Empty if it changes nothing.
+pub(crate) fn audit_text(request: &Administer) -> String {
+    let what = match request {
+        Administer { invite: Some(invite), .. } if invite.token.is_empty() => "INVITE, withdrawn".to_owned(),
+        Administer { invite: Some(_), .. } => "INVITE".to_owned(),
+        Administer { relocate: Some(wanted), .. } => format!("MOVE range {}", wanted.range),
+        Administer { policy: Some(change), .. } if *change != PolicyChange::default() => "PLACEMENT".to_owned(),
+        Administer { remove: Some(wanted), .. } if wanted.node == 0 => format!("REMOVE {}", wanted.names.join(" ")),
+        Administer { remove: Some(wanted), .. } => format!("REMOVE {:016x}", wanted.node),
+        Administer { hand_over: Some(_), .. } => "TRANSFER-LEADER".to_owned(),
+        _ => return String::new(),
+    };
+    format!("KV.CLUSTER {what}")
+}
+
+fn decode<T: prost::Message + Default>(bytes: &Bytes) -> OrError<T> {
+    let request = (bytes.len() <= REQUEST_BYTES_MAX).then(|| T::decode(&bytes[..]).ok()).flatten();
+    request.map_or_else(|| fail("ERR the request is malformed; `dstore cluster` sends this command"), Ok)
+}
