@@ -30,6 +30,7 @@ mod compare;
 mod connection;
 mod deadlines;
 mod digest;
+mod endpoint;
 mod expiry;
 mod files;
 mod follow;
@@ -57,6 +58,7 @@ use std::sync::Arc;
 
 pub use self::applier::MARK;
 pub use self::client::{Client, Dial, Login, Stream, dial};
+pub use self::endpoint::Endpoint;
 pub use self::options::{Existing, Options, Source};
 pub use self::progress::{Following, Listing, Observer, Operator, Progress, Snapshot, Summary};
 pub use self::source::Server;

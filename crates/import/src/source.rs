@@ -27,6 +27,7 @@ use anyhow::{Context, bail};
 use dstore_resp::encode_request;
 
 use crate::client::{Client, Dial, Login, Stream};
+use crate::endpoint::Endpoint;
 use crate::spool::{Reader, Writer, spool};
 
 /// Maximum time for connecting and for a reply.
@@ -63,22 +64,15 @@ impl Server {
     ///
     /// It is something else; the message explains what is possible.
     pub fn parse(url: &str) -> anyhow::Result<Server> {
-        let (has_tls, rest) = match url.split_once("://") {
-            Some(("redis" | "valkey", rest)) => (false, rest),
-            Some(("rediss" | "valkeys", rest)) => (true, rest),
-            _ => bail!("`{url}` is not a source: write redis://host:port"),
-        };
-        let (user, address) = rest.rsplit_once('@').map_or((None, rest), |(user, address)| (Some(user), address));
-        if user.is_some_and(|user| user.contains(':')) {
-            bail!("other users of this machine can read a password on the command line: write it into a file");
+        const FORM: &str = "a source is written redis://host:port";
+        let Endpoint { address, login, has_tls, database } = url.parse().context(FORM)?;
+        let has_tls = has_tls.context(FORM)?;
+        if login.password.is_some() {
+            bail!("other users of this machine can read a password on the command line: use --source-password-file");
         }
-        let address = address.trim_end_matches('/');
-        if address.is_empty() || address.contains('/') {
-            bail!("`{url}` is not a source: write redis://host:port; all its databases are copied");
+        if database.is_some() {
+            bail!("{FORM}; all its databases are copied");
         }
-        let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        let address = if has_port { address.to_owned() } else { format!("{address}:6379") };
-        let login = Login { user: user.map(str::to_owned), password: None };
         Ok(Server { address, login, has_tls, dial: Arc::new(Client::connect) })
     }
 

@@ -8,13 +8,14 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{Cluster, Followed, Look, Manifest, Place, Progress, Store, StoreError, Taken, Use, follow, take};
+use dstore_import::Target;
 use dstore_storage::date::time;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::clock;
-use crate::cluster::access::LoginArgs;
+use crate::cluster::access::ConnectArgs;
 use crate::cluster::info::{NodeInfo, VOTER};
 use crate::config::ByteSize;
 use crate::console::say;
@@ -41,12 +42,8 @@ struct Taking {
     #[arg(value_name = "PLACE", required = true)]
     place: Option<Place>,
 
-    /// Nodes of the cluster; they name the others
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6379")]
-    connect: Vec<String>,
-
     #[command(flatten)]
-    login: LoginArgs,
+    connect: ConnectArgs,
 
     /// Bytes of data to read per second, so that clients do not notice; 0 for no limit
     #[arg(long, value_name = "SIZE", default_value = "64MiB")]
@@ -146,9 +143,7 @@ fn verify(store: &Store) -> anyhow::Result<()> {
 impl Taking {
     fn run(self) -> anyhow::Result<()> {
         let place = self.place.context("a place for the backup is needed")?;
-        // On a machine with a node, its clients come first.
-        let _ = rustix::process::nice(NICENESS);
-        let cluster = Cluster { target: self.login.target(self.connect)?, look: &look, bytes_per_second: self.rate.0 };
+        let cluster = in_background(self.connect.target()?, self.rate);
         let (is_over, is_taken) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
         for signal in [SIGINT, SIGTERM] {
             // While a backup is taken, a signal ends the program at once.
@@ -157,7 +152,7 @@ impl Taking {
         }
         let mut is_first = true;
         loop {
-            let manifest = match back_up(&place, &cluster) {
+            let (name, taken) = match back_up(&place, &cluster) {
                 Err(error) if self.follow && !is_over.load(Ordering::Relaxed) && may_pass(&error, &place, is_first) => {
                     say(&format!("{error:#}: trying again\n"));
                     std::thread::sleep(RETRY_INTERVAL);
@@ -165,6 +160,7 @@ impl Taking {
                 }
                 taken => taken?,
             };
+            report(&name, &taken);
             is_first = false;
             match self.keep.map_or(Ok(()), |keep| thin(&place, keep as usize)) {
                 // The log goes on, and the next backup tries again.
@@ -177,7 +173,8 @@ impl Taking {
             is_taken.store(false, Ordering::Relaxed);
             say("archiving what is written from now on, until this program is stopped\n");
             let mut line = Line::new();
-            let followed = follow(&place, &cluster, &manifest, &is_over, &mut |progress| show(&mut line, progress))?;
+            let followed =
+                follow(&place, &cluster, &taken.manifest, &is_over, &mut |progress| show(&mut line, progress))?;
             drop(line);
             match followed {
                 Followed::Stopped { covered_ms } => {
@@ -210,17 +207,25 @@ fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
     }
 }
 
-/// Takes a backup.
-fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<Manifest> {
+/// The cluster to read from. Lowers this program's priority: on a machine with a node, its clients come first.
+pub fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
+    let _ = rustix::process::nice(NICENESS);
+    Cluster { target, look: &look, bytes_per_second: rate.0 }
+}
+
+/// Takes a backup, and returns it with its name.
+///
+/// # Errors
+///
+/// The place cannot be written, or the cluster refuses or does not answer.
+pub fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<(String, Taken)> {
     let store = Arc::new(Store::open(place, Use::Adds)?);
     let began_ms = clock::now().wall_ms();
     let name = name(began_ms);
     let mut line = Line::new();
     let taken = take(&store, cluster, began_ms, &mut |progress| show(&mut line, progress))?;
     store.add(&name, &taken.manifest)?;
-    drop(line);
-    report(&name, &taken);
-    Ok(taken.manifest)
+    Ok((name, taken))
 }
 
 /// The name of a backup: when it began, in UTC. In order of time, and valid in every file system.

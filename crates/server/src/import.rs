@@ -15,7 +15,7 @@ use dstore_import::{
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 
-use crate::cluster::access::{LoginArgs, dialer};
+use crate::cluster::access::{ConnectArgs, dialer};
 use crate::console::say;
 use crate::private::read_secret;
 use crate::tls::client::TlsArgs;
@@ -24,24 +24,21 @@ use crate::tls::client::TlsArgs;
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
+#[command(mut_arg("connect", |connect| connect.alias("to")))]
 pub struct Import {
     /// What to copy: redis://host:port, redis://user@host:port, an .rdb file, an append-only file or its directory, or - for standard input
     #[arg(required_unless_present = "restore_deadlines")]
     source: Option<String>,
 
-    /// Nodes of the cluster; the first one that answers is used
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6379")]
-    to: Vec<String>,
-
     #[command(flatten)]
-    login: LoginArgs,
+    connect: ConnectArgs,
 
-    /// For rediss://: connect with TLS, to a source whose certificate is from an authority in this file
+    /// For rediss://: file with the certificate of the source's CA [default: those that this machine trusts]
     #[arg(long, value_name = "FILE")]
     source_tls_ca_cert_file: Option<PathBuf>,
 
     /// Certificate for a source that wants one from its clients
-    #[arg(long, value_name = "FILE", requires = "source_tls_key_file", requires = "source_tls_ca_cert_file")]
+    #[arg(long, value_name = "FILE", requires = "source_tls_key_file")]
     source_tls_cert_file: Option<PathBuf>,
 
     /// Its key
@@ -93,7 +90,7 @@ impl Import {
         let Some(source) = self.source else {
             let mut terminal = Terminal::new(false)?;
             let events = Arc::new(Events::new(&terminal)?);
-            let restored = restore_deadlines(&self.login.target(self.to)?, &mut terminal, events);
+            let restored = restore_deadlines(&self.connect.target()?, &mut terminal, events);
             terminal.bar.finish_and_clear();
             restored?;
             say("all keys and fields have their real deadlines\n");
@@ -107,12 +104,11 @@ impl Import {
                 tls_ca_cert_file: self.source_tls_ca_cert_file,
                 tls_cert_file: self.source_tls_cert_file,
                 tls_key_file: self.source_tls_key_file,
+            };
+            if !server.has_tls && tls.client()?.is_some() {
+                bail!("--source-tls-ca-cert-file is for a source with TLS: write rediss://");
             }
-            .client()?;
-            if server.has_tls != tls.is_some() {
-                bail!("rediss:// and --source-tls-ca-cert-file belong together");
-            }
-            server.dial = dialer(tls);
+            server.dial = dialer(server.has_tls.then(|| tls.required_client()).transpose()?);
             Source::Server(server)
         } else {
             let path = PathBuf::from(&source);
@@ -123,7 +119,7 @@ impl Import {
         };
         let options = Options {
             source,
-            target: self.login.target(self.to)?,
+            target: self.connect.target()?,
             existing: match self.existing {
                 Keys::Refuse => Existing::Refuse,
                 Keys::Delete => Existing::Delete,

@@ -88,7 +88,7 @@ pub fn check_private(file: &File, path: &Path, what: &str) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Removes the values of `--requirepass` and `--join-token` from `/proc/PID/cmdline`, which every user can read, by overwriting it in this
+/// Removes the values of `--requirepass` and `--join-token`, and the logins of URLs, from `/proc/PID/cmdline`, which every user can read, by overwriting it in this
 /// process's memory.
 ///
 /// # Errors
@@ -121,11 +121,17 @@ fn passwords_in(arguments: &[u8]) -> Vec<(usize, usize)> {
             _ if std::mem::take(&mut follows) => spots.push((at, argument.len())),
             Some([]) => follows = true,
             Some([b'=', value @ ..]) => spots.push((at + argument.len() - value.len(), value.len())),
-            _ => {}
+            _ => spots.extend(login_in(argument).map(|(start, length)| (at + start, length))),
         }
         at += argument.len() + 1;
     }
     spots
+}
+
+/// The offset and length of all from the first user of a list of URLs to the last password.
+fn login_in(argument: &[u8]) -> Option<(usize, usize)> {
+    let start = argument.windows(3).position(|window| window == b"://")? + 3;
+    Some((start, argument[start..].iter().rposition(|byte| *byte == b'@')?))
 }
 
 #[cfg(test)]
@@ -162,6 +168,7 @@ mod tests {
         assert_eq!(found("dstore start --requirepass a --listen b:1 "), ["a"]);
         assert_eq!(found("dstore start --requirepass=abc "), ["abc"]);
         assert_eq!(found("dstore start --requirepass --requirepass "), ["--requirepass"]);
+        assert_eq!(found("dstore backup s3://b --connect redis://u:p@a:1 "), ["u:p"]);
         assert_eq!(found("dstore start --join-token 12 --join a:1 "), ["12"]);
         assert_eq!(found("dstore start --requirepass-file f --listen b:1 "), [] as [&str; 0]);
         assert_eq!(found("dstore start --requirepass"), [] as [&str; 0]);

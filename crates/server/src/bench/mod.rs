@@ -20,7 +20,7 @@ use signal_hook::flag;
 
 use self::figures::{Figures, summary};
 use self::loads::{Chore, Keys, Kind, Run};
-use crate::cluster::access::{LoginArgs, dialer};
+use crate::cluster::access::{ConnectArgs, Credentials, dialer};
 use crate::cluster::command::DEFAULT_NODES;
 use crate::console::say;
 use crate::random;
@@ -36,10 +36,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct Bench {
-    /// Nodes to measure; connections are spread over them [default: the first that answers of 127.0.0.1:6379 and a demo's]
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
-    connect: Vec<String>,
-
     /// Kind of load [default: all three, one after the other]
     #[arg(long, value_enum)]
     load: Option<Kind>,
@@ -61,7 +57,7 @@ pub struct Bench {
     value_bytes: Option<u32>,
 
     #[command(flatten)]
-    login: LoginArgs,
+    connect: ConnectArgs,
 }
 
 impl Bench {
@@ -137,18 +133,18 @@ impl Bench {
 
     /// The servers that answer.
     fn target(&self) -> anyhow::Result<Target> {
-        let (login, tls) = (self.login.login()?, self.login.tls.client()?);
+        let (nodes, Credentials { login, tls, .. }) = self.connect.resolve()?;
         let dial = dialer(tls.clone());
         let look = |address: &str| {
             let mut client = dial(address, ANSWER_WITHIN)?;
             client.log_in(&login)?;
             client.call(&["PING"])
         };
-        let finds_one = self.connect.is_empty();
+        let finds_one = nodes.is_empty();
         let named = if finds_one {
             DEFAULT_NODES.split(',').collect()
         } else {
-            Vec::from_iter(self.connect.iter().map(String::as_str))
+            Vec::from_iter(nodes.iter().map(String::as_str))
         };
         let mut addresses = Vec::new();
         for address in named {

@@ -1,54 +1,149 @@
-//! How the tools are let in by a node.
+//! How the tools name a cluster, and are let in by its nodes.
+//!
+//! A flag wins over a part of the URL, and that over a variable of the environment.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{Context, ensure};
 use clap::Args;
-use dstore_import::{Client, Dial, Login, Target, dial};
+use dstore_import::{Client, Dial, Endpoint, Login, Target, dial};
 
-use crate::private::read_secret;
+use crate::private::{hide_password, read_private, read_secret};
 use crate::tls::client::{TlsArgs, TlsClient};
 
-/// The arguments of a tool that logs in at nodes as a user.
+/// The address of a node with default settings.
+const LOCAL_NODE: &str = "127.0.0.1:6379";
+
+/// The arguments of every tool that talks to a cluster.
 #[derive(Args)]
-pub struct LoginArgs {
-    /// User of the cluster [default: the default user]
-    #[arg(long, value_name = "NAME", requires = "password_file")]
+pub struct ConnectArgs {
+    /// Nodes of the cluster, each as HOST:PORT or as a redis:// or rediss:// URL, which may have USER:PASSWORD@ [env: DSTORE_CONNECT]
+    /// [default: 127.0.0.1:6379]
+    #[arg(long, aliases = ["node", "peer"], value_name = "ADDRESS,...")]
+    connect: Vec<String>,
+
+    /// User of the cluster [env: DSTORE_USER] [default: the default user]
+    #[arg(long, value_name = "NAME")]
     user: Option<String>,
 
-    /// File with the user's password
+    /// File with the user's password [env: DSTORE_PASSWORD_FILE, or the password itself in DSTORE_PASSWORD]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 
-    /// How to connect.
     #[command(flatten)]
-    pub tls: TlsArgs,
+    tls: TlsArgs,
 }
 
-impl LoginArgs {
-    /// Who logs in.
+/// Looks up a variable of the environment.
+type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+
+fn variable(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+impl ConnectArgs {
+    /// The addresses that are named, which may be none, and how to be let in there.
     ///
     /// # Errors
     ///
-    /// The password cannot be read.
-    pub fn login(&self) -> anyhow::Result<Login> {
-        let password = self.password_file.as_deref().map(|file| read_secret(file, "password")).transpose()?;
-        Ok(Login { user: self.user.clone(), password })
+    /// An address or a file cannot be used.
+    pub fn resolve(&self) -> anyhow::Result<(Vec<String>, Credentials)> {
+        self.resolve_in(&variable)
     }
 
-    /// The cluster with nodes at these addresses.
+    /// The cluster that is named, or else the local node.
     ///
     /// # Errors
     ///
-    /// A file cannot be used.
-    pub fn target(&self, addresses: Vec<String>) -> anyhow::Result<Target> {
-        if let Some(url) = addresses.iter().find(|address| address.contains("://")) {
-            bail!("{url} is no address of a node: write HOST:PORT");
-        }
-        Ok(Target { addresses, login: self.login()?, dial: dialer(self.tls.client()?) })
+    /// An address or a file cannot be used.
+    pub fn target(&self) -> anyhow::Result<Target> {
+        let (addresses, Credentials { login, tls, .. }) = self.resolve()?;
+        Ok(Target { addresses: or_local(addresses), login, dial: dialer(tls) })
     }
+
+    /// The addresses for the protocol between nodes. None if they are ports with TLS, where nodes do not speak it.
+    ///
+    /// # Errors
+    ///
+    /// An address is malformed.
+    pub fn peers(&self) -> anyhow::Result<Option<Vec<String>>> {
+        let endpoints = self.endpoints(&variable)?;
+        let has_tls = self.tls.tls_ca_cert_file.is_some() || endpoints.iter().any(|it| it.has_tls == Some(true));
+        Ok((!has_tls).then(|| or_local(endpoints.into_iter().map(|it| it.address).collect())))
+    }
+
+    fn endpoints(&self, environment: Environment<'_>) -> anyhow::Result<Vec<Endpoint>> {
+        let (origin, list) = match environment("DSTORE_CONNECT") {
+            _ if !self.connect.is_empty() => ("--connect", self.connect.join(",")),
+            Some(list) => ("DSTORE_CONNECT", list.to_string_lossy().into_owned()),
+            None => return Ok(Vec::new()),
+        };
+        if list.contains('@') {
+            // The tool works also where the system does not allow it.
+            let _ = hide_password();
+        }
+        let parse =
+            |(text, number): (&str, usize)| text.parse().with_context(|| format!("address {number} of {origin}"));
+        let endpoints: Vec<Endpoint> =
+            list.trim_end_matches(',').split(',').zip(1..).map(parse).collect::<Result<_, _>>()?;
+        ensure!(
+            endpoints.iter().all(|it| it.database.unwrap_or(0) == 0),
+            "{origin} names a whole cluster: remove the number of the database from the URL"
+        );
+        Ok(endpoints)
+    }
+
+    fn resolve_in(&self, environment: Environment<'_>) -> anyhow::Result<(Vec<String>, Credentials)> {
+        let endpoints = self.endpoints(environment)?;
+        let path = |flag: &Option<PathBuf>, name| flag.clone().or_else(|| environment(name).map(PathBuf::from));
+        let tls = TlsArgs {
+            tls_ca_cert_file: path(&self.tls.tls_ca_cert_file, "DSTORE_TLS_CA_CERT_FILE"),
+            tls_cert_file: path(&self.tls.tls_cert_file, "DSTORE_TLS_CERT_FILE"),
+            tls_key_file: path(&self.tls.tls_key_file, "DSTORE_TLS_KEY_FILE"),
+        };
+        let wants_tls = common(&endpoints, "TLS", |it| it.has_tls)? == Some(true);
+        let tls = if wants_tls { Some(tls.required_client()?) } else { tls.client()? };
+
+        let user = self.user.clone().or(common(&endpoints, "the user", |it| it.login.user.clone())?);
+        let user = user.or_else(|| Some(environment("DSTORE_USER")?.to_string_lossy().into_owned()));
+        let in_url = common(&endpoints, "the password", |it| it.login.password.clone())?;
+        let (password, former_password) = match path(&self.password_file, "DSTORE_PASSWORD_FILE") {
+            Some(file) if self.password_file.is_some() || in_url.is_none() => {
+                let password = read_secret(&file, "password")?;
+                // A pipe can be read only once.
+                let whole = file.is_file().then(|| read_private(&file, "password")).transpose()?;
+                let former = whole.map(|whole| whole.trim_ascii().to_vec()).filter(|whole| *whole != password);
+                (Some(password), former)
+            }
+            // A secret that was made from a file often ends with a line break.
+            _ => (in_url.or_else(|| Some(environment("DSTORE_PASSWORD")?.into_vec().trim_ascii().to_vec())), None),
+        };
+        ensure!(
+            user.is_none() || password.is_some(),
+            "a user needs a password: give --password-file FILE, DSTORE_PASSWORD, or redis://USER:PASSWORD@HOST:PORT"
+        );
+        let credentials = Credentials { login: Login { user, password }, former_password, tls };
+        Ok((endpoints.into_iter().map(|it| it.address).collect(), credentials))
+    }
+}
+
+fn or_local(addresses: Vec<String>) -> Vec<String> {
+    if addresses.is_empty() { vec![LOCAL_NODE.to_owned()] } else { addresses }
+}
+
+/// A part of one URL holds for all nodes.
+fn common<T: PartialEq>(all: &[Endpoint], what: &str, part: fn(&Endpoint) -> Option<T>) -> anyhow::Result<Option<T>> {
+    let mut parts = all.iter().filter_map(part);
+    let first = parts.next();
+    ensure!(
+        parts.all(|other| Some(other) == first),
+        "the URLs differ in {what}: all nodes are reached in the same way"
+    );
+    Ok(first)
 }
 
 /// Opens connections, with TLS if it is given.
@@ -58,12 +153,12 @@ pub fn dialer(tls: Option<TlsClient>) -> Dial {
 }
 
 /// What a tool needs to be let in.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Credentials {
-    /// The password for clients.
-    pub password: Option<String>,
+    /// Who logs in.
+    pub login: Login,
     /// The password's whole file, if it has more than the password. Nodes below feature level 5 take that for the password.
-    pub former_password: Option<String>,
+    pub former_password: Option<Vec<u8>>,
     /// TLS, if nodes are to be reached with it.
     pub tls: Option<TlsClient>,
 }
@@ -78,6 +173,72 @@ impl Credentials {
         match &self.tls {
             None => Client::connect(address, timeout),
             Some(tls) => Ok(Client::over(tls.begin(address, dial(address, timeout)?)?)),
+        }
+    }
+
+    /// Sends the password, if there is one.
+    ///
+    /// # Errors
+    ///
+    /// The node refuses it.
+    pub fn log_in(&self, client: &mut Client) -> anyhow::Result<()> {
+        match client.log_in(&self.login) {
+            Err(error) if self.former_password.is_some() && error.to_string().starts_with("WRONGPASS") => {
+                client.log_in(&Login { password: self.former_password.clone(), ..self.login.clone() })
+            }
+            result => result,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    fn resolved(flags: &str, variables: &str) -> String {
+        let command = ConnectArgs::augment_args(clap::Command::new("tool")).no_binary_name(true);
+        let args = ConnectArgs::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace()).unwrap());
+        let environment = |name: &str| {
+            variables.split(' ').find_map(|it| it.strip_prefix(name)?.strip_prefix('=')).map(OsString::from)
+        };
+        match args.unwrap().resolve_in(&environment) {
+            Ok((addresses, Credentials { login: Login { user, password }, .. })) => {
+                format!(
+                    "{}:{}@{}",
+                    user.unwrap_or_default(),
+                    password.unwrap_or_default().escape_ascii(),
+                    addresses.join(",")
+                )
+            }
+            Err(error) => format!("{error:#}"),
+        }
+    }
+
+    #[test]
+    fn a_flag_wins_over_the_url_and_that_over_the_environment() {
+        let variables = "DSTORE_CONNECT=e DSTORE_USER=eve DSTORE_PASSWORD=ep\n";
+        assert_eq!(resolved("", ""), ":@");
+        assert_eq!(resolved("", variables), "eve:ep@e:6379");
+        assert_eq!(resolved("--node a:1 --peer b:2", variables), "eve:ep@a:1,b:2");
+        assert_eq!(resolved("--connect redis://u:up@a/0,b", variables), "u:up@a:6379,b:6379");
+        assert_eq!(resolved("--connect redis://u:up@a --user f", "DSTORE_PASSWORD_FILE=/absent"), "f:up@a:6379");
+        assert_eq!(resolved("--connect a", "DSTORE_CONNECT=redis://u:up@e"), ":@a:6379");
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (flags, cause) in [
+            ("--connect redis://a,rediss://b", "differ in TLS"),
+            ("--connect redis://:x@a,redis://:y@b", "differ in the password"),
+            ("--connect redis://a/3", "number of the database"),
+            ("--connect a,7001", "address 2 of --connect: write HOST:PORT"),
+            ("--connect=", "address 1"),
+            ("--user u", "needs a password"),
+            ("--tls-cert-file c --tls-key-file k", "needs TLS"),
+        ] {
+            assert!(resolved(flags, "").contains(cause), "{flags}: {}", resolved(flags, ""));
         }
     }
 }

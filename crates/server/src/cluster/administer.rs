@@ -1,4 +1,4 @@
-//! Operator commands for a cluster, sent over the protocol between nodes. They require the cluster's secret.
+//! Operator commands for a cluster: with a user's rights, or with the cluster's secret over the protocol between nodes.
 //!
 //! Any node can be asked; it names the node that is responsible. Long operations continue by themselves once they have
 //! begun, and are polled until they are done. In the meantime nodes may stop answering, including the one being removed.
@@ -15,6 +15,8 @@ use dstore_node::{
 };
 
 use super::drain::Drain;
+use super::link::Link;
+use super::relay;
 use crate::config::PeerAddress;
 use crate::non_member::{NonMember, Silence};
 use crate::secrets;
@@ -72,8 +74,16 @@ struct Unanswered {
     names_leader: bool,
 }
 
-/// An operator with the secret of a cluster and the addresses of some of its nodes.
-pub struct Operator {
+/// See the [module](self).
+pub struct Operator(Route);
+
+enum Route {
+    User(Box<Link>),
+    Secret(Box<Peers>),
+}
+
+/// The secret of a cluster and the addresses of some of its nodes.
+struct Peers {
     non_member: NonMember,
     /// The given addresses, and those learned since.
     peers: Vec<PeerAddress>,
@@ -88,7 +98,13 @@ impl Operator {
     ///
     /// The file contains no secret.
     pub fn new(peers: Vec<PeerAddress>, secret_file: &Path) -> anyhow::Result<Operator> {
-        Ok(Operator { non_member: NonMember::new(secrets::read(secret_file)?)?, peers, at_work: None })
+        let non_member = NonMember::new(secrets::read(secret_file)?)?;
+        Ok(Operator(Route::Secret(Box::new(Peers { non_member, peers, at_work: None }))))
+    }
+
+    /// Creates an operator with the rights of a user.
+    pub fn of_user(link: Link) -> Operator {
+        Operator(Route::User(Box::new(link)))
     }
 
     /// Asks the leader to transfer its leadership. Returns a description of the result.
@@ -110,6 +126,10 @@ impl Operator {
     ///
     /// No node answers, or the cluster refuses.
     pub fn remove(&mut self, node: &NodeName, force: bool, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
+        if let Route::User(link) = &mut self.0 {
+            // The node that is asked may be the one that leaves.
+            link.learn_members();
+        }
         let request = |node, names| Administer { remove: Some(Remove { node, force, names }), ..Administer::default() };
         let (mut last, mut drain, began) = (String::new(), Drain::default(), Instant::now());
         let answer = self.until_done(request(node.id, node.names.clone()), |pending, next| {
@@ -247,6 +267,8 @@ impl Operator {
                     on_pending(answer, &mut request)?;
                 }
                 (Err(error), None) => return Err(error),
+                // A link has tried again by itself.
+                (Err(error), _) if matches!(self.0, Route::User(_)) => return Err(error),
                 (Err(_), Some(rounds)) if rounds < SILENT_ROUNDS_MAX => silent = Some(rounds + 1),
                 (Err(error), Some(_)) => {
                     return Err(
@@ -258,6 +280,15 @@ impl Operator {
         }
     }
 
+    fn ask(&mut self, request: &Administer) -> anyhow::Result<Administered> {
+        match &mut self.0 {
+            Route::User(link) => relay::ask(link, request),
+            Route::Secret(peers) => peers.ask(request),
+        }
+    }
+}
+
+impl Peers {
     /// Sends a request to the responsible node: first the one of last time, then the known nodes. If they name a leader
     /// that does not answer, it may have just failed: waits for a new one.
     fn ask(&mut self, request: &Administer) -> anyhow::Result<Administered> {

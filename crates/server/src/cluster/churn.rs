@@ -48,7 +48,7 @@ impl Churn {
                 }
                 Err(error) => {
                     tell(&format!("failed: {error:#}"));
-                    self.0.disconnect();
+                    self.0.link().disconnect();
                     PAUSE_AFTER_FAILURE
                 }
             };
@@ -62,7 +62,8 @@ impl Churn {
         }
         let ranges = self.0.ranges()?;
         let Some(range) = one_of(&ranges)? else { return Ok(None) };
-        let others = Vec::from_iter(self.0.addresses().into_keys().filter(|node| !range.replicas().contains(node)));
+        let others =
+            Vec::from_iter(self.0.link().addresses().into_keys().filter(|node| !range.replicas().contains(node)));
         let (Some(from), Some(to)) = (one_of(range.replicas())?, one_of(&others)?) else { return Ok(None) };
         let name = |node: &str| node.parse::<NodeName>().map_err(anyhow::Error::msg);
         operator.relocate(range.id(), &name(from)?, &name(to)?, |_| {})?;
@@ -87,7 +88,7 @@ impl Churn {
 
     /// A key that exists; the empty key if there is none.
     fn some_key(&mut self) -> anyhow::Result<Cut> {
-        let client = self.0.client()?;
+        let client = self.0.link().client()?;
         let keyspace = client.call_text(&["INFO", "keyspace"])?;
         let used = keyspace.lines().filter_map(|line| line.strip_prefix("db")?.split_once(':')?.0.parse().ok());
         let used: Vec<u8> = used.collect();

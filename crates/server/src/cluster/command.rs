@@ -1,25 +1,23 @@
 //! The command line of `dstore cluster`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use dstore_node::DATABASES;
 
-use super::access::{Credentials, LoginArgs};
+use super::access::{ConnectArgs, Credentials};
 use super::administer::{NodeName, Operator};
 use super::churn::Churn;
+use super::link::Link;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, Cut, Sharding};
 use super::status::{ClusterStatus, Verdict};
 use crate::console::{printable, say};
 use crate::exit::complain;
-use crate::private::{read_private, read_secret};
-use crate::tls::client::TlsArgs;
 
 /// The default addresses of a node and of a demo.
 pub const DEFAULT_NODES: &str = "127.0.0.1:6379,127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";
@@ -33,10 +31,11 @@ pub enum ClusterCommand {
     /// Show the state of each node, and whether the cluster is available
     #[command(
         long_about = "Show how each node of a cluster stands, and whether the cluster serves.\n\n\
-            Asks the nodes given for the others, and each of those, until nobody names one that was not asked.",
+            Asks the nodes given for the others, and each of those, until nobody names one that was not asked. If none is given, it \
+            looks for a local node and for `dstore demo`.",
         after_help = "Exit codes:\n  0  healthy: every node answers and keeps up with one leader\n  1  degraded, or no \
             quorum, or nobody answers\n  2  wrong usage\n\nExamples:\n  dstore cluster status\n  \
-            dstore cluster status --node 10.0.0.1:6379,10.0.0.2:6379 --json\n  dstore cluster status --wait"
+            dstore cluster status --connect 10.0.0.1:6379,10.0.0.2:6379 --json\n  dstore cluster status --wait"
     )]
     Status(Status),
 
@@ -44,7 +43,7 @@ pub enum ClusterCommand {
     #[command(
         long_about = "Invite a node to join that does not know the cluster's secret.\n\n\
             Prints a token, which lets one node join within the time given. The node is told the secret over the encrypted connection.",
-        after_help = "Example:\n  dstore cluster invite --peer 10.0.0.1:6379 --cluster-secret-file secret\n  \
+        after_help = "Example:\n  dstore cluster invite --connect 10.0.0.1:6379\n  \
             dstore start --data-dir data --peer-listen 10.0.0.4:7379 --join 10.0.0.1:7379 --join-token TOKEN"
     )]
     Invite(InviteNode),
@@ -57,7 +56,7 @@ pub enum ClusterCommand {
             this command is interrupted. It is refused while the others could not go on without the node, unless --force \
             is given.",
         after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
-            dstore cluster remove 4be1 --peer 10.0.0.1:6379 --cluster-secret-file secret"
+            dstore cluster remove 4be1 --connect 10.0.0.1:6379"
     )]
     Remove(RemoveNode),
 
@@ -65,9 +64,9 @@ pub enum ClusterCommand {
     #[command(
         long_about = "Have the leader hand its leadership to another node, before its machine is taken away for a while.\n\n\
             Clients notice nothing. A node that is stopped with SIGTERM does so by itself.\n\n\
-            With several ranges, the node at --peer hands over all that it leads. If it leads none and --to is given, the leader of the \
+            With several ranges, the node at --connect hands over all that it leads. If it leads none and --to is given, the leader of the \
             first range does.",
-        after_help = "Example:\n  dstore cluster transfer-leader --peer 10.0.0.1:6379 --cluster-secret-file secret"
+        after_help = "Example:\n  dstore cluster transfer-leader --connect 10.0.0.1:6379"
     )]
     TransferLeader(TransferLeader),
 
@@ -77,7 +76,7 @@ pub enum ClusterCommand {
             Nodes do so by themselves once a day. Copies that differ are a bug, or a disk that lies: the nodes are named.",
         after_help = "Exit codes:\n  0  those that answer are alike, even if a node is down: the last line says so\n  \
             1  they differ, nobody answers, or there is no majority for 15 seconds\n  2  wrong usage\n\nExample:\n  \
-            dstore cluster check --peer 10.0.0.1:6379 --cluster-secret-file secret"
+            dstore cluster check --connect 10.0.0.1:6379"
     )]
     Check(CheckReplicas),
 
@@ -111,15 +110,13 @@ pub enum ClusterCommand {
             Returns when the move is done; it goes on by itself if this command is interrupted. The planner leaves the range there for \
             ten minutes, or while it is paused.",
         after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
-            dstore cluster move 7 --from 4be1 --to 10.0.0.4:6379 --peer 10.0.0.1:6379 --cluster-secret-file secret"
+            dstore cluster move 7 --from 4be1 --to 10.0.0.4:6379 --connect 10.0.0.1:6379"
     )]
     Move(MoveReplica),
 
     /// Show or change how the cluster places its ranges; pause or resume that
-    #[command(
-        after_help = "Examples:\n  dstore cluster placement --peer 10.0.0.1:6379 --cluster-secret-file secret\n  \
-            dstore cluster placement --replicas 5 --leader-place zone=a --peer 10.0.0.1:6379 --cluster-secret-file secret"
-    )]
+    #[command(after_help = "Examples:\n  dstore cluster placement --connect 10.0.0.1:6379\n  \
+            dstore cluster placement --replicas 5 --leader-place zone=a --connect 10.0.0.1:6379")]
     Placement(SetPolicy),
 
     /// Allow splits in a cluster that an older version has founded
@@ -127,7 +124,7 @@ pub enum ClusterCommand {
         "Allow splits in a cluster that an older version has founded, or `dstore start --sharding false`. \
          All nodes must run this version.\n\n{CONSEQUENCES}"
     ))]
-    EnableSharding(Connect),
+    EnableSharding(ConnectArgs),
 
     /// Split, merge and move ranges all the time, to try applications against that
     #[command(
@@ -144,22 +141,11 @@ const CONSEQUENCES: &str = "The cluster now splits and moves ranges by itself. W
     - Versions (KV.VERSION, KV.CAS, KV.WATCH) are unique only within a range. Each key's version still rises.\n  \
     - Older versions of `dstore backup` are refused, and no node can go back to an older version.";
 
-/// Arguments of all commands that log in as a user.
-#[derive(Args)]
-pub struct Connect {
-    /// Addresses of nodes for clients; any node that answers will do
-    #[arg(long, alias = "node", value_name = "HOST:PORT,...", value_delimiter = ',', default_value = "127.0.0.1:6379")]
-    connect: Vec<String>,
-
-    #[command(flatten)]
-    login: LoginArgs,
-}
-
 /// `dstore cluster ranges`.
 #[derive(Args)]
 pub struct ListRanges {
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
 
     /// List only the ranges that can have keys of this database
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
@@ -182,19 +168,18 @@ pub struct AtKey {
     db: u8,
 
     #[command(flatten)]
-    connect: Connect,
+    connect: ConnectArgs,
 }
 
-/// Arguments of all commands that need the cluster's secret.
+/// Arguments of the commands that also work with the cluster's secret.
 #[derive(Args)]
 pub struct Access {
-    /// Addresses of cluster nodes, either their client or their peer ports; any node that answers will do
-    #[arg(long, aliases = ["node", "connect"], value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
-    peer: Vec<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
 
-    /// File with the cluster's secret
+    /// File with the cluster's secret, instead of a user's rights; then --connect may also name ports for peers
     #[arg(long, value_name = "FILE")]
-    cluster_secret_file: PathBuf,
+    cluster_secret_file: Option<PathBuf>,
 }
 
 /// `dstore cluster invite`.
@@ -274,12 +259,12 @@ pub struct SetPolicy {
 /// `dstore cluster churn`.
 #[derive(Args)]
 pub struct RunChurn {
-    /// File with the cluster's secret; with it, replicas are moved too
-    #[arg(long, value_name = "FILE")]
-    cluster_secret_file: Option<PathBuf>,
+    /// Move replicas too; --cluster-secret-file implies it
+    #[arg(long)]
+    moves: bool,
 
     #[command(flatten)]
-    connect: Connect,
+    access: Access,
 }
 
 /// `dstore cluster check`.
@@ -292,10 +277,8 @@ pub struct CheckReplicas {
 /// `dstore cluster status`.
 #[derive(Args)]
 pub struct Status {
-    /// Addresses of nodes to ask, either their client or their peer ports; by default those of a local node and of
-    /// `dstore demo`, whichever answers first
-    #[arg(long, aliases = ["peer", "connect"], value_name = "HOST:PORT,...", value_delimiter = ',')]
-    node: Vec<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
 
     /// Print JSON instead of a table
     #[arg(long)]
@@ -304,13 +287,6 @@ pub struct Status {
     /// Wait until the cluster is healthy, at most this long
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "300")]
     wait: Option<u64>,
-
-    /// File with the password for clients; surrounding white space is ignored
-    #[arg(long, value_name = "FILE")]
-    password_file: Option<PathBuf>,
-
-    #[command(flatten)]
-    tls: TlsArgs,
 }
 
 impl ClusterCommand {
@@ -335,12 +311,12 @@ impl ClusterCommand {
             }
             ClusterCommand::Check(check) => check.access.operator()?.check(progress)?,
             ClusterCommand::Ranges(list) => list.text()?,
-            ClusterCommand::Split(at) => at.connect.sharding()?.split(&at.cut())?,
+            ClusterCommand::Split(at) => sharding(&at.connect)?.split(&at.cut())?,
             ClusterCommand::Merge(at) => {
-                let (mut sharding, cut) = (at.connect.sharding()?, at.cut());
+                let (mut sharding, cut) = (sharding(&at.connect)?, at.cut());
                 sharding.merge(&cut).map_err(|error| sharding.name_silent_nodes(&cut, error))?
             }
-            ClusterCommand::EnableSharding(connect) => format!("{}\n{CONSEQUENCES}", connect.sharding()?.enable()?),
+            ClusterCommand::EnableSharding(connect) => format!("{}\n{CONSEQUENCES}", sharding(&connect)?.enable()?),
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
                 access.operator()?.relocate(range, &from, &to, progress)?
             }
@@ -348,12 +324,11 @@ impl ClusterCommand {
                 let policy = access.operator()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::json(&policy)) } else { policy::table(&policy) }
             }
-            ClusterCommand::Churn(RunChurn { cluster_secret_file, connect }) => {
-                let access = cluster_secret_file
-                    .map(|cluster_secret_file| Access { peer: connect.connect.clone(), cluster_secret_file });
-                let operator = access.as_ref().map(Access::operator).transpose()?;
+            ClusterCommand::Churn(RunChurn { moves, access }) => {
+                let operator =
+                    (moves || access.cluster_secret_file.is_some()).then(|| access.operator()).transpose()?;
                 let tell = |line: &str| say(&format!("{line}\n"));
-                Churn::begin(connect.sharding()?, tell)?.run(operator, tell)
+                Churn::begin(sharding(&access.connect)?, tell)?.run(operator, tell)
             }
         };
         say(&format!("{done}\n"));
@@ -363,15 +338,17 @@ impl ClusterCommand {
 
 impl Access {
     fn operator(&self) -> anyhow::Result<Operator> {
-        let peers = self.peer.iter().map(|peer| peer.parse()).collect::<anyhow::Result<Vec<_>>>()?;
-        Operator::new(peers, &self.cluster_secret_file)
+        match (&self.cluster_secret_file, self.connect.peers()?) {
+            (Some(secret), Some(peers)) => {
+                Operator::new(peers.iter().map(|peer| peer.parse()).collect::<Result<_, _>>()?, secret)
+            }
+            _ => Ok(Operator::of_user(Link::connect(self.connect.target()?)?)),
+        }
     }
 }
 
-impl Connect {
-    fn sharding(&self) -> anyhow::Result<Sharding> {
-        Sharding::connect(self.login.target(self.connect.clone())?)
-    }
+fn sharding(connect: &ConnectArgs) -> anyhow::Result<Sharding> {
+    Sharding::connect(connect.target()?)
 }
 
 impl AtKey {
@@ -382,13 +359,13 @@ impl AtKey {
 
 impl ListRanges {
     fn text(&self) -> anyhow::Result<String> {
-        let mut sharding = self.connect.sharding()?;
+        let mut sharding = sharding(&self.connect)?;
         let mut all = sharding.ranges()?;
         all.retain(|range| self.db.is_none_or(|db| range.reaches(db)));
         Ok(if self.json {
             serde_json::to_string_pretty(&all)?
         } else {
-            ranges::table(&all, &sharding.addresses()).trim_end().to_owned()
+            ranges::table(&all, &sharding.link().addresses()).trim_end().to_owned()
         })
     }
 }
@@ -397,20 +374,12 @@ fn progress(how_far: &str) {
     say(&format!("{how_far} ...\n"));
 }
 
-fn password_in(path: &Path) -> anyhow::Result<String> {
-    String::from_utf8(read_secret(path, "password")?).with_context(|| format!("{} is no text", path.display()))
-}
-
 impl Status {
     fn run(self) -> anyhow::Result<ExitCode> {
-        let password = self.password_file.as_deref().map(password_in).transpose()?;
-        let whole = self.password_file.as_deref().map(|file| read_private(file, "password")).transpose()?;
-        let whole = whole.and_then(|whole| String::from_utf8(whole.trim_ascii().to_vec()).ok());
-        let former_password = whole.filter(|whole| Some(whole) != password.as_ref());
-        let credentials = Credentials { password, former_password, tls: self.tls.client()? };
+        let (nodes, credentials) = self.connect.resolve()?;
         let until = Instant::now() + Duration::from_secs(self.wait.unwrap_or(0));
         let status = loop {
-            match self.gather(&credentials) {
+            match Status::gather(&nodes, &credentials) {
                 Ok(status) if status.verdict == Verdict::Healthy || Instant::now() >= until => break status,
                 // A missing password does not come by waiting.
                 Err(error) if Instant::now() >= until || format!("{error:#}").contains("password") => {
@@ -428,12 +397,12 @@ impl Status {
         Ok(if healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    fn gather(&self, credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        if self.node.is_empty() {
+    fn gather(nodes: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
+        if nodes.is_empty() {
             let usual: Vec<String> = DEFAULT_NODES.split(',').map(str::to_owned).collect();
             ClusterStatus::gather_from_first(&usual, credentials)
         } else {
-            ClusterStatus::gather(&self.node, credentials)
+            ClusterStatus::gather(nodes, credentials)
         }
     }
 }

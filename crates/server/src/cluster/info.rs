@@ -118,12 +118,7 @@ impl NodeInfo {
     /// It does not answer in time, refuses the password, or is not a dstore node.
     pub fn ask(address: &str, credentials: &Credentials, timeout: Duration) -> anyhow::Result<NodeInfo> {
         let mut client = credentials.connect(address, timeout)?;
-        if let Some(password) = &credentials.password {
-            client.call(&["AUTH", password]).or_else(|error| match &credentials.former_password {
-                Some(former) if error.to_string().starts_with("WRONGPASS") => client.call(&["AUTH", former]),
-                _ => Err(error),
-            })?;
-        }
+        credentials.log_in(&mut client)?;
         let answers = client.call_text(&["INFO", "server"]).and_then(|server| {
             let raft = client.call_text(&["INFO", "raft", "placement"])?;
             let persistence = client.call_text(&["INFO", "persistence"])?;

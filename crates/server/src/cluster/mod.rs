@@ -1,5 +1,5 @@
-//! `dstore cluster`: shows and manages a cluster from outside. The status is available to any client; changes of members and of placement require
-//! the cluster's secret, see [`administer`]; changes of [`ranges`] require a user's rights.
+//! `dstore cluster`: shows and manages a cluster from outside. [`access`] reads how the cluster is named. [`administer`] changes members
+//! and placement, and [`ranges`] the cuts; both over a user's [`link`].
 //!
 //! [`command`] is the command line, [`info`] parses a node's answer, [`survey`] queries all nodes, and [`status`]
 //! combines and evaluates their answers. [`placement`] sums up balance and moves.
@@ -10,8 +10,10 @@ pub mod churn;
 pub mod command;
 mod drain;
 pub mod info;
+pub mod link;
 pub mod placement;
 mod policy;
 pub mod ranges;
+mod relay;
 pub mod status;
 mod survey;

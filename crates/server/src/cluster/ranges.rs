@@ -5,20 +5,16 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use dstore_import::{Client, Target};
+use dstore_import::Target;
 use dstore_node::RangeState;
 use dstore_resp::Reply;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
-use super::info::NodeInfo;
+use super::link::{Link, SILENCE_MAX};
 use super::placement::short_names;
 use crate::console::{aligned, printable};
 
-/// Time for a node to accept a connection, and for each answer. No request waits for a change.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// How long nodes may be silent or without a leader, once one has answered. An election takes a second.
-const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// The first and the longest pause between two requests about one change.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
@@ -190,10 +186,9 @@ pub fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
     aligned(&Vec::from_iter([head].into_iter().chain(ranges.iter().map(row))))
 }
 
-/// A connection to one node of a cluster. If that fails, the next node is used.
+/// See the [module](self).
 pub struct Sharding {
-    target: Target,
-    client: Option<Client>,
+    link: Link,
 }
 
 impl Sharding {
@@ -203,63 +198,16 @@ impl Sharding {
     ///
     /// No node answers, or the user is refused.
     pub fn connect(target: Target) -> anyhow::Result<Sharding> {
-        let mut sharding = Sharding { target, client: None };
-        sharding.client()?;
-        Ok(sharding)
+        Ok(Sharding { link: Link::connect(target)? })
     }
 
-    /// The connection, which is opened again if it was lost.
-    ///
-    /// # Errors
-    ///
-    /// No node answers, or the user is refused.
-    pub fn client(&mut self) -> anyhow::Result<&mut Client> {
-        let mut failures = Vec::new();
-        while self.client.is_none() && failures.len() < self.target.addresses.len() {
-            let address = self.target.addresses[0].clone();
-            // The next attempt begins with another node, also after this connection is lost.
-            self.target.addresses.rotate_left(1);
-            let connected = (self.target.dial)(&address, ANSWER_WITHIN);
-            match connected.and_then(|mut client| client.log_in(&self.target.login).map(|()| client)) {
-                Ok(client) => self.client = Some(client),
-                Err(error) => failures.push(format!("{address}: {error:#}")),
-            }
-        }
-        self.client.as_mut().with_context(|| format!("cannot connect to a node: {}", failures.join("; ")))
+    /// The connection, for other commands.
+    pub fn link(&mut self) -> &mut Link {
+        &mut self.link
     }
 
-    /// Gives up the connection, whose state is unknown.
-    pub fn disconnect(&mut self) {
-        self.client = None;
-    }
-
-    /// Sends KV.SHARDING with these arguments, and again while nodes are silent or have no leader.
     fn ask(&mut self, args: &[&[u8]]) -> anyhow::Result<Reply> {
-        let (request, until) = ([&[&b"KV.SHARDING"[..]], args].concat(), Instant::now() + SILENCE_MAX);
-        loop {
-            let reply = self.client().and_then(|client| {
-                client.put(&request);
-                client.reply()
-            });
-            let silence = match reply {
-                Ok(Reply::Error(text)) if text.starts_with(b"NOQUORUM") => {
-                    anyhow!("{}", String::from_utf8_lossy(&text))
-                }
-                Ok(Reply::Error(text)) => bail!("{}", refusal(&String::from_utf8_lossy(&text))),
-                Ok(reply) => return Ok(reply),
-                Err(error) => error,
-            };
-            self.disconnect();
-            if Instant::now() >= until {
-                let changes = args != [b"RANGES"];
-                return Err(silence.context(if changes {
-                    "no answer; if the change has begun, it continues by itself"
-                } else {
-                    "no answer"
-                }));
-            }
-            std::thread::sleep(PAUSE_MAX);
-        }
+        self.link.ask(&[&[&b"KV.SHARDING"[..]], args].concat(), args != [b"RANGES"])
     }
 
     /// The ranges with keys of clients, in the order of these.
@@ -270,19 +218,6 @@ impl Sharding {
     pub fn ranges(&mut self) -> anyhow::Result<Vec<Range>> {
         let Reply::Array(rows) = self.ask(&[b"RANGES"])? else { bail!("the node's answer is no list of ranges") };
         rows.iter().map(Range::parse).collect::<Option<_>>().context("the node tells of a malformed range")
-    }
-
-    /// The nodes' addresses for clients, by their ids. Empty if INFO fails: the user may lack the right to it.
-    pub fn addresses(&mut self) -> BTreeMap<String, String> {
-        let info = self.client().and_then(|client| {
-            let sections = [client.call_text(&["INFO", "server"])?, client.call_text(&["INFO", "raft"])?];
-            NodeInfo::parse(&sections.join("\r\n"))
-        });
-        let Ok(info) = info else {
-            self.disconnect();
-            return BTreeMap::new();
-        };
-        info.members.iter().filter_map(|member| Some((member.node.clone(), member.address()?))).collect()
     }
 
     /// Gives the consent to splits.
@@ -313,7 +248,7 @@ impl Sharding {
         let existed = self.has_cut(cut)?;
         let done = match self.until_done(&[b"MERGE", cut.db.to_string().as_bytes(), &cut.key]) {
             // The first reply was lost, and the repeated request found nothing to do.
-            Err(_) if existed && self.client.is_some() && !self.has_cut(cut)? => "the ranges are merged".to_owned(),
+            Err(_) if existed && self.link.is_open() && !self.has_cut(cut)? => "the ranges are merged".to_owned(),
             done => done?,
         };
         self.wait_settled(cut).map(|()| done)
@@ -321,17 +256,12 @@ impl Sharding {
 
     /// Adds the nodes that do not answer to the error of a merge, if the cluster has kept the cut.
     pub fn name_silent_nodes(&mut self, cut: &Cut, error: anyhow::Error) -> anyhow::Error {
-        if self.client.is_none() || !self.has_cut(cut).unwrap_or(false) {
+        if !self.link.is_open() || !self.has_cut(cut).unwrap_or(false) {
             return error;
         }
         let mut silent = Vec::new();
-        for (node, address) in self.addresses() {
-            // NOAUTH is an answer too, so no login is needed.
-            let reply = (self.target.dial)(&address, ANSWER_WITHIN).and_then(|mut client| {
-                client.put(&["PING"]);
-                client.reply()
-            });
-            if reply.is_err() {
+        for (node, address) in self.link.addresses() {
+            if !self.link.is_up(&address) {
                 silent.push(format!("node {node} at {address}"));
             }
         }
@@ -371,18 +301,6 @@ impl Sharding {
             std::thread::sleep(pause);
             pause = (pause * 3 / 2).min(PAUSE_MAX);
         }
-    }
-}
-
-/// A node's error in the words of this program.
-fn refusal(error: &str) -> &str {
-    match error.split_once(' ') {
-        Some(("NOAUTH", _)) => "the node wants a password: give --password-file FILE",
-        Some(("ERR", why)) if why.starts_with("unknown command") => {
-            "the node runs a version without ranges: upgrade it"
-        }
-        Some(("ERR", why)) => why,
-        _ => error,
     }
 }
 

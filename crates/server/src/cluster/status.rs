@@ -80,7 +80,7 @@ impl ClusterStatus {
         loop {
             let survey = survey::gather(addresses, credentials);
             if survey.nodes.is_empty() {
-                bail!("no node answers; name one with --node HOST:PORT: {}", survey.silent.join("; "));
+                bail!("no node answers; name one with --connect HOST:PORT: {}", survey.silent.join("; "));
             }
             let status = judge(&survey.nodes);
             // With cuts, leaders move by themselves, and may have done so between the answers of two nodes.

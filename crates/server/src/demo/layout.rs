@@ -172,12 +172,12 @@ impl Layout {
         format!(
             "write a gigabyte, and watch it spread in the web console:\n  redis-benchmark{tls} -p {port} -t set -r 100000000 -n 250000 -d 4000\n\
              have a dead node's data copied sooner than after five minutes:\n  \
-             {program} cluster placement --repair-after 20s --peer {peer} --cluster-secret-file {secret}\n",
+             {program} cluster placement --repair-after 20s --connect {node}{trust}\n",
             tls = self.with_tls(" --tls --cacert"),
             port = self.nodes[0].listen.port(),
             program = self.program,
-            peer = self.nodes[0].peer,
-            secret = self.secret.display(),
+            node = self.nodes[0].listen,
+            trust = self.with_tls(" --tls-ca-cert-file"),
         )
     }
 

@@ -187,7 +187,7 @@ impl Demo {
         format!(
             "{table}\ndata in {dir}{stays}\n\ntry it, on any node:\n  redis-cli{cli_tls} -p {first} set greeting hello\n  \
              redis-cli{cli_tls} -p {last} get greeting\nkill one, watch, and start it again:\n  kill -9 {pid}\n  \
-             {program} cluster status --node {nodes}{status_tls}\n  {program} start --config {config}\nadd one more (it stays when the demo ends):\n  {join}\n{spread}Ctrl-C stops all.\n\n",
+             {program} cluster status --connect {nodes}{status_tls}\n  {program} start --config {config}\nadd one more (it stays when the demo ends):\n  {join}\n{spread}Ctrl-C stops all.\n\n",
             spread = layout.how_to_spread(),
             join = layout.how_to_join(),
             cli_tls = layout.with_tls(" --tls --cacert"),

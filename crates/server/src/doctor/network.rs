@@ -7,6 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use dstore_import::Login;
 use dstore_resp::Reply;
 
 use super::Finding;
@@ -50,7 +51,7 @@ pub(super) fn ask_peers(config: &Config) -> Peers {
     let named = config.cluster.peers.iter().chain(&config.cluster.join);
     let others: BTreeSet<&PeerAddress> = named.filter(|peer| Some(*peer) != own.as_ref()).collect();
     let credentials = Credentials {
-        password: config.requirepass.as_ref().map(|password| password.reveal().to_owned()),
+        login: Login { user: None, password: config.requirepass.as_ref().map(|password| password.reveal().into()) },
         ..Credentials::default()
     };
     let (tell, answers) = channel();
@@ -89,9 +90,7 @@ fn ask(address: &str, credentials: &Credentials) -> Result<Told, String> {
 /// How far the node's clock differs from ours, at least.
 fn clock_apart(address: &str, credentials: &Credentials) -> Option<Duration> {
     let mut client = credentials.connect(address, ANSWER_WITHIN).ok()?;
-    if let Some(password) = &credentials.password {
-        client.call(&["AUTH", password]).ok()?;
-    }
+    credentials.log_in(&mut client).ok()?;
     let date = || SystemTime::now().duration_since(UNIX_EPOCH).ok();
     let before = date()?;
     let Reply::Array(parts) = client.call(&["TIME"]).ok()? else { return None };

@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use dstore_import::Stream;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use super::files::{certificates, private_key, read, roots};
 use super::provider::provider;
@@ -19,15 +19,15 @@ use crate::private::read_key;
 /// The arguments of a tool that connects to nodes with TLS.
 #[derive(Args, Clone, Debug, Default)]
 pub struct TlsArgs {
-    /// Connect with TLS, to nodes whose certificate is from an authority in this file
+    /// Connect with TLS, to nodes whose certificate is from an authority in this file [env: DSTORE_TLS_CA_CERT_FILE] [default: for rediss://, those that this machine trusts]
     #[arg(long, value_name = "FILE")]
     pub tls_ca_cert_file: Option<PathBuf>,
 
-    /// Certificate for nodes that want one from their clients
-    #[arg(long, value_name = "FILE", requires = "tls_key_file", requires = "tls_ca_cert_file")]
+    /// Certificate for nodes that want one from their clients [env: DSTORE_TLS_CERT_FILE]
+    #[arg(long, value_name = "FILE", requires = "tls_key_file")]
     pub tls_cert_file: Option<PathBuf>,
 
-    /// Its key
+    /// Its key [env: DSTORE_TLS_KEY_FILE]
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
     pub tls_key_file: Option<PathBuf>,
 }
@@ -43,9 +43,28 @@ impl TlsArgs {
     ///
     /// A file cannot be used.
     pub fn client(&self) -> anyhow::Result<Option<TlsClient>> {
-        let Some(authority) = &self.tls_ca_cert_file else { return Ok(None) };
+        if self.tls_ca_cert_file.is_none() && self.tls_cert_file.is_some() {
+            bail!("a client's certificate needs TLS: use rediss://, or name the file with the CA's certificate");
+        }
+        self.tls_ca_cert_file.as_ref().map(|_| self.required_client()).transpose()
+    }
+
+    /// The client for `rediss://`.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be used.
+    pub fn required_client(&self) -> anyhow::Result<TlsClient> {
+        let trusted = match &self.tls_ca_cert_file {
+            Some(authority) => roots(&read(authority)?, authority)?,
+            None => {
+                let mut trusted = RootCertStore::empty();
+                trusted.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+                trusted
+            }
+        };
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-        let builder = builder.with_root_certificates(roots(&read(authority)?, authority)?);
+        let builder = builder.with_root_certificates(trusted);
         let config = match (&self.tls_cert_file, &self.tls_key_file) {
             (Some(certificate), Some(key)) => {
                 let chain = certificates(&read(certificate)?, certificate)?;
@@ -57,7 +76,7 @@ impl TlsArgs {
             (None, None) => builder.with_no_client_auth(),
             _ => bail!("a certificate needs its key: give both --tls-cert-file and --tls-key-file"),
         };
-        Ok(Some(TlsClient(Arc::new(config))))
+        Ok(TlsClient(Arc::new(config)))
     }
 }
 
@@ -92,14 +111,29 @@ impl TlsClient {
         self.0
     }
 
-    /// Starts TLS on a connection to `address`, `host:port`. The handshake follows with the first bytes.
+    /// Starts TLS on a connection to `address`, `host:port`.
     ///
     /// # Errors
     ///
-    /// The host has no name that a certificate could have.
-    pub fn begin(&self, address: &str, stream: TcpStream) -> anyhow::Result<Secured> {
+    /// The handshake fails.
+    pub fn begin(&self, address: &str, mut stream: TcpStream) -> anyhow::Result<Secured> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).with_context(|| format!("`{host}` is no name of a host"))?;
-        Ok(Secured(StreamOwned::new(ClientConnection::new(self.0.clone(), name)?, stream)))
+        let mut connection = ClientConnection::new(self.0.clone(), name)?;
+        while connection.is_handshaking() {
+            connection.complete_io(&mut stream).map_err(explain)?;
+        }
+        Ok(Secured(StreamOwned::new(connection, stream)))
     }
+}
+
+fn explain(error: io::Error) -> anyhow::Error {
+    let cause = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
+            "its CA is not trusted: name it with --tls-ca-cert-file, or --source-tls-ca-cert-file for the source of an import"
+        }
+        Some(rustls::Error::InvalidMessage(_)) | None => "no TLS handshake: is this a port with TLS?",
+        Some(_) => "the TLS handshake failed",
+    };
+    anyhow::Error::new(error).context(cause)
 }

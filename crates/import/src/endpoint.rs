@@ -1,0 +1,93 @@
+//! [`Endpoint`]: a server as users name it.
+
+use std::net::Ipv6Addr;
+use std::str::FromStr;
+
+use anyhow::{Context, bail, ensure};
+use percent_encoding::percent_decode_str;
+
+use crate::client::Login;
+
+const DEFAULT_PORT: u16 = 6379;
+/// Errors never repeat the text, which may contain a password.
+const FORMS: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password";
+
+/// `host[:port]`, or a URL: `redis[s]://[user[:password]@]host[:port][/database]`.
+pub struct Endpoint {
+    /// `host:port`
+    pub address: String,
+    /// The user and the password, as far as they are given.
+    pub login: Login,
+    /// Whether the URL asks for TLS; none without a URL.
+    pub has_tls: Option<bool>,
+    /// The database that the URL names.
+    pub database: Option<u64>,
+}
+
+impl FromStr for Endpoint {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> anyhow::Result<Endpoint> {
+        let Some((scheme, rest)) = text.trim().split_once("://") else {
+            let address = address(text.trim())?;
+            return Ok(Endpoint { address, login: Login::default(), has_tls: None, database: None });
+        };
+        let has_tls = match &*scheme.to_ascii_lowercase() {
+            "redis" | "valkey" => Some(false),
+            "rediss" | "valkeys" => Some(true),
+            _ => bail!("a URL begins with redis://, or with rediss:// for TLS"),
+        };
+        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let login = Login {
+            user: (!user.is_empty()).then(|| percent_decode_str(user).decode_utf8_lossy().into_owned()),
+            password: (!password.is_empty()).then(|| percent_decode_str(password).collect()),
+        };
+        ensure!(!rest.contains('?'), "the options after ? in a URL belong to a client library: remove them");
+        let (host, path) = rest.trim_end_matches('/').split_once('/').unwrap_or((rest.trim_end_matches('/'), ""));
+        let database = (!path.is_empty()).then(|| path.parse().ok().context(FORMS)).transpose()?;
+        Ok(Endpoint { address: address(host)?, login, has_tls, database })
+    }
+}
+
+fn address(text: &str) -> anyhow::Result<String> {
+    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok().context(FORMS)?),
+        None => (text, DEFAULT_PORT),
+    };
+    // A port alone would be looked up as a numeric address.
+    ensure!(!host.bytes().all(|byte| byte.is_ascii_digit()) && !host.contains(['@', '/', ' ']), FORMS);
+    let is_bare_v6 = host.parse::<Ipv6Addr>().is_ok();
+    ensure!(is_bare_v6 || host.contains(':') == host.starts_with('['), "write an IPv6 address as [ADDRESS]:PORT");
+    Ok(if is_bare_v6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_and_urls_are_read() {
+        for (text, expected) in [
+            (" db ", "db:6379 / None"),
+            ("[::1]", "[::1]:6379 / None"),
+            ("::1:7001", "[::1]:7001 / None"),
+            ("redis://db:1/", "db:1 / Some(false)"),
+            ("REDISS://:a%2Cb@[::1]:2/0", "[::1]:2 /a,b Some(true)"),
+            ("valkey://me%40work:p@s:/?@db", "db:6379 me@work/p@s:/? Some(false)"),
+        ] {
+            let Endpoint { address, login, has_tls, .. } = text.parse().unwrap();
+            let (user, password) = (login.user.unwrap_or_default(), login.password.unwrap_or_default());
+            assert_eq!(format!("{address} {user}/{} {has_tls:?}", password.escape_ascii()), expected);
+        }
+    }
+
+    #[test]
+    fn an_error_does_not_repeat_a_password() {
+        for text in
+            ["", "7001", "::1", "db:70000", "hunter@db", "redis://:hunter", "http://:hunter@db", "redis://db?p=hunter"]
+        {
+            assert!(!format!("{:#}", text.parse::<Endpoint>().err().expect(text)).contains("hunter"));
+        }
+    }
+}

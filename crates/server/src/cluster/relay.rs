@@ -1,0 +1,24 @@
+//! An operator's request with a user's rights: `KV.CLUSTER`, which any node passes on to the responsible one.
+
+use anyhow::{Context, bail};
+use dstore_node::{Administer, Administered};
+use dstore_resp::Reply;
+use prost::Message as _;
+
+use super::link::Link;
+
+pub(super) fn ask(link: &mut Link, request: &Administer) -> anyhow::Result<Administered> {
+    let (operation, body) = match request {
+        Administer { check: Some(it), .. } => ("CHECK", it.encode_to_vec()),
+        Administer { invite: Some(it), .. } => ("INVITE", it.encode_to_vec()),
+        Administer { relocate: Some(it), .. } => ("MOVE", it.encode_to_vec()),
+        Administer { policy: Some(it), .. } => ("PLACEMENT", it.encode_to_vec()),
+        Administer { remove: Some(it), .. } => ("REMOVE", it.encode_to_vec()),
+        Administer { hand_over: Some(it), .. } => ("TRANSFER-LEADER", it.encode_to_vec()),
+        _ => bail!("this request needs the cluster's secret"),
+    };
+    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], request.check.is_none())?;
+    let parts = if let Reply::Array(parts) = &reply { &parts[..] } else { std::slice::from_ref(&reply) };
+    let [Reply::Bulk(answer)] = parts else { bail!("the node has answered {reply:?}") };
+    Administered::decode(&answer[..]).context("the node's answer is malformed")
+}
