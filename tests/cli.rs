@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use dstore_e2e::connect;
 use dstore_testkit::cluster::write_secret;
+use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, PATIENCE, Starting, dstore_program, run, run_to_end};
 use dstore_testkit::scratch::Scratch;
 
@@ -93,6 +94,24 @@ fn a_typo_in_the_configuration_is_refused_with_its_place() {
     std::fs::remove_file(&config).unwrap();
     let missing = run_to_end(&mut Dstore::on(&data).flags(&["--config", config.to_str().unwrap()]).command(), b"");
     assert_refused(&missing, &["dstore.toml"]);
+}
+
+#[test]
+fn a_redis_conf_is_translated_and_a_tilde_is_the_home_directory() {
+    let scratch = Scratch::new("cli");
+    let (home, port) = (scratch.directory("home"), free_ports(1)[0]);
+    let dstore = |line: &str| {
+        let mut command = Command::new(dstore_program());
+        command.current_dir(scratch.path()).env("HOME", &home).args(line.split(' '));
+        command
+    };
+    std::fs::write(scratch.path().join("redis.conf"), format!("bind 127.0.0.1 -::1\nport {port}\ndir ~\n")).unwrap();
+    let listen = format!("listen = \"127.0.0.1:{port}\"");
+    assert_refused(&run_to_end(&mut dstore("start --config redis.conf"), b""), &[&listen, "dstore convert redis.conf"]);
+    std::fs::write(scratch.path().join("d.toml"), run(&mut dstore("convert redis.conf"), b"")).unwrap();
+    let _node = Starting::spawn(dstore("start --config d.toml --log-level INFO"), &scratch, "dstore.stderr");
+    run(&mut dstore(&format!("cluster status --wait=30 --connect 127.0.0.1:{port}")), b"");
+    assert!(home.join("dstore/IDENTITY").exists() && !scratch.path().join("~").exists());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use clap_complete::Shell;
 use crate::backup::Backup;
 use crate::bench::Bench;
 use crate::cluster::command::ClusterCommand;
-use crate::config::{ByteSize, Settings};
+use crate::config::{ByteSize, RedisConf, Settings};
 use crate::console::say;
 use crate::debug::DebugCommand;
 use crate::doctor::Doctor;
@@ -80,7 +80,7 @@ enum Command {
             A running server is followed: first all keys are copied, then every change, for as long as applications still use it. \
             When you press Enter, both sides are compared, and then the source holds back writes. At `ready`, point your applications \
             to the cluster, and press Enter again. If the import is interrupted while it follows, the same command goes on.",
-        after_help = "Examples:\n  dstore import redis://cache.example:6379 --to node1:6379,node2:6379\n  \
+        after_help = "Examples:\n  dstore import redis://cache.example:6379 --connect node1:6379,node2:6379\n  \
             dstore import redis://admin@10.0.0.5 --source-password-file source-password\n  dstore import dump.rdb\n\n\
             Without a terminal, the signal SIGUSR1 stands for Enter.\n\
             Exit codes:\n  0  everything is in the cluster\n  1  it is not: the last lines say why"
@@ -100,7 +100,7 @@ enum Command {
     #[command(
         long_about = "Measure a cluster, or a Redis, with three kinds of load: reads and writes per second, and how long they take.\n\n\
             Writes keys with a prefix of its own, and removes them at the end, also after Ctrl-C. It runs on one core: if that is busy, \
-            start several at once.",
+            start several at once. Connections are spread over the nodes given; by default it finds a local node or a demo.",
         after_help = "Exit codes:\n  0  every request succeeded\n  1  some did not, or nobody answers\n  2  wrong usage\n\n\
             Examples:\n  dstore bench\n  dstore bench --connect node1:6379,node2:6379,node3:6379 --load write --seconds 60"
     )]
@@ -130,14 +130,23 @@ enum Command {
     )]
     Restore(Restore),
 
-    /// Write a backup as an .rdb file, which Redis and Valkey load
+    /// Write a running cluster, or a backup, as an .rdb file, which Redis and Valkey load
     #[command(
-        long_about = "Write a backup as an .rdb file, which Redis and Valkey load.\n\n\
-            Needs as much disk space beside the file as the data has.",
+        long_about = "Write a running cluster, or a backup, as an .rdb file, which Redis and Valkey load.\n\n\
+            The file has every key as it was at one moment. Needs up to twice the size of the data beside the file.",
         after_help = "Exit codes:\n  0  every key is in the file\n  1  some are not, or nothing was written: the last lines say why\n\n\
-            Examples:\n  dstore export /backup dump.rdb\n  dstore export /backup dump.rdb --to '2026-12-23 16:29:04' --for valkey"
+            Examples:\n  dstore export dump.rdb --connect 10.0.0.1:6379\n  \
+            dstore export /backup dump.rdb --to '2026-12-23 16:29:04' --for valkey"
     )]
     Export(Export),
+
+    /// Print the configuration that corresponds to a redis.conf
+    #[command(after_help = "Example:\n  dstore convert /etc/redis/redis.conf > dstore.toml")]
+    Convert {
+        /// The configuration of a Redis or Valkey
+        #[arg(value_name = "redis.conf")]
+        file: PathBuf,
+    },
 
     /// Print completions for a shell, or write man pages
     Describe {
@@ -241,6 +250,10 @@ pub fn main() -> anyhow::Result<ExitCode> {
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
         Command::Export(export) => export.run(),
+        Command::Convert { file } => {
+            say(&RedisConf::read(&file)?.toml());
+            Ok(ExitCode::SUCCESS)
+        }
         Command::Describe { form, directory } => describe(form, directory).map(|()| ExitCode::SUCCESS),
         Command::Cert(Cert { dir, name }) => {
             say(&issue(&dir, &name)?.text());

@@ -48,7 +48,7 @@ fn is_comment(line: &str) -> bool {
 }
 
 /// Decodes what Windows PowerShell writes. Random bytes may begin with the same mark, but are not mostly ASCII.
-fn from_utf16(bytes: &[u8]) -> Option<String> {
+pub fn from_utf16(bytes: &[u8]) -> Option<String> {
     // A lone zero is what is left of a line feed that was trimmed.
     let (units, [] | [0]) = bytes.as_chunks::<2>() else { return None };
     let unit = match units.first()? {

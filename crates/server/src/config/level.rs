@@ -9,6 +9,8 @@ pub enum LogLevel {
     /// Errors that stop the node.
     Error,
     /// Problems that an operator should look at.
+    #[serde(alias = "warning")]
+    #[value(alias = "warning")]
     Warn,
     /// Events that an operator wants to know about.
     Info,

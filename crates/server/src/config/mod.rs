@@ -5,11 +5,14 @@
 
 mod announce;
 mod cluster;
+mod file;
+mod home;
 mod level;
 mod listen;
 mod password;
 mod peer;
 mod period;
+mod redis_conf;
 mod settings;
 mod size;
 mod tls;
@@ -26,6 +29,7 @@ pub use self::level::LogLevel;
 pub use self::password::Password;
 pub use self::peer::PeerAddress;
 pub use self::period::Period;
+pub use self::redis_conf::RedisConf;
 pub use self::settings::{AuthClients, Reads, Settings};
 use self::settings::{bytes_in, ms_in};
 pub use self::size::ByteSize;
@@ -86,7 +90,8 @@ impl Settings {
     /// # Errors
     ///
     /// There is no data directory, or a value is out of range.
-    pub fn resolve(self) -> anyhow::Result<Config> {
+    pub fn resolve(mut self) -> anyhow::Result<Config> {
+        self.expand_paths()?;
         let cluster = ClusterConfig::resolve(&self)?;
         let tls = TlsConfig::resolve(&self)?;
         let announce = AnnounceConfig::resolve(&self)?;

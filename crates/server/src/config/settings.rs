@@ -5,15 +5,18 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use serde::Deserialize;
 
 use super::announce::AnnouncedAddress;
+use super::file::{decode, parse};
+use super::home::expand;
 use super::level::LogLevel;
 use super::listen::ListenAddress;
 use super::password::Password;
 use super::period::Period;
+use super::redis_conf::{RedisConf, is_redis_conf};
 use super::size::ByteSize;
 use crate::private::{check_private, read_secret};
 use crate::token::JoinToken;
@@ -44,7 +47,7 @@ pub struct Settings {
     pub announce: Option<AnnouncedAddress>,
 
     /// Log level: error, warn, info, debug or trace. [default: info]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", ignore_case = true)]
     pub log_level: Option<LogLevel>,
 
     /// Memory of the node. The cache of records gets 3/8 of the first GiB and 5/8 of the rest. [default: a quarter of the machine's or the container's, at most 16GiB]
@@ -133,7 +136,7 @@ pub struct Settings {
     pub election_timeout_ms: Option<u64>,
 
     /// How a leader confirms its leadership before it answers a read. [default: lease]
-    #[arg(long, value_name = "HOW", help_heading = CLUSTER)]
+    #[arg(long, value_name = "HOW", ignore_case = true, help_heading = CLUSTER)]
     pub reads: Option<Reads>,
 
     /// Answer reads on followers, after asking the leader for its commit index. [default: false]
@@ -207,7 +210,7 @@ pub struct Settings {
     pub tls_ca_cert_file: Option<PathBuf>,
 
     /// Whether clients need certificates. [default: yes]
-    #[arg(long, value_name = "WHETHER", help_heading = TLS)]
+    #[arg(long, value_name = "WHETHER", ignore_case = true, help_heading = TLS)]
     pub tls_auth_clients: Option<AuthClients>,
 
     /// Use TLS for metrics and health checks too. [default: false]
@@ -241,16 +244,33 @@ impl Settings {
     pub fn read(path: &Path) -> anyhow::Result<Settings> {
         let cannot = || format!("cannot read the configuration {}", path.display());
         let mut file = File::open(path).with_context(cannot)?;
-        let mut text = String::new();
-        file.read_to_string(&mut text).with_context(cannot)?;
-        let settings: Settings = toml::from_str(&text).map_err(|error| {
-            let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-            anyhow::anyhow!("{} line {line}: {}", path.display(), error.message().replace('\n', " "))
-        })?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).with_context(cannot)?;
+        let shown = path.display();
+        let text = decode(&bytes).map_err(|why| anyhow!("{shown} {why}"))?;
+        if is_redis_conf(&text) {
+            bail!(
+                "{shown} is a configuration of Redis. In TOML it is: {}. `dstore convert {shown} > dstore.toml` writes that, with notes \
+                 on the other directives",
+                RedisConf::read(path)?.settings().join(", ")
+            );
+        }
+        let settings: Settings = parse(&text).map_err(|why| anyhow!("{shown} {why}"))?;
         if settings.requirepass.is_some() {
             check_private(&file, path, "configuration with the password")?;
         }
         Ok(settings)
+    }
+
+    /// Puts the home directory in place of `~`.
+    pub(super) fn expand_paths(&mut self) -> anyhow::Result<()> {
+        let tls = [&mut self.tls_cert_file, &mut self.tls_key_file, &mut self.tls_ca_cert_file];
+        let others =
+            [&mut self.data_dir, &mut self.cluster_secret_file, &mut self.requirepass_file, &mut self.audit_log];
+        for path in tls.into_iter().chain(others).flatten() {
+            *path = expand(path, std::env::home_dir().as_deref())?;
+        }
+        Ok(())
     }
 
     /// The password for clients, from the flag or the file.

@@ -5,14 +5,14 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
-/// A number of bytes, written `4096`, `64KiB`, `512MiB` or `2GiB`.
+/// A number of bytes, written `4096`, `64KiB`, `1.5GiB` or `4Gi`.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
 #[serde(try_from = "ByteSizeForm")]
 pub struct ByteSize(pub u64);
 
 /// The two forms of a size in TOML: an integer, or a string with a unit.
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "write a size such as 4096, \"64KiB\" or \"1.5GiB\"")]
 enum ByteSizeForm {
     Plain(u64),
     Text(String),
@@ -36,14 +36,22 @@ impl FromStr for ByteSize {
         let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
         let scale: u64 = match text[digits.len()..].trim().to_ascii_lowercase().as_str() {
             "" | "b" => 1,
-            "k" | "kb" | "kib" => 1 << 10,
-            "m" | "mb" | "mib" => 1 << 20,
-            "g" | "gb" | "gib" => 1 << 30,
-            "t" | "tb" | "tib" => 1 << 40,
+            "k" | "kb" | "ki" | "kib" => 1 << 10,
+            "m" | "mb" | "mi" | "mib" => 1 << 20,
+            "g" | "gb" | "gi" | "gib" => 1 << 30,
+            "t" | "tb" | "ti" | "tib" => 1 << 40,
             unit => return Err(format!("`{unit}` is not a unit of size: use B, KiB, MiB, GiB or TiB")),
         };
-        let number: u64 = digits.parse().map_err(|_| format!("`{text}` is not a size such as 4096, 64KiB or 2GiB"))?;
-        number.checked_mul(scale).map(ByteSize).ok_or_else(|| format!("`{text}` is too large"))
+        let digits = digits.trim_start().replace('_', "");
+        // Without a unit, a point may separate thousands.
+        let (whole, fraction) = digits.split_once('.').filter(|_| scale > 1).unwrap_or((&digits, ""));
+        let number = format!("{whole}{fraction}").parse::<u64>().ok().zip(10u128.checked_pow(fraction.len() as u32));
+        let (number, divisor) =
+            number.ok_or_else(|| format!("`{text}` is not a size such as 4096, 64KiB or 1.5GiB"))?;
+        (u128::from(number) * u128::from(scale) / divisor)
+            .try_into()
+            .map(ByteSize)
+            .map_err(|_| format!("`{text}` is too large"))
     }
 }
 
@@ -67,6 +75,11 @@ mod tests {
         assert_eq!("64KiB".parse(), Ok(ByteSize(65536)));
         assert_eq!("2 GiB".parse(), Ok(ByteSize(2 << 30)));
         assert_eq!("512mb".parse(), Ok(ByteSize(512 << 20)));
+        assert_eq!("4Gi".parse(), Ok(ByteSize(4 << 30)));
+        assert_eq!("1.5GiB".parse(), Ok(ByteSize(3 << 29)));
+        ["1,5GiB", "1.024", "1.2.3k", "-1k"]
+            .iter()
+            .for_each(|text| assert!(text.parse::<ByteSize>().is_err(), "{text}"));
         assert!("12 parsecs".parse::<ByteSize>().is_err());
         assert!("".parse::<ByteSize>().is_err());
         assert!("99999999999TiB".parse::<ByteSize>().is_err());
