@@ -106,6 +106,7 @@ pub use growth::Growth;
 pub use layer::{Bounds, Layer, scan_through};
 pub use meter::{Meter, RECORD_BYTES};
 pub use policy::Policy;
+pub use script::library::declares_no_writes;
 pub use shared::{Shared, parse_bytes};
 pub use size::{has_size, size_of_record};
 pub use strings::get_plain;

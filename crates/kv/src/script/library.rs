@@ -70,6 +70,18 @@ fn key_of(name: &[u8]) -> Bytes {
     key(Table::Functions, &name.to_ascii_lowercase())
 }
 
+/// Whether the first argument of EVAL, EVALSHA or FCALL is, or names, code with the flag `no-writes`. `get` reads a stored record.
+pub fn declares_no_writes(command: CommandId, code: &[u8], get: impl Fn(&[u8]) -> Option<Bytes>) -> bool {
+    let of_text = |text: &[u8]| dstore_script::Header::of(text).ok().map(|header| header.flags);
+    let flags = match command {
+        CommandId::Eval => of_text(code),
+        _ if code.len() > NAME_BYTES_MAX => None,
+        CommandId::EvalSha => get(&key(Table::Texts, &code.to_ascii_lowercase())).and_then(|text| of_text(&text)),
+        _ => get(&key_of(code)).and_then(|record| Record::decode(&record)).map(|record| record.flags),
+    };
+    flags.is_some_and(|flags| flags.no_writes)
+}
+
 /// The text of an existing library.
 fn library_text(evaluation: &Evaluation<'_>, sha: &str) -> Result<Bytes, Stop> {
     store::text(evaluation, sha)?.ok_or_else(|| Stop::error("ERR Library not found"))
