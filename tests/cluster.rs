@@ -57,11 +57,12 @@ fn any_node_sets_and_reads() {
             assert_eq!(got, format!("by {writer}\n"), "written through node {writer}, read through node {reader}");
         }
     }
-    // Every node takes writes, and says so to clients that look for a master.
+    // Every node takes writes, also those that call themselves replicas.
     for node in cluster.nodes() {
         let mut connection = connect(cluster.address(node));
         let info: String = redis::cmd("INFO").arg("replication").query(&mut connection).unwrap();
-        assert!(info.contains("role:master"), "{info}");
+        let leads = cluster.raft(node).unwrap().role == "leader";
+        assert!(info.contains(if leads { "role:master" } else { "slave_read_only:0" }), "{info}");
     }
     let leaders = cluster.nodes().filter(|node| cluster.raft(*node).unwrap().role == "leader").count();
     assert_eq!(leaders, 1, "{}", cluster.describe());

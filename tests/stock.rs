@@ -95,7 +95,9 @@ fn sentinel_clients_leave_a_leader_that_hangs() {
 #[test]
 fn every_command_tells_the_announced_names_and_ports() {
     let mut cluster = Plan::new("announce").flags(&STEADY).prepare();
-    cluster.nodes().for_each(|node| cluster.add_flags(node, &["--announce", &format!("n{node}.invalid:900{node}")]));
+    cluster.nodes().for_each(|node| {
+        cluster.add_flags(node, &["--behind-proxy", "--announce", &format!("n{node}.invalid:900{node}")])
+    });
     cluster.start_all();
     let requests = [
         ("CLUSTER SLOTS", "H P", 3),
@@ -165,6 +167,7 @@ fn waitaof_counts_the_disks_that_have_a_write() {
     let follower = cluster.others(leader)[0];
     assert_eq!(told(&cluster, follower, "SET k 1"), "OK");
     assert_eq!(ask(&cluster, follower, &["WAITAOF", "0", "0", "0"]), Reply::Array(vec![Reply::Integer(1); 2]));
+    assert_eq!(told(&cluster, follower, "WAITAOF 1 2 0"), "1 2");
     cluster.wait_all_equal();
     let mut client = Client::connect(cluster.address(leader), PATIENCE).unwrap();
     let mut say = |request: &str| flat(&call(&mut client, &request.split(' ').collect::<Vec<_>>()));

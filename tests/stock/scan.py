@@ -19,3 +19,7 @@ for names, count in [(sessions, 10), (comb, 1500)]:
         found += page
         assert len(found) < 10 * len(names), "the scan does not end"
     assert sorted(found) == sorted(names), f"{len(set(found))} of {len(names)} keys"
+
+in_cluster_mode = redis.RedisCluster("127.0.0.1", int(sys.argv[1]), decode_responses=True, socket_timeout=60)
+assert sorted(in_cluster_mode.scan_iter(count=1000)) == sorted(comb)
+assert in_cluster_mode.dbsize(target_nodes=redis.RedisCluster.PRIMARIES) == len(comb)

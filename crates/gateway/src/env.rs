@@ -1,5 +1,6 @@
 //! [`LocalNode`]: the node that a gateway belongs to, and what the two tell each other.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -7,6 +8,7 @@ use dstore_kv::Shared;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::RangeId;
 use dstore_wire::Now;
+use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::Awaited;
 
 /// The time of an event, and the node that the gateway belongs to.
@@ -37,6 +39,15 @@ pub trait LocalNode {
 
     /// The replication state of a range, as this node knows it.
     fn replication(&self, range: RangeId) -> Replication;
+
+    /// The ranges whose figures for INFO only other nodes have, with their leaders.
+    fn lacking_figures(&self) -> BTreeMap<RangeId, u64>;
+
+    /// What another node has asked about ranges, as far as they are served here.
+    fn figures(&self, now: Now, ranges: &[u64], with_expires: bool) -> Vec<RangeTold>;
+
+    /// Whether the first argument of EVAL, EVALSHA or FCALL is, or names, code with the flag `no-writes`.
+    fn declares_no_writes(&self, command: CommandId, code: &[u8]) -> bool;
 
     /// Those of this gateway's batches that a range on this node works on. They do not time out.
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited;
@@ -80,6 +91,12 @@ pub struct ClientStats<'a> {
     pub facts: &'a ServerInfo,
     /// Whether the client that asks has come to a port with TLS beside a plain one.
     pub on_tls_port: bool,
+    /// Whether that client takes this node for a Sentinel.
+    pub is_sentinel: bool,
+    /// The primary's host and port, if this node calls itself a replica.
+    pub replica_of: Option<(String, u16)>,
+    /// What leaders have told about the ranges of [`LocalNode::lacking_figures`].
+    pub told: BTreeMap<RangeId, RangeTold>,
     /// CONFIG's `slowlog-log-slower-than`.
     pub slow_log_slower_us: i64,
     /// Clients connected.
@@ -144,6 +161,10 @@ pub struct ServerInfo {
     pub client_address: String,
     /// The listener with TLS, if there is a plain one too.
     pub tls_beside_plain: Option<SocketAddr>,
+    /// Whether clients reach all nodes by one address.
+    pub is_behind_proxy: bool,
+    /// The memory of the machine, or of the node's control group if that is less.
+    pub system_memory_bytes: u64,
     /// The password of the user `default`, until the cluster stores that user.
     pub password: Option<Bytes>,
     /// Random and secret: passwords of ACL GENPASS are derived from it. Must differ at every start.

@@ -171,6 +171,22 @@ impl Outbox {
         bytes
     }
 
+    /// The place of the next output.
+    pub(crate) fn end(&self) -> usize {
+        self.outputs.len()
+    }
+
+    /// Takes back the messages to a session from that place on. A client gets those of its own command behind the reply.
+    pub(crate) fn take_messages(&mut self, from: usize, id: SessionId) -> Vec<Output> {
+        let is_own = |output: &Output| matches!(output, Output::Reply { session, .. } if *session == id);
+        if !self.outputs.range(from..).any(is_own) {
+            return Vec::new();
+        }
+        let (own, others): (Vec<_>, Vec<_>) = self.outputs.drain(from..).partition(is_own);
+        self.outputs.extend(others);
+        own
+    }
+
     /// Sends a one-way message to a peer.
     pub(crate) fn send(&mut self, to: u64, method: u32, message: &impl prost::Message) {
         self.push(Output::Send { to: NodeId(to), method, body: message.encode_to_vec().into() });

@@ -13,6 +13,9 @@ pub(crate) const NO_AUTH: &str = "NOAUTH Authentication required.";
 /// The error for an outcome that does not fit the request.
 pub(crate) const WRONG_OUTCOME: &str = "ERR the node that leads answered something else";
 
+/// A longer timeout overflows when the date is added, until the year 2109.
+const TIMEOUT_MS_MAX: i64 = i64::MAX - (1 << 42);
+
 pub(crate) fn fail<T>(text: impl Into<String>) -> OrError<T> {
     Err(Reply::error(text))
 }
@@ -30,12 +33,22 @@ pub(crate) fn either(word: &[u8], first: &str, second: &str) -> OrError<bool> {
 /// Parses a timeout as WAIT and CLIENT PAUSE take it.
 pub(crate) fn milliseconds(text: &[u8]) -> OrError<Duration> {
     let Some(number) = parse_i64(text) else { return fail("ERR timeout is not an integer or out of range") };
+    if number > TIMEOUT_MS_MAX {
+        return fail("ERR timeout is out of range");
+    }
     u64::try_from(number).map(Duration::from_millis).or_else(|_| fail("ERR timeout is negative"))
 }
 
 /// An argument as an error reply may quote it.
 pub(crate) fn one_line(text: &[u8]) -> String {
     String::from_utf8_lossy(text).replace(['\r', '\n'], " ")
+}
+
+/// The replies of a command that has one for each argument, as one element of EXEC's array. Redis also counts them as one.
+pub(crate) fn joined(replies: &[Reply], version: ProtocolVersion) -> Reply {
+    let mut bytes = Vec::new();
+    replies.iter().for_each(|reply| encode(reply, version, &mut bytes));
+    Reply::Encoded(bytes.into())
 }
 
 /// The text of an error reply, if it is one.

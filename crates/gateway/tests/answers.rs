@@ -14,6 +14,7 @@ use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, encode};
 use dstore_rpc::{ClusterId, Code, Execution, Identity, Incarnation, NodeId, Status};
 use dstore_storage::{RangeId, Term};
+use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::{Awaited, FORGET};
 use dstore_wire::{NodeLimits, Now, ReplyBudget};
 
@@ -43,6 +44,18 @@ impl LocalNode for Alone {
 
     fn replication(&self, _: RangeId) -> Replication {
         Replication { matched: Some(Vec::new()), ..Replication::default() }
+    }
+
+    fn lacking_figures(&self) -> BTreeMap<RangeId, u64> {
+        BTreeMap::new()
+    }
+
+    fn figures(&self, _: Now, _: &[u64], _: bool) -> Vec<RangeTold> {
+        Vec::new()
+    }
+
+    fn declares_no_writes(&self, _: CommandId, _: &[u8]) -> bool {
+        false
     }
 
     fn working_on(&self, _: Now, _: &Awaited) -> Awaited {

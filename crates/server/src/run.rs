@@ -454,6 +454,8 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         clients_max: config.clients_max,
         client_address: String::new(),
         tls_beside_plain: None,
+        is_behind_proxy: config.behind_proxy,
+        system_memory_bytes: crate::memory::available().map_or(0, |available| available.bytes),
         password: config.requirepass.as_ref().map(|password| Bytes::from(password.reveal().to_owned())),
         secret: random::bytes()?,
     })

@@ -57,6 +57,8 @@ pub struct Item {
     pub work: Work,
     /// The protocol version.
     pub version: ProtocolVersion,
+    /// CLIENT NO-TOUCH: it is no use of its keys, for eviction.
+    pub no_touch: bool,
     /// When the request arrived.
     pub arrived: Time,
 }

@@ -15,7 +15,7 @@ pub const FENCE: MessageMethod<Fence> = MessageMethod::new(14, "fence");
 /// The answer to [`FENCE`].
 pub const FENCE_OPEN: MessageMethod<Fence> = MessageMethod::new(15, "fence-open");
 
-/// Lists, closes or unblocks the clients of another node: see the gateway's module `everywhere`.
+/// Acts on the clients of another node, or asks for figures of its ranges: see the gateway's modules `client_query` and `leaders`.
 pub const CLIENTS: CallMethod<ClientsAsked, ClientsTold> = CallMethod::new(19, "clients");
 
 /// The subscriptions of a node's clients, or changes to them.
@@ -118,6 +118,9 @@ pub struct ClientsAsked {
     /// The full request.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub args: Vec<Bytes>,
+    /// If that is INFO or ROLE: the ranges to tell about.
+    #[prost(uint64, repeated, tag = "2")]
+    pub ranges: Vec<u64>,
 }
 
 /// The result on one node.
@@ -129,4 +132,38 @@ pub struct ClientsTold {
     /// Number of clients closed or unblocked.
     #[prost(int64, tag = "2")]
     pub count: i64,
+    /// Those of the ranges asked for that the node serves.
+    #[prost(message, repeated, tag = "3")]
+    pub ranges: Vec<RangeTold>,
+}
+
+/// Figures of a range, from its leader.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct RangeTold {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The last entry of the leader's log.
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
+    /// The last durable entry of each other member.
+    #[prost(uint64, repeated, tag = "3")]
+    pub matched: Vec<u64>,
+    /// Its size as `maxmemory` counts it, or 0 if that is not measured.
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// By database; only for INFO.
+    #[prost(message, repeated, tag = "5")]
+    pub expires: Vec<Expires>,
+}
+
+/// Keys with an expiry, as far as they were counted.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Expires {
+    /// Their number.
+    #[prost(uint64, tag = "1")]
+    pub keys: u64,
+    /// The sum of their times to live.
+    #[prost(uint64, tag = "2")]
+    pub left_ms: u64,
 }

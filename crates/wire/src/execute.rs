@@ -103,6 +103,8 @@ pub struct WireItem {
     kind: u32,
     #[prost(bool, tag = "2")]
     resp3: bool,
+    #[prost(bool, tag = "15")]
+    no_touch: bool,
     #[prost(message, repeated, tag = "3")]
     commands: Vec<WireCommand>,
     #[prost(message, repeated, tag = "4")]
@@ -175,7 +177,8 @@ fn to_wire(item: &Item) -> WireItem {
         args: command.args.clone(),
         user: command.user.clone(),
     };
-    let mut wire = WireItem { resp3: item.version == ProtocolVersion::Resp3, ..WireItem::default() };
+    let mut wire =
+        WireItem { resp3: item.version == ProtocolVersion::Resp3, no_touch: item.no_touch, ..WireItem::default() };
     match &item.work {
         Work::One(one) => (wire.kind, wire.commands) = (ONE, vec![command(one)]),
         Work::Block { watched, commands } => {
@@ -221,7 +224,7 @@ fn from_wire(wire: WireItem, arrived: Time) -> Option<Item> {
         _ => return None,
     };
     let version = if wire.resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
-    Some(Item { work, version, arrived })
+    Some(Item { work, version, no_touch: wire.no_touch, arrived })
 }
 
 /// Encodes a reply in a protocol version.
@@ -361,7 +364,10 @@ mod tests {
             Work::Watch { db: 2, keys: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] },
         ];
         let version = ProtocolVersion::Resp3;
-        let items = works.into_iter().map(|work| Item { work, version, arrived: Time::from_millis(7) }).collect();
+        let items = works
+            .into_iter()
+            .map(|work| Item { work, version, no_touch: true, arrived: Time::from_millis(7) })
+            .collect();
         let batch = Batch { first: 42, items };
         let mut request = Execute { range: 1, term: 2, ..Execute::default() };
         request.set_batch(Time::from_millis(7), &batch);

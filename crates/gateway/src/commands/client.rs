@@ -2,55 +2,20 @@
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, ProtocolVersion, Reply, encode_request, help, parse_i64, wrong_subcommand};
+use dstore_resp::{CommandId, ProtocolVersion, Reply, encode_request, help, wrong_subcommand};
 use dstore_wire::{Command, Now, SessionId};
 
+use super::client_filter::Filter;
 use super::connection::valid_name;
 use super::monitor::Monitors;
 use crate::auth::Auth;
 use crate::output::Outbox;
 use crate::pubsub::PubSub;
-use crate::reply::{OrError, SYNTAX, either, fail, integer, milliseconds, one_line};
+use crate::reply::{OrError, either, fail, integer, milliseconds, one_line};
 use crate::router::Router;
-use crate::session::{Blocked, ClientAddress, Multi, Session, Sessions};
+use crate::session::{Blocked, ClientAddress, Library, Multi, Session, Sessions};
 use crate::settings::Config;
 use crate::tracking::Tracking;
-
-/// The filter of CLIENT LIST and CLIENT KILL. Absent fields match every connection.
-#[derive(Debug, Default)]
-struct Filter {
-    ids: Option<Vec<i64>>,
-    address: Option<Bytes>,
-    user: Option<Bytes>,
-    local: Option<Bytes>,
-    /// Matches no connection: the requested type does not exist here.
-    nobody: bool,
-    /// Matches only connections with subscriptions, or only those without.
-    listens: Option<bool>,
-}
-
-impl Filter {
-    fn keeps(&self, session: &Session, pubsub: &PubSub) -> bool {
-        let is = |wanted: &Option<Bytes>, address: &str| wanted.as_ref().is_none_or(|text| text == address.as_bytes());
-        !self.nobody
-            && self.listens.is_none_or(|listens| listens == pubsub.is_subscriber(session.id()))
-            && self.ids.as_ref().is_none_or(|ids| ids.contains(&session.id().client().cast_signed()))
-            && self.user.as_ref().is_none_or(|user| user == session.user().name())
-            && is(&self.address, &session.client.address.remote)
-            && is(&self.local, &session.client.address.local)
-    }
-
-    /// TYPE: clients are either normal or subscribers.
-    fn set_type(&mut self, kind: &[u8]) -> OrError<()> {
-        match kind.to_ascii_lowercase().as_slice() {
-            b"normal" => self.listens = Some(false),
-            b"pubsub" => self.listens = Some(true),
-            b"master" | b"replica" | b"slave" => self.nobody = true,
-            _ => return fail(format!("ERR Unknown client type '{}'", one_line(kind))),
-        }
-        Ok(())
-    }
-}
 
 /// A read-only view of what the parts know about clients.
 #[derive(Clone, Copy)]
@@ -64,49 +29,24 @@ pub(crate) struct Clients<'a> {
 
 impl Clients<'_> {
     /// CLIENT LIST. `asker` is the calling client, if it is connected here.
-    pub(crate) fn list(self, now: Now, asker: Option<SessionId>, request: &[Bytes]) -> OrError<Bytes> {
-        let mut filter = Filter::default();
-        match &request[2..] {
-            [] => {}
-            [option, kind] if option.eq_ignore_ascii_case(b"TYPE") => filter.set_type(kind)?,
-            [option, wanted @ ..] if option.eq_ignore_ascii_case(b"ID") && !wanted.is_empty() => {
-                let wanted: Option<Vec<i64>> = wanted.iter().map(|id| parse_i64(id)).collect();
-                filter.ids = Some(wanted.ok_or_else(|| Reply::error("ERR Invalid client ID"))?);
-            }
-            _ => return fail(SYNTAX),
-        }
-        let mut kept: Vec<_> = self.sessions.iter().filter(|session| filter.keeps(session, self.pubsub)).collect();
+    pub(crate) fn list(self, now: Now, auth: &Auth, asker: Option<SessionId>, request: &[Bytes]) -> OrError<Bytes> {
+        let filter = Filter::parse(CommandId::ClientList, &request[2..], asker, auth)?;
+        let mut kept: Vec<_> = self.sessions.iter().filter(|it| filter.keeps(now, it, &self.flags(it))).collect();
         kept.sort_by_key(|session| session.id().client());
         let lines = kept.iter().map(|it| self.describe(now, it.id(), (Some(it.id()) == asker).then_some(request)));
         Ok(lines.collect::<String>().into())
     }
 
     /// CLIENT KILL ip:port, or CLIENT KILL with filters: returns the sessions to close.
-    pub(crate) fn to_kill(self, auth: &Auth, asker: Option<SessionId>, args: &[Bytes]) -> OrError<Vec<SessionId>> {
-        let (mut filter, mut skip_me) = (Filter::default(), true);
-        if let [address] = args {
-            (filter.address, skip_me) = (Some(address.clone()), false);
-        } else if args.len() % 2 == 1 {
-            return fail(SYNTAX);
-        }
-        for pair in args.chunks_exact(2) {
-            let value = &pair[1];
-            match pair[0].to_ascii_uppercase().as_slice() {
-                b"ID" => match parse_i64(value).filter(|id| *id > 0) {
-                    Some(id) => filter.ids = Some(vec![id]),
-                    None => return fail("ERR client-id should be greater than 0"),
-                },
-                b"TYPE" => filter.set_type(value)?,
-                b"ADDR" => filter.address = Some(value.clone()),
-                b"LADDR" => filter.local = Some(value.clone()),
-                b"USER" if auth.user(value).is_some() => filter.user = Some(value.clone()),
-                b"USER" => return fail(format!("ERR No such user '{}'", one_line(value))),
-                b"SKIPME" => skip_me = either(value, "yes", "no")?,
-                _ => return fail(SYNTAX),
-            }
-        }
-        let skipped = asker.filter(|_| skip_me);
-        Ok(self.sessions.select(|it| filter.keeps(it, self.pubsub) && !it.is_closing() && Some(it.id()) != skipped))
+    pub(crate) fn to_kill(
+        self,
+        now: Now,
+        auth: &Auth,
+        asker: Option<SessionId>,
+        args: &[Bytes],
+    ) -> OrError<Vec<SessionId>> {
+        let filter = Filter::parse(CommandId::ClientKill, args, asker, auth)?;
+        Ok(self.sessions.select(|it| !it.is_closing() && filter.keeps(now, it, &self.flags(it))))
     }
 
     /// The sessions that were idle for longer than the setting `timeout`.
@@ -121,7 +61,7 @@ impl Clients<'_> {
 
     /// Whether a client is shown as blocked. Behind a barrier, it is only while its command waits for data.
     pub(crate) fn is_blocked(self, session: &Session) -> bool {
-        !matches!(session.blocked(), None | Some(Blocked::Barrier))
+        !matches!(session.blocked(), None | Some(Blocked::Barrier | Blocked::Figures))
             || self.router.blocking_command(session.id()).is_some()
     }
 
@@ -161,6 +101,7 @@ impl Clients<'_> {
             (self.tracking.is_on(session.id()), 't'),
             (self.tracking.is_broadcast(session.id()), 'B'),
             (session.client.no_evict, 'e'),
+            (session.client.no_touch, 'T'),
             (session.transaction.is_open(), 'x'),
             (self.is_blocked(session), 'b'),
             (session.is_closing(), 'c'),
@@ -185,8 +126,20 @@ pub(crate) fn unblock(
     Ok(sessions.interrupt_wait(now, id, with_error) || router.unblock(id, with_error, out))
 }
 
-/// The subcommands that concern only the table of sessions.
-pub(crate) fn command(now: Time, sessions: &mut Sessions, id: SessionId, command: &Command) -> OrError {
+/// CLIENT PAUSE timeout [WRITE|ALL]
+pub(crate) fn pause(now: Time, sessions: &mut Sessions, request: &[Bytes]) -> OrError<()> {
+    if request.len() > 4 {
+        return Err(wrong_subcommand(request));
+    }
+    let Ok(writes_only) = request.get(3).map_or(Ok(false), |mode| either(mode, "WRITE", "ALL")) else {
+        return fail("ERR CLIENT PAUSE mode must be WRITE or ALL");
+    };
+    sessions.pause(now, milliseconds(&request[2])?, writes_only);
+    Ok(())
+}
+
+/// The subcommands that concern only the calling client.
+pub(crate) fn command(sessions: &mut Sessions, id: SessionId, command: &Command) -> OrError {
     let (Some(Session { client, .. }), args) = (sessions.get_mut(id), &command.args) else { return Ok(Reply::Null) };
     match command.spec.id {
         CommandId::ClientId => return Ok(Reply::Integer(id.client().cast_signed())),
@@ -194,17 +147,18 @@ pub(crate) fn command(now: Time, sessions: &mut Sessions, id: SessionId, command
         CommandId::ClientGetName => return Ok(Reply::Bulk(client.name.clone())),
         CommandId::ClientSetName => client.name = valid_name(&args[2], "Client names")?,
         CommandId::ClientSetInfo => match args[2].to_ascii_lowercase().as_slice() {
-            b"lib-name" => client.lib_name = valid_name(&args[3], "lib-name")?,
+            b"lib-name" => {
+                client.lib_name = valid_name(&args[3], "lib-name")?;
+                client.library = Library::named(&client.lib_name);
+            }
             b"lib-ver" => client.lib_version = valid_name(&args[3], "lib-ver")?,
             _ => return fail(format!("ERR Unrecognized option '{}'", one_line(&args[2]))),
         },
         CommandId::ClientNoEvict => client.no_evict = either(&args[2], "on", "off")?,
-        CommandId::ClientPause if args.len() > 4 => return Err(wrong_subcommand(args)),
-        CommandId::ClientPause => match args.get(3).map_or(Ok(false), |mode| either(mode, "WRITE", "ALL")) {
-            Ok(writes_only) => sessions.pause(now, milliseconds(&args[2])?, writes_only),
-            Err(_) => return fail("ERR CLIENT PAUSE mode must be WRITE or ALL"),
-        },
-        CommandId::ClientUnpause => sessions.unpause(now),
+        CommandId::ClientNoTouch => client.no_touch = either(&args[2], "on", "off")?,
+        CommandId::ClientCapa => {
+            client.takes_redirects |= args[2..].iter().any(|it| it.eq_ignore_ascii_case(b"redirect"))
+        }
         _ => return Ok(help(CommandId::Client)),
     }
     Ok(Reply::OK)

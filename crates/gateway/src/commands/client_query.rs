@@ -1,10 +1,10 @@
-//! CLIENT LIST, KILL and UNBLOCK for the clients of all nodes.
+//! CLIENT LIST, KILL, UNBLOCK, PAUSE and UNPAUSE for the clients of all nodes.
 //!
 //! ```text
 //!  CLIENT LIST at A ──CLIENTS──> B, C ──their part──> A: the client is told all of it
 //! ```
 //!
-//! Nodes that do not answer are left out. Inside a transaction, which cannot wait, these commands cover this node only.
+//! Nodes that do not answer are left out. Inside a transaction, which cannot wait, the replies cover this node only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,6 +20,12 @@ use crate::output::Outbox;
 /// Time for other nodes to answer.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
+/// Whether a command concerns the clients of all nodes.
+pub(crate) fn is_for_all_nodes(command: CommandId) -> bool {
+    use CommandId::{ClientKill, ClientList, ClientPause, ClientUnblock, ClientUnpause};
+    matches!(command, ClientList | ClientKill | ClientUnblock | ClientPause | ClientUnpause)
+}
+
 /// The answers so far to one command.
 pub(crate) struct Query {
     command: CommandId,
@@ -33,16 +39,17 @@ pub(crate) struct Query {
 
 impl Query {
     /// Begins with the answer of this node.
-    pub(crate) fn new(command: &Command, here: ClientsTold) -> Query {
+    fn new(command: &Command, here: ClientsTold) -> Query {
         let (command, is_plain) = (command.spec.id, command.args.len() == 3);
         Query { command, is_plain, text: here.lines.into(), count: here.count, calls: BTreeSet::new() }
     }
 
-    pub(crate) fn reply(self) -> Reply {
+    fn reply(self) -> Reply {
         match self.command {
             CommandId::ClientList => Reply::Text(self.text.freeze()),
             CommandId::ClientKill if self.is_plain && self.count == 0 => Reply::error("ERR No such client"),
             CommandId::ClientKill if self.is_plain => Reply::OK,
+            CommandId::ClientPause | CommandId::ClientUnpause => Reply::OK,
             _ => Reply::Integer(self.count),
         }
     }
@@ -62,7 +69,8 @@ impl ClientQueries {
         nodes: impl Iterator<Item = u64>,
         out: &mut Outbox,
     ) -> Option<Reply> {
-        let (mut query, asked) = (Query::new(command, here), ClientsAsked { args: command.args.clone() });
+        let (mut query, asked) =
+            (Query::new(command, here), ClientsAsked { args: command.args.clone(), ranges: Vec::new() });
         query.calls.extend(nodes.map(|node| out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN)));
         if query.calls.is_empty() {
             return Some(query.reply());

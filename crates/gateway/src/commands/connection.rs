@@ -31,7 +31,10 @@ pub(crate) fn ping(args: &[Bytes], takes_only_messages: bool) -> Reply {
 
 /// Parses the database number of SELECT.
 pub(crate) fn database(index: &[u8]) -> OrError<u8> {
-    let db = u8::try_from(integer(index)?).ok().filter(|db| *db < DATABASES);
+    let Ok(number) = i32::try_from(integer(index)?) else {
+        return fail(format!("ERR value is out of range, value must between {} and {}", i32::MIN, i32::MAX));
+    };
+    let db = u8::try_from(number).ok().filter(|db| *db < DATABASES);
     db.ok_or_else(|| Reply::error("ERR DB index is out of range"))
 }
 
@@ -41,6 +44,7 @@ pub(crate) fn authenticate(
     session: &mut Session,
     auth: &mut Auth,
     command: &Command,
+    is_replica: bool,
 ) -> (OrError, Option<Refusal>) {
     let (args, default, mut refusal) = (&command.args[..], auth.default_user().clone(), None);
     let mut log_in = |session: &mut Session, name: &Bytes, given: &Bytes| {
@@ -53,7 +57,7 @@ pub(crate) fn authenticate(
         Ok(Reply::OK)
     };
     let reply = match args {
-        _ if command.spec.id == CommandId::Hello => hello(session, args, log_in),
+        _ if command.spec.id == CommandId::Hello => hello(session, args, is_replica, log_in),
         [_, _] if default.takes_any_password() => fail(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
@@ -72,6 +76,7 @@ pub(crate) fn authenticate(
 fn hello(
     session: &mut Session,
     args: &[Bytes],
+    is_replica: bool,
     mut log_in: impl FnMut(&mut Session, &Bytes, &Bytes) -> OrError,
 ) -> OrError {
     let mut wanted = session.client.resp;
@@ -113,7 +118,7 @@ fn hello(
         field("proto", Reply::Integer(if wanted == ProtocolVersion::Resp3 { 3 } else { 2 })),
         field("id", Reply::Integer(session.id().client().cast_signed())),
         field("mode", Reply::bulk_static("standalone")),
-        field("role", Reply::bulk_static("master")),
+        field("role", Reply::bulk_static(if is_replica { "replica" } else { "master" })),
         field("modules", Reply::Array(Vec::new())),
     ]))
 }

@@ -2,9 +2,14 @@
 //! part alone is a method of that part.
 
 pub(crate) mod client;
+mod client_filter;
 pub(crate) mod client_query;
+pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connection;
+pub(crate) mod discovery;
+pub(crate) mod leaders;
+pub(crate) mod maintenance;
 pub(crate) mod monitor;
 pub(crate) mod operator;
 pub(crate) mod sentinel;

@@ -1,4 +1,4 @@
-//! Commands about the node: SHUTDOWN, DEBUG, KV.BACKUP, LOLWUT and TIME.
+//! Commands about the node: SHUTDOWN, DEBUG, KV.BACKUP, REPLICAOF, LOLWUT and TIME.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail, one_line};
 use crate::router::RangeMap;
 use crate::session::Session;
 
-/// SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [ABORT]: stops this node as a signal does. There is no reply; the
+/// SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]: stops this node as a signal does. There is no reply; the
 /// connection closes. No save is needed: every acknowledged write is on disk.
 pub(crate) fn shutdown(session: &Session, args: &[Bytes], out: &mut Outbox) -> OrError<()> {
     let count = |word: &str| args[1..].iter().filter(|arg| arg.eq_ignore_ascii_case(word.as_bytes())).count();
-    let counts @ [save, nosave, abort, ..] = ["SAVE", "NOSAVE", "ABORT", "NOW", "FORCE"].map(count);
+    let counts @ [save, nosave, abort, ..] = ["SAVE", "NOSAVE", "ABORT", "NOW", "FORCE", "SAFE", "FAILOVER"].map(count);
     let given = args.len() - 1;
     if counts.iter().sum::<usize>() < given || (save > 0 && nosave > 0) || (abort > 0 && abort < given) {
         return fail(SYNTAX);
@@ -108,6 +108,22 @@ pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out:
     };
     out.push(Output::BackUp { session: session.id(), step });
     Ok(BackupAnswer::Node)
+}
+
+/// REPLICAOF host port, and REPLICAOF NO ONE. The second asks for a node that accepts writes, as each does.
+pub(crate) fn replica_of(args: &[Bytes]) -> OrError {
+    if args[1].eq_ignore_ascii_case(b"no") && args[2].eq_ignore_ascii_case(b"one") {
+        return Ok(Reply::OK);
+    }
+    fail(
+        "ERR REPLICAOF is not supported: copy a running Redis with `dstore import redis://HOST:PORT`, or write an .rdb \
+         file for Redis with `dstore export dump.rdb --connect HOST:PORT`",
+    )
+}
+
+/// REPLCONF: accepts the handshake of a replica or of `redis-cli --rdb`. So they get as far as SYNC, whose error names the remedy.
+pub(crate) fn replica_handshake(args: &[Bytes]) -> OrError {
+    if args[1..].len().is_multiple_of(2) { Ok(Reply::OK) } else { fail(SYNTAX) }
 }
 
 /// LOLWUT [VERSION version]

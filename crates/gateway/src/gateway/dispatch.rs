@@ -4,22 +4,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, Reply, answer_command, help, resolve};
+use dstore_resp::{CommandId, Reply, answer_command, help, resolve, wrong_subcommand};
 use dstore_rpc::Status;
-use dstore_wire::channels::{CLIENTS, ClientsTold};
+use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold};
 use dstore_wire::{Command, Now, SessionId, Work, publishes};
 use prost::Message as _;
 
 use super::Gateway;
 use crate::auth::{audit, script_user, text_of, user_change};
-use crate::commands::client_query::{ANSWER_WITHIN, Query};
+use crate::commands::client_query::{ANSWER_WITHIN, is_for_all_nodes};
 use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
-use crate::commands::{client, config, connection, operator, server, sharding};
-use crate::env::Env;
+use crate::commands::{client, cluster, config, connection, discovery, operator, server, sharding};
+use crate::env::{ClientStats, Env};
 use crate::output::{Output, Sharding};
 use crate::pubsub::{ACK_TIMEOUT, Topic};
-use crate::reply::{OrError, either, error_text, fail};
+use crate::reply::{OrError, either, error_text, fail, joined};
 use crate::router::leader_publishes_for;
 use crate::session::{Blocked, Expects, Step, Wait};
 use crate::stats::Answered;
@@ -38,12 +38,15 @@ impl Gateway {
         }
         // EXEC and WATCH are recorded when a range answers them.
         let is_recorded = !matches!(spec.id, CommandId::Exec | CommandId::Watch);
+        let from = self.out.end();
         if let Some(reply) = self.run_alone(env, id, command).unwrap_or_else(Some) {
             if is_recorded && let Some(session) = self.sessions.get(id) {
                 let call = Answered { spec, args, took: Duration::ZERO, failed: error_text(&reply).is_some() };
                 self.stats.record(env.now, &call, &session.client, self.settings.config());
             }
+            let messages = self.out.take_messages(from, id);
             self.answer(id, reply);
+            messages.into_iter().for_each(|message| self.out.push(message));
         } else if !is_shown_last {
             return;
         }
@@ -79,7 +82,7 @@ impl Gateway {
                 return Ok(self.poll_wait(env, id, Wait::parse(now, name, args)?.into()));
             }
             CommandId::ConfigSet => return self.set_config(env, id, args, false),
-            CommandId::ClientList | CommandId::ClientKill | CommandId::ClientUnblock => {
+            _ if is_for_all_nodes(name) => {
                 let here = self.query_clients(env.now, Some(id), name, args)?;
                 match self.queries.start(id, command, here, self.pubsub.linked_nodes(), &mut self.out) {
                     None => self.sessions.block(id, Blocked::ClientQuery, now + ANSWER_WITHIN),
@@ -91,7 +94,7 @@ impl Gateway {
                 self.sessions.block(id, Blocked::Subscribing, now + ACK_TIMEOUT);
             }
             CommandId::Unsubscribe | CommandId::PUnsubscribe | CommandId::SUnsubscribe => {
-                self.pubsub.unsubscribe(session, name, &args[1..], out)
+                self.pubsub.unsubscribe(id, name, &args[1..]).into_iter().for_each(|reply| session.push(reply, out))
             }
             CommandId::KvBackup => match server::back_up(session, command, self.router.map(), out)? {
                 BackupAnswer::Here(reply) => return Ok(Some(reply)),
@@ -121,10 +124,7 @@ impl Gateway {
     /// The commands that are answered at once. Inside EXEC all are: they cannot wait there.
     fn run_here(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError {
         let (spec, args) = (command.spec, &command.args[..]);
-        if spec.parent == Some(CommandId::Sentinel) {
-            self.publish_topology(env);
-        }
-        let (settings, ranges) = (&self.settings, self.router.map().ranges());
+        let settings = &self.settings;
         let Some(session) = self.sessions.get_mut(id) else { return Ok(Reply::Null) };
         let topology = || Topology::new(env, settings, &self.pubsub);
         Ok(match spec.parent.unwrap_or(spec.id) {
@@ -135,7 +135,9 @@ impl Gateway {
                 Reply::OK
             }
             CommandId::Auth | CommandId::Hello => {
-                let (reply, refusal) = connection::authenticate(env.now.mono, session, &mut self.auth, command);
+                let is_replica = spec.id == CommandId::Hello && topology().replica_of(&session.client).is_some();
+                let (reply, refusal) =
+                    connection::authenticate(env.now.mono, session, &mut self.auth, command, is_replica);
                 refusal.into_iter().for_each(|refusal| self.log_refusal(env.now, id, refusal));
                 reply?
             }
@@ -153,7 +155,18 @@ impl Gateway {
                 Reply::OK
             }
             CommandId::Publish | CommandId::SPublish => self.publish(id, command)?,
+            CommandId::Subscribe | CommandId::PSubscribe => {
+                self.pubsub.subscribe(id, spec.id, &args[1..], &settings.limits().commands)?;
+                joined(&self.pubsub.confirm(id), session.client.resp)
+            }
+            CommandId::SSubscribe => return fail("ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client"),
+            CommandId::Unsubscribe | CommandId::PUnsubscribe | CommandId::SUnsubscribe => {
+                joined(&self.pubsub.unsubscribe(id, spec.id, &args[1..]), session.client.resp)
+            }
             CommandId::PubSub => self.pubsub.command(spec.id, args),
+            CommandId::Client if spec.id == CommandId::ClientMaintNotifications => {
+                self.maintenance.switch(session, &args[2..])?
+            }
             CommandId::Client => self.run_client(env.now, id, command)?,
             CommandId::Config => match spec.id {
                 CommandId::ConfigGet => config::get(env, settings, &self.auth, &args[2..]),
@@ -163,17 +176,44 @@ impl Gateway {
                 _ => help(CommandId::Config),
             },
             CommandId::SlowLog | CommandId::Latency => self.stats.command(spec, args, settings.config()),
+            CommandId::CommandLog => self.stats.command_log(spec.id, args),
             CommandId::Acl => self.auth.command(env.now, session, spec.id, args),
             CommandId::Monitor => {
                 self.monitors.set(id, true, &mut self.settings, &mut self.out);
                 Reply::OK
             }
+            _ => return self.run_about_node(env, id, command),
+        })
+    }
+
+    /// Of those, the commands that describe the node and its cluster.
+    fn run_about_node(&mut self, env: Env<'_>, id: SessionId, Command { spec, args, .. }: &Command) -> OrError {
+        if spec.parent == Some(CommandId::Sentinel) {
+            self.publish_topology(env);
+        }
+        let (settings, ranges) = (&self.settings, self.router.map().ranges());
+        let Some(client) = self.sessions.get(id).map(|session| &session.client) else { return Ok(Reply::Null) };
+        let topology = Topology::new(env, settings, &self.pubsub);
+        Ok(match spec.parent.unwrap_or(spec.id) {
             CommandId::Info | CommandId::Memory => {
-                env.node.describe(env.now, spec.id, args, &self.stats.report(self.client_view(), settings, id))
+                let (replica_of, told) = (topology.replica_of(client), self.leaders.figures().clone());
+                let stats = ClientStats { replica_of, told, ..self.stats.report(self.client_view(), settings, id) };
+                env.node.describe(env.now, spec.id, args, &stats)
             }
-            CommandId::Cluster => topology().cluster(&session.client, spec.id, args),
-            CommandId::Sentinel => topology().sentinel(&mut self.sentinel, &session.client, spec.id, args),
-            CommandId::Role => topology().role(ranges, &session.client),
+            CommandId::Cluster => {
+                cluster::answer(&topology.roles(client, ranges), settings.identity().cluster.0, client, spec.id, args)?
+            }
+            CommandId::Sentinel => {
+                discovery::answer(&topology.roles(client, ranges), &mut self.sentinel, spec.id, args)
+            }
+            CommandId::Role => topology.role(ranges, client),
+            CommandId::ReplicaOf | CommandId::SlaveOf => server::replica_of(args)?,
+            CommandId::ReplConf => server::replica_handshake(args)?,
+            CommandId::Module if spec.id == CommandId::ModuleList => Reply::Array(Vec::new()),
+            CommandId::Module => help(CommandId::Module),
+            // Every acknowledged write is on disk, and the log is truncated all the time.
+            CommandId::LastSave => Reply::Integer((env.now.wall_us / 1_000_000).cast_signed()),
+            CommandId::BgRewriteAof => Reply::Simple("Background append only file rewriting started"),
             // Every node accepts all commands anyway.
             CommandId::ReadOnly | CommandId::ReadWrite | CommandId::Asking => Reply::OK,
             CommandId::Time => server::time(env.now),
@@ -193,23 +233,26 @@ impl Gateway {
         Ok(Reply::Integer(receivers.cast_signed()))
     }
 
-    /// CLIENT, on this node only.
+    /// CLIENT, without waiting for other nodes.
     fn run_client(&mut self, now: Now, id: SessionId, command: &Command) -> OrError {
         let (args, limits) = (&command.args[..], &self.settings.limits().commands);
         match command.spec.id {
             CommandId::ClientInfo => Ok(Reply::Text(self.client_view().describe(now, id, Some(args)).into())),
-            CommandId::ClientList | CommandId::ClientKill | CommandId::ClientUnblock => {
-                Ok(Query::new(command, self.query_clients(now, Some(id), command.spec.id, args)?).reply())
+            name if is_for_all_nodes(name) => {
+                let here = self.query_clients(now, Some(id), name, args)?;
+                let others = self.pubsub.linked_nodes().filter(|_| name != CommandId::ClientList);
+                let reply = self.queries.start(id, command, here, others, &mut self.out);
+                Ok(reply.or_else(|| self.queries.finish(id)).unwrap_or(Reply::Null))
             }
             CommandId::ClientTracking => self.tracking.switch(id, &args[2..], &self.sessions, limits, &mut self.out),
             CommandId::ClientCaching => self.tracking.set_caching(id, &args[2]),
             CommandId::ClientTrackingInfo => Ok(self.tracking.info(id)),
             CommandId::ClientGetRedir => Ok(Reply::Integer(self.tracking.redirect(id))),
-            _ => client::command(now.mono, &mut self.sessions, id, command),
+            _ => client::command(&mut self.sessions, id, command),
         }
     }
 
-    /// This node's share of CLIENT LIST, KILL or UNBLOCK. `asker` is the calling client, if it is connected here.
+    /// This node's share of a command about all clients. `asker` is the calling client, if it is connected here.
     fn query_clients(
         &mut self,
         now: Now,
@@ -219,12 +262,18 @@ impl Gateway {
     ) -> OrError<ClientsTold> {
         let mut told = ClientsTold::default();
         if name == CommandId::ClientList {
-            told.lines = self.client_view().list(now, asker, args)?;
+            told.lines = self.client_view().list(now, &self.auth, asker, args)?;
+        } else if name == CommandId::ClientPause {
+            client::pause(now.mono, &mut self.sessions, args)?;
+        } else if name == CommandId::ClientUnpause {
+            self.sessions.unpause(now.mono);
+        } else if name == CommandId::ClientUnblock && args.len() > 4 {
+            return Err(wrong_subcommand(args));
         } else if name == CommandId::ClientUnblock {
             told.count =
                 client::unblock(now.mono, &mut self.sessions, &mut self.router, &args[2..], &mut self.out)?.into();
         } else if name == CommandId::ClientKill {
-            for id in self.client_view().to_kill(&self.auth, asker, &args[2..])? {
+            for id in self.client_view().to_kill(now, &self.auth, asker, &args[2..])? {
                 told.count += 1;
                 match self.sessions.get_mut(id) {
                     Some(session) if Some(id) == asker => session.close_after_request(),
@@ -235,13 +284,17 @@ impl Gateway {
         Ok(told)
     }
 
-    /// Runs CLIENT LIST, KILL or UNBLOCK for another node's client.
+    /// Runs a command about all clients for another node's client, or tells it figures of ranges.
     ///
     /// # Errors
     ///
     /// The call makes no sense.
     pub fn clients_asked(&mut self, env: Env<'_>, body: Bytes) -> Result<Bytes, Status> {
-        let args = CLIENTS.decode_request(body)?.args;
+        let ClientsAsked { args, ranges } = CLIENTS.decode_request(body)?;
+        if args.len() < 2 {
+            let ranges = env.node.figures(env.now, &ranges, args == ["INFO"]);
+            return Ok(ClientsTold { ranges, ..ClientsTold::default() }.encode_to_vec().into());
+        }
         let told = resolve(&args).and_then(|spec| self.query_clients(env.now, None, spec.id, &args));
         Ok(told.unwrap_or_default().encode_to_vec().into())
     }

@@ -24,6 +24,8 @@ use prost::Message as _;
 use crate::auth::{Attempt, Auth, LogIn, Viewer};
 use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
+use crate::commands::leaders::Leaders;
+use crate::commands::maintenance::Maintenance;
 use crate::commands::monitor;
 use crate::commands::monitor::Monitors;
 use crate::commands::sentinel::Sentinel;
@@ -39,6 +41,9 @@ use crate::tracking::Tracking;
 
 /// Interval between checks of request deadlines and of the cluster's topology.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A node that stops serves its moving clients for so long at most.
+const MOVE_WITHIN: Duration = Duration::from_secs(2);
 
 /// What a gateway is created from.
 pub struct GatewayParts {
@@ -66,6 +71,10 @@ pub struct Gateway {
     monitors: Monitors,
     queries: ClientQueries,
     sentinel: Sentinel,
+    leaders: Leaders,
+    maintenance: Maintenance,
+    /// When the clients that were told to move are closed.
+    moved_by: Option<Time>,
     out: Outbox,
     next_check: Time,
 }
@@ -84,6 +93,9 @@ impl Gateway {
             monitors: Monitors::default(),
             queries: ClientQueries::default(),
             sentinel: Sentinel::default(),
+            leaders: Leaders::default(),
+            maintenance: Maintenance::default(),
+            moved_by: None,
             settings: Settings::new(identity, facts, limits),
             out: Outbox::new(replies),
             next_check: now.mono + CHECK_INTERVAL,
@@ -108,6 +120,7 @@ impl Gateway {
     /// Ends a session's subscriptions, tracking and MONITOR mode.
     fn stop_messages(&mut self, id: SessionId) {
         self.pubsub.remove(id);
+        self.maintenance.remove(id);
         self.tracking.remove(id, &mut self.out);
         self.monitors.set(id, false, &mut self.settings, &mut self.out);
     }
@@ -131,14 +144,31 @@ impl Gateway {
         session.hang_up(&mut self.out);
     }
 
-    /// Closes every session after its last reply and takes no further requests: this node is about to stop.
-    pub fn hang_up_all(&mut self) {
-        self.sessions.iter_mut().for_each(|session| session.hang_up(&mut self.out));
+    /// This node is about to stop: closes every session after its last reply. Clients that can move get time for that first.
+    pub fn hang_up_all(&mut self, env: Env<'_>) {
+        self.publish_topology(env);
+        self.move_clients(env);
+        self.moved_by = Some(env.now.mono + MOVE_WITHIN);
     }
 
-    /// The node is being removed: disconnects all clients, also those that connect later.
-    pub fn send_away(&mut self) {
-        self.sessions.drain(&mut self.out);
+    /// The node is being removed: disconnects all clients, also those that connect later. They get no time: leaders soon refuse this node.
+    pub fn send_away(&mut self, env: Env<'_>) {
+        if !self.sessions.is_draining() {
+            self.move_clients(env);
+            self.sessions.drain(&mut self.out);
+        }
+    }
+
+    /// Tells the clients that can move where to go, and hangs up on the others.
+    fn move_clients(&mut self, env: Env<'_>) {
+        let topology = Topology::new(env, &self.settings, &self.pubsub);
+        let mut messages = self.maintenance.messages(env.now, self.client_view(), &topology);
+        for session in self.sessions.iter_mut() {
+            match messages.remove(&session.id()) {
+                Some(message) => session.push(message, &mut self.out),
+                None => session.hang_up(&mut self.out),
+            }
+        }
     }
 
     /// The client has closed its sending side, and all its requests are here. It may still read the replies.
@@ -213,6 +243,9 @@ impl Gateway {
                 self.finish(env, finished);
             }
             self.publish_topology(env);
+            if self.moved_by.take_if(|by| *by <= env.now.mono).is_some() {
+                self.sessions.drain(&mut self.out);
+            }
         }
         while let Some(id) = self.sessions.pop_due(env.now.mono) {
             self.wake(env, id);

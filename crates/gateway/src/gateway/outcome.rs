@@ -35,7 +35,9 @@ impl Gateway {
 
     /// A call that this gateway made has ended.
     pub fn handle_reply(&mut self, env: Env<'_>, token: u64, result: Result<Bytes, Status>) {
-        if !self.queries.awaits(token) {
+        if self.leaders.awaits(token) {
+            self.leaders.handle_reply(token, result);
+        } else if !self.queries.awaits(token) {
             let finished = self.router.handle_reply(env.now.mono, token, result, &mut self.out);
             self.finish(env, finished);
         } else if let Some(id) = self.queries.handle_reply(token, result) {
@@ -136,10 +138,16 @@ impl Gateway {
             (Expects::Versions { transaction }, outcome) => {
                 session.transaction.end_watch(transaction, || self.router.is_unsent(id, transaction), work, outcome)
             }
-            (Expects::Exec(steps), Done::Block(Some(replies))) => match self.combine(env, id, steps, replies) {
-                (reply, None) => reply,
-                (reply, Some(users)) => return self.answer_when_in_force(env, id, reply, users),
-            },
+            (Expects::Exec(steps), Done::Block(Some(replies))) => {
+                let from = self.out.end();
+                let (reply, users) = self.combine(env, id, steps, replies);
+                let messages = self.out.take_messages(from, id);
+                match users {
+                    None => self.send(id, reply, version),
+                    Some(users) => self.answer_when_in_force(env, id, reply, users),
+                }
+                return messages.into_iter().for_each(|message| self.out.push(message));
+            }
             (Expects::Exec(_), Done::Block(None)) => Reply::NullArray,
             (Expects::Users { what }, Done::Reply(reply)) => match self.users_changed(id, reply, what) {
                 (reply, None) => reply,
@@ -223,9 +231,9 @@ impl Gateway {
         let reply = match reason {
             Blocked::Barrier | Blocked::EarlierReplies => unreachable!("{reason:?} ends with a reply"),
             Blocked::Paused | Blocked::Fence | Blocked::Backoff | Blocked::UsersUnknown | Blocked::Backup => None,
-            Blocked::Sharding(_) => None,
+            Blocked::Sharding(_) | Blocked::Figures => None,
             Blocked::Subscribing => {
-                self.pubsub.confirm(session, &mut self.out);
+                self.pubsub.confirm(id).into_iter().for_each(|reply| session.push(reply, &mut self.out));
                 None
             }
             Blocked::UserChange => self.auth.take_reply(id),
@@ -250,9 +258,14 @@ impl Gateway {
 
     /// The reply to a WAIT if it is over. Else the session is blocked, and looked at again soon.
     pub(super) fn poll_wait(&mut self, env: Env<'_>, id: SessionId, mut wait: Box<Wait>) -> Option<Reply> {
-        let polled = wait.poll(env, self.router.map().ranges(), self.sessions.get(id)?.replies_owed() == 0);
-        if polled.is_err() && self.router.map().ranges().len() > 1 {
-            self.out.push(Output::AskForFollowers);
+        let ranges = self.router.map().ranges();
+        let replication =
+            |range| if ranges.len() > 1 { env.node.replication(range) } else { self.leaders.replication(env, range) };
+        let polled = wait.poll(env, ranges, replication, self.sessions.get(id)?.replies_owed() == 0);
+        match ranges {
+            _ if polled.is_ok() => {}
+            [only] => self.leaders.ask_for_followers(env, *only, self.settings.identity().node.0, &mut self.out),
+            _ => self.out.push(Output::AskForFollowers),
         }
         polled.map_err(|again| self.sessions.block(id, Blocked::Wait(wait), again)).ok()
     }

@@ -61,7 +61,7 @@ impl Gateway {
             return self.sessions.defer(id, args, reason, until, &mut self.out);
         }
         let Some(session) = self.sessions.get_mut(id) else { return };
-        session.client.last_command = Some(spec);
+        session.client.note_command(spec);
         session.begin_request();
         self.stats.count_commands(1);
         if session.transaction.is_open() && !spec.traits.has(Traits::CONTROLS) {
@@ -118,8 +118,7 @@ impl Gateway {
                 spec.full_name
             ));
         }
-        // SUBSCRIBE and the like send one reply per argument, which does not fit into EXEC's array.
-        if in_multi && (spec.flags.has(CommandFlags::NO_MULTI) || subscribes()) {
+        if in_multi && spec.flags.has(CommandFlags::NO_MULTI) {
             return fail("ERR Command not allowed inside a transaction");
         }
         // In Redis it removes replies from EXEC's array, which clients then cannot parse.
@@ -171,13 +170,18 @@ impl Gateway {
         args: &[Bytes],
     ) -> Option<(Blocked, Time)> {
         let (now, session) = (env.now.mono, self.sessions.get(id)?);
-        if let Some(until) = self.sessions.paused_until(now, session, spec) {
+        if let Some(until) = self.sessions.paused_until(env, session, spec, args) {
             return Some((Blocked::Paused, until));
         }
         if may_be_guessing(session, spec.id, args)
             && let Some(until) = self.auth.delay(now, session)
         {
             return Some((Blocked::Backoff, until));
+        }
+        if spec.id == CommandId::Info
+            && let Some(until) = self.leaders.prepare_info(env, args, &mut self.out)
+        {
+            return Some((Blocked::Figures, until));
         }
         let is_pubsub = spec.flags.has(CommandFlags::PUBSUB) && !session.transaction.is_open();
         if is_pubsub && (session.replies_owed() > 0 || (spec.id == CommandId::Publish && self.pubsub.is_busy())) {
@@ -203,7 +207,8 @@ impl Gateway {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let (bytes, version) = (work.bytes(), session.client.resp);
         session.expect(expects, bytes, &mut self.out);
-        if self.router.submit(id, Item { work, version, arrived: env.now.mono }, transaction, bytes) {
+        let item = Item { work, version, no_touch: session.client.no_touch, arrived: env.now.mono };
+        if self.router.submit(id, item, transaction, bytes) {
             self.sessions.schedule(id, self.out.turn());
         }
     }

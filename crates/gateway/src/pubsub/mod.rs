@@ -102,7 +102,7 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
-    /// SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE. [`PubSub::confirm`] sends the replies.
+    /// SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE. [`PubSub::confirm`] returns the replies.
     pub(crate) fn subscribe(
         &mut self,
         id: SessionId,
@@ -125,25 +125,26 @@ impl PubSub {
     }
 
     /// Confirms a session's subscription: it gets messages from here on.
-    pub(crate) fn confirm(&mut self, session: &Session, out: &mut Outbox) {
-        let Some(Unconfirmed { command, topics, .. }) = self.unconfirmed.remove(&session.id()) else { return };
-        let subscriber = self.subscribers.get_or_default(session.id());
+    pub(crate) fn confirm(&mut self, id: SessionId) -> Vec<Reply> {
+        let Some(Unconfirmed { command, topics, .. }) = self.unconfirmed.remove(&id) else { return Vec::new() };
+        let (subscriber, mut replies) = (self.subscribers.get_or_default(id), Vec::new());
         for topic in topics {
-            let was_confirmed = self.topics.get_mut(&topic).and_then(|clients| clients.insert(session.id(), true));
+            let was_confirmed = self.topics.get_mut(&topic).and_then(|clients| clients.insert(id, true));
             subscriber.confirmed[topic.kind as usize] += usize::from(was_confirmed == Some(false));
-            session.push(subscriber.confirmation(command, Reply::Bulk(topic.name)), out);
+            replies.push(subscriber.confirmation(command, Reply::Bulk(topic.name)));
         }
+        replies
     }
 
     /// UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE: without names, all subscriptions.
-    pub(crate) fn unsubscribe(&mut self, session: &Session, command: CommandId, names: &[Bytes], out: &mut Outbox) {
-        let (id, kind) = (session.id(), TopicKind::of(command));
+    pub(crate) fn unsubscribe(&mut self, id: SessionId, command: CommandId, names: &[Bytes]) -> Vec<Reply> {
+        let (kind, mut replies) = (TopicKind::of(command), Vec::new());
         let topics: Vec<Topic> = match names {
             [] => self.topics_of(id).filter(|topic| topic.kind == kind).cloned().collect(),
             _ => names.iter().map(|name| Topic { kind, name: name.clone() }).collect(),
         };
         if topics.is_empty() {
-            session.push(self.subscribers.get_or_default(id).confirmation(command, Reply::Null), out);
+            replies.push(self.subscribers.get_or_default(id).confirmation(command, Reply::Null));
         }
         for topic in topics {
             let subscriber = self.subscribers.get_or_default(id);
@@ -152,8 +153,9 @@ impl PubSub {
                 subscriber.confirmed[kind as usize] -= 1;
                 self.leave(&topic, id);
             }
-            session.push(self.subscribers.get_or_default(id).confirmation(command, Reply::Bulk(topic.name)), out);
+            replies.push(self.subscribers.get_or_default(id).confirmation(command, Reply::Bulk(topic.name)));
         }
+        replies
     }
 
     /// Removes the subscriptions of a client that is gone or has sent RESET.

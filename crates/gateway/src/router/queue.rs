@@ -410,7 +410,7 @@ pub(super) mod tests {
     pub(crate) fn item(line: &'static str) -> Item {
         let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
         let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None };
-        Item { work: Work::One(command), version: Default::default(), arrived: Time::default() }
+        Item { work: Work::One(command), version: Default::default(), no_touch: false, arrived: Time::default() }
     }
 
     /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.

@@ -8,6 +8,7 @@
 //! Invariants: each pending slot belongs to one item in the router, in the same order. A reply is sent when its slot is
 //! the first.
 
+mod library;
 mod table;
 mod transaction;
 mod wait;
@@ -18,9 +19,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_acl::User;
 use dstore_raft::Time;
-use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
+use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply};
 use dstore_wire::{SessionId, bytes_of};
 
+pub(crate) use self::library::Library;
 pub(crate) use self::table::{PerSession, Sessions};
 pub(crate) use self::transaction::{Multi, Step, Transaction};
 pub(crate) use self::wait::Wait;
@@ -58,8 +60,10 @@ pub(crate) enum Blocked {
     Setting(Box<(Vec<Bytes>, Time)>),
     /// Its subscription is not known to all nodes yet.
     Subscribing,
-    /// Other nodes have not answered its CLIENT LIST, KILL or UNBLOCK yet.
+    /// Other nodes have not answered its command about all clients yet.
     ClientQuery,
+    /// The next request is an INFO, and leaders have not sent their figures yet.
+    Figures,
     /// Another thread carries out a step of its backup.
     Backup,
     /// The node has not answered this KV.SHARDING yet.
@@ -103,10 +107,25 @@ pub(crate) struct Client {
     pub(crate) last_command: Option<&'static CommandSpec>,
     /// CLIENT NO-EVICT: it is evicted last when clients use too much memory.
     pub(crate) no_evict: bool,
+    /// CLIENT NO-TOUCH: its commands do not count as uses of keys, for eviction.
+    pub(crate) no_touch: bool,
+    /// CLIENT CAPA REDIRECT. No node redirects, so only filters look at it.
+    pub(crate) takes_redirects: bool,
+    pub(crate) library: Library,
     /// Whether it reads too slowly: none of its work is started.
     pub(crate) is_slow: bool,
     /// Whether it has closed its sending side. It is probably gone, so it must not wait for data any more.
     pub(crate) is_half_closed: bool,
+}
+
+impl Client {
+    #[inline]
+    pub(crate) fn note_command(&mut self, spec: &'static CommandSpec) {
+        if spec.parent == Some(CommandId::Sentinel) && self.lib_name.is_empty() {
+            self.library = self.library.asking_sentinel(spec, self.last_command);
+        }
+        self.last_command = Some(spec);
+    }
 }
 
 /// A reply that is still owed.
@@ -466,6 +485,7 @@ impl Session {
         self.set_user(default, default.is_open());
         let client = &mut self.client;
         (client.db, client.resp, client.name, client.no_evict) = (0, ProtocolVersion::Resp2, Bytes::new(), false);
+        client.no_touch = false;
         (self.reply_mode, self.is_muted) = (ReplyMode::On, false);
         self.transaction.end();
     }

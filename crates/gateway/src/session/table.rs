@@ -11,6 +11,7 @@ use dstore_resp::{CommandId, CommandSpec};
 use dstore_wire::{Now, SessionId};
 
 use super::{Blocked, Client, ClientAddress, Session};
+use crate::env::Env;
 use crate::output::Outbox;
 
 /// Bytes of replies per session and turn; then other sessions are served first.
@@ -90,9 +91,12 @@ impl Sessions {
 
     /// Hangs up on all sessions, also those that connect later.
     pub(crate) fn drain(&mut self, out: &mut Outbox) {
-        if !std::mem::replace(&mut self.is_draining, true) {
-            self.iter_mut().for_each(|session| session.hang_up(out));
-        }
+        self.is_draining = true;
+        self.iter_mut().filter(|session| !session.is_closing()).for_each(|session| session.hang_up(out));
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining
     }
 
     #[inline]
@@ -241,11 +245,28 @@ impl Sessions {
 
     /// Until when CLIENT PAUSE holds a command. CLIENT UNPAUSE is never held. (In Redis it is, so no client can end a
     /// pause of all commands.)
-    pub(crate) fn paused_until(&self, now: Time, session: &Session, spec: &CommandSpec) -> Option<Time> {
-        let pause = self.pause.filter(|pause| pause.until > now && spec.id != CommandId::ClientUnpause)?;
+    pub(crate) fn paused_until(
+        &self,
+        env: Env<'_>,
+        session: &Session,
+        spec: &CommandSpec,
+        args: &[Bytes],
+    ) -> Option<Time> {
+        let pause = self.pause.filter(|pause| pause.until > env.now.mono && spec.id != CommandId::ClientUnpause)?;
         let multi = session.transaction.multi().filter(|_| spec.id == CommandId::Exec);
-        let writes = spec.writes() || multi.is_some_and(|multi| multi.any(CommandSpec::writes));
+        let writes = is_replicated(env, spec, args)
+            || multi.is_some_and(|multi| multi.commands().iter().any(|(spec, args)| is_replicated(env, spec, args)));
         (!pause.writes_only || writes).then_some(pause.until)
+    }
+}
+
+/// Whether Redis may pass a command on to its replicas. CLIENT PAUSE WRITE holds those.
+fn is_replicated(env: Env<'_>, spec: &CommandSpec, args: &[Bytes]) -> bool {
+    match spec.parent.unwrap_or(spec.id) {
+        CommandId::Publish | CommandId::SPublish | CommandId::PfCount => true,
+        CommandId::Script => false,
+        CommandId::Eval | CommandId::EvalSha | CommandId::FCall => !env.node.declares_no_writes(spec.id, &args[1]),
+        _ => spec.writes(),
     }
 }
 

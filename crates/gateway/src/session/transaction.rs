@@ -49,6 +49,10 @@ impl Multi {
         self.commands.iter().any(|(spec, _)| condition(spec))
     }
 
+    pub(super) fn commands(&self) -> &[(&'static CommandSpec, Vec<Bytes>)] {
+        &self.commands
+    }
+
     /// The number of commands, and their bytes.
     pub(crate) fn size(&self) -> (i64, usize) {
         (self.commands.len() as i64, self.bytes)
@@ -78,6 +82,11 @@ impl Transaction {
 
     pub(crate) fn is_open(&self) -> bool {
         self.multi.is_some()
+    }
+
+    /// The keys that are watched, and the WATCH commands without a reply yet.
+    pub(crate) fn watched_len(&self) -> usize {
+        self.watched.len() + self.watches_pending
     }
 
     /// MULTI

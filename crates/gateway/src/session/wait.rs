@@ -23,6 +23,8 @@ pub(crate) struct Wait {
     until: Time,
     /// Set when everything before the WAIT is answered: the last question to leaders until then.
     since: Option<u64>,
+    /// Whether there were several ranges then. With one, questions have other numbers.
+    is_cut: bool,
     /// The last log entry of each range, as first known after that.
     targets: BTreeMap<RangeId, u64>,
     /// Set by CLIENT UNBLOCK: whether the reply is an error.
@@ -42,7 +44,7 @@ impl Wait {
         };
         let timeout = milliseconds(&args[args.len() - 1])?;
         let until = if timeout.is_zero() { Time::FAR_FUTURE } else { now + timeout };
-        Ok(Wait { command, replicas, until, since: None, targets: BTreeMap::new(), interrupted: None })
+        Ok(Wait { command, replicas, until, since: None, is_cut: false, targets: BTreeMap::new(), interrupted: None })
     }
 
     /// False if it was interrupted before.
@@ -53,16 +55,24 @@ impl Wait {
     }
 
     /// The reply if the wait is over, else the time to ask again. `is_first`: all earlier requests are answered.
-    pub(crate) fn poll(&mut self, env: Env<'_>, ranges: &[RangeId], is_first: bool) -> Result<Reply, Time> {
+    pub(crate) fn poll(
+        &mut self,
+        env: Env<'_>,
+        ranges: &[RangeId],
+        replication: impl Fn(RangeId) -> Replication,
+        is_first: bool,
+    ) -> Result<Reply, Time> {
         if let Some(with_error) = self.interrupted {
             return Ok(if with_error { Reply::error(UNBLOCKED) } else { self.reply(env, ranges, 0) });
         }
-        if is_first && self.since.is_none() {
-            self.since = Some(ranges.first().map_or(0, |range| env.node.replication(*range).last_question));
+        if is_first && (self.since.is_none() || self.is_cut != (ranges.len() > 1)) {
+            self.since = Some(ranges.first().map_or(0, |range| replication(*range).last_question));
+            self.is_cut = ranges.len() > 1;
         }
-        let reached = ranges.iter().map(|range| self.reached(*range, env.node.replication(*range))).min().unwrap_or(0);
-        // With one range, a node that does not lead cannot learn of more than a majority.
-        let learns = ranges.len() > 1 || ranges.iter().all(|range| env.node.replication(*range).matched.is_some());
+        let reached = ranges.iter().map(|range| self.reached(*range, replication(*range))).min().unwrap_or(0);
+        // An older leader of the only range does not tell how far its followers are.
+        let learns =
+            self.is_cut || !env.node.lacks_redis_8() || ranges.iter().all(|it| replication(*it).matched.is_some());
         if self.until <= env.now.mono || (self.since.is_some() && (reached >= self.replicas || !learns)) {
             return Ok(self.reply(env, ranges, reached));
         }

@@ -10,10 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_raft::Time;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Kind, Reply};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Kind, Reply, help};
 use dstore_storage::PowerHistogram;
 use dstore_wire::overview::Overview;
-use dstore_wire::{Done, Item, Now, SessionId, Work};
+use dstore_wire::{Command, Done, Item, Now, SessionId, Work, bytes_of};
 
 use self::calls::Calls;
 use self::history::History;
@@ -24,8 +24,12 @@ use crate::commands::client::Clients;
 use crate::env::{ClientCounts, ClientStats};
 use crate::output::{Outbox, Output};
 use crate::reply::error_text;
-use crate::session::{Client, Session};
+use crate::session::{Client, Library, Session};
 use crate::settings::{Config, Settings};
+
+/// COMMANDLOG keeps requests and replies of this size, and so many of each: Valkey's defaults.
+const LARGE_BYTES_MIN: usize = 1 << 20;
+const LARGE_ENTRIES_MAX: i64 = 128;
 
 /// What CONFIG RESETSTAT resets.
 #[derive(Default)]
@@ -48,6 +52,8 @@ pub(crate) struct Stats {
     command_us: [PowerHistogram; Kind::ALL.len()],
     history: History,
     slow_log: SlowLog,
+    large_requests: SlowLog,
+    large_replies: SlowLog,
     latency: Latency,
 }
 
@@ -84,12 +90,13 @@ impl Stats {
     /// Records an answered command.
     pub(crate) fn record(&mut self, now: Now, call: &Answered<'_>, client: &Client, config: &Config) {
         let (Answered { spec, args, took, failed }, seconds) = (*call, now.wall_us / 1_000_000);
-        self.command_us[spec.kind() as usize].record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        self.command_us[spec.kind() as usize].record(took_us);
         self.counters.calls.note(spec.id, config.latency_tracking.then_some(took), failed);
         self.latency.note(seconds, spec, took, config.latency_threshold_ms);
         if u128::try_from(config.slow_log_slower_us).is_ok_and(|slower_us| took.as_micros() >= slower_us) {
             let shown = redacted(spec.id, args);
-            self.slow_log.note(seconds, took, shown.as_deref().unwrap_or(args), client, config.slow_log_len_max);
+            self.slow_log.note(seconds, took_us, shown.as_deref().unwrap_or(args), client, config.slow_log_len_max);
         }
     }
 
@@ -99,6 +106,7 @@ impl Stats {
         let is_refused = matches!(outcome, Done::Reply(_));
         let (spec, args, failed) = match (&item.work, outcome) {
             (Work::One(command), Done::Reply(reply)) => {
+                self.note_sizes(now, command, reply, client);
                 let (spec, failed, counters) = (command.spec, error_text(reply).is_some(), &mut self.counters);
                 if !failed && spec.flags.has(CommandFlags::READONLY) && spec.has_one_key() {
                     *(if is_nothing(reply) { &mut counters.misses } else { &mut counters.hits }) += 1;
@@ -112,6 +120,7 @@ impl Stats {
             (Work::Block { commands, .. }, _) => {
                 if let Done::Block(Some(replies)) = outcome {
                     for (command, reply) in commands.iter().zip(replies) {
+                        self.note_sizes(now, command, reply, client);
                         let failed = self.count_reply(reply);
                         self.counters.calls.note(command.spec.id, None, failed);
                     }
@@ -122,6 +131,29 @@ impl Stats {
             (Work::One(_), _) => return,
         };
         self.record(now, &Answered { spec, args, took: now.mono.since(item.arrived), failed }, client, config);
+    }
+
+    #[inline]
+    fn note_sizes(&mut self, now: Now, Command { spec, args, .. }: &Command, reply: &Reply, client: &Client) {
+        for (log, bytes) in [(&mut self.large_requests, bytes_of(args)), (&mut self.large_replies, reply.bytes_len())] {
+            if bytes >= LARGE_BYTES_MIN {
+                let (seconds, shown) = (now.wall_us / 1_000_000, redacted(spec.id, args));
+                log.note(seconds, bytes as u64, shown.as_deref().unwrap_or(args), client, LARGE_ENTRIES_MAX);
+            }
+        }
+    }
+
+    /// COMMANDLOG: the subcommands of SLOWLOG, with the name of a log behind them.
+    pub(crate) fn command_log(&mut self, command: CommandId, args: &[Bytes]) -> Reply {
+        let Some((name, args)) = args.split_last().filter(|_| command != CommandId::CommandLogHelp) else {
+            return help(CommandId::CommandLog);
+        };
+        match name.to_ascii_lowercase().as_slice() {
+            b"slow" => self.slow_log.answer(command, args),
+            b"large-request" => self.large_requests.answer(command, args),
+            b"large-reply" => self.large_replies.answer(command, args),
+            _ => Reply::error("ERR type should be one of the following: slow, large-request, large-reply"),
+        }
     }
 
     /// Measures the command rate, and continues the history. To be called once per second.
@@ -164,6 +196,9 @@ impl Stats {
         ClientStats {
             facts: settings.info(),
             on_tls_port: sessions.get(asker).is_some_and(|asker| settings.is_tls_port(&asker.client.address.local)),
+            is_sentinel: sessions.get(asker).is_some_and(|asker| asker.client.library == Library::SentinelClient),
+            replica_of: None,
+            told: Default::default(),
             slow_log_slower_us: settings.config().slow_log_slower_us,
             clients: sessions.len(),
             blocked: sessions.iter().filter(|session| clients.is_blocked(session)).count(),

@@ -1,8 +1,8 @@
-//! SLOWLOG: slow commands of this node's clients, measured from a request's arrival to its reply.
+//! SLOWLOG: slow commands of this node's clients, measured from a request's arrival to its reply. COMMANDLOG also has
+//! such logs of large requests and replies.
 
 use std::collections::VecDeque;
 use std::io::Write;
-use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply, help, parse_i64, resolve, wrong_subcommand};
@@ -23,7 +23,8 @@ const SHOWN_MAX: usize = 10;
 struct Entry {
     id: i64,
     time_s: u64,
-    took: Duration,
+    /// Microseconds, or bytes.
+    amount: u64,
     /// The shortened arguments one after the other, and their lengths.
     text: Vec<u8>,
     lengths: Vec<usize>,
@@ -40,12 +41,12 @@ pub(crate) struct SlowLog {
 
 impl SlowLog {
     /// Records a slow command.
-    pub(crate) fn note(&mut self, time_s: u64, took: Duration, args: &[Bytes], client: &Client, entries_max: i64) {
+    pub(crate) fn note(&mut self, time_s: u64, amount: u64, args: &[Bytes], client: &Client, entries_max: i64) {
         let entries_max = usize::try_from(entries_max).unwrap_or(0).min(ENTRIES_MAX);
         // On an overloaded node every command is slow. So the memory of the oldest entry is used again.
         let is_full = self.entries.len() >= entries_max;
         let mut entry = self.entries.pop_back_if(|_| is_full).unwrap_or_default();
-        (entry.id, entry.time_s, entry.took, entry.name) = (self.next_id, time_s, took, client.name.clone());
+        (entry.id, entry.time_s, entry.amount, entry.name) = (self.next_id, time_s, amount, client.name.clone());
         entry.address.clone_from(&client.address.remote);
         entry.set_arguments(args);
         self.next_id += 1;
@@ -60,9 +61,9 @@ impl SlowLog {
 
     pub(crate) fn answer(&mut self, id: CommandId, args: &[Bytes]) -> Reply {
         match id {
-            CommandId::SlowLogGet => self.get(args),
-            CommandId::SlowLogLen => Reply::Integer(self.entries.len() as i64),
-            CommandId::SlowLogReset => {
+            CommandId::SlowLogGet | CommandId::CommandLogGet => self.get(args),
+            CommandId::SlowLogLen | CommandId::CommandLogLen => Reply::Integer(self.entries.len() as i64),
+            CommandId::SlowLogReset | CommandId::CommandLogReset => {
                 self.entries.clear();
                 Reply::OK
             }
@@ -89,7 +90,7 @@ fn show(entry: &Entry) -> SlowCommand {
     let spec = resolve(&arguments).ok();
     SlowCommand {
         at_s: entry.time_s,
-        took_us: u64::try_from(entry.took.as_micros()).unwrap_or(u64::MAX),
+        took_us: entry.amount,
         command: spec.map_or("?", |spec| spec.full_name).replace('|', " ").to_uppercase(),
         key: spec.and_then(|spec| spec.keys(&arguments).next().cloned()),
         client: entry.address.clone(),
@@ -100,7 +101,7 @@ fn describe(entry: &Entry) -> Reply {
     Reply::Array(vec![
         Reply::Integer(entry.id),
         Reply::Integer(entry.time_s.cast_signed()),
-        Reply::Integer(i64::try_from(entry.took.as_micros()).unwrap_or(i64::MAX)),
+        Reply::Integer(i64::try_from(entry.amount).unwrap_or(i64::MAX)),
         Reply::Array(entry.arguments().into_iter().map(Reply::Bulk).collect()),
         Reply::Bulk(Bytes::from(entry.address.clone())),
         Reply::Bulk(entry.name.clone()),

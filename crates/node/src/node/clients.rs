@@ -39,7 +39,7 @@ impl<E: Engine> Node<E> {
 
     /// Closes every session after its last reply and takes no further requests: this node is about to stop.
     pub fn hang_up_all(&mut self) {
-        self.gateway.hang_up_all();
+        self.gateway.hang_up_all(at!(self, self.now));
         self.drain_gateway(self.now);
     }
 

@@ -206,7 +206,7 @@ impl<E: Engine> Node<E> {
         }
         self.cluster.end_turn(&mut self.ranges, &mut self.outputs)?;
         if self.cluster.membership.is_leaving() {
-            self.gateway.send_away();
+            self.gateway.send_away(at!(self, now));
             self.drain_gateway(now);
         }
         if self.cluster.membership.poll_removed() {

@@ -7,21 +7,19 @@ use dstore_gateway::{ClientStats, ClusterNode, LocalNode, REDIS_VERSION};
 use dstore_kv::Shared;
 use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::library::{self, Table};
-use dstore_storage::layout::{key, local};
 use dstore_storage::{Engine, EngineStats};
+use dstore_wire::channels::Expires;
 use dstore_wire::{DATABASES, Now};
 
 use super::placement::placement;
 use super::placement_text::{self, node_list};
 use super::totals::Totals;
 use super::view::NodeView;
-use super::{NodeStatus, RangeStatus, transactions};
+use super::{NodeStatus, RangeStatus, expires, transactions};
 use crate::metadata::USER_RANGE;
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
 
-/// INFO counts at most this many records of the expiry index. Bounds how long it blocks the loop.
-const EXPIRES_MAX: usize = 10_000;
 /// INFO counts up to this many scripts.
 const SCRIPTS_MAX: usize = 10_000;
 
@@ -49,13 +47,6 @@ const SECTIONS: &[(&str, bool, bool, Lines)] = &[
     ("Keyspace", true, true, keyspace_lines),
 ];
 
-/// Keys with an expiry in one database, as far as they were counted.
-#[derive(Clone, Copy, Debug, Default)]
-struct Expires {
-    keys: u64,
-    left_ms: u128,
-}
-
 /// The data that INFO prints.
 struct Info<'a> {
     clients: &'a ClientStats<'a>,
@@ -71,7 +62,7 @@ struct Info<'a> {
     expires: [Expires; DATABASES as usize],
     /// The numbers of stored scripts and functions.
     scripts: [usize; 2],
-    /// The other members that are up.
+    /// The other members that are up, if this node calls itself the primary.
     others: Vec<ClusterNode>,
     transactions: Vec<String>,
 }
@@ -85,7 +76,10 @@ pub(super) fn info(
 ) -> Result<Reply, NodeError> {
     let has = |wanted: &str| args[1..].iter().any(|name| name.eq_ignore_ascii_case(wanted.as_bytes()));
     let (everything, all, default) = (has("everything"), has("all"), args.len() == 1 || has("default"));
-    let info = collect(node, now, clients)?;
+    let mut info = collect(node, now, clients)?;
+    if everything || all || default || has("keyspace") {
+        info.expires = count_expires(now, node.ranges, clients)?;
+    }
     let mut sections = Vec::new();
     for (title, by_default, in_all, lines) in SECTIONS {
         if *title == TRANSACTIONS && info.transactions.is_empty() {
@@ -122,18 +116,22 @@ fn collect<'a>(
     node.process.record_memory(status.usage.resident_bytes);
     let scan = |table| metadata::scan(node.ranges.engine(), library::span(table), SCRIPTS_MAX, |_, _| Some(()));
     let mut others = node.cluster_nodes(clients.on_tls_port);
-    others.retain(|other| node.cluster.is_connected(other.node));
+    others.retain(|other| node.cluster.is_connected(other.node) && clients.replica_of.is_none());
+    let mut totals = Totals::of(node.ranges)?;
+    if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.is_cut() && totals.bytes == 0) {
+        totals.bytes = told.bytes;
+    }
     Ok(Info {
         clients,
         now,
         uptime_s: node.process.uptime_s(now),
         engine: node.ranges.engine().stats(),
         inflight_bytes: node.ranges.load().inflight_bytes,
-        totals: Totals::of(node.ranges)?,
+        totals,
         first_range: first_range(&status, node.ranges),
         peak_bytes: node.process.peak_bytes(),
         shared: node.shared(),
-        expires: count_expires(now, node.ranges)?,
+        expires: Default::default(),
         scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
         others,
         transactions: status.transactions.map_or_else(Vec::new, |status| transactions::lines(node, now.mono, status)),
@@ -207,23 +205,19 @@ fn memory_stats(
     Ok(Reply::Map(fields.into_iter().map(field).collect()))
 }
 
-/// Counts the keys with an expiry in this node's ranges, soonest first.
-fn count_expires(now: Now, ranges: &Ranges<impl Engine>) -> Result<[Expires; DATABASES as usize], NodeError> {
-    let mut expires = [Expires::default(); DATABASES as usize];
-    let mut left = EXPIRES_MAX;
+/// Counts the keys with an expiry in this node's ranges, and adds what the leaders of the others have told.
+fn count_expires(
+    now: Now,
+    ranges: &Ranges<impl Engine>,
+    clients: &ClientStats<'_>,
+) -> Result<[Expires; DATABASES as usize], NodeError> {
+    let (mut sums, mut left) = ([Expires::default(); DATABASES as usize], expires::RECORDS_MAX);
+    let mut add = |counts: &[Expires]| sums.iter_mut().zip(counts).for_each(|(sum, more)| expires::add(sum, *more));
     for replica in ranges.locals() {
-        metadata::scan(ranges.engine(), local::expiry_span(replica.id()), left, |index_key, _| {
-            left -= 1;
-            let (deadline_ms, data_key) = local::decode_expiry(index_key)?;
-            // A longer data key is left from a deleted value, not a key of its own.
-            let decoded = key::decode(data_key).ok().filter(|decoded| decoded.sub.is_empty())?;
-            let of_db = expires.get_mut(usize::from(decoded.db))?;
-            of_db.keys += 1;
-            of_db.left_ms += u128::from(deadline_ms.saturating_sub(now.wall_ms()));
-            Some(())
-        })?;
+        add(&expires::count(now, ranges.engine(), replica.id(), &mut left)?);
     }
-    Ok(expires)
+    clients.told.iter().filter(|(range, _)| ranges.local(**range).is_none()).for_each(|(_, told)| add(&told.expires));
+    Ok(sums)
 }
 
 fn clients_lines(info: &Info<'_>) -> Vec<String> {
@@ -253,7 +247,7 @@ fn server_lines(info: &Info<'_>) -> Vec<String> {
         "redis_git_sha1:00000000".to_owned(),
         "redis_git_dirty:0".to_owned(),
         "redis_build_id:0".to_owned(),
-        "redis_mode:standalone".to_owned(),
+        format!("redis_mode:{}", if info.clients.is_sentinel { "sentinel" } else { "standalone" }),
         format!("dstore_version:{}", facts.version),
         format!("dstore_node_id:{}", facts.node_id),
         format!("os:{}", std::env::consts::OS),
@@ -303,6 +297,8 @@ fn memory_lines(info: &Info<'_>) -> Vec<String> {
         format!("used_memory_peak_human:{}", human(peak)),
         format!("used_memory_peak_perc:{percent:.2}%"),
         format!("used_memory_dataset:{}", info.totals.bytes),
+        format!("total_system_memory:{}", info.clients.facts.system_memory_bytes),
+        format!("total_system_memory_human:{}", human(info.clients.facts.system_memory_bytes)),
         "used_memory_lua:0".to_owned(),
         "used_memory_scripts:0".to_owned(),
         format!("number_of_cached_scripts:{}", info.scripts[0]),
@@ -407,9 +403,24 @@ fn stats_lines(info: &Info<'_>) -> Vec<String> {
 }
 
 fn replication_lines(info: &Info<'_>) -> Vec<String> {
-    // Clients look here for the node that takes writes: every node does.
     let offset = info.totals.applied;
-    let mut lines = vec!["role:master".to_owned(), format!("connected_slaves:{}", info.others.len())];
+    let mut lines = match &info.clients.replica_of {
+        None => vec!["role:master".to_owned()],
+        Some((host, port)) => vec![
+            "role:slave".to_owned(),
+            format!("master_host:{host}"),
+            format!("master_port:{port}"),
+            "master_link_status:up".to_owned(),
+            "master_last_io_seconds_ago:0".to_owned(),
+            "master_sync_in_progress:0".to_owned(),
+            format!("slave_read_repl_offset:{offset}"),
+            format!("slave_repl_offset:{offset}"),
+            "slave_priority:100".to_owned(),
+            "slave_read_only:0".to_owned(),
+            "replica_announced:1".to_owned(),
+        ],
+    };
+    lines.push(format!("connected_slaves:{}", info.others.len()));
     for (at, other) in info.others.iter().enumerate() {
         let (host, port) = other.client_address.rsplit_once(':').unwrap_or_default();
         let host = host.trim_matches(['[', ']']);
@@ -417,7 +428,7 @@ fn replication_lines(info: &Info<'_>) -> Vec<String> {
     }
     lines.extend([
         "master_failover_state:no-failover".to_owned(),
-        format!("master_replid:{:0>40}", info.clients.facts.node_id),
+        format!("master_replid:{:040x}", info.status.cluster.0),
         format!("master_replid2:{:0>40}", 0),
         format!("master_repl_offset:{offset}"),
         "second_repl_offset:-1".to_owned(),
@@ -433,7 +444,7 @@ fn keyspace_lines(info: &Info<'_>) -> Vec<String> {
     let used = info.status.keys.iter().enumerate().filter(|(_, keys)| **keys > 0);
     let lines = used.map(|(db, keys)| {
         let Expires { keys: expires, left_ms } = info.expires[db];
-        let avg_ttl = left_ms.checked_div(u128::from(expires)).unwrap_or(0);
+        let avg_ttl = left_ms.checked_div(expires).unwrap_or(0);
         format!("db{db}:keys={keys},expires={},avg_ttl={avg_ttl}", expires.min(*keys))
     });
     lines.collect()

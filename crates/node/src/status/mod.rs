@@ -1,5 +1,6 @@
 //! [`NodeStatus`]: the status of a node, for operators.
 
+mod expires;
 mod info;
 pub(crate) mod overview;
 pub(crate) mod placement;

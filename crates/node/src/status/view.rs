@@ -1,5 +1,6 @@
 //! [`NodeView`]: a read-only view of a node without its gateway. It answers the gateway's questions, and collects the status.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
@@ -8,15 +9,16 @@ use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_MESSAGES, REDIS_8, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
-use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId};
+use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Reader};
 use dstore_transaction::Coordinator;
 use dstore_wire::Now;
+use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::{Awaited, NodeRecord};
 use dstore_wire::placement::Reason;
 
 use super::ranges::{RangeState, share};
 use super::totals::Totals;
-use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, info, transactions};
+use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, expires, info, transactions};
 use crate::NodeError;
 use crate::cluster::Controller;
 use crate::cluster::membership::reachable;
@@ -89,6 +91,35 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
             answers: told.map(|(question, _)| *question),
             last_question: self.coordinator.last_question(),
         }
+    }
+
+    fn lacking_figures(&self) -> BTreeMap<RangeId, u64> {
+        let known = self.ranges.atlas().iter().map(|sighting| RangeId(sighting.news.range));
+        let remote = known.filter(|range| self.ranges.local(*range).is_none());
+        // Without cuts only the leader measures the data.
+        let is_measured =
+            !self.ranges.is_cut() && self.ranges.library().is_some_and(|it| it.shared().data_bytes_max > 0);
+        let with_leader = |range| Some((range, self.ranges.leader(range).filter(|it| *it != self.ranges.me())?.0));
+        remote.chain(is_measured.then_some(USER_RANGE)).filter_map(with_leader).collect()
+    }
+
+    fn figures(&self, now: Now, ranges: &[u64], with_expires: bool) -> Vec<RangeTold> {
+        let mut left = expires::RECORDS_MAX;
+        let served = self.ranges.locals().filter(|it| it.serving().is_some() && ranges.contains(&it.id().0));
+        let tell = |replica: &Range<E>| {
+            let Replication { last, matched, .. } = self.replication(replica.id());
+            let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica.id(), &mut left));
+            let expires = expires.transpose().map_err(|error| self.process.fail(error)).ok()?.unwrap_or_default();
+            let bytes = replica.data_bytes().unwrap_or(0);
+            Some(RangeTold { range: replica.id().0, last, matched: matched?, bytes, expires })
+        };
+        served.filter_map(tell).collect()
+    }
+
+    fn declares_no_writes(&self, command: CommandId, code: &[u8]) -> bool {
+        dstore_kv::declares_no_writes(command, code, |key| {
+            self.ranges.engine().get(key).map_err(|error| self.process.fail(error.into())).ok()?
+        })
     }
 
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited {

@@ -87,7 +87,7 @@ fn a_message_comes_behind_what_its_sender_did_before() {
     assert_eq!(driver.replies(listener), "*3 $7 message $4 news $1 x");
     assert_eq!(driver.replies(sender), "+OK | +OK | +QUEUED | *1 :1");
     driver.settle(sender, "MULTI");
-    assert!(driver.settle(sender, "SUBSCRIBE news").starts_with("-ERR Command not allowed inside a transaction"));
+    assert_eq!(driver.settle(sender, "SUBSCRIBE news"), "+QUEUED");
 }
 
 #[test]

@@ -62,6 +62,20 @@ fn keys_that_nobody_uses_go_when_there_is_no_room() {
 }
 
 #[test]
+fn reads_of_a_client_with_no_touch_keep_no_key() {
+    let (mut driver, client) = limited("20kb", "allkeys-lru");
+    let scanner = driver.connect();
+    driver.settle(scanner, "CLIENT NO-TOUCH ON");
+    for number in 0..400 {
+        driver.settle(client, &format!("SET key:{number} {}", "v".repeat(100)));
+        driver.settle(scanner, "GET key:7");
+        driver.settle(scanner, "TOUCH key:8");
+        driver.pass(100);
+    }
+    assert_eq!(["EXISTS key:7", "EXISTS key:8"].map(|line| driver.settle(client, line)), [":0", ":1"]);
+}
+
+#[test]
 fn keys_that_expire_go_first_where_the_policy_says_so() {
     let (mut driver, client) = filled("volatile-ttl", " EX 100000");
     let left = keys(&mut driver, client);

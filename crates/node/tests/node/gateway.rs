@@ -30,7 +30,8 @@ fn client_commands_answer_as_redis() {
         ("CLIENT REPLY foo", "-ERR syntax error"),
         ("CLIENT NO-EVICT on", "+OK"),
         ("CLIENT NO-EVICT maybe", "-ERR syntax error"),
-        ("CLIENT NO-TOUCH on", "-ERR unknown subcommand 'NO-TOUCH'. Try CLIENT HELP."),
+        ("CLIENT NO-TOUCH on", "+OK"),
+        ("CLIENT NO-TOUCH off", "+OK"),
         ("CLIENT TRACKINGINFO", "*6 $5 flags *1 $3 off $8 redirect :-1 $8 prefixes *0"),
         ("CLIENT GETREDIR", ":-1"),
         ("CLIENT TRACKING off", "+OK"),
@@ -424,7 +425,7 @@ fn what_is_not_here_says_what_to_use_instead() {
     assert_eq!(driver.settle(client, "ACL USERS x"), "-ERR wrong number of arguments for 'acl|users' command");
     assert!(driver.settle(client, "HSETT k").starts_with("-ERR unknown command 'HSETT'"));
     driver.settle(client, "MULTI");
-    driver.settle(client, "SUBSCRIBE x");
+    driver.settle(client, "BGSAVE");
     assert!(driver.settle(client, "EXEC").starts_with("-EXECABORT"));
 }
 

@@ -6,6 +6,8 @@ mod abuse;
 mod basics;
 mod channels;
 mod cold;
+mod connections;
+mod discovery;
 mod disk;
 mod driver;
 mod eviction;

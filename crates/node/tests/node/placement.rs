@@ -189,6 +189,17 @@ fn a_node_without_a_replica_invalidates_keys_and_after_a_gap_everything() {
 }
 
 #[test]
+fn info_counts_the_expiring_keys_of_other_nodes_and_answers_without_them() {
+    let mut cluster = four_nodes();
+    ["a", "z"].iter().for_each(|key| assert_eq!(ask(&mut cluster, 4, &format!("EXPIRE {key} 1000")), ":1"));
+    cluster.pass(100);
+    assert!((1..=4).all(|node| ask(&mut cluster, node, "INFO keyspace").contains("db0:keys=3,expires=2,avg_ttl=99")));
+    cluster.pass(100);
+    (1..=3).for_each(|node| cluster.machine(node).away = true);
+    assert!(ask(&mut cluster, 4, "INFO").contains("db0:keys=3,expires=2,"));
+}
+
+#[test]
 fn maxmemory_counts_the_ranges_of_other_nodes() {
     let mut cluster = four_nodes();
     resume(&mut cluster);

@@ -56,6 +56,8 @@ pub(crate) struct Executor {
     load: LoadMeter,
     /// Whether eviction needs to know which keys are used.
     notes_key_use: bool,
+    /// Whether the client of the current batch has set CLIENT NO-TOUCH.
+    no_touch: bool,
     /// What scripts of the current batch have called.
     script_calls: Option<Box<ScriptCalls>>,
     /// Empty between commands; kept to reuse its memory.
@@ -76,6 +78,7 @@ impl Executor {
             hot_keys: HotKeySampler::default(),
             load: LoadMeter::default(),
             notes_key_use: false,
+            no_touch: false,
             script_calls: None,
             spare: Changes::new(),
         }
@@ -174,6 +177,7 @@ impl Executor {
 
     /// Prepares the lookups of a batch with several commands. For a single one the node has done it.
     pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
+        self.no_touch = batch.items.iter().all(|item| item.no_touch);
         self.script_calls = None;
         if batch.items.len() > 1 {
             preload_for(replica.state().engine(), batch.items.iter().flat_map(|item| item.work.commands()));
@@ -205,6 +209,7 @@ impl Executor {
         }
         if let Work::One(command) = work
             && self.notes_key_use
+            && (!self.no_touch || command.spec.id == dstore_resp::CommandId::Touch)
         {
             for name in command.spec.keys(&command.args) {
                 self.pool.key_use.note_use(now.mono, &key::encode_buf(command.db, name));

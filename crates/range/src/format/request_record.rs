@@ -127,7 +127,7 @@ mod tests {
 
     fn batch(first: u64, len: usize) -> Batch {
         let work = Work::Watch { db: 0, keys: Vec::new() };
-        let item = Item { work, version: ProtocolVersion::Resp2, arrived: Time::default() };
+        let item = Item { work, version: ProtocolVersion::Resp2, no_touch: false, arrived: Time::default() };
         Batch { first, items: vec![item; len] }
     }
 

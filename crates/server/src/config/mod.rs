@@ -46,6 +46,8 @@ pub struct Config {
     pub listen: Option<SocketAddr>,
     /// The names and ports that clients are told.
     pub announce: AnnounceConfig,
+    /// Whether clients reach all nodes by one address.
+    pub behind_proxy: bool,
     /// TLS towards clients.
     pub tls: Option<TlsConfig>,
     /// The log level.
@@ -114,6 +116,7 @@ impl Settings {
             data_dir,
             listen,
             announce,
+            behind_proxy: self.behind_proxy.unwrap_or(false),
             tls,
             log_level: self.log_level.unwrap_or(LogLevel::Info),
             memory_bytes_max,

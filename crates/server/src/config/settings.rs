@@ -46,6 +46,10 @@ pub struct Settings {
     #[arg(long, value_name = "HOST[:PORT]")]
     pub announce: Option<AnnouncedAddress>,
 
+    /// Clients reach all nodes by one address: call this node a primary, and move no client to another. [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub behind_proxy: Option<bool>,
+
     /// Log level: error, warn, info, debug or trace. [default: info]
     #[arg(long, value_name = "LEVEL", ignore_case = true)]
     pub log_level: Option<LogLevel>,
@@ -297,6 +301,7 @@ impl Settings {
             data_dir: self.data_dir.or(fallback.data_dir),
             listen: self.listen.or(fallback.listen),
             announce: self.announce.or(fallback.announce),
+            behind_proxy: self.behind_proxy.or(fallback.behind_proxy),
             log_level: self.log_level.or(fallback.log_level),
             memory_bytes_max: self.memory_bytes_max.or(fallback.memory_bytes_max),
             clients_max: self.clients_max.or(fallback.clients_max),

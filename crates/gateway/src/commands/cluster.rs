@@ -1,0 +1,116 @@
+//! CLUSTER: shows the nodes as a Redis Cluster of one shard.
+//!
+//! Clients run SCAN, KEYS and DBSIZE on every primary and add up the results. Every node answers these for all keys, so there must be only
+//! one primary. No node redirects: a client with an old map gets right answers.
+
+use bytes::Bytes;
+use dstore_resp::{CommandId, Reply, help};
+
+use super::topology::{Endpoint, Roles, id_of, text};
+use crate::reply::{OrError, fail, one_line};
+use crate::session::Client;
+
+/// Number of hash slots in a Redis Cluster.
+const SLOTS: u16 = 16384;
+
+/// The hash slot of a key: of the part within the first braces if it is not empty, else of the whole key.
+fn slot_of(key: &[u8]) -> u16 {
+    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
+        let rest = &key[open + 1..];
+        rest.iter().position(|byte| *byte == b'}').filter(|close| *close > 0).map(|close| &rest[..close])
+    });
+    // CRC16 (XMODEM).
+    let crc = tag.unwrap_or(key).iter().fold(0u16, |crc, byte| {
+        (0..8).fold(crc ^ u16::from(*byte) << 8, |crc, _| if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 })
+    });
+    crc % SLOTS
+}
+
+/// Answers a subcommand. `shard` is the cluster's id.
+pub(crate) fn answer(roles: &Roles, shard: u128, client: &Client, command: CommandId, args: &[Bytes]) -> OrError {
+    let all_slots = [0, SLOTS - 1].map(|slot| Reply::Integer(slot.into()));
+    let named = || {
+        let node = roles.all().find(|node| id_of(node.node) == args[2]);
+        node.ok_or_else(|| Reply::error(format!("ERR Unknown node {}", one_line(&args[2]))))
+    };
+    Ok(match command {
+        CommandId::ClusterKeySlot => Reply::Integer(slot_of(&args[2]).into()),
+        _ if client.library.probes_for_cluster() => return fail("ERR This instance has cluster support disabled"),
+        CommandId::ClusterMyId => text(id_of(roles.me)),
+        CommandId::ClusterMyShardId => text(format!("{shard:040x}")),
+        CommandId::ClusterSlots => {
+            Reply::Array(vec![Reply::Array(all_slots.into_iter().chain(roles.all().map(in_slots)).collect())])
+        }
+        CommandId::ClusterShards => Reply::Array(vec![Reply::Map(vec![
+            (text("slots"), Reply::Array(all_slots.into())),
+            (text("nodes"), Reply::Array(roles.all().map(|node| in_shard(roles, node)).collect())),
+        ])]),
+        CommandId::ClusterNodes => {
+            Reply::Text(roles.all().map(|node| line(roles, node) + "\n").collect::<String>().into())
+        }
+        CommandId::ClusterInfo => Reply::Text(info(roles.all().count()).into()),
+        CommandId::ClusterReplicas | CommandId::ClusterSlaves => {
+            if named()?.node != roles.primary.node {
+                return fail("ERR The specified node is not a master");
+            }
+            Reply::Array(roles.replicas.iter().map(|node| text(line(roles, node))).collect())
+        }
+        // There is no cluster bus, and nodes that fail are not listed.
+        CommandId::ClusterLinks => Reply::Array(Vec::new()),
+        CommandId::ClusterCountFailureReports => named().map(|_| Reply::Integer(0))?,
+        _ => help(CommandId::Cluster),
+    })
+}
+
+fn in_slots(node: &Endpoint) -> Reply {
+    Reply::Array(vec![
+        text(node.host.clone()),
+        Reply::Integer(node.port.into()),
+        text(id_of(node.node)),
+        Reply::Map(Vec::new()),
+    ])
+}
+
+fn in_shard(roles: &Roles, node: &Endpoint) -> Reply {
+    Reply::Map(vec![
+        (text("id"), text(id_of(node.node))),
+        (text("port"), Reply::Integer(node.port.into())),
+        (text("ip"), text(node.host.clone())),
+        (text("endpoint"), text(node.host.clone())),
+        (text("role"), text(if node.node == roles.primary.node { "master" } else { "replica" })),
+        (text("replication-offset"), Reply::Integer(roles.offset.cast_signed())),
+        (text("health"), text("online")),
+    ])
+}
+
+/// One line of CLUSTER NODES.
+fn line(roles: &Roles, Endpoint { node, host, port }: &Endpoint) -> String {
+    let start = format!("{} {host}:{port}@0 {}", id_of(*node), if *node == roles.me { "myself," } else { "" });
+    if *node == roles.primary.node {
+        format!("{start}master - 0 0 1 connected 0-{}", SLOTS - 1)
+    } else {
+        format!("{start}slave {} 0 0 1 connected", id_of(roles.primary.node))
+    }
+}
+
+fn info(nodes: usize) -> String {
+    format!(
+        "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
+         cluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:1\r\ncluster_current_epoch:1\r\n\
+         cluster_my_epoch:1\r\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::slot_of;
+
+    #[test]
+    fn keys_have_the_slots_of_a_redis_cluster() {
+        assert_eq!(slot_of(b"123456789"), 0x31c3);
+        assert_eq!(slot_of(b"foo"), 12182);
+        assert_eq!(slot_of(b"x{foo}y{bar}"), 12182);
+        assert_eq!(slot_of(b"foo{}{bar}"), 8363);
+        assert_ne!(slot_of(b"foo{}{bar}"), slot_of(b"bar"), "empty braces are no tag");
+    }
+}
