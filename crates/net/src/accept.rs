@@ -2,7 +2,8 @@
 //!
 //! There are two ways to spread connections over several loops: each loop listens on the same port with
 //! [`ListenOptions::reuse_port`](crate::ListenOptions), and the kernel chooses; or one loop accepts
-//! ([`Net::listen_to_hand_over`]) and passes the sockets to the others, which [`Net::adopt`] them.
+//! ([`Net::listen_to_hand_over`]) and passes the sockets to the others, which [`Net::adopt`] them. If one limit of connections is
+//! to hold for all loops, see [`crate::delegate`].
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -13,7 +14,7 @@ use crate::driver::Driver;
 use crate::error::CloseReason;
 use crate::ids::{ConnectionId, ListenerId};
 use crate::listener::{Door, Listener, Places};
-use crate::net::{Accept, Application, Handler, Net, Serve, TimerEvent};
+use crate::net::{Accept, Application, Handler, Net, Notice, Serve, TimerEvent};
 use crate::protocol::{Context, Decoded, Protocol};
 use crate::sys::{Address, ListenOptions, SocketKey};
 
@@ -53,7 +54,18 @@ impl<A: Application> Net<A> {
         let accept = Some(accept);
         let (pending, retry, places) = (false, None, Places::default());
         let address = bound;
-        entry.insert(Listener { socket, address, config, connection_config, accept, pending, retry, serial, places });
+        entry.insert(Listener {
+            socket,
+            address,
+            config,
+            connection_config,
+            accept,
+            pending,
+            retry,
+            serial,
+            places,
+            delegates: false,
+        });
         Ok(id)
     }
 
@@ -93,7 +105,7 @@ impl<A: Application> Net<A> {
     }
 
     /// Assigns an established socket to a new connection.
-    fn enter(&mut self, id: ConnectionId, socket: SocketKey) {
+    pub(crate) fn enter(&mut self, id: ConnectionId, socket: SocketKey) {
         self.connections[id.index as usize].socket = Some(socket);
         if let Err(error) = self.poller.register(socket, id.token()) {
             self.doom(id, error.into());
@@ -187,7 +199,7 @@ impl<A: Application> Driver<A> {
             let Some(listener) = self.net.listeners.get_mut(id.0 as usize) else { return };
             let full = (loop_full || places_are_taken) && matches!(listener.accept, Some(Accept::Serve(_)));
             listener.pending = false;
-            if full && listener.config.refusal.is_none() {
+            if (full && listener.config.refusal.is_none()) || (listener.delegates && self.net.is_delegating_paused) {
                 // Retried when a connection is closed.
                 listener.pending = true;
                 return;
@@ -266,7 +278,8 @@ impl<A: Application> Driver<A> {
         let Some(listener) = self.net.listeners.get_mut(listener_id.0 as usize) else {
             return self.net.poller.close(socket, true);
         };
-        let (config, tls) = (listener.connection_config.clone(), listener.config.tls.clone());
+        let (config, tls, delegates) =
+            (listener.connection_config.clone(), listener.config.tls.clone(), listener.delegates);
         let Some(Accept::Serve(mut accept)) = listener.accept.take() else {
             return self.net.poller.close(socket, true);
         };
@@ -278,6 +291,10 @@ impl<A: Application> Driver<A> {
         let Some(handler) = handler else { return self.net.poller.close(socket, true) };
         let id = self.net.insert_connection(peer, handler, config);
         self.net.take_place(id, listener_id);
+        if delegates {
+            self.net.connections[id.index as usize].socket = Some(socket);
+            return self.notify(id, Notice::Open);
+        }
         self.net.enter(id, socket);
         if self.net.connections[id.index as usize].doom.is_some() {
             return;

@@ -77,6 +77,11 @@ impl<A: Application> EventLoop<A> {
         self.has_events() || self.driver.net.has_work()
     }
 
+    /// Whether the mailbox has something for the next turn. For callers that run the turns themselves.
+    pub fn has_mail(&self) -> bool {
+        !self.driver.net.mail.is_empty()
+    }
+
     /// The latest time at which the next turn must run. For callers that run the turns themselves.
     pub fn next_deadline(&self) -> Option<Instant> {
         let until_stop = match self.driver.net.stopping {

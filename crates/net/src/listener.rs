@@ -30,6 +30,8 @@ pub(crate) struct Listener<C> {
     /// Unique number of this listener; ids are reused, this is not.
     pub(crate) serial: u32,
     pub(crate) places: Places,
+    /// See [`Net::listen_to_delegate`](crate::Net::listen_to_delegate).
+    pub(crate) delegates: bool,
 }
 
 /// The connection slots of one listener.

@@ -96,6 +96,12 @@ struct State<M> {
     ended: bool,
 }
 
+impl<M> State<M> {
+    fn is_empty(&self) -> bool {
+        self.queue.is_empty() && self.answers.is_empty() && self.stop.is_none()
+    }
+}
+
 impl<M> Shared<M> {
     pub(crate) fn new(waker: Arc<dyn Wake>, mail_max: usize) -> Arc<Self> {
         let state = State { queue: Vec::new(), answers: Vec::new(), stop: None, asleep: false, ended: false };
@@ -123,8 +129,12 @@ impl<M> Shared<M> {
     /// Marks the loop as about to sleep. Returns `false` if something has arrived, so that it must not sleep.
     pub(crate) fn fall_asleep(&self) -> bool {
         let mut state = self.lock();
-        state.asleep = state.queue.is_empty() && state.answers.is_empty() && state.stop.is_none();
+        state.asleep = state.is_empty();
         state.asleep
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
     }
 
     /// Swaps the waiting messages into `batch`, which must be empty.

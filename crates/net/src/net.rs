@@ -167,6 +167,8 @@ pub struct Net<A: Application> {
     pub(crate) doomed: Vec<ConnectionId>,
     /// Listeners that may have waiting connections.
     pub(crate) pending_listeners: BTreeSet<ListenerId>,
+    /// See [`Net::pause_delegating`].
+    pub(crate) is_delegating_paused: bool,
     pub(crate) spare: Spare,
     /// See [`Net::gathered_bytes`].
     pub(crate) gathered_bytes: u64,
@@ -206,6 +208,7 @@ impl<A: Application> Net<A> {
             scheduled: Vec::new(),
             doomed: Vec::new(),
             pending_listeners: BTreeSet::new(),
+            is_delegating_paused: false,
             spare: Spare::default(),
             gathered_bytes: 0,
             turn_bytes: 0,

@@ -18,4 +18,4 @@ mod ring;
 pub mod sim;
 
 pub use self::address::Address;
-pub use self::poller::{ListenOptions, LookUp, Poller, Readiness, SOCKETS_AT_ONCE_MAX, SocketKey, Wake};
+pub use self::poller::{ListenOptions, LookUp, Poller, Readiness, Released, SOCKETS_AT_ONCE_MAX, SocketKey, Wake};

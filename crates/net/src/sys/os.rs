@@ -17,7 +17,9 @@ use slab::Slab;
 use socket2::{Domain, SockAddr, Socket, TcpKeepalive, Type};
 
 use super::address::Address;
-use super::poller::{ListenOptions, LookUp, Poller, Readiness, SocketKey, Wake, read_one_by_one, write_one_by_one};
+use super::poller::{
+    ListenOptions, LookUp, Poller, Readiness, Released, SocketKey, Wake, read_one_by_one, write_one_by_one,
+};
 use super::ring::{Broken, Ring};
 
 /// Token of the waker. The framework uses no token this large.
@@ -230,6 +232,14 @@ impl Poller for OsPoller {
             }
         };
         Ok((self.insert_stream(socket), peer))
+    }
+
+    fn release(&mut self, socket: SocketKey) -> Option<Released> {
+        Some(Box::new(self.sockets.remove(socket.0)))
+    }
+
+    fn acquire(&mut self, socket: Released) -> Option<SocketKey> {
+        Some(SocketKey(self.sockets.insert(*socket.downcast().ok()?)))
     }
 
     fn register(&mut self, socket: SocketKey, token: u64) -> io::Result<()> {

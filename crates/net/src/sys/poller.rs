@@ -1,5 +1,6 @@
 //! [`Poller`]: the functions that the framework needs from the operating system.
 
+use std::any::Any;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -14,6 +15,9 @@ pub const SOCKETS_AT_ONCE_MAX: usize = 64;
 /// Key of a socket in its [`Poller`]. Keys are reused after `close`; the caller must not confuse them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SocketKey(pub usize);
+
+/// A socket on its way from one [`Poller`] to another of the same kind.
+pub type Released = Box<dyn Any + Send>;
 
 /// One event from [`Poller::poll`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +93,16 @@ pub trait Poller {
 
     /// Takes ownership of a connected stream socket opened elsewhere. It is not registered yet.
     fn adopt(&mut self, socket: OwnedFd) -> io::Result<(SocketKey, Address)>;
+
+    /// Gives up an accepted socket that is not registered. `None` if this poller cannot.
+    fn release(&mut self, _socket: SocketKey) -> Option<Released> {
+        None
+    }
+
+    /// Takes a socket that another poller has released. It is not registered yet. `None` if that poller is of another kind.
+    fn acquire(&mut self, _socket: Released) -> Option<SocketKey> {
+        None
+    }
 
     /// Registers a stream socket for events, under `token`.
     fn register(&mut self, socket: SocketKey, token: u64) -> io::Result<()>;

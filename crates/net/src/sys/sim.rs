@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::address::Address;
-use super::poller::{ListenOptions, LookUp, Poller, Readiness, SocketKey, Wake};
+use super::poller::{ListenOptions, LookUp, Poller, Readiness, Released, SocketKey, Wake};
 
 /// Calls that can be made to fail with [`SimWorld::fail_next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +76,8 @@ struct Socket {
     kind: Kind,
     address: Address,
     token: Option<u64>,
+    /// The number of the poller that reports its events.
+    poller: usize,
     edges: Edges,
     /// `Some(reset)` once the framework has closed the socket.
     closed: Option<bool>,
@@ -98,6 +100,7 @@ struct State {
     room: usize,
     disturbance: Option<u64>,
     woken: Arc<Woken>,
+    last_poller: usize,
 }
 
 /// The outcome of the next connect.
@@ -117,6 +120,7 @@ pub struct Peer(usize);
 
 /// The side of the simulation that the loop uses.
 pub struct SimPoller {
+    number: usize,
     state: Rc<RefCell<State>>,
 }
 
@@ -155,8 +159,16 @@ impl SimWorld {
             room: usize::MAX,
             disturbance: None,
             woken: Arc::new(Woken(AtomicBool::new(false))),
+            last_poller: 0,
         }));
-        (SimWorld { state: state.clone() }, SimPoller { state })
+        (SimWorld { state: state.clone() }, SimPoller { state, number: 0 })
+    }
+
+    /// Creates the poller of another loop on the same machine. Pollers are numbered from 0.
+    pub fn add_poller(&self) -> SimPoller {
+        let mut state = self.state.borrow_mut();
+        state.last_poller += 1;
+        SimPoller { state: self.state.clone(), number: state.last_poller }
     }
 
     /// Advances the clock.
@@ -353,10 +365,19 @@ impl SimWorld {
         self.state.borrow().registered.len()
     }
 
-    /// Whether an event is pending for the next poll.
+    /// Whether an event is pending for the next poll of the first poller.
     pub fn has_events(&self) -> bool {
+        self.has_events_for(0)
+    }
+
+    /// The same for the poller with this number.
+    pub fn has_events_for(&self, poller: usize) -> bool {
         let state = self.state.borrow();
-        state.registered.iter().any(|index| state.sockets[*index].edges.pending)
+        state
+            .registered
+            .iter()
+            .map(|index| &state.sockets[*index])
+            .any(|socket| socket.edges.pending && socket.poller == poller)
     }
 
     fn socket(&self, peer: Peer) -> RefMut<'_, Socket> {
@@ -375,7 +396,14 @@ impl Socket {
             room,
             error: None,
         };
-        Socket { kind: Kind::Stream(Box::new(stream)), address, token: None, edges: Edges::default(), closed: None }
+        Socket {
+            kind: Kind::Stream(Box::new(stream)),
+            address,
+            token: None,
+            poller: 0,
+            edges: Edges::default(),
+            closed: None,
+        }
     }
 
     fn is_listener(&self) -> bool {
@@ -476,7 +504,7 @@ impl Poller for SimPoller {
         for index in state.registered.clone() {
             let random = state.random().unwrap_or(1);
             let socket = &mut state.sockets[index];
-            let Some(token) = socket.token else { continue };
+            let Some(token) = socket.token.filter(|_| socket.poller == self.number) else { continue };
             let held_back = random.is_multiple_of(4);
             let spurious = random.is_multiple_of(7);
             if socket.edges.pending && !held_back {
@@ -513,6 +541,7 @@ impl Poller for SimPoller {
             kind: Kind::Listener { queue: VecDeque::new() },
             address: address.clone(),
             token: Some(token),
+            poller: self.number,
             edges: Edges::default(),
             closed: None,
         });
@@ -557,12 +586,20 @@ impl Poller for SimPoller {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    fn release(&mut self, socket: SocketKey) -> Option<Released> {
+        Some(Box::new(socket))
+    }
+
+    fn acquire(&mut self, socket: Released) -> Option<SocketKey> {
+        socket.downcast().ok().map(|socket| *socket)
+    }
+
     fn register(&mut self, socket: SocketKey, token: u64) -> io::Result<()> {
         let mut state = self.state.borrow_mut();
         state.call(Call::Register)?;
         state.registered.insert(socket.0);
         let socket = state.open(socket);
-        socket.token = Some(token);
+        (socket.token, socket.poller) = (Some(token), self.number);
         // As with epoll, readiness that already exists is reported as an edge.
         socket.edges.pending = true;
         Ok(())
