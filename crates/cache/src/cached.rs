@@ -1,5 +1,6 @@
 //! [`Cached`]: holds the engine, the record cache and the write buffer, and keeps them consistent across threads.
 
+mod state_lock;
 #[cfg(test)]
 mod tests;
 mod write_back;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
 
+use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
 use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
@@ -20,14 +22,14 @@ pub struct Cached<E> {
     shared: Arc<Shared<E>>,
 }
 
-/// Shared by the loop, the write-back thread, and a thread that installs a snapshot.
+/// Shared by the loop, the I/O threads, the write-back thread, and a thread that installs a snapshot.
 struct Shared<E> {
     engine: E,
     /// Held during the commit of a snapshot. Locked before `writing`.
     installing: Mutex<()>,
     /// Held while a thread other than the loop writes to the engine. Locked before `state`.
     writing: Mutex<()>,
-    state: Mutex<State>,
+    state: StateLock,
 }
 
 struct State {
@@ -42,12 +44,39 @@ struct State {
     planted: Option<dstore_wire::Planted>,
 }
 
+impl State {
+    /// The newest value of a key; `None` if only the engine can tell.
+    #[inline]
+    fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.records.get(key).or_else(|| self.buffer.get(key).cloned())
+    }
+
+    fn wants_write_back(&self) -> bool {
+        !self.is_writing_back && (self.buffer.outgoing().is_some() || self.records.has_work())
+    }
+}
+
+/// The record cache and the write buffer at one moment. Writers wait until it is dropped. Scans, and records that only the engine has,
+/// give [`EngineError::WouldBlock`].
+pub struct Pinned<'a>(ReadGuard<'a>);
+
+impl Reader for Pinned<'_> {
+    #[inline]
+    fn get(&self, key: &[u8]) -> Found {
+        self.0.get(key).ok_or(EngineError::WouldBlock)
+    }
+
+    fn scan<'a>(&'a self, _: Range<&[u8]>, _: Direction) -> Begun<'a> {
+        Err(EngineError::WouldBlock)
+    }
+}
+
 /// Counts the writes to the engine. A record that was read from the engine at another count may be outdated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EngineWrites(u64);
 
 /// Loads cached records into the processor's caches. It holds the cache's lock: drop it before any other call.
-pub struct Preloader<'a>(MutexGuard<'a, State>);
+pub struct Preloader<'a>(ReadGuard<'a>);
 
 impl Preloader<'_> {
     /// Loads the records of many keys at once. `keys` passes each key to its argument.
@@ -81,7 +110,7 @@ impl<E: Engine> Cached<E> {
             planted: None,
         };
         let (installing, writing) = (Mutex::new(()), Mutex::new(()));
-        Cached { shared: Arc::new(Shared { engine, installing, writing, state: Mutex::new(state) }) }
+        Cached { shared: Arc::new(Shared { engine, installing, writing, state: StateLock::new(state) }) }
     }
 
     /// Loads all user data into the cache if it fits, so many records with each [`WriteBack`], and later the spans of each snapshot.
@@ -91,7 +120,7 @@ impl<E: Engine> Cached<E> {
     ///
     /// If operations are buffered.
     pub fn keep_warm(&self, records_at_once: usize) {
-        let mut state = self.state();
+        let mut state = self.state_mut();
         assert!(state.buffer.is_empty(), "the warm-up would miss the buffered records");
         state.records.warm_up_records = records_at_once;
         state.records.begin_loading();
@@ -100,7 +129,7 @@ impl<E: Engine> Cached<E> {
     /// Plants a bug for the simulator to find.
     #[cfg(feature = "planted")]
     pub fn plant(&self, bug: dstore_wire::Planted) {
-        self.state().planted = Some(bug);
+        self.state_mut().planted = Some(bug);
     }
 
     /// The engine itself, without the cache and the write buffer. For reads only.
@@ -131,8 +160,17 @@ impl<E: Engine> Cached<E> {
         !is_hidden || planted!(state, AnswerWithoutGathered)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.shared.state)
+    fn state(&self) -> ReadGuard<'_> {
+        self.shared.state.read()
+    }
+
+    fn state_mut(&self) -> WriteGuard<'_> {
+        self.shared.state.write()
+    }
+
+    /// The data in memory, unless it is being changed. Never waits.
+    pub fn try_pin(&self) -> Option<Pinned<'_>> {
+        self.shared.state.try_read().map(Pinned)
     }
 
     /// Locks the cache to preload records. `None` if it is so small that the processor has them anyway.
@@ -157,7 +195,7 @@ impl<E: Engine> Cached<E> {
 
     /// Changes the size of the cache.
     pub fn set_cache_bytes(&self, bytes_max: usize) {
-        self.state().records.resize(bytes_max);
+        self.state_mut().records.resize(bytes_max);
     }
 
     /// Makes room for `records` more records of `bytes` bytes in total. If they are too many, nothing else is buffered with them.
@@ -167,34 +205,40 @@ impl<E: Engine> Cached<E> {
     ///
     /// [`EngineError::Busy`]: the previous batch is not written back yet.
     pub fn make_room(&self, records: usize, bytes: usize) -> Result<bool, EngineError> {
-        self.state().buffer.make_room(records, bytes)
+        self.state_mut().buffer.make_room(records, bytes)
     }
 
     /// Adds operations that there is room for. They become visible at once. Range deletes are not allowed.
     pub fn buffer(&self, ops: impl Iterator<Item = WriteOp>) {
-        let State { records, buffer, .. } = &mut *self.state();
+        if planted!(self.state(), ThreadSeesHalfEntry) {
+            return ops.for_each(|op| self.buffer_together(std::iter::once(op)));
+        }
+        self.buffer_together(ops);
+    }
+
+    fn buffer_together(&self, ops: impl Iterator<Item = WriteOp>) {
+        let State { records, buffer, .. } = &mut *self.state_mut();
         buffer.add(ops, |record| records.update(record));
     }
 
     /// Called once a second. Starts a write-back, unless the buffered operations are being replaced all the time: the engine would then
     /// get the same keys again and again.
     pub fn tick(&self) {
-        self.state().buffer.tick();
+        self.state_mut().buffer.tick();
     }
 
     /// Work for the write-back thread, if there is some and the previous work is done.
     pub fn poll_write_back(&self) -> Option<WriteBack> {
-        let mut state = self.state();
-        if state.is_writing_back || (state.buffer.outgoing().is_none() && !state.records.has_work()) {
+        if !self.state().wants_write_back() {
             return None;
         }
-        state.is_writing_back = true;
+        self.state_mut().is_writing_back = true;
         Some(WriteBack::new(self.shared.clone()))
     }
 
     /// The [`WriteBack`] is done or has failed.
     pub fn handle_written_back(&self) {
-        self.state().is_writing_back = false;
+        self.state_mut().is_writing_back = false;
     }
 
     /// Writes all buffered operations to the engine and waits for it, and for a running install.
@@ -233,7 +277,7 @@ impl<E: Engine> Stage for CachedStage<E> {
         if !self.is_prepared {
             let _writing = lock(&self.shared.writing);
             self.shared.write_outgoing()?;
-            lock(&self.shared.state).buffer.maybe_rotate();
+            self.shared.state.write().buffer.maybe_rotate();
             self.shared.write_outgoing()?;
             self.is_prepared = true;
         }
@@ -244,9 +288,9 @@ impl<E: Engine> Stage for CachedStage<E> {
         self.prepare()?;
         let CachedStage { stage, spans, shared, .. } = *self;
         let _installing = lock(&shared.installing);
-        lock(&shared.state).is_installing = true;
+        shared.state.write().is_installing = true;
         let result = stage.commit(ops);
-        let mut state = lock(&shared.state);
+        let mut state = shared.state.write();
         state.is_installing = false;
         state.engine_writes.0 += 1;
         // After an error the data is as it was, or the node stops.
@@ -269,17 +313,14 @@ impl<E: Engine> Cached<E> {
     fn get_with(&self, key: &[u8], read: impl FnOnce(&E) -> Found) -> Found {
         let read_at = {
             let state = self.state();
-            if let Some(value) = state.records.get(key) {
+            if let Some(value) = state.get(key) {
                 return Ok(value);
-            }
-            if let Some(value) = state.buffer.get(key) {
-                return Ok(value.clone());
             }
             state.engine_writes
         };
         let value = read(&self.shared.engine)?;
         if value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
-            let mut state = self.state();
+            let mut state = self.state_mut();
             if state.engine_writes == read_at {
                 state.records.insert(Record::new(key, value.as_deref()));
             }
@@ -317,7 +358,7 @@ impl<E: Engine> Reader for Cached<E> {
 impl<E: Engine> Engine for Cached<E> {
     /// Writes to the engine at once, in one batch with the buffered operations.
     fn write(&self, ops: &[WriteOp]) -> Result<(), EngineError> {
-        let mut state = self.state();
+        let mut state = self.state_mut();
         if state.is_installing {
             return Err(EngineError::Busy("a snapshot is being installed".to_owned()));
         }

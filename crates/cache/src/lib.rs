@@ -15,6 +15,7 @@
 //! | `record_cache` | small records by key; the spans that it has completely; the spans whose records are stale |
 //! | `write_buffer` | applied operations that the engine lacks; views and scans with them on top |
 //! | `warm_up` | one step of loading a span into the record cache |
+//! | `preemption` | the points at which tests let other threads run |
 //! | `key_map` | [`KeyMap`], the table of the write buffer and of a range's overlay |
 //!
 //! Invariants: the record cache answers with the newest state of a key, or not at all. The engine gets operations in the order in which
@@ -37,11 +38,12 @@ macro_rules! planted {
 
 mod cached;
 mod key_map;
+pub mod preemption;
 mod record_cache;
 mod warm_up;
 mod write_buffer;
 
-pub use cached::{Cached, EngineWrites, Preloader, WriteBack};
+pub use cached::{Cached, EngineWrites, Pinned, Preloader, WriteBack};
 pub use key_map::KeyMap;
 pub use record_cache::{CacheStatus, DataInCache};
 pub use write_buffer::WriteBufferLimits;

@@ -138,6 +138,10 @@ pub struct ClientCounts {
     pub commands: u64,
     /// Error replies.
     pub errors: u64,
+    /// Commands that I/O threads have answered without the loop.
+    pub thread_reads: u64,
+    /// Bytes from and to clients.
+    pub traffic: crate::Traffic,
 }
 
 /// Facts about a node, given at its start.

@@ -38,6 +38,7 @@ mod gateway;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod output;
+mod permits;
 mod pubsub;
 mod reply;
 mod router;
@@ -51,5 +52,7 @@ pub use commands::connection::REDIS_VERSION;
 pub use env::{ClientCounts, ClientStats, ClusterNode, Env, LocalNode, Replication, ServerInfo};
 pub use gateway::{Gateway, GatewayParts};
 pub use output::{BackupStep, Notice, Output, Sharding};
+pub use permits::{Permit, ThreadGate};
 pub use router::Route;
 pub use session::ClientAddress;
+pub use stats::Traffic;

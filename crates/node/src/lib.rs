@@ -61,8 +61,8 @@ pub use backup_pieces::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
 pub use cluster::snapshots::is_urgent_snapshot;
-pub use dstore_cache::{CacheStatus, DataInCache, WriteBack};
-pub use dstore_gateway::{Attempt, ClientAddress, LogIn, ServerInfo, Viewer};
+pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
+pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer};
 pub use dstore_range::{
     Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, NodeError, Phase,
     ReadDone, Reading, SYSTEM_RANGE, Seal, Shape, decode_level, departed_at, is_prepared, library_span, spans_of,
@@ -83,6 +83,7 @@ pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
+pub use node::threads::{SampledRead, ThreadReader};
 pub use node::{Node, NodeParts};
 pub use output::Output;
 pub use status::placement_text::{parse_placement, reason_name};

@@ -21,6 +21,7 @@
 //! | `output`, `job` | what the node must do, and what other threads do |
 //! | `eval` | evaluation over a view of the data; read sets |
 //! | `pool` | [`NodePool`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |
+//! | `leases` | what leaders publish for the reads of I/O threads |
 //! | `format` | entries and records as they are stored |
 
 /// Records that a marked place was reached. Expands to nothing without the feature `marks`.
@@ -39,6 +40,7 @@ mod executor;
 mod format;
 mod job;
 mod leader;
+mod leases;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod output;
@@ -50,6 +52,7 @@ mod scheduler;
 pub use drafts::{DraftOutput, Drafts, Pages, Served};
 pub use error::{HandOverError, NodeError};
 pub use eval::ownership::{stored_shape, stored_span};
+pub use executor::lease_reader::{LeaseReader, is_simple_read};
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::level::{LEVEL, ORDERED_MESSAGES, PLACEMENT, REDIS_8, decode_level, encode_level};

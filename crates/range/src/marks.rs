@@ -8,6 +8,8 @@ dstore_raft::list_marks! {
     GatewayRestarted => "a gateway is in a new life, and what its last one had executed is forgotten",
     ForgottenConnections => "what closed connections had executed is forgotten",
     ReadWithoutLease => "a read finds that the lease does not hold, and is confirmed by others",
+    ReadOnThread => "an I/O thread answers a read",
+    ThreadFindsLeaseEnded => "an I/O thread finds that a published lease has ended",
     ReadNeedsTime => "a read finds a deadline passed by the clock alone, and goes through the log",
     ColdRead => "what a batch reads is not in memory",
     ColdReadAnswered => "the thread that loads the data of a read also answers it",

@@ -17,6 +17,18 @@ macro_rules! planted_bugs {
 }
 
 planted_bugs! {
+    // The simulator starts I/O threads for these.
+    /// The cache is unlocked between the operations of an entry, with its lease published: a thread reads half a MULTI.
+    ThreadSeesHalfEntry,
+    /// An I/O thread reads under a lease that has ended.
+    ThreadReadsAfterLease,
+    /// A range's lease stays published while it hands over, and after it has stepped down.
+    ThreadKeepsLease,
+    /// An I/O thread goes on with the rights that a user had.
+    ThreadKeepsRights,
+    /// An I/O thread answers a read although earlier replies of its connection are still owed.
+    ThreadOvertakes,
+    // The others need none.
     /// Results are sent as soon as they are known, before their entry is committed.
     AnswerBeforeCommit,
     /// Results are sent when any entry is applied, not their own.

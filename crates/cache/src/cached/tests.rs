@@ -124,7 +124,7 @@ fn the_write_buffer_is_seen_as_if_the_engine_had_it() {
                 cached.handle_written_back();
             }
             if random(&mut state).is_multiple_of(50) {
-                cached.state().buffer.maybe_rotate();
+                cached.state_mut().buffer.maybe_rotate();
             }
             let key = key(&mut state);
             assert_eq!(cached.get(&key).unwrap(), plain.get(&key).unwrap(), "seed {seed}");
@@ -204,7 +204,7 @@ fn a_snapshot_replaces_buffered_operations_in_its_spans_and_nothing_else() {
     let cached = small(100);
     let put = |key: &'static str| WriteOp::Put { key: key.into(), value: "old".into() };
     for layer in [["k10", "k11", "k41"], ["k10", "k20", "k40"]] {
-        cached.state().buffer.maybe_rotate();
+        cached.state_mut().buffer.maybe_rotate();
         layer.into_iter().for_each(|key| apply(&cached, put(key)).unwrap());
     }
     let write_back = cached.poll_write_back().unwrap();

@@ -49,9 +49,9 @@ impl<E: Engine> Shared<E> {
     /// The caller holds `writing`, so no other thread writes the same batch.
     pub(super) fn write_outgoing(&self) -> Result<(), EngineError> {
         // This reference outlives the lock below, so the loop does not wait while the memory is freed.
-        let Some(outgoing) = lock(&self.state).buffer.outgoing().cloned() else { return Ok(()) };
+        let Some(outgoing) = self.state.read().buffer.outgoing().cloned() else { return Ok(()) };
         self.engine.write(&outgoing.ops())?;
-        let mut state = lock(&self.state);
+        let mut state = self.state.write();
         state.engine_writes.0 += 1;
         state.buffer.drop_outgoing();
         Ok(())
@@ -59,7 +59,7 @@ impl<E: Engine> Shared<E> {
 
     fn purge(&self) {
         for _ in 0..STEP_SLOTS_MAX / LOCKED_SLOTS_MAX {
-            let Some(removed) = lock(&self.state).records.purge(LOCKED_SLOTS_MAX) else { return };
+            let Some(removed) = self.state.write().records.purge(LOCKED_SLOTS_MAX) else { return };
             // Freed without the lock.
             drop(removed);
         }
@@ -68,7 +68,7 @@ impl<E: Engine> Shared<E> {
     /// Reads the next step of the warm-up, if there is one.
     pub(super) fn read_step(&self) -> Option<(Step, EngineWrites)> {
         let (step, records_max, read_at) = {
-            let state = lock(&self.state);
+            let state = self.state.read();
             (Step::next(&state.records)?, state.records.warm_up_records, state.engine_writes)
         };
         match step.read(&self.engine, records_max) {
@@ -76,7 +76,7 @@ impl<E: Engine> Shared<E> {
             // The node stops when it needs the damaged data. Stopping now would keep it from ever starting, and all other data with it.
             Err(error) => {
                 tracing::error!("the warm-up of the cache ends, because data cannot be read: {error}");
-                lock(&self.state).records.give_up_loading();
+                self.state.write().records.give_up_loading();
                 None
             }
         }
@@ -84,7 +84,7 @@ impl<E: Engine> Shared<E> {
 
     pub(super) fn cache_step(&self, mut step: Step, read_at: EngineWrites) {
         loop {
-            let mut state = lock(&self.state);
+            let mut state = self.state.write();
             let ignores_buffer = planted!(state, WarmUpOutdated);
             let State { records, buffer, engine_writes, .. } = &mut *state;
             let is_buffered = |key: &[u8]| buffer.get(key).is_some() && !ignores_buffer;

@@ -1,6 +1,7 @@
 //! [`Record`]: a record as the cache holds it. Key and value share one allocation.
 
-use std::cell::Cell;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use dstore_storage::join;
@@ -26,8 +27,8 @@ pub(crate) struct Record {
     block: Bytes,
     key_len: u32,
     presence: Presence,
-    /// Recent lookups, for eviction.
-    uses: Cell<u8>,
+    /// Recent lookups, for eviction. Of two at the same time, one may be lost.
+    uses: AtomicU8,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -46,7 +47,7 @@ impl Record {
     pub(crate) fn new(key: &[u8], value: Option<&[u8]>) -> Record {
         let key_len = u32::try_from(key.len()).expect("keys are bounded far below 4 GiB");
         let presence = if value.is_some() { Presence::Here } else { Presence::Absent };
-        Record { block: join(&[key, value.unwrap_or_default()]), key_len, presence, uses: Cell::new(0) }
+        Record { block: join(&[key, value.unwrap_or_default()]), key_len, presence, uses: AtomicU8::new(0) }
     }
 
     /// Copies a record, but no value that the cache would refuse.
@@ -93,20 +94,23 @@ impl Record {
 
     #[inline]
     pub(super) fn count_use(&self) {
-        if self.uses.get() < USES_MAX {
-            self.uses.set(self.uses.get() + 1);
+        let uses = self.uses.load(Relaxed);
+        if uses < USES_MAX {
+            self.uses.store(uses + 1, Relaxed);
         }
     }
 
     /// False if it has no use left.
     pub(super) fn take_use(&self) -> bool {
-        self.uses.replace(self.uses.get().saturating_sub(1)) > 0
+        let uses = self.uses.load(Relaxed);
+        self.uses.store(uses.saturating_sub(1), Relaxed);
+        uses > 0
     }
 
     /// Becomes `new` but keeps its uses. Returns the old record.
     #[inline]
     pub(super) fn replace(&mut self, new: Record) -> Record {
-        std::mem::replace(self, Record { uses: self.uses.clone(), ..new })
+        std::mem::replace(self, Record { uses: self.uses.load(Relaxed).into(), ..new })
     }
 
     /// Its memory. The allocator rounds sizes up by an eighth on average.

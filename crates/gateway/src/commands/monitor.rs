@@ -27,6 +27,10 @@ impl Monitors {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(crate) fn contains(&self, id: SessionId) -> bool {
         self.0.contains(&id)
     }

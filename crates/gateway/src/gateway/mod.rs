@@ -6,6 +6,7 @@
 mod dispatch;
 mod outcome;
 mod request;
+mod threads;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use crate::commands::sentinel::Sentinel;
 use crate::commands::topology::Topology;
 use crate::env::{ClientCounts, Env, ServerInfo};
 use crate::output::{Outbox, Output};
+use crate::permits::Permits;
 use crate::pubsub::PubSub;
 use crate::router::{Route, Router};
 use crate::session::{ClientAddress, Session, Sessions};
@@ -67,6 +69,7 @@ pub struct Gateway {
     pubsub: PubSub,
     tracking: Tracking,
     auth: Auth,
+    permits: Permits,
     stats: Stats,
     monitors: Monitors,
     queries: ClientQueries,
@@ -89,6 +92,7 @@ impl Gateway {
             pubsub: PubSub::default(),
             tracking: Tracking::default(),
             auth: Auth::new(&facts, now.mono + limits.request_timeout),
+            permits: Permits::default(),
             stats: Stats::default(),
             monitors: Monitors::default(),
             queries: ClientQueries::default(),
@@ -132,6 +136,7 @@ impl Gateway {
             self.router.cancel(id, &mut self.out);
             self.monitors.set(id, false, &mut self.settings, &mut self.out);
             session.abort(&mut self.out);
+            self.permits.void_all();
             self.sessions.unblock(id);
             self.auth.remove(id);
             self.queries.finish(id);
@@ -238,6 +243,7 @@ impl Gateway {
         self.router.handle_timeout(env.now.mono);
         if env.now.mono >= self.next_check {
             self.next_check = env.now.mono + CHECK_INTERVAL;
+            self.collect_from_threads();
             for id in self.router.check_deadlines(env, &mut self.out) {
                 let finished = self.router.time_out(id, &mut self.out);
                 self.finish(env, finished);
@@ -254,6 +260,7 @@ impl Gateway {
 
     /// Housekeeping, once per second.
     pub fn tick(&mut self, now: Now) {
+        self.collect_from_threads();
         self.stats.sample(now);
         self.abort(self.client_view().idle(now, self.settings.config()));
         self.pubsub.tick(now.mono, &mut self.out);
@@ -484,5 +491,6 @@ impl Gateway {
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         (self.router.planted, self.tracking.planted) = (Some(bug), Some(bug));
+        self.permits.planted = Some(bug);
     }
 }

@@ -76,6 +76,12 @@ impl Gateway {
         }
         let mut command = Command { spec, args, db: session.client.db, user: script_user(session, spec) };
         if !spec.is_evaluated() {
+            if matches!(
+                spec.parent.unwrap_or(spec.id),
+                CommandId::Info | CommandId::Client | CommandId::Config | CommandId::Latency
+            ) {
+                self.collect_from_threads();
+            }
             return self.dispatch(env, id, &command);
         }
         let mut expects = Expects::Reply;

@@ -60,6 +60,13 @@ impl Calls {
         }
     }
 
+    /// Counts calls that succeeded at once.
+    pub(crate) fn note_instant(&mut self, id: CommandId, calls: u64, is_timed: bool) {
+        let row = self.row(id);
+        row.calls += calls;
+        row.histogram[bucket(0)] += if is_timed { calls } else { 0 };
+    }
+
     /// Counts a command that scripts have called.
     pub(crate) fn note_called(&mut self, count: &CallCount) {
         let row = self.row(count.id);

@@ -4,6 +4,7 @@ mod calls;
 mod history;
 mod latency;
 mod slowlog;
+mod threads;
 
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use self::calls::Calls;
 use self::history::History;
 use self::latency::Latency;
 use self::slowlog::SlowLog;
+pub(crate) use self::threads::ReadCounts;
+pub use self::threads::Traffic;
 use crate::auth::redacted;
 use crate::commands::client::Clients;
 use crate::env::{ClientCounts, ClientStats};

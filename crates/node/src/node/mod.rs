@@ -20,6 +20,7 @@ mod operator;
 mod peers;
 mod routes;
 mod storage;
+pub(crate) mod threads;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -158,7 +158,7 @@ impl<E: Engine> Node<E> {
     /// The node's current status.
     pub fn status(&self) -> Result<NodeStatus, NodeError> {
         let status = self.view().status()?;
-        let ClientCounts { connections, commands, errors } = self.gateway.counts();
+        let ClientCounts { connections, commands, errors, .. } = self.gateway.counts();
         let stats = Stats { connections, commands, errors, ..status.stats };
         let (requests_held, clients) = (self.gateway.requests_held(), self.gateway.clients());
         Ok(NodeStatus { requests_held, clients, stats, command_us: *self.gateway.command_times(), ..status })

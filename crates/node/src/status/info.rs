@@ -366,6 +366,9 @@ fn stats_lines(info: &Info<'_>) -> Vec<String> {
     let mut lines = vec![
         format!("total_connections_received:{}", counts.connections),
         format!("total_commands_processed:{}", counts.commands),
+        format!("total_net_input_bytes:{}", counts.traffic.input_bytes),
+        format!("total_net_output_bytes:{}", counts.traffic.output_bytes),
+        format!("io_threaded_commands_processed:{}", counts.thread_reads),
         format!("instantaneous_ops_per_sec:{}", info.clients.per_second),
         format!("total_error_replies:{}", counts.errors),
         format!("expired_keys:{}", stats.expired_keys),

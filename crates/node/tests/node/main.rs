@@ -26,6 +26,7 @@ mod placement;
 mod range_operations;
 mod recovery;
 mod sweeps;
+mod thread_reads;
 mod transactions;
 mod users;
 mod waiting;

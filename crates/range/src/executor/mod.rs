@@ -8,6 +8,7 @@
 //! ```
 
 pub(crate) mod hot_keys;
+pub(crate) mod lease_reader;
 mod load;
 pub(crate) mod long_reads;
 pub(crate) mod prefetch;
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::{Changes, Cursors, Meter, Mode, RangeState, ScriptCalls, Shared, ViewError};
 use dstore_resp::{CommandId, CommandSpec, Reply};
-use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::{Action, Step};
 use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Work, planted};
@@ -137,6 +138,10 @@ impl Executor {
         }
     }
 
+    pub(crate) fn notes_key_use(&self) -> bool {
+        self.notes_key_use
+    }
+
     pub(crate) fn note_key_use(&mut self, is_wanted: bool) {
         self.notes_key_use = is_wanted;
     }
@@ -211,9 +216,7 @@ impl Executor {
             && self.notes_key_use
             && (!self.no_touch || command.spec.id == dstore_resp::CommandId::Touch)
         {
-            for name in command.spec.keys(&command.args) {
-                self.pool.key_use.note_use(now.mono, &key::encode_buf(command.db, name));
-            }
+            self.pool.key_use.note_command(now.mono, command);
         }
         if self.hot_keys.is_next() {
             self.sample(now, work, replica);
@@ -300,7 +303,7 @@ impl Executor {
 
     /// Counts work as load, and a command on its first key. Now and then it measures a key, unless that needs the disk.
     #[inline(never)]
-    fn sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
+    pub(crate) fn sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
         self.load.count_work(now.mono, period_of(replica), work);
         let Work::One(command) = work else { return };
         let Some(name) = command.spec.keys(&command.args).next() else { return };

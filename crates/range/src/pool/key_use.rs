@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use dstore_kv::Policy;
 use dstore_raft::Time;
+use dstore_storage::layout::key;
+use dstore_wire::Command;
 
 use super::KeyTable;
 
@@ -31,6 +33,10 @@ impl KeyUse {
         let slot = self.0.slot(data_key);
         let (_, uses) = decayed(slot, now);
         slot.store(u64::from(seconds(now)) << 32 | u64::from(uses.saturating_add(1)), Relaxed);
+    }
+
+    pub(crate) fn note_command(&self, now: Time, command: &Command) {
+        command.spec.keys(&command.args).for_each(|name| self.note_use(now, &key::encode_buf(command.db, name)));
     }
 
     /// The eviction priority of a key: higher if it was used longer ago, or less often.

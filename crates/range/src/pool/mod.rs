@@ -1,6 +1,6 @@
 //! [`NodePool`]: the budgets and tables that all ranges of a node share, so that a range costs little by itself.
 //!
-//! Only the loop writes them. They are atomics so that the handle needs no lock and other threads can read.
+//! Only the loop writes them, except for the use of keys. They are atomics so that the handle needs no lock and other threads can read.
 
 pub(crate) mod absent_keys;
 pub(crate) mod creations;
@@ -17,6 +17,7 @@ use dstore_wire::{NodeLimits, ReplyBudget};
 use self::absent_keys::KeyTurnover;
 use self::data_size::ClusterSize;
 use self::key_use::KeyUse;
+use crate::leases::Leases;
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
 const PORTIONS_A_TURN: u64 = 4;
@@ -35,6 +36,8 @@ pub struct NodePool {
     pub(crate) log_cache: Arc<LogCacheBudget>,
     pub(crate) key_use: Arc<KeyUse>,
     pub(crate) key_turnover: Arc<KeyTurnover>,
+    /// Set if the node has I/O threads.
+    pub(crate) leases: Arc<OnceLock<Arc<Leases>>>,
 }
 
 impl NodePool {
@@ -49,6 +52,7 @@ impl NodePool {
             log_cache: log_cache.into(),
             key_use: Arc::default(),
             key_turnover: Arc::default(),
+            leases: Arc::default(),
         }
     }
 

@@ -338,6 +338,7 @@ impl<E: Engine> Range<E> {
     /// Updates the limits of single commands.
     pub fn set_command_limits(&mut self, limits: &Limits) {
         self.executor.settings_mut().limits.commands = limits.clone();
+        self.replica.withdraw_lease();
     }
 
     /// On the leader: raises the range to the cluster's level and enables its features.

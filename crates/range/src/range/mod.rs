@@ -1,10 +1,11 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
 //! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, `reshape.rs` splits and merges,
-//! `load.rs` what the planner asks, and `control.rs` what the node asks and sets besides.
+//! `load.rs` what the planner asks, `lease.rs` what I/O threads get, and `control.rs` what the node asks and sets besides.
 
 mod control;
 mod cut;
+mod lease;
 mod load;
 mod requests;
 mod reshape;
@@ -161,7 +162,9 @@ impl<E: Engine> Range<E> {
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
         has_more |= replica.state().has_unlocked() && !scheduler.waiting(Reason::Lock).is_empty();
         // A long write may have sealed an entry, which must be written and sent in this turn.
-        Ok(has_more || replica.raft().last() != pumped)
+        has_more |= replica.raft().last() != pumped;
+        self.publish_lease(now)?;
+        Ok(has_more)
     }
 
     /// The next output to carry out.

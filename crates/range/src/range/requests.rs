@@ -99,7 +99,7 @@ impl<E: Engine> Range<E> {
 
     /// Whether commands may run: the range is not sealed, and this node has the users and settings that they need.
     #[inline]
-    fn may_run(&mut self) -> Result<bool, NodeError> {
+    pub(super) fn may_run(&mut self) -> Result<bool, NodeError> {
         let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
         let latest = self.leader.as_ref().and_then(|leader| leader.proposals().ownership()).unwrap_or(applied);
         Ok(!applied.shape().is_sealed() && self.executor.load_library(latest.library_version(), &self.replica)?)
@@ -110,7 +110,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Whether the lease proves that the applied state is the latest.
-    fn is_latest(&mut self, now: Now) -> bool {
+    pub(super) fn is_latest(&mut self, now: Now) -> bool {
         self.leader.as_ref().is_some_and(|leader| self.replica.is_latest(now, leader.proposals().term()))
             || planted!(self.replica, ReadWithoutLease)
     }

@@ -16,7 +16,7 @@ pub(crate) mod departure;
 pub(crate) mod log;
 mod log_writes;
 mod members;
-mod pause;
+pub(crate) mod pause;
 pub(crate) mod retention;
 pub(crate) mod size;
 mod snapshot;
@@ -26,6 +26,7 @@ mod tracking;
 pub(crate) mod validator;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind, Message, NodeId, Raft, Restored, Role, Time};
@@ -49,10 +50,12 @@ use self::start::RangeParts;
 use self::state_machine::StateMachine;
 use self::validator::Validator;
 use crate::error::NodeError;
+use crate::eval::Settings;
 use crate::eval::overlay::Overlay;
 use crate::format::entry::Entry;
 use crate::format::spans::SYSTEM_RANGE;
 use crate::job::Reading;
+use crate::leases::{Lease, Listing};
 use crate::output::{Event, Output};
 
 /// Counters since the start or the last reset.
@@ -89,6 +92,8 @@ pub(crate) struct Replica<E> {
     commits: Commits,
     lease_reads: bool,
     pauses: PauseDetector,
+    /// Set while it leads, if the node has I/O threads.
+    listing: Option<Listing>,
     /// What the other voters' clocks show.
     verdict: Verdict,
     /// The first entry of the latest term, once it is committed.
@@ -129,6 +134,7 @@ impl<E: Engine> Replica<E> {
             commits: Commits::default(),
             lease_reads: limits.lease_reads,
             pauses: PauseDetector::new(now),
+            listing: None,
             verdict: Verdict::default(),
             opening: None,
             summing: None,
@@ -188,6 +194,9 @@ impl<E: Engine> Replica<E> {
     }
 
     pub(crate) fn set_verdict(&mut self, verdict: Verdict) {
+        if self.verdict != verdict {
+            self.withdraw_lease();
+        }
         self.verdict = verdict;
     }
 
@@ -229,7 +238,34 @@ impl<E: Engine> Replica<E> {
     pub(crate) fn drop_lease(&mut self) {
         if !planted!(self, KeepLeaseAfterPause) {
             self.raft.drop_lease();
+            self.withdraw_lease();
         }
+    }
+
+    pub(crate) fn listing(&mut self) -> &mut Option<Listing> {
+        &mut self.listing
+    }
+
+    /// Lets I/O threads read the applied state, which must be the [latest](Self::is_latest).
+    pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>, notes_key_use: bool) {
+        let Some(listing) = &mut self.listing else { return };
+        listing.publish(Lease {
+            range: self.state.range(),
+            until: self.raft.lease_until().unwrap_or_default(),
+            pauses: self.pauses.clone(),
+            verdict: self.verdict.clone(),
+            applied: self.state.applied().stamp,
+            last_stamp: self.state.last_stamp(),
+            ownership: self.state.ownership().cloned(),
+            settings,
+            notes_key_use,
+            #[cfg(feature = "planted")]
+            planted: self.planted,
+        });
+    }
+
+    pub(crate) fn withdraw_lease(&mut self) {
+        self.listing.iter_mut().for_each(Listing::withdraw);
     }
 
     /// Must come before each use of the lease.
@@ -356,6 +392,9 @@ impl<E: Engine> Replica<E> {
 
     /// See [`StateMachine::apply`].
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>, size: &mut Option<Size>) -> Result<(), NodeError> {
+        if self.state.is_behind() && !planted!(self, ThreadSeesHalfEntry) && !planted!(self, ThreadKeepsLease) {
+            self.withdraw_lease();
+        }
         self.state.apply(overlay, size)?;
         let applied = self.state.applied().position.index;
         if applied > self.raft.applied_index() {

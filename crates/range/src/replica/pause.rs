@@ -10,7 +10,7 @@ use dstore_wire::Now;
 const STEP_US_MIN: u64 = 1000;
 
 /// See the [module](self).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PauseDetector {
     /// The date minus the monotonic clock, at the last look.
     offset_us: i64,

@@ -41,7 +41,7 @@ fn writes_during_a_step_are_not_undone() {
     let cached = started();
     let (step, read_at) = cached.shared.read_step().unwrap();
     cached.buffer([put(0, "n"), WriteOp::Delete { key: name(1) }].into_iter());
-    cached.state().buffer.maybe_rotate();
+    cached.state_mut().buffer.maybe_rotate();
     cached.buffer([WriteOp::Delete { key: name(2) }, put(7, "n"), put(11, "n")].into_iter());
     cached.shared.cache_step(step, read_at);
     assert_eq!(warmed(&cached), "n--oooonoo-n");
@@ -129,7 +129,7 @@ fn other_spans_are_served_during_an_install_and_a_failed_one_changes_nothing() {
 fn an_install_waits_for_a_busy_engine_and_makes_buffered_operations_durable() {
     let cached = started();
     cached.buffer([put(10, "n")].into_iter());
-    cached.state().buffer.maybe_rotate();
+    cached.state_mut().buffer.maybe_rotate();
     cached.buffer([put(11, "n")].into_iter());
     let mut stage = cached.stage(&Spans::new(vec![name(0)..name(3)]).unwrap()).unwrap();
     cached.inner().refuse_writes(1);
@@ -197,7 +197,7 @@ impl Model {
             1 => self.cached.tick(),
             2..4 => _ = run_write_back(&self.cached).transpose().unwrap(),
             4..6 => self.cached.shared.write_outgoing().unwrap(),
-            6..12 => drop(self.cached.state().records.purge(number)),
+            6..12 => drop(self.cached.state_mut().records.purge(number)),
             12..18 => match self.step.take() {
                 Some((step, read_at)) => self.cached.shared.cache_step(step, read_at),
                 None => self.step = self.cached.shared.read_step(),

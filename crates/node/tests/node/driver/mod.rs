@@ -48,7 +48,7 @@ pub(crate) fn limits() -> NodeLimits {
 }
 
 /// A reply as it is sent, on one line.
-fn text_of(reply: &Reply, version: ProtocolVersion) -> String {
+pub(crate) fn text_of(reply: &Reply, version: ProtocolVersion) -> String {
     let mut text = Vec::new();
     encode(reply, version, &mut text);
     String::from_utf8(text).unwrap().replace("\r\n", " ").trim_end().to_owned()

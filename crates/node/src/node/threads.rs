@@ -1,0 +1,86 @@
+//! [`ThreadReader`]: the part of a node that runs on an I/O thread, and the calls that keep it informed.
+
+use bytes::Bytes;
+use dstore_gateway::{Permit, ThreadGate, Traffic};
+use dstore_range::{LeaseReader, is_simple_read};
+use dstore_resp::{Reply, resolve};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::{Command, Now, SessionId, bytes_of};
+
+use super::Node;
+
+/// Longer requests go to the loop. This bounds the memory of samples.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+
+/// Answers simple reads without the loop. The gateway's permit stands for the session, and a range's lease for the data.
+pub struct ThreadReader<E> {
+    gate: ThreadGate,
+    data: LeaseReader<E>,
+}
+
+/// One of the reads by which a range estimates its load, for [`Node::count_read`].
+pub struct SampledRead(Box<(RangeId, Command)>);
+
+impl<E: Engine> ThreadReader<E> {
+    /// Answers a request that arrived before `now`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the request if it must go to the loop. That ends the permit.
+    pub fn read(
+        &mut self,
+        now: Now,
+        permit: &mut Permit,
+        args: Vec<Bytes>,
+    ) -> Result<(Reply, Option<SampledRead>), Vec<Bytes>> {
+        let spec = match resolve(&args) {
+            Ok(spec) if is_simple_read(spec) && bytes_of(&args) <= REQUEST_BYTES_MAX && permit.allows(spec, &args) => {
+                spec
+            }
+            _ => return Err(args),
+        };
+        let command = Command { spec, args, db: permit.db(), user: None };
+        match self.data.read(now, &command) {
+            Some((reply, sampled_by)) if self.gate.confirm(now, permit, spec, &reply) => {
+                Ok((reply, sampled_by.map(|range| SampledRead(Box::new((range, command))))))
+            }
+            _ => Err(command.args),
+        }
+    }
+
+    /// Counts bytes of the thread's clients.
+    pub fn count_traffic(&self, traffic: Traffic) {
+        self.gate.count_traffic(traffic);
+    }
+}
+
+impl<E: Engine> Node<E> {
+    /// Creates the reader for another I/O thread.
+    pub fn add_thread(&mut self) -> ThreadReader<E> {
+        let data = LeaseReader::new(self.ranges.engine().clone(), self.ranges.resources().pool.clone());
+        ThreadReader { gate: self.gateway.add_thread(), data }
+    }
+
+    /// Voids the permits if they are outdated. With I/O threads, this must come between any input and its outputs.
+    pub fn review_permits(&mut self) {
+        self.gateway.review_permits(self.now);
+    }
+
+    /// A permit for the simple reads that follow a session's requests so far. Their replies must have been passed on.
+    pub fn permit(&self, id: SessionId) -> Option<Permit> {
+        self.gateway.permit(id)
+    }
+
+    /// Counts a read of an I/O thread.
+    pub fn count_read(&mut self, now: Now, read: SampledRead) {
+        let (range, command) = *read.0;
+        if let Some(replica) = self.ranges.get_mut(range) {
+            replica.count_read(now, command);
+        }
+    }
+
+    /// Counts bytes of the clients that the loop serves itself.
+    pub fn count_traffic(&mut self, traffic: Traffic) {
+        self.gateway.count_traffic(traffic);
+    }
+}

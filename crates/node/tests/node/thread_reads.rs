@@ -1,0 +1,119 @@
+//! Reads on I/O threads: what they answer, and what must go to the loop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_node::{NodeLimits, Now, Permit, SessionId, ThreadReader};
+use dstore_storage::MemoryEngine;
+
+use crate::driver::{Driver, limits, text_of};
+
+type Reader = ThreadReader<Arc<MemoryEngine>>;
+
+fn node() -> (Driver, Reader, SessionId) {
+    let mut driver = Driver::with_limits(NodeLimits { write_buffer_records_max: 1000, ..limits() });
+    let (reader, session) = (driver.node.add_thread(), driver.connect());
+    assert_eq!(driver.run(session, "MSET a 1 b 1"), "+OK");
+    (driver, reader, session)
+}
+
+fn permit_of(driver: &mut Driver, session: SessionId) -> Option<Permit> {
+    driver.node.review_permits();
+    driver.node.permit(session)
+}
+
+fn read(reader: &mut Reader, now: Now, permit: &mut Permit, line: &str) -> Option<String> {
+    let args = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    reader.read(now, permit, args).ok().map(|(reply, _)| text_of(&reply, permit.version()))
+}
+
+#[test]
+fn a_thread_answers_as_the_loop_does() {
+    let (mut driver, mut reader, session) = node();
+    for line in ["HELLO 3", "SELECT 2", "SET a text PX 9000", "HSET h f v", "SADD s m", "ZADD z 1.5 m", "RPUSH l x y"] {
+        driver.run(session, line);
+    }
+    for line in ["GET a", "GET b", "MGET a b h", "PTTL a", "HGETALL h", "SMEMBERS s", "ZSCORE z m", "LRANGE l 0 -1"] {
+        let expected = driver.run(session, line);
+        let mut permit = permit_of(&mut driver, session).unwrap();
+        assert_eq!(read(&mut reader, driver.now, &mut permit, line), Some(expected), "{line}");
+    }
+    let mut permit = permit_of(&mut driver, session).unwrap();
+    for line in ["GET cold", "GET h", "HGET a f", "GET", "SET a 1", "SCAN 0", "SRANDMEMBER s", "PING"] {
+        assert_eq!(read(&mut reader, driver.now, &mut permit, line), None, "{line}");
+    }
+    let other = driver.connect();
+    let info = driver.run(other, "INFO everything");
+    for line in ["io_threaded_commands_processed:8 ", "cmdstat_get:calls=4,", "keyspace_misses:2 "] {
+        assert!(info.contains(line), "{line}: {info}");
+    }
+}
+
+#[test]
+fn time_that_the_loop_has_not_seen_sends_a_read_to_it() {
+    let (mut driver, mut reader, session) = node();
+    driver.run(session, "SET short 1 PX 20");
+    let (mut permit, now) = (permit_of(&mut driver, session).unwrap(), driver.now);
+    let later = |ms: u64| Now { wall_us: now.wall_us + 1000 * ms, mono: now.mono + Duration::from_millis(ms) };
+    assert!(read(&mut reader, later(10), &mut permit, "MGET short").is_some());
+    assert!(read(&mut reader, later(30), &mut permit, "GET a").is_some());
+    let paused = Now { mono: now.mono, ..later(30) };
+    for (now, line) in [(later(30), "GET short"), (later(30), "MGET short"), (later(5000), "GET a"), (paused, "GET a")]
+    {
+        assert_eq!(read(&mut reader, now, &mut permit, line), None, "{line} at {now:?}");
+    }
+}
+
+#[test]
+fn only_an_ordinary_session_gets_a_permit() {
+    for line in [
+        "MULTI",
+        "SUBSCRIBE c",
+        "CLIENT TRACKING ON",
+        "CLIENT REPLY OFF",
+        "CLIENT REPLY SKIP",
+        "SET a 2",
+        "BLPOP l 0",
+        "QUIT",
+    ] {
+        let (mut driver, _, session) = node();
+        driver.call(session, line);
+        assert!(permit_of(&mut driver, session).is_none(), "{line}");
+    }
+}
+
+#[test]
+fn what_another_client_changes_is_in_force_before_its_reply() {
+    for line in [
+        "ACL SETUSER default -get",
+        "ACL SETUSER default resetkeys ~b",
+        "CLIENT KILL USER default",
+        "CLIENT PAUSE 1000",
+        "MONITOR",
+        "CONFIG SET slowlog-log-slower-than 0",
+    ] {
+        let (mut driver, mut reader, session) = node();
+        let (mut old, other) = (permit_of(&mut driver, session).unwrap(), driver.connect());
+        assert!(read(&mut reader, driver.now, &mut old, "GET a").is_some());
+        driver.run(other, line);
+        for mut permit in permit_of(&mut driver, session).into_iter().chain([old]) {
+            assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a"), None, "{line}");
+        }
+    }
+}
+
+#[test]
+fn a_client_that_only_reads_is_not_idle() {
+    let (mut driver, mut reader, session) = node();
+    driver.run(session, "CONFIG SET timeout 1");
+    driver.run(session, "GET a");
+    let (mut permit, other) = (permit_of(&mut driver, session).unwrap(), driver.connect());
+    for _ in 0..40 {
+        driver.pass(100);
+        driver.read_all();
+        assert!(read(&mut reader, driver.now, &mut permit, "STRLEN a").is_some());
+        assert!(driver.run(other, "CLIENT LIST").contains("cmd=strlen"));
+    }
+    assert_eq!(driver.closed, []);
+}

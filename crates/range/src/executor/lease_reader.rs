@@ -1,0 +1,88 @@
+//! [`LeaseReader`]: answers simple reads on an I/O thread, from the cache and under a published [lease](crate::leases).
+//!
+//! It never waits and changes nothing. Whatever it cannot answer at once goes to the loop.
+
+use std::sync::Arc;
+
+use dstore_cache::{Cached, Pinned};
+use dstore_kv::{Cursors, Meter, Mode};
+use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::layout::key;
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::{Command, Now, planted};
+
+use super::hot_keys::HotKeySampler;
+use crate::eval::Evaluator;
+use crate::eval::view::OverlayView;
+use crate::leases::{Lease, Leases};
+use crate::pool::NodePool;
+
+/// The most that one command may read. The loop cannot apply an entry meanwhile.
+const READ_BYTES_MAX: u64 = 128 << 10;
+
+/// The longest request, for the same reason.
+const ARGS_MAX: usize = 256;
+
+/// See the [module](self).
+pub struct LeaseReader<E> {
+    engine: Cached<E>,
+    leases: Arc<Leases>,
+    pool: NodePool,
+    /// Stays empty: no simple read has a cursor.
+    cursors: Cursors,
+    /// Only chooses the commands that the ranges count.
+    sampler: HotKeySampler,
+}
+
+/// Whether a command's reply depends only on the records of its keys and on the time. Its first argument is a key.
+pub fn is_simple_read(spec: &CommandSpec) -> bool {
+    use CommandId::*;
+    matches!(spec.id, Get | MGet | StrLen | GetRange | GetBit | Exists | Type | Ttl | PTtl | ExpireTime | PExpireTime)
+        || matches!(spec.id, HGet | HMGet | HGetAll | HKeys | HVals | HLen | HStrLen | HExists)
+        || matches!(spec.id, SIsMember | SMIsMember | SCard | SMembers | LLen | LIndex | LRange | XLen)
+        || matches!(spec.id, ZCard | ZScore | ZMScore | ZRank | ZRevRank | ZRange | ZRevRange | ZRangeByScore | ZCount)
+}
+
+impl<E: Engine> LeaseReader<E> {
+    /// Creates the reader of one thread. From now on, the ranges of this pool publish their leases.
+    pub fn new(engine: Cached<E>, pool: NodePool) -> LeaseReader<E> {
+        let leases = pool.leases.get_or_init(Arc::default).clone();
+        LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
+    }
+
+    /// Answers a [simple read](is_simple_read) that arrived before `now`. For some it also names a range: pass these to its
+    /// [`count_read`](crate::Range::count_read).
+    pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
+        let first = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
+        // The order matters: a lease that was loaded before the pin could describe an earlier state.
+        let data = self.engine.try_pin()?;
+        let (reply, range, notes_key_use) = self.leases.with(&first, |lease| {
+            Some((evaluate(now, command, &data, lease, &mut self.cursors)?, lease.range, lease.notes_key_use))
+        })?;
+        drop(data);
+        if !self.pool.replies.is_small(reply.bytes_len()) {
+            return None;
+        }
+        if notes_key_use {
+            self.pool.key_use.note_command(now.mono, command);
+        }
+        mark!(ReadOnThread);
+        Some((reply, self.sampler.is_next().then_some(range)))
+    }
+}
+
+fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, cursors: &mut Cursors) -> Option<Reply> {
+    if (now.mono >= lease.until && !planted!(lease, ThreadReadsAfterLease)) || lease.pauses.clone().look(now) {
+        mark!(ThreadFindsLeaseEnded);
+        return None;
+    }
+    let view = &OverlayView::frozen(lease.range, data).within(lease.ownership.as_deref());
+    let (meter, now_ms) = (&Meter::new(READ_BYTES_MAX), lease.verdict.date_ms(now, lease.last_stamp));
+    if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..]) {
+        return dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(lease.applied.ms())).ok()?;
+    }
+    let mode = Mode::Read { applied: lease.applied };
+    let outcome = Evaluator::new(now_ms, &lease.settings, cursors, meter).one(command, view, mode).ok()?;
+    // The gateway counts errors.
+    (!outcome.needs_time && !matches!(outcome.reply, Reply::Error(_))).then_some(outcome.reply)
+}

@@ -1,0 +1,109 @@
+//! [`Leases`]: what I/O threads need to read the ranges that this node leads.
+//!
+//! Invariant: while the cache is pinned, a published [`Lease`] describes exactly the range's data in it, and no other node knows of a
+//! later state before the lease ends. Two rules keep this:
+//!
+//! 1. A range withdraws its lease before it applies an entry.
+//! 2. It renews or withdraws the lease at the end of each of its turns. Its messages, such as a commit or a handover, leave after that.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use bytes::Bytes;
+use dstore_cache::preemption;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_storage::layout::Stamp;
+
+use crate::eval::Settings;
+use crate::eval::ownership::Ownership;
+use crate::replica::date::Verdict;
+use crate::replica::pause::PauseDetector;
+
+/// The applied state of a range, as far as it is not in the cache, and until when it is the latest.
+#[derive(Debug)]
+pub(crate) struct Lease {
+    pub(crate) range: RangeId,
+    pub(crate) until: Time,
+    pub(crate) pauses: PauseDetector,
+    pub(crate) verdict: Verdict,
+    pub(crate) applied: Stamp,
+    pub(crate) last_stamp: Stamp,
+    pub(crate) ownership: Option<Arc<Ownership>>,
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) notes_key_use: bool,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+}
+
+type Slot = Arc<ArcSwapOption<Lease>>;
+
+/// The leases of a node, by the first data key of their ranges. Only the loop changes them, and readers take no lock.
+#[derive(Debug, Default)]
+pub(crate) struct Leases(ArcSwap<BTreeMap<Bytes, Slot>>);
+
+impl Leases {
+    /// Calls `read` with the only lease that may cover a data key. Its ownership says whether it does.
+    #[inline]
+    pub(crate) fn with<T>(&self, data_key: &[u8], read: impl FnOnce(&Lease) -> Option<T>) -> Option<T> {
+        let slots = self.0.load();
+        let (_, slot) = slots.range::<[u8], _>((Bound::Unbounded, Bound::Included(data_key))).next_back()?;
+        read(slot.load().as_ref()?)
+    }
+
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<Bytes, Slot>)) {
+        let mut slots = BTreeMap::clone(&self.0.load());
+        change(&mut slots);
+        self.0.store(Arc::new(slots));
+    }
+}
+
+/// A range's entry in [`Leases`]. Dropping it withdraws the lease.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    leases: Arc<Leases>,
+    slot: Slot,
+    /// None before the first lease.
+    start: Option<Bytes>,
+    is_published: bool,
+}
+
+impl Listing {
+    pub(crate) fn new(leases: Arc<Leases>) -> Listing {
+        Listing { leases, slot: Slot::default(), start: None, is_published: false }
+    }
+
+    pub(crate) fn publish(&mut self, lease: Lease) {
+        preemption::point();
+        let start = lease.ownership.as_ref().map_or(&[][..], |ownership| &ownership.span().start);
+        if self.start.as_deref() != Some(start) {
+            self.unlist();
+            let start = self.start.insert(Bytes::copy_from_slice(start));
+            self.leases.change(|slots| drop(slots.insert(start.clone(), self.slot.clone())));
+        }
+        self.slot.store(Some(Arc::new(lease)));
+        self.is_published = true;
+    }
+
+    pub(crate) fn withdraw(&mut self) {
+        if std::mem::take(&mut self.is_published) {
+            preemption::point();
+            self.slot.store(None);
+        }
+    }
+
+    fn unlist(&mut self) {
+        if self.start.take().is_some() {
+            self.leases.change(|slots| slots.retain(|_, slot| !Arc::ptr_eq(slot, &self.slot)));
+        }
+    }
+}
+
+impl Drop for Listing {
+    fn drop(&mut self) {
+        self.withdraw();
+        self.unlist();
+    }
+}
