@@ -17,6 +17,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `clients` | client connections: decoding, encoding, connection limits, backpressure, the memory budget |
+//! | `io` | the application of an I/O thread, and the loop's end of these threads |
 //! | `peers` | connections to other nodes: admission, presence, duplicate-node detection |
 //! | `log` | submissions to the log, the schedule of flushes, the progress of the replay |
 //! | `snapshots` | snapshot transfers in both directions |
@@ -26,13 +27,14 @@
 //! The server and the simulator run the same driver: the server on epoll, RocksDB, threads and the machine's clocks,
 //! the simulator on simulated sockets, disks and clocks. The differences are in a [`Platform`], a type parameter.
 //!
-//! Invariants: everything here runs on the loop's thread and never blocks, neither on a disk nor on a peer; a [`Job`]
+//! Invariants: everything here but [`IoThread`] runs on the loop's thread and never blocks, neither on a disk nor on a peer; a [`Job`]
 //! does that. Time is an argument or [`Platform::now`].
 //!
 //! Read [`Driver`] first, then [`Platform`].
 
 mod clients;
 mod driver;
+mod io;
 mod log;
 mod peers;
 #[cfg(feature = "planted")]
@@ -44,7 +46,10 @@ mod snapshots;
 mod status;
 
 pub use clients::{ClientLimits, KEEPALIVE};
-pub use driver::{Driver, PLACES_BESIDE_CLIENTS, Parts, Timer, listen_for_clients, listen_for_peers, loop_config};
+pub use driver::{
+    Driver, PLACES_BESIDE_CLIENTS, Parts, Timer, listen_for_clients, listen_for_peers, loop_config, start_io_threads,
+};
+pub use io::{Events, IoParts, IoThread, Orders};
 pub use log::{Replay, flush, persisted};
 pub use peers::{PeerAdmission, node_text};
 #[cfg(feature = "planted")]

@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use dstore_net::{Mailbox, Target};
+use dstore_net::{LoopError, Mailbox, Target};
 use dstore_node::{
     Attempt, BackupDone, BackupRead, LogIn, NodeError, Now, Output, ReadDone, Reading, Space, WriteBack,
 };
@@ -14,6 +14,7 @@ use dstore_rpc::service::{Incoming, Origin, Outcome};
 use dstore_storage::snapshot::{Checksum, SpanSum};
 use dstore_storage::{Engine, EngineError, LogError, LogIndex, RangeId};
 
+use crate::io::Events;
 use crate::log::flush;
 use crate::snapshots::{SnapshotDone, SnapshotJob};
 use crate::status::{Callback, DriverStatus, OverviewRequest};
@@ -113,6 +114,8 @@ impl<E: Engine> Job<E> {
 pub enum Mail {
     /// The log writes of these ranges up to their tickets are durable, or have failed.
     Durable(Vec<(RangeId, u64)>, Result<(), LogError>),
+    /// What an I/O thread has seen, or why it has ended.
+    Io(Result<Events, Box<LoopError>>),
     /// The node was asked to stop.
     Stop,
     /// Free space on the disk, as a level and in bytes.

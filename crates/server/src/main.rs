@@ -30,6 +30,7 @@ mod huge_pages;
 mod identity;
 mod import;
 mod integrity;
+mod io_threads;
 mod journal;
 mod machine;
 mod memory;

@@ -9,7 +9,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use dstore_driver::{
     ClientLimits, Driver, Fatal, KEEPALIVE, Mail, OverviewRequest, PLACES_BESIDE_CLIENTS, Parts, PeerAdmission, Replay,
-    SnapshotLimits, listen_for_clients, listen_for_peers, loop_config,
+    SnapshotLimits, listen_for_clients, listen_for_peers, loop_config, start_io_threads,
 };
 use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
@@ -33,6 +33,7 @@ use crate::host::Process;
 use crate::huge_pages::HugePages;
 use crate::identity::node_text;
 use crate::integrity;
+use crate::io_threads;
 use crate::machine::Machine;
 use crate::memory;
 use crate::random;
@@ -60,7 +61,10 @@ const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// It could not start; or it had to stop, then the error is a [`Fatal`].
 pub fn run(config: &Config) -> anyhow::Result<()> {
     space::make_way(&config.data_dir);
-    let shares = descriptors::share_out(config, PLACES_BESIDE_CLIENTS + WATCHERS_MAX)?;
+    let shares = descriptors::share_out(
+        config,
+        PLACES_BESIDE_CLIENTS + WATCHERS_MAX + config.io_threads * io_threads::DESCRIPTORS,
+    )?;
     let huge_pages = HugePages::put_off();
     let config = &Config { clients_max: shares.clients, ..config.clone() };
     let dir = DataDir::open(&config.data_dir)?;
@@ -438,6 +442,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
             ("client-query-buffer-limit", bytes(config.request_bytes_max)),
             ("databases", "16".to_owned()),
             ("dir", dir.path().display().to_string()),
+            ("io-threads", config.io_threads.max(1).to_string()),
             ("maxclients", config.clients_max.to_string()),
             ("maxmemory-clients", bytes(config.clients_bytes_max())),
             ("memory-bytes-max", bytes(config.memory_bytes_max)),
@@ -461,12 +466,18 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
     })
 }
 
-/// Listens for clients at every configured address. Returns the actual ones.
+/// Starts the I/O threads, and listens for clients at every configured address. Returns the actual ones.
 fn open_client_ports(
     event_loop: &mut EventLoop<Driver<Machine>>,
     config: &Config,
     certificates: Option<&Certificates>,
 ) -> anyhow::Result<Vec<(&'static str, SocketAddr)>> {
+    let mailbox = event_loop.mailbox();
+    start_io_threads(event_loop, config.io_threads, |parts| io_threads::spawn(parts, config.io_uring, mailbox.clone()))
+        .context("cannot start the I/O threads")?;
+    if config.io_threads > 0 {
+        tracing::info!("I/O threads serve the clients: io_threads is {}", config.io_threads);
+    }
     let open = |(name, address): (&'static str, SocketAddr)| {
         let tls = certificates.filter(|_| name == WITH_TLS).map(Certificates::server);
         let local = listen_for_clients(event_loop, &Address::Tcp(address), tls)

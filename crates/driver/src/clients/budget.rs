@@ -15,13 +15,13 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-use dstore_net::ConnectionId;
+use dstore_net::{Application, ConnectionId, Net};
 use dstore_node::ReplyBudget;
 
 use super::LoggedCount;
 
 /// At least this fraction (1/STEP) of the budget may be added before the next count, however little remains.
-const STEP: usize = 32;
+pub(crate) const STEP: usize = 32;
 
 /// The cache of records shrinks in steps of this fraction of the budget.
 const CACHE_STEPS: usize = 8;
@@ -31,7 +31,7 @@ const REQUEST_OVERHEAD_BYTES: u64 = 512;
 
 /// A client counts as having stopped reading if its socket has been full for so long. That includes slow readers:
 /// the socket takes more only when a third of its buffer is free, which can be a megabyte.
-pub(super) const STUCK_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// When a reply has waited so long for memory, clients that hold it are closed even if they still read.
 const SHORTAGE_MAX: Duration = Duration::from_secs(10);
@@ -41,7 +41,7 @@ const SHORTAGE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The memory budget for clients, and how much of it is in use.
 #[derive(Debug)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     bytes_max: usize,
     /// The size of the cache of records while clients use little.
     cache_bytes: usize,
@@ -69,7 +69,7 @@ struct Wait {
 }
 
 impl Budget {
-    pub(super) fn new(bytes_max: usize, cache_bytes: usize, replies: ReplyBudget) -> Budget {
+    pub(crate) fn new(bytes_max: usize, cache_bytes: usize, replies: ReplyBudget) -> Budget {
         Budget {
             bytes_max,
             cache_bytes,
@@ -86,7 +86,7 @@ impl Budget {
 
     /// Whether clients may use too much memory by now, so that it must be counted. `buffered` is [`Net::gathered_bytes`](dstore_net::Net::gathered_bytes),
     /// `requests` the number of requests since the last call.
-    pub(super) fn is_due(&mut self, now: Instant, buffered: u64, requests: usize) -> bool {
+    pub(crate) fn is_due(&mut self, now: Instant, buffered: u64, requests: usize) -> bool {
         self.requests += requests as u64;
         self.wait = self.replies.shortage().map(|shortage| {
             let new = Wait { ticket: shortage.ticket, since: now, next_count: now + SHORTAGE_INTERVAL };
@@ -101,7 +101,7 @@ impl Budget {
     }
 
     /// The clients to close so that the rest fit into the budget, or so that a waiting reply gets its memory.
-    pub(super) fn surplus(&self, now: Instant, mut shares: Vec<Share>, used: usize) -> Vec<Share> {
+    pub(crate) fn surplus(&self, now: Instant, mut shares: Vec<Share>, used: usize) -> Vec<Share> {
         let bytes_max = self.bytes_max + self.replies.used_bytes().min(self.bytes_max);
         let Some((wait, shortage)) = self.wait.zip(self.replies.shortage()).filter(|_| used <= bytes_max) else {
             return surplus(shares, used, bytes_max);
@@ -122,7 +122,7 @@ impl Budget {
     }
 
     /// Counts and logs a client that is closed.
-    pub(super) fn note_closed(&mut self, now: Instant, share: &Share, peer: &str, used: usize) {
+    pub(crate) fn note_closed(&mut self, now: Instant, share: &Share, peer: &str, used: usize) {
         let Some(closed) = self.closed.add(now) else { return };
         tracing::warn!(
             "closed client {peer}: it took {} KiB of memory, {} of them unread replies, and all clients together {} KiB, which leaves \
@@ -136,7 +136,7 @@ impl Budget {
 
     /// Ends a count. Returns the new size of the cache of records if it changes. It changes only in large steps: each step evicts
     /// records or lets the cache refill.
-    pub(super) fn counted(&mut self, buffered: u64, used: usize) -> Option<usize> {
+    pub(crate) fn counted(&mut self, buffered: u64, used: usize) -> Option<usize> {
         (self.buffered_then, self.requests) = (buffered, 0);
         self.headroom = headroom(self.bytes_max, used);
         self.reply_bytes_then = self.replies.used_bytes();
@@ -147,7 +147,7 @@ impl Budget {
     }
 
     /// Clients closed since the start because all together used too much memory.
-    pub(super) fn closed(&self) -> u64 {
+    pub(crate) fn closed(&self) -> u64 {
         self.closed.total
     }
 }
@@ -159,15 +159,36 @@ fn headroom(bytes_max: usize, used: usize) -> u64 {
 
 /// The memory of one client.
 #[derive(Debug)]
-pub(super) struct Share<Id = ConnectionId> {
-    pub(super) id: Id,
+pub(crate) struct Share<Id = ConnectionId> {
+    pub(crate) id: Id,
     /// The client asked to be evicted last (CLIENT NO-EVICT).
-    pub(super) goes_last: bool,
+    pub(crate) goes_last: bool,
     /// The client has stopped reading: see [`STUCK_AFTER`].
-    pub(super) is_stuck: bool,
-    pub(super) bytes: usize,
+    pub(crate) is_stuck: bool,
+    pub(crate) bytes: usize,
     /// The part of it that is unread replies.
-    pub(super) unread_bytes: usize,
+    pub(crate) unread_bytes: usize,
+}
+
+impl<Id> Share<Id> {
+    /// The share of a connection's socket, with `held_bytes` in its decoder.
+    pub(crate) fn of_socket(id: Id, net: &Net<impl Application>, socket: ConnectionId, held_bytes: usize) -> Share<Id> {
+        let (bytes, is_stuck) =
+            (held_bytes + net.buffered_bytes(socket), net.output_refused_for(socket) >= STUCK_AFTER);
+        Share { id, goes_last: false, is_stuck, bytes, unread_bytes: net.output_len(socket) }
+    }
+
+    /// The same with the bytes of its session, for a connection of the loop.
+    pub(crate) fn with_session(self, id: ConnectionId, (bytes, goes_last): (usize, bool)) -> Share {
+        Share { id, goes_last, is_stuck: self.is_stuck, bytes: self.bytes + bytes, unread_bytes: self.unread_bytes }
+    }
+}
+
+/// The memory of all clients.
+pub(crate) struct Census {
+    pub(crate) shares: Vec<Share>,
+    /// The bytes that all loops had gathered when it began.
+    pub(crate) gathered_bytes: u64,
 }
 
 /// The clients to close so that the rest fit into `bytes_max`: see the [module](self).

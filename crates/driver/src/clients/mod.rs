@@ -3,6 +3,7 @@
 //! This module knows sockets and session ids. It never calls the core, and works on the loop of any application.
 
 mod budget;
+mod codec;
 mod connection;
 
 use std::rc::Rc;
@@ -12,12 +13,16 @@ use bytes::Bytes;
 use dstore_net::{
     Application, ConnectionConfig, ConnectionId, ListenOptions, ListenerConfig, ListenerId, Net, Protocol, TlsServer,
 };
-use dstore_node::{ReplyBudget, SessionId};
-use dstore_resp::{LINE_BYTES_MAX, ProtocolVersion, Reply, ReplySink, encode};
+use dstore_node::{ReplyBudget, SessionId, Traffic};
+use dstore_resp::{LINE_BYTES_MAX, ProtocolVersion, Reply};
 
-use self::budget::{Budget, STUCK_AFTER, Share};
-use self::connection::BadRequest;
-pub(crate) use self::connection::{RedisConnection, Request, lift_limits};
+use self::budget::Budget;
+pub(crate) use self::budget::{Census, STEP, STUCK_AFTER, Share};
+use self::codec::BadRequest;
+pub(crate) use self::codec::{Request, Requests, write_reply};
+pub(crate) use self::connection::{
+    AUTHENTICATE_WITHIN, RedisConnection, address_of, lift_limits, log_close, too_late, watch_reader,
+};
 use crate::ports;
 
 /// A client is disconnected at this many maximum-size replies of unsent output. Replies already in progress when the
@@ -47,8 +52,28 @@ pub struct ClientLimits {
     pub cache_bytes: usize,
 }
 
+impl ClientLimits {
+    /// Those of an authenticated connection.
+    pub(crate) fn connection(&self) -> ConnectionConfig {
+        ConnectionConfig {
+            input_bytes_max: self.request_bytes_max,
+            output_high_bytes: self.output_high_bytes,
+            output_low_bytes: self.output_high_bytes / 2,
+            output_bytes_max: self.output_high_bytes + OUTPUT_REPLIES * dstore_kv::Limits::default().reply_bytes_max,
+            ..ConnectionConfig::default()
+        }
+    }
+
+    pub(crate) fn requests(&self) -> Requests {
+        Requests::new(dstore_resp::Limits {
+            bulk_bytes_max: self.value_bytes_max,
+            request_bytes_max: self.request_bytes_max,
+        })
+    }
+}
+
 /// Limits of a connection before authentication: a few kilobytes, since anyone can open one. The decoder also has smaller limits then.
-fn unauthenticated_limits() -> ConnectionConfig {
+pub(crate) fn unauthenticated_limits() -> ConnectionConfig {
     ConnectionConfig {
         // The longest line, and the data that arrives with its end.
         input_bytes_max: LINE_BYTES_MAX + (32 << 10),
@@ -68,12 +93,14 @@ pub(crate) struct Clients {
     first_listener: Option<ListenerId>,
     /// The port for other nodes.
     peer_port: Option<u16>,
-    /// The connection of each session, by session slot.
+    /// The connection of each session, by session slot. With I/O threads, its stub.
     connections: Vec<Option<ConnectionId>>,
     /// Connections paused because too many writes are in flight.
     throttled: Vec<(ConnectionId, SessionId)>,
     budget: Budget,
     failed_handshakes: LoggedCount,
+    /// What the core has not counted yet.
+    pub(crate) traffic: Traffic,
 }
 
 impl Clients {
@@ -87,19 +114,13 @@ impl Clients {
             throttled: Vec::new(),
             budget: Budget::new(limits.clients_bytes_max, limits.cache_bytes, replies),
             failed_handshakes: LoggedCount::default(),
+            traffic: Traffic::default(),
         }
     }
 
     pub(crate) fn listener_config(&self, tls: Option<TlsServer>) -> ListenerConfig {
-        let reply_bytes_max = dstore_kv::Limits::default().reply_bytes_max;
         ListenerConfig {
-            connection: ConnectionConfig {
-                input_bytes_max: self.limits.request_bytes_max,
-                output_high_bytes: self.limits.output_high_bytes,
-                output_low_bytes: self.limits.output_high_bytes / 2,
-                output_bytes_max: self.limits.output_high_bytes + OUTPUT_REPLIES * reply_bytes_max,
-                ..ConnectionConfig::default()
-            },
+            connection: self.limits.connection(),
             options: ListenOptions { keepalive: Some(KEEPALIVE), ..ListenOptions::default() },
             connections_max: self.limits.clients_max,
             shares_places_with: self.first_listener,
@@ -117,7 +138,7 @@ impl Clients {
         self.connections.get(session.slot()).copied().flatten()
     }
 
-    fn set_connection(&mut self, session: SessionId, id: Option<ConnectionId>) {
+    pub(crate) fn set_connection(&mut self, session: SessionId, id: Option<ConnectionId>) {
         self.connections.resize(self.connections.len().max(session.slot() + 1), None);
         self.connections[session.slot()] = id;
     }
@@ -131,6 +152,16 @@ impl Clients {
         (self.budget.closed(), self.failed_handshakes.total)
     }
 
+    pub(crate) fn note_failed_handshake(&mut self, now: Instant, peer: &str, error: &dyn std::fmt::Display) {
+        if let Some(failed) = self.failed_handshakes.add(now) {
+            tracing::warn!("refused client {peer}: TLS: {error}; {failed} handshakes have failed since the start");
+        }
+    }
+
+    pub(crate) fn limits(&self) -> ClientLimits {
+        self.limits
+    }
+
     pub(crate) fn error_for(&self, request: BadRequest) -> Reply {
         match request {
             BadRequest::Malformed(error) => error.reply(),
@@ -141,17 +172,14 @@ impl Clients {
     /// Encodes a reply. True if the client has so much unsent output that its requests must wait.
     #[inline]
     pub(crate) fn reply(
-        &self,
+        &mut self,
         net: &mut Net<impl Application>,
         to: SessionId,
         reply: &Reply,
         version: ProtocolVersion,
     ) -> bool {
         let Some(id) = self.connection(to) else { return false };
-        if let Some(output) = net.output(id) {
-            encode(reply, version, &mut Sink(output));
-        }
-        net.output_len(id) > self.limits.output_high_bytes
+        write_reply(net, id, (reply, version), &mut self.traffic.output_bytes) > self.limits.output_high_bytes
     }
 
     /// Reads a client's requests again. One that was waiting may have authenticated it.
@@ -181,28 +209,34 @@ impl Clients {
         self.throttled.drain(..).filter(|(_, session)| !is_paused(*session)).for_each(|(id, _)| net.resume(id));
     }
 
-    /// Closes clients if all together exceed the [`Budget`]. Called after each turn with the number of its requests. `in_core` gives a
-    /// session's bytes in the core, and whether it is evicted last. Returns the new size of the record cache if it changes.
-    pub(crate) fn enforce_budget<A: Application>(
-        &mut self,
+    /// Whether the memory of clients must be counted. Called after each turn with the number of its requests.
+    pub(crate) fn is_census_due(&mut self, now: Instant, gathered_bytes: u64, requests: usize) -> bool {
+        self.budget.is_due(now, gathered_bytes, requests)
+    }
+
+    /// Counts the clients that the loop serves itself. `in_core` gives a session's bytes in the core, and whether it is evicted last.
+    pub(crate) fn census<A: Application>(
+        &self,
         net: &mut Net<A>,
-        requests: usize,
         in_core: impl Fn(SessionId) -> (usize, bool),
-    ) -> Option<usize>
+    ) -> Census
     where
         RedisConnection: Protocol<A>,
     {
-        if !self.budget.is_due(net.now(), net.gathered_bytes(), requests) {
-            return None;
-        }
         let share = |&id| {
             let connection = net.protocol_mut::<RedisConnection>(id)?;
-            let (session_bytes, goes_last) = in_core(connection.session()?);
-            let bytes = session_bytes + connection.held_bytes() + net.buffered_bytes(id);
-            let is_stuck = net.output_refused_for(id) >= STUCK_AFTER;
-            Some(Share { id, goes_last, is_stuck, bytes, unread_bytes: net.output_len(id) })
+            let (session, held_bytes) = (connection.session()?, connection.requests.held_bytes());
+            Some(Share::of_socket((), net, id, held_bytes).with_session(id, in_core(session)))
         };
-        let shares: Vec<Share> = self.connections.iter().flatten().filter_map(share).collect();
+        Census {
+            shares: self.connections.iter().flatten().filter_map(share).collect(),
+            gathered_bytes: net.gathered_bytes(),
+        }
+    }
+
+    /// Closes clients if all together exceed the [`Budget`]. Returns the new size of the record cache if it changes.
+    pub(crate) fn enforce_budget(&mut self, net: &mut Net<impl Application>, census: Census) -> Option<usize> {
+        let Census { shares, gathered_bytes } = census;
         let mut used = shares.iter().map(|share| share.bytes).sum();
         for share in self.budget.surplus(net.now(), shares, used) {
             let peer = net.peer(share.id).map(ToString::to_string).unwrap_or_default();
@@ -210,20 +244,7 @@ impl Clients {
             net.abort(share.id);
             used -= share.bytes;
         }
-        self.budget.counted(net.gathered_bytes(), used)
-    }
-}
-
-/// Encodes replies directly into the connection's output; long values are added without a copy.
-struct Sink<'a>(&'a mut dstore_net::Output);
-
-impl ReplySink for Sink<'_> {
-    fn buffer(&mut self) -> &mut Vec<u8> {
-        self.0.buffer_vec()
-    }
-
-    fn put_bytes(&mut self, bytes: Bytes) {
-        self.0.put_bytes(bytes);
+        self.budget.counted(gathered_bytes, used)
     }
 }
 

@@ -1,22 +1,25 @@
 //! [`Driver`]: passes events between the core and the other parts of a node's event loop.
 //!
-//! Input is passed to the core as it is read: from sockets in [`sockets`], mail and timers here. At the end of the turn the core
+//! Input is passed to the core as it is read: from sockets in [`sockets`], from I/O threads in [`delegated`], other mail and timers here. At the end of the turn the core
 //! processes all of it, and its outputs are carried out until there are none.
 
+mod delegated;
 mod sockets;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dstore_net::{Application, Net, TimerId};
-use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked};
+use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked, SessionId};
 use dstore_rpc::driver::{Rpc, RpcTimer, end_of_turn, on_timer};
 use dstore_rpc::service::Answer;
 use dstore_rpc::{CallOptions, TraceId};
 use dstore_storage::Log;
 
+pub use self::delegated::start_io_threads;
 pub use self::sockets::{PLACES_BESIDE_CLIENTS, listen_for_clients, listen_for_peers, loop_config};
-use crate::clients::{ClientLimits, Clients};
+use crate::clients::{Census, ClientLimits, Clients, Request};
+use crate::io::IoThreads;
 use crate::log::{NodeLog, Replay};
 use crate::peers::{PeerAdmission, Peers};
 #[cfg(feature = "planted")]
@@ -35,6 +38,7 @@ pub struct Driver<P: Platform> {
     node: Node<P::Engine>,
     log: NodeLog,
     clients: Clients,
+    io: IoThreads,
     peers: Peers<Self>,
     snapshots: Snapshots,
     overviews: OverviewCollector,
@@ -106,6 +110,7 @@ impl<P: Platform> Driver<P> {
     pub fn new(parts: Parts<P>) -> Driver<P> {
         Driver {
             clients: Clients::new(parts.client_limits, parts.peer_port, parts.node.replies().clone()),
+            io: IoThreads::default(),
             platform: parts.platform,
             node: parts.node,
             log: NodeLog::new(parts.log, parts.unflushed_bytes_max, parts.replay),
@@ -179,6 +184,39 @@ impl<P: Platform> Driver<P> {
         });
     }
 
+    #[inline]
+    fn handle_request(&mut self, net: &mut Net<Self>, now: Now, session: SessionId, request: Request) {
+        self.turn.requests += 1;
+        match request {
+            Ok(args) => self.try_drive(net, |node| node.handle_request(now, session, args)),
+            Err(bad) => {
+                let error = self.clients.error_for(bad);
+                self.drive(net, |node| node.refuse(session, error));
+            }
+        }
+    }
+
+    /// Counts the traffic of a turn with so many requests, and the memory of clients if that is due.
+    fn end_turn_of_clients(&mut self, net: &mut Net<Self>, requests: usize) {
+        self.node.count_traffic(std::mem::take(&mut self.clients.traffic));
+        let gathered_bytes = net.gathered_bytes() + self.io.gathered_bytes();
+        if !self.clients.is_census_due(net.now(), gathered_bytes, requests) {
+            return;
+        }
+        if self.io.are_used() {
+            return self.io.begin_census(gathered_bytes);
+        }
+        let census =
+            self.clients.census(net, |session| (self.node.client_bytes(session), self.node.goes_last(session)));
+        self.enforce_budget(net, census);
+    }
+
+    fn enforce_budget(&mut self, net: &mut Net<Self>, census: Census) {
+        if let Some(cache_bytes) = self.clients.enforce_budget(net, census) {
+            self.node.set_cache_bytes(cache_bytes);
+        }
+    }
+
     /// Makes sure that a turn follows: for input that may reach the core after the end of this turn.
     fn wake(&self, net: &mut Net<Self>) {
         if let Some(timer) = self.turn.timer {
@@ -188,9 +226,21 @@ impl<P: Platform> Driver<P> {
 
     /// Carries out the core's outputs.
     fn carry_out(&mut self, net: &mut Net<Self>) {
+        let has_threads = self.io.are_used();
+        if has_threads {
+            self.node.review_permits();
+        }
         while let Some(mut output) = self.node.poll_output() {
             self.platform.see(&mut output);
             match output {
+                Output::Reply { session, reply, version } if has_threads => {
+                    if self.io.reply(session, reply, version) {
+                        self.node.stall(session);
+                    }
+                }
+                Output::Close { session } if has_threads => self.io.close(session),
+                Output::Pause { session } if has_threads => self.io.set_paused(session, true),
+                Output::Resume { session } if has_threads => self.io.set_paused(session, false),
                 Output::Reply { session, reply, version } => {
                     #[cfg(feature = "planted")]
                     if let Some(id) = self.clients.connection(session)
@@ -317,7 +367,7 @@ impl<P: Platform> Driver<P> {
     }
 
     fn arm_timer(&mut self, net: &mut Net<Self>) {
-        let has_more = self.turn.has_input && self.shutdown.fatal().is_none();
+        let has_more = (self.turn.has_input || self.io.has_input()) && self.shutdown.fatal().is_none();
         let deadline = net.now() + if has_more { Duration::ZERO } else { self.node.poll_timeout(self.platform.now()) };
         if !self.turn.timer.is_some_and(|timer| net.update_timer(timer, deadline)) {
             self.turn.timer = Some(net.insert_timer(deadline, Timer::Node));
@@ -383,6 +433,8 @@ impl<P: Platform> Application for Driver<P> {
                 self.drive(net, |node| durable(node, tickets));
             }
             Mail::Durable(_, Err(error)) => self.fail(net, error),
+            Mail::Io(Ok(events)) => self.handle_events(net, now, events),
+            Mail::Io(Err(error)) => self.fail(net, *error),
             Mail::Stop => {
                 self.begin_shutdown(net);
                 self.drive(net, |_| ());
@@ -432,6 +484,9 @@ impl<P: Platform> Application for Driver<P> {
     }
 
     fn end_of_turn(&mut self, net: &mut Net<Self>) {
+        if self.io.has_input() {
+            self.take_inputs(net);
+        }
         let requests = std::mem::take(&mut self.turn.requests);
         for _ in 0..ROUNDS_MAX {
             if self.turn.has_input && self.shutdown.fatal().is_none() {
@@ -446,6 +501,9 @@ impl<P: Platform> Application for Driver<P> {
                 break;
             }
         }
+        if self.io.are_used() && !self.node.is_congested() {
+            self.io.unthrottle();
+        }
         if self.clients.has_throttled() && !self.node.is_congested() {
             self.clients.unthrottle(net, |session| self.node.is_paused(session));
             #[cfg(feature = "planted")]
@@ -456,10 +514,7 @@ impl<P: Platform> Application for Driver<P> {
                 }
             }
         }
-        let in_core = |session| (self.node.client_bytes(session), self.node.goes_last(session));
-        if let Some(cache_bytes) = self.clients.enforce_budget(net, requests, in_core) {
-            self.node.set_cache_bytes(cache_bytes);
-        }
+        self.end_turn_of_clients(net, requests);
         if self.node.poll_flush() {
             self.log.request_flush();
         }
@@ -477,6 +532,9 @@ impl<P: Platform> Application for Driver<P> {
                 Some(ShutdownStep::StopLoop(linger)) => net.stop(linger),
                 None => {}
             }
+        }
+        if self.io.are_used() && self.shutdown.fatal().is_none() {
+            self.io.post(net, &self.node);
         }
     }
 }

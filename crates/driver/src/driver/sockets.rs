@@ -10,7 +10,8 @@ use dstore_rpc::driver::{Host, LinkEvent, Rpc, StreamEvent};
 use dstore_rpc::service::{Incoming, Origin};
 
 use super::Driver;
-use crate::clients::{RedisConnection, Request, lift_limits};
+use super::delegated::Stub;
+use crate::clients::{RedisConnection, Request, address_of, lift_limits};
 use crate::platform::Platform;
 use crate::ports;
 use crate::snapshots::{Offer, refusal};
@@ -20,7 +21,7 @@ use crate::snapshots::{Offer, refusal};
 const CONNECTIONS_PER_PEER: usize = 8;
 
 /// Connections accepted per listener and turn.
-const ACCEPTS_PER_TURN: usize = 32;
+pub(super) const ACCEPTS_PER_TURN: usize = 32;
 
 /// Connections that are being closed: clients rejected for lack of a place, and clients evicted in this turn.
 const LEAVING: usize = 16 + ACCEPTS_PER_TURN;
@@ -59,9 +60,16 @@ pub fn listen_for_clients<P: Platform>(
     tls: Option<TlsServer>,
 ) -> std::io::Result<Option<SocketAddr>> {
     let config = event_loop.app().clients.listener_config(tls);
-    let id = event_loop.net().listen(address, config, |driver, peer| {
-        (!driver.shutdown.has_begun()).then(|| RedisConnection::new(&driver.clients, peer.to_string()))
-    })?;
+    let id = if event_loop.app().io.are_used() {
+        let tls = config.tls.clone();
+        event_loop.net().listen_to_delegate(address, config, move |driver, _| {
+            (!driver.shutdown.has_begun()).then(|| Stub::new(tls.clone()))
+        })?
+    } else {
+        event_loop.net().listen(address, config, |driver, peer| {
+            (!driver.shutdown.has_begun()).then(|| RedisConnection::new(&driver.clients, peer.to_string()))
+        })?
+    };
     let local = event_loop.net().listener_address(id).and_then(Address::tcp);
     let driver = event_loop.app();
     if driver.clients.add_listener(id)
@@ -78,19 +86,19 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
     type Error = Infallible;
 
     fn on_open(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
-        let session = driver.node.connect(driver.platform.now(), self.take_address(cx));
+        let session = driver.node.connect(driver.platform.now(), address_of(cx));
         #[cfg(feature = "planted")]
         let session = driver.planted.take_session().inspect(|_| driver.node.disconnect(session)).unwrap_or(session);
         self.open(&mut driver.clients, cx, session, driver.node.is_authenticated(session));
     }
 
     fn decode(&mut self, input: &[u8]) -> Result<Decoded<Request>, Infallible> {
-        Ok(self.next_request(input))
+        Ok(self.requests.decode(input))
     }
 
     fn process(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>, request: Request) {
         let Some(session) = self.session() else { return };
-        driver.turn.requests += 1;
+        driver.clients.traffic.input_bytes += self.requests.take_decoded_bytes();
         // All requests from one read share one sample of the clock.
         let now = match driver.turn.read_time {
             Some((read_at, now)) if read_at == cx.now() => now,
@@ -98,13 +106,7 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
         };
         #[cfg(feature = "planted")]
         let copy = request.as_ref().ok().cloned();
-        match request {
-            Ok(args) => driver.try_drive(cx.net, |node| node.handle_request(now, session, args)),
-            Err(bad) => {
-                let error = driver.clients.error_for(bad);
-                driver.drive(cx.net, |node| node.refuse(session, error));
-            }
-        }
+        driver.handle_request(cx.net, now, session, request);
         if self.is_restricted()
             && driver.node.is_authenticated(session)
             && let Some(limits) = self.admit()

@@ -7,6 +7,7 @@ mod announce;
 mod cluster;
 mod file;
 mod home;
+mod io_threads;
 mod level;
 mod listen;
 mod password;
@@ -72,6 +73,8 @@ pub struct Config {
     pub space: SpaceConfig,
     /// A write that takes longer means that the disk is stalled.
     pub disk_stall: Duration,
+    /// Threads that serve the sockets of clients; 0 if the loop does.
+    pub io_threads: usize,
     /// Whether to use io_uring for sockets, if the kernel allows it.
     pub io_uring: bool,
     /// Whether the log's writer gets real-time priority, if the kernel allows it.
@@ -145,6 +148,7 @@ impl Settings {
             },
             // With a lower limit, normal pauses of a shared disk would cost a leader.
             disk_stall: ms_in("disk_stall_ms", self.disk_stall_ms, 300, 50, 60_000)?,
+            io_threads: io_threads::resolve(self.io_threads)?,
             io_uring: self.io_uring.unwrap_or(true),
             realtime_writer: self.realtime_writer.unwrap_or(true),
             cluster,

@@ -98,6 +98,11 @@ pub struct Settings {
     #[arg(long, value_name = "MS")]
     pub disk_stall_ms: Option<u64>,
 
+    /// Threads that serve the sockets of clients and answer simple reads; 0: one thread does everything. [default: 0 with up to three
+    /// cores, else half of them, at most 8]
+    #[arg(long, value_name = "N", env = "DSTORE_IO_THREADS")]
+    pub io_threads: Option<usize>,
+
     /// Read and write the sockets of many clients in one system call, where the kernel allows io_uring. [default: true]
     #[arg(long, value_name = "BOOL")]
     pub io_uring: Option<bool>,
@@ -314,6 +319,7 @@ impl Settings {
             free_bytes_floor: self.free_bytes_floor.or(fallback.free_bytes_floor),
             ballast_bytes: self.ballast_bytes.or(fallback.ballast_bytes),
             disk_stall_ms: self.disk_stall_ms.or(fallback.disk_stall_ms),
+            io_threads: self.io_threads.or(fallback.io_threads),
             io_uring: self.io_uring.or(fallback.io_uring),
             realtime_writer: self.realtime_writer.or(fallback.realtime_writer),
             peers: self.peers.or(fallback.peers),

@@ -1,0 +1,80 @@
+//! What the loop and an I/O thread tell each other. Each direction keeps its order.
+
+use dstore_net::{Delegated, TlsServer};
+use dstore_node::{Permit, SampledRead};
+use dstore_resp::{ProtocolVersion, Reply};
+
+use crate::clients::{Request, Share};
+
+/// A thread pauses a client that has this weight of requests on their way to the core.
+pub(super) const WINDOW_BYTES: u64 = 64 << 10;
+
+/// Names a client. The loop uses it again only after [`ClientEvent::Closed`].
+pub(crate) type Key = usize;
+
+/// A batch from an I/O thread to the loop.
+pub struct Events {
+    pub(crate) thread: usize,
+    pub(crate) list: Vec<Event>,
+}
+
+pub(crate) enum Event {
+    Client(Key, ClientEvent),
+    /// The thread has encoded replies of this weight.
+    Encoded(usize),
+    /// Its [`gathered_bytes`](dstore_net::Net::gathered_bytes).
+    Gathered(u64),
+    /// The answer to [`Order::Count`].
+    Counted(Vec<Share<Key>>),
+    Read(SampledRead),
+}
+
+pub(crate) enum ClientEvent {
+    HandshakeDone,
+    HandshakeFailed(String),
+    Input(Input),
+    /// The client has closed its sending side, behind requests that are not read yet.
+    EndAnnounced,
+    /// Replies of this weight were encoded; and whether the output is above its high-water mark.
+    Output {
+        encoded: usize,
+        is_high: bool,
+    },
+    /// The last event of every client.
+    Closed,
+}
+
+/// What the core takes from a client, in order.
+pub(crate) enum Input {
+    /// A request and its weight: about its bytes in memory, and never 0.
+    Request(Request, u64),
+    End,
+}
+
+/// A batch from the loop to an I/O thread.
+pub struct Orders(pub(super) Vec<Order>);
+
+pub(super) enum Order {
+    /// Serve a new client. Its requests wait for the first [`Order::Ack`].
+    Serve(Key, Box<(Delegated, Option<TlsServer>)>),
+    Reply {
+        key: Key,
+        reply: Reply,
+        version: ProtocolVersion,
+        weight: usize,
+    },
+    Ack(Key, Ack),
+    /// Close a client after its output.
+    Close(Key),
+    Abort(Key),
+    /// Report the memory of each client.
+    Count,
+}
+
+/// The state of a session after some of its requests.
+pub(super) struct Ack {
+    /// The weight of all these requests.
+    pub(super) taken: u64,
+    pub(super) is_authenticated: bool,
+    pub(super) permit: Option<Permit>,
+}
