@@ -26,6 +26,11 @@ impl Bug {
         }
     }
 
+    /// Whether it shows only with I/O threads. These are the first in the list.
+    pub(crate) fn needs_io_threads(self) -> bool {
+        matches!(self, Bug::Core(bug) if bug as u32 <= CoreBug::ThreadOvertakes as u32)
+    }
+
     /// Whether it shows only with several ranges. These are the last in the list.
     pub(crate) fn needs_cuts(self) -> bool {
         matches!(self, Bug::Core(bug) if bug as u32 >= CoreBug::CommitAtFirstYes as u32)
@@ -49,6 +54,9 @@ impl Bug {
     /// Keeps only the faults that a rare bug needs. Otherwise it takes hundreds of seeds to draw such a mixture.
     pub(crate) fn choose_faults(self, temper: &mut Temper) {
         let kinds: &[Kind] = match self {
+            Bug::Core(CoreBug::ThreadSeesHalfEntry | CoreBug::ThreadKeepsRights | CoreBug::ThreadOvertakes) => &[],
+            Bug::Core(CoreBug::ThreadReadsAfterLease) => &[Kind::Pause],
+            Bug::Core(CoreBug::ThreadKeepsLease) => &[Kind::HandOver],
             Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
             Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],
             Bug::Core(CoreBug::IgnoreFailedSync) => &[Kind::Broken, Kind::Blackout],

@@ -23,6 +23,7 @@ pub mod audit;
 pub mod checker;
 pub mod churn;
 pub mod fleet;
+mod io_threads;
 mod lossy;
 pub mod machine;
 pub mod mover;

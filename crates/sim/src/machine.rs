@@ -49,6 +49,8 @@ pub struct ClusterSettings {
     pub has_churn: bool,
     /// Whether an operator moves replicas.
     pub has_moves: bool,
+    /// Number of I/O threads of each node.
+    pub io_threads: usize,
     /// Number of zones; 0 if nodes have no places.
     pub zones: usize,
     /// Until then, messages of transactions and of placement are lost, delayed and repeated; 0 for never.
@@ -385,8 +387,8 @@ impl Machine {
             unflushed_bytes_max: UNFLUSHED_BYTES_MAX,
             now,
         };
-        #[allow(unused_mut, reason = "only the feature `planted` changes it")]
-        let mut process = Process::new((self.id, self.name()), comfort, now, parts);
+        let io_threads = (settings.io_threads > 0).then(|| (settings.io_threads, self.random.fork()));
+        let mut process = Process::new((self.id, self.name()), comfort, io_threads, now, parts);
         process.note_space(self.space);
         if settings.has_churn {
             process.take_shapes_logged();

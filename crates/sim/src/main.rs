@@ -72,6 +72,9 @@ struct Arguments {
     /// `--cuts` or `--churn` is given.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     moves: Option<String>,
+    /// Number of I/O threads of each node. By default the seed decides.
+    #[arg(long, value_name = "N")]
+    io_threads: Option<u8>,
     /// Write the histories of the registers to this file, for the checker in `porcupine/`.
     #[arg(long, value_name = "FILE")]
     registers: Option<std::path::PathBuf>,
@@ -94,6 +97,7 @@ impl Arguments {
         narrow.cuts = self.cuts.as_deref().map(|when| when == "always");
         narrow.churn = self.churn.as_deref().map(|when| when == "always");
         narrow.moves = self.moves.as_deref().map(|when| when == "always");
+        narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)
     }
 

@@ -24,6 +24,8 @@ pub struct Narrow {
     pub churn: Option<bool>,
     /// Whether an operator also moves replicas, among more nodes. If not set: never if one of those two is set, and otherwise the seed decides.
     pub moves: Option<bool>,
+    /// Number of I/O threads of each node; the seed decides if not set.
+    pub io_threads: Option<usize>,
 }
 
 impl Default for Narrow {
@@ -37,6 +39,7 @@ impl Default for Narrow {
             cuts: None,
             churn: None,
             moves: None,
+            io_threads: None,
         }
     }
 }
@@ -70,6 +73,7 @@ impl Narrow {
         for (name, choice) in [("cuts", self.cuts), ("churn", self.churn), ("moves", self.moves)] {
             text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }
+        text.extend(self.io_threads.map(|count| format!(" --io-threads {count}")));
         text
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dstore_driver::{
     ClientLimits, Driver, Fatal, Job, Mail, Parts, SnapshotJob, listen_for_clients, listen_for_peers, loop_config,
+    start_io_threads,
 };
 use dstore_net::sys::sim::SimWorld;
 use dstore_net::{EventLoop, LoopError};
@@ -18,6 +19,7 @@ use dstore_rpc::driver::Host as _;
 use dstore_rpc::{CallOptions, TraceId};
 use dstore_storage::{LogIndex, MemoryEngine, RangeId};
 
+use crate::io_threads::IoThreads;
 use crate::network::{Arrival, End, Machine, Network, StreamId};
 use crate::platform::SimPlatform;
 use crate::random::Random;
@@ -110,6 +112,7 @@ impl Comfort {
 /// A running node. See the [module](self).
 pub struct Process {
     event_loop: EventLoop<Driver<SimPlatform>>,
+    threads: Option<IoThreads>,
     sockets: Sockets,
     /// Number of messages sent to peers.
     sent: u64,
@@ -121,6 +124,7 @@ impl Process {
     pub fn new(
         (machine, name): (Machine, String),
         comfort: Comfort,
+        io_threads: Option<(usize, Random)>,
         now: Instant,
         parts: impl FnOnce(ClientLimits) -> Parts<SimPlatform>,
     ) -> Process {
@@ -139,9 +143,15 @@ impl Process {
             ..loop_config(client_limits.clients_max)
         };
         let mut event_loop = EventLoop::with_poller(config, Driver::new(parts(client_limits)), Box::new(poller));
+        let threads = io_threads.map(|(count, random)| {
+            let threads = IoThreads::new(world.clone(), event_loop.peek().platform().now, random);
+            start_io_threads(&mut event_loop, count, |parts| Ok(threads.spawn(parts, comfort.read_buffer_bytes)))
+                .expect("simulated threads can be started");
+            threads
+        });
         listen_for_peers(&mut event_loop, &sockets::peers()).expect("simulated sockets can be listened on");
         listen_for_clients(&mut event_loop, &sockets::clients(), None).expect("simulated sockets can be listened on");
-        Process { event_loop, sockets: Sockets::new(world, machine, comfort.client_room), sent: 0, name }
+        Process { event_loop, threads, sockets: Sockets::new(world, machine, comfort.client_room), sent: 0, name }
     }
 
     /// The core, read-only.
@@ -223,7 +233,7 @@ impl Process {
         let _span = tracing::info_span!("log", at = %seconds(around.moment), of = %self.name).entered();
         self.sockets.world().set_now(around.instant());
         self.event_loop.app().platform_mut().now = clocks;
-        let goes_on = match self.event_loop.turn(Some(Duration::ZERO)) {
+        let goes_on = match self.turn_loops(around.instant(), clocks) {
             Ok(goes_on) => goes_on,
             // The panic hook has recorded the location.
             Err(LoopError::Panicked(report)) => std::panic::resume_unwind(Box::new(report.message)),
@@ -243,6 +253,28 @@ impl Process {
         }
     }
 
+    fn turn_loops(&mut self, now: Instant, clocks: Now) -> Result<bool, LoopError> {
+        let Some(threads) = &self.threads else { return self.event_loop.turn(Some(Duration::ZERO)) };
+        threads.advance(now, clocks);
+        let is_due = self.event_loop.next_deadline().is_none_or(|at| at <= now);
+        if !is_due && !self.loop_has_work() {
+            return Ok(true);
+        }
+        let goes_on = threads.beside(|| self.event_loop.turn(Some(Duration::ZERO)));
+        threads.advance(now, clocks);
+        goes_on
+    }
+
+    /// The loop is paused. Runs the I/O threads if they are not, and returns when they run next.
+    pub fn turn_threads(&mut self, around: &mut Surroundings<'_>) -> Option<Moment> {
+        let threads = self.threads.as_ref().filter(|threads| threads.outlast_pauses)?;
+        self.sockets.world().set_now(around.instant());
+        threads.advance(around.instant(), around.now());
+        let wait = threads.next_deadline().map(|at| at.saturating_duration_since(around.instant()));
+        self.carry_out(around);
+        Some(around.clock.after(around.moment, wait?))
+    }
+
     /// Passes the output in the sockets to the network.
     pub fn carry_out(&mut self, around: &mut Surroundings<'_>) {
         let Surroundings { moment: now, network, trace, .. } = around;
@@ -255,14 +287,21 @@ impl Process {
         self.sockets.carry_on(at, &mut Wire { now: *now, network, trace, name: &self.name });
     }
 
-    /// Whether its loop has work now.
+    /// Whether it has work now.
     pub fn has_work(&self) -> bool {
-        self.event_loop.has_work() || self.sockets.world().has_events()
+        self.loop_has_work() || self.threads.as_ref().is_some_and(IoThreads::have_new_work)
+    }
+
+    fn loop_has_work(&self) -> bool {
+        // Other mail comes from the simulation, which asks for a turn itself.
+        let has_mail = self.threads.is_some() && self.event_loop.has_mail();
+        has_mail || self.event_loop.has_work() || self.sockets.world().has_events()
     }
 
     /// The time of the next turn, unless an event comes first.
     pub fn next_turn(&self, around: &Surroundings<'_>) -> Moment {
-        let wait = self.event_loop.next_deadline().map(|at| at.saturating_duration_since(around.instant()));
+        let deadlines = [self.event_loop.next_deadline(), self.threads.as_ref().and_then(IoThreads::next_deadline)];
+        let wait = deadlines.into_iter().flatten().min().map(|at| at.saturating_duration_since(around.instant()));
         wait.map_or(Moment::MAX, |wait| around.clock.after(around.moment, wait))
     }
 

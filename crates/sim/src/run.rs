@@ -22,7 +22,7 @@ use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
-use crate::workload::{Habits, all_places, draw_cuts};
+use crate::workload::{Habits, Role, all_places, draw_cuts};
 use crate::world::World;
 
 /// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
@@ -45,7 +45,7 @@ pub const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 /// Maximum time until the splits, merges and moves in progress are complete at all members.
 pub const RESHAPES_MAX: Moment = 60 * SECOND;
 
-/// Lower seeds have cuts, churn and moves only on request: tests rely on their course.
+/// Lower seeds have cuts, churn, moves and I/O threads only on request: tests rely on their course.
 const CUTS_SEED_MIN: u64 = 1_000_000;
 
 /// Time after a request's timeout until nothing of it is in progress any more.
@@ -183,6 +183,7 @@ fn run_to_verdict(options: Options) -> Outcome {
         cuts,
         has_churn: churn.is_some(),
         has_moves: mover.is_some(),
+        io_threads: io_threads(&options),
         zones: mover.as_ref().map_or(0, Mover::zones),
         lossy_until,
         // Every chunk takes the time of a read: with smaller ones a snapshot would take minutes.
@@ -236,6 +237,10 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_others(&mut habits));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };
+    if io_threads(options) > 0 {
+        habits.pollers = vec![Role::Writer, Role::Reader, Role::Reader, Role::Reader];
+        habits.pollers.extend([Role::Admin, Role::Guest, Role::Guest].into_iter().filter(|_| temper.is_calm()));
+    }
     habits
 }
 
@@ -289,6 +294,17 @@ fn has_moves(options: &Options) -> bool {
     }
     // No other choice depends on the remainder by 17.
     moves.unwrap_or(cuts.or(churn).is_none() && options.seed >= CUTS_SEED_MIN && options.seed % 17 >= 12)
+}
+
+/// The number of I/O threads of each node.
+fn io_threads(options: &Options) -> usize {
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return options.narrow.io_threads.unwrap_or(if bug.needs_io_threads() { 2 } else { 0 });
+    }
+    // No other choice depends on the remainder by 19.
+    let by_seed = [1, 2, 2, 4, 4, 4, 4].get((options.seed % 19) as usize).filter(|_| options.seed >= CUTS_SEED_MIN);
+    options.narrow.io_threads.or(by_seed.copied()).unwrap_or(0)
 }
 
 /// Whether an operator splits and merges.

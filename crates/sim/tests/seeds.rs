@@ -24,7 +24,7 @@ fn options(seed: u64, epoch: Instant) -> Options {
         seed,
         trace: false,
         epoch,
-        narrow: Narrow::default(),
+        narrow: Narrow { io_threads: Some(0), ..Narrow::default() },
         #[cfg(feature = "planted")]
         planted: None,
     }
@@ -70,8 +70,16 @@ fn seeds_with_moves_are_strictly_serializable_and_come_to_rest() {
     assert!(drops >= 5 * seeds, "only {drops} replicas moved away in {seeds} seeds");
 }
 
+#[test]
+fn seeds_with_io_threads_are_strictly_serializable() {
+    let first = number("DSTORE_SEED").unwrap_or(1);
+    println!("DSTORE_SEED={first}");
+    assert_all_good(first, 16, Narrow { io_threads: Some(2), ..Narrow::default() });
+    assert_all_good(first, 6, Narrow { io_threads: Some(4), moves: Some(true), ..Narrow::default() });
+}
+
 fn churn() -> Narrow {
-    Narrow { churn: Some(true), ..Narrow::default() }
+    Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }
 
 /// Returns the numbers of splits, of merges, and of replicas that have moved away.

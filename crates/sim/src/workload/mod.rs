@@ -6,7 +6,7 @@
 //! connect, send and close. Requests and answers are recorded by the [`Recorder`], whose history the checker examines.
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
-//! [`Banker`]s move money between ranges. Their results are checked separately.
+//! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading. Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -19,6 +19,7 @@ mod client;
 mod cuts;
 mod habits;
 mod jobs;
+mod poller;
 mod publisher;
 mod recorder;
 mod request;
@@ -35,6 +36,7 @@ pub use client::Client;
 pub use cuts::{all_places, draw_cuts};
 pub use habits::Habits;
 pub use jobs::Jobs;
+pub use poller::{Poll, Poller, Role};
 pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;
 pub use sightings::Sightings;

@@ -19,6 +19,7 @@ pub struct Recorder {
     pub jobs: Jobs,
     /// The writes and observations of watchers.
     pub sightings: Sightings,
+    pub(super) polls: super::poller::Polls,
     /// The stream of each connection.
     pub(crate) streams: BTreeMap<u64, StreamId>,
     tokens: Token,

@@ -38,7 +38,7 @@ impl World {
     pub(super) fn turn(&mut self, number: MachineId) {
         let machine = &mut self.machines[number];
         if machine.pauses > 0 {
-            return;
+            return self.turn_threads(number);
         }
         if machine.asker.is_some() {
             return self.turn_asker(number);
@@ -69,6 +69,16 @@ impl World {
                 if goes_on { self.turned(number, next) } else { self.left(number) }
             }
             Err(error) => self.stopped(number, &error),
+        }
+    }
+
+    /// The I/O threads of a paused process may go on, unless the whole machine stands still.
+    fn turn_threads(&mut self, number: MachineId) {
+        let (machine, network, trace) = (&mut self.machines[number], &mut self.network, &mut self.trace);
+        let process = machine.process.as_mut().filter(|_| !machine.owes && self.temper.stopped_clocks.is_none());
+        let mut around = Surroundings { moment: self.now, clock: &machine.clock, network, trace };
+        if let Some(next) = process.and_then(|process| process.turn_threads(&mut around)) {
+            self.turn_at(number, next);
         }
     }
 

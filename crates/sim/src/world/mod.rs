@@ -33,8 +33,8 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Bank, Banker, Cache, Cacher, Client, ClientAction, Habits, Publish, Publisher, Recorder, Visitor, Watch, Watcher,
-    Work, Worker,
+    Bank, Banker, Cache, Cacher, Client, ClientAction, Habits, Poll, Poller, Publish, Publisher, Recorder, Visitor,
+    Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -174,7 +174,10 @@ impl World {
         let others = [habits.workers, habits.watchers, habits.cachers, habits.publishers, habits.bankers];
         let others = others.map(|some| some.min(narrow.clients_max));
         let readers = machines + 1;
-        let mut network = Network::new(random.fork(), machines + clients + others.iter().sum::<usize>() + readers);
+        let mut network = Network::new(
+            random.fork(),
+            machines + clients + others.iter().sum::<usize>() + habits.pollers.len() + readers,
+        );
         for from in 0..machines {
             for to in (0..machines).filter(|to| *to != from) {
                 network.set_quality(from, to, temper.quality);
@@ -197,6 +200,8 @@ impl World {
             if settings.has_moves { Cache::roaming } else { Cache::blank },
             random,
         ));
+        let poller = |role: &_| Connected::new(Poller::new(random.fork(), founders.clone(), Poll::new(*role)));
+        clients.extend(habits.pollers.iter().map(poller));
         let mut world = World {
             now: 0,
             recorder: Recorder::default(),
