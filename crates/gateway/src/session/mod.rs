@@ -279,11 +279,11 @@ impl Session {
         self.is_reading
     }
 
-    /// Whether its next command would start at once, by itself, and get a reply.
+    /// Whether its next command would start at once, by itself, count as a use of its keys, and get a reply.
     pub(crate) fn is_ordinary(&self) -> bool {
         let starts =
             self.is_authenticated && self.phase == Phase::Open && self.blocked.is_none() && self.backlog.is_empty();
-        starts && !self.transaction.is_open() && self.reply_mode == ReplyMode::On
+        starts && !self.transaction.is_open() && self.reply_mode == ReplyMode::On && !self.client.no_touch
     }
 
     pub(crate) fn replies_owed(&self) -> usize {
