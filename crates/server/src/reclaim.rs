@@ -126,6 +126,7 @@ impl Reclaimer {
         let limits = self.limits_for(now, level, free_bytes);
         let changed = self.limits != Some(limits);
         if level == Space::Ample && !limits.held {
+            self.engine.watch_deletions(now);
             self.removed.maybe_compact(now);
         }
         let mut schedule = lock(&self.schedule);

@@ -32,6 +32,7 @@
 mod checked;
 mod cursor;
 mod database;
+mod deletions;
 mod engine;
 mod error;
 mod files;

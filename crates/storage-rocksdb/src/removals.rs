@@ -6,6 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+use crate::deletions::Deletions;
+
 /// Further spans are left to RocksDB.
 const SPANS_MAX: usize = 4096;
 
@@ -13,6 +15,7 @@ const SPANS_MAX: usize = 4096;
 #[derive(Default)]
 pub(crate) struct Removals {
     work: Mutex<Work>,
+    deletions: Mutex<Deletions>,
     is_cancelled: AtomicBool,
 }
 
@@ -20,6 +23,8 @@ pub(crate) struct Removals {
 struct Work {
     /// Each with the sequence number of its removal, oldest first.
     spans: Vec<(Range<Bytes>, u64)>,
+    /// The spans in which many keys were deleted, and a sequence number after all of those deletions.
+    dense: Option<(Vec<Range<Bytes>>, u64)>,
     /// Bytes of the blob files that may have values of compacted spans.
     blob_bytes: u64,
 }
@@ -27,6 +32,26 @@ struct Work {
 impl Removals {
     fn work(&self) -> MutexGuard<'_, Work> {
         self.work.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn deletions(&self) -> MutexGuard<'_, Deletions> {
+        self.deletions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn has_dense(&self) -> bool {
+        self.work().dense.is_some()
+    }
+
+    pub(crate) fn set_dense(&self, spans: Vec<Range<Bytes>>, sequence: u64) {
+        self.work().dense = (!spans.is_empty()).then_some((spans, sequence));
+    }
+
+    /// Takes one dense span, if its keys were deleted up to a sequence number.
+    pub(crate) fn take_dense(&self, sequence_max: u64) -> Option<Range<Bytes>> {
+        let (mut spans, sequence) = self.work().dense.take_if(|(_, sequence)| *sequence <= sequence_max)?;
+        let span = spans.pop();
+        self.set_dense(spans, sequence);
+        span
     }
 
     pub(crate) fn add(&self, span: Range<&[u8]>, sequence: u64) {
@@ -37,10 +62,12 @@ impl Removals {
         }
     }
 
-    /// Whether blob files wait, or spans that were removed up to a sequence number.
+    /// Whether blob files or deletions wait, or spans that were removed up to a sequence number.
     pub(crate) fn has_work(&self, sequence_max: u64) -> bool {
-        let work = self.work();
-        work.blob_bytes > 0 || work.spans.first().is_some_and(|(_, sequence)| *sequence <= sequence_max)
+        let (are_deletions_due, work) = (self.deletions().is_due(), self.work());
+        work.blob_bytes > 0
+            || work.dense.as_ref().map_or(are_deletions_due, |(_, sequence)| *sequence <= sequence_max)
+            || work.spans.first().is_some_and(|(_, sequence)| *sequence <= sequence_max)
     }
 
     /// Sets how many bytes of blob files wait. Returns the number before.

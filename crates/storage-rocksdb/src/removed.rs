@@ -4,16 +4,22 @@
 //! once no frozen view sees its records. That shows which long values are dead. Blob files mix all spans, so their live values are
 //! then moved, oldest files first, if that frees enough.
 //!
+//! The same is done for spans in which many keys were deleted one by one (`deletions`). That also makes scans fast again.
+//!
 //! The notes are in memory. After a restart, the space returns with RocksDB's own compactions, or when the disk fills up (`reclaim`).
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_storage::layout::key;
-use dstore_storage::{Engine, EngineError};
+use dstore_storage::{Direction, Engine, EngineError};
+use rocksdb::{ReadOptions, properties};
 
+use crate::cursor::{RocksCursor, scan_options};
 use crate::database::{BLOB_FILES, BLOB_GARBAGE, Database};
+use crate::deletions::{self, DELETED_MIN};
 use crate::engine::RocksEngine;
 use crate::files;
 
@@ -23,8 +29,24 @@ const WORTH_BYTES: u64 = 1 << 20;
 const REWRITTEN_PER_FREED: u64 = 8;
 /// Bytes of blob files that one step empties, unless the tables are larger: each step rewrites those too.
 const STEP_BYTES: u64 = 256 << 20;
+/// Scans pass the records of a removed span one by one while they are in the memtable. So many are worth a flush.
+const FLUSHED_ENTRIES_MIN: u64 = 1_024;
+
+/// A span is dense if it has at most so many live keys for each deleted one,
+const LIVE_PER_DELETED: u64 = 3;
+/// where a live value counts as one more key for so many bytes. That bounds what the count reads.
+const BYTES_PER_LIVE: u64 = 64 << 10;
+/// Even a short span costs a few tables on each level. It needs one deleted key for so many bytes of all tables,
+const TABLE_BYTES_PER_DELETED: u64 = 64 << 10;
+/// but never more than this.
+const DELETED_ENOUGH: u64 = 8_192;
 
 impl RocksEngine {
+    /// Call it about once a second. When many keys were deleted and that has calmed down, their spans count as removed.
+    pub fn watch_deletions(&self, now: Instant) {
+        self.database().removals.deletions().tick(now);
+    }
+
     /// Whether [`RocksEngine::compact_removed`] has something to do.
     pub fn has_removed_spans(&self) -> bool {
         self.database().removals.has_work(self.oldest_view().unwrap_or(u64::MAX))
@@ -44,10 +66,18 @@ impl RocksEngine {
         database.check()?;
         for span in database.removals.take(self.oldest_view().unwrap_or(u64::MAX)) {
             if database.is_worth_compacting(&span) {
-                database.compact_span(Some(&span), 0.0)?;
-                let (_, blob_bytes) = database.disk_bytes();
-                database.removals.replace_blob_bytes(blob_bytes);
+                database.compact_away(&span)?;
+            } else if key::is_users(&span.start)
+                && database.property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) >= FLUSHED_ENTRIES_MIN
+            {
+                database.flush()?;
             }
+        }
+        if !database.removals.has_dense() {
+            database.find_dense_spans()?;
+        }
+        if let Some(span) = database.removals.take_dense(self.oldest_view().unwrap_or(u64::MAX)) {
+            database.compact_away(&span)?;
         }
         database.empty_oldest_blob_files()?;
         Ok(before.saturating_sub(self.stats().disk_bytes))
@@ -55,10 +85,57 @@ impl RocksEngine {
 }
 
 impl Database {
+    fn find_dense_spans(&self) -> Result<(), EngineError> {
+        let mut samples = self.removals.deletions().take_due();
+        let sequence = self.db.latest_sequence_number();
+        let deleted_min = (self.disk_bytes().0 / TABLE_BYTES_PER_DELETED).clamp(DELETED_MIN, DELETED_ENOUGH);
+        let mut spans = deletions::take_dense(&mut samples, deleted_min, |span, deleted| self.is_dense(span, deleted))?;
+        self.removals.deletions().add(samples);
+        // Spans that are close would rewrite the same table.
+        spans.dedup_by(|next, joined| {
+            let is_close = next.start <= joined.end || self.table_bytes(&joined.end, &next.start) < self.file_bytes;
+            if is_close {
+                joined.end = next.end.clone();
+            }
+            is_close
+        });
+        self.removals.set_dense(spans, sequence);
+        Ok(())
+    }
+
+    fn is_dense(&self, span: &Range<Bytes>, deleted: u64) -> Result<bool, EngineError> {
+        if self.removals.cancellation().load(Ordering::Acquire) {
+            return Ok(false);
+        }
+        let mut options = scan_options(ReadOptions::default(), &(&span.start[..]..&span.end[..]));
+        options.fill_cache(false);
+        let mut cursor = RocksCursor::start(self.db.raw_iterator_cf_opt(self.data(), options), Direction::Forward)?;
+        let mut live = 0;
+        while let Some((_, value)) = cursor.entry() {
+            live += 1 + value.len() as u64 / BYTES_PER_LIVE;
+            if live > deleted * LIVE_PER_DELETED {
+                return Ok(false);
+            }
+            cursor.advance()?;
+        }
+        Ok(true)
+    }
+
+    fn table_bytes(&self, start: &[u8], end: &[u8]) -> u64 {
+        self.db.get_approximate_sizes_cf(self.data(), &[rocksdb::Range::new(start, end)]).iter().sum()
+    }
+
+    /// Compacts a span, which shows the garbage in blob files.
+    fn compact_away(&self, span: &Range<Bytes>) -> Result<(), EngineError> {
+        self.compact_span(Some(span), 0.0)?;
+        self.removals.replace_blob_bytes(self.disk_bytes().1);
+        Ok(())
+    }
+
     fn is_worth_compacting(&self, span: &Range<Bytes>) -> bool {
-        let sizes = self.db.get_approximate_sizes_cf(self.data(), &[rocksdb::Range::new(&span.start, &span.end)]);
         // A few bytes of a table may refer to any amount of long values.
-        sizes.iter().sum::<u64>() >= WORTH_BYTES || (key::is_users(&span.start) && self.disk_bytes().1 >= WORTH_BYTES)
+        self.table_bytes(&span.start, &span.end) >= WORTH_BYTES
+            || (key::is_users(&span.start) && self.disk_bytes().1 >= WORTH_BYTES)
     }
 
     fn empty_oldest_blob_files(&self) -> Result<(), EngineError> {
