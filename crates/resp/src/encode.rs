@@ -170,7 +170,11 @@ pub fn encode(reply: &Reply, version: ProtocolVersion, sink: &mut impl ReplySink
 fn put_items(sink: &mut impl ReplySink, kind: u8, items: &[Reply], version: ProtocolVersion) {
     put_length(sink.buffer(), kind, items.len());
     for item in items {
-        encode(item, version, sink);
+        match item {
+            // Most items are short strings.
+            Reply::Bulk(bytes) if bytes.len() < HAND_OVER_BYTES_MIN => put_short_bulk(sink.buffer(), bytes),
+            _ => encode(item, version, sink),
+        }
     }
 }
 
@@ -193,6 +197,7 @@ fn put_bytes(sink: &mut impl ReplySink, bytes: &Bytes) {
     }
 }
 
+#[inline]
 fn put_short_bulk(buffer: &mut Vec<u8>, bytes: &[u8]) {
     put_length(buffer, b'$', bytes.len());
     buffer.extend_from_slice(bytes);
@@ -213,11 +218,13 @@ fn put_line(buffer: &mut Vec<u8>, kind: u8, text: &[u8]) {
     buffer.extend_from_slice(b"\r\n");
 }
 
+#[inline]
 pub(crate) fn put_length(buffer: &mut Vec<u8>, kind: u8, length: usize) {
     put_header(buffer, kind, i64::try_from(length).expect("no object is longer than isize::MAX"));
 }
 
 /// Writes a type byte, a number, and CR LF.
+#[inline]
 fn put_header(buffer: &mut Vec<u8>, kind: u8, value: i64) {
     // Most numbers are short. A line of a fixed length is copied without a call.
     let digit = |unit: i64| b'0' + (value / unit % 10) as u8;

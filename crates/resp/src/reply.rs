@@ -81,7 +81,12 @@ impl Reply {
                 Reply::Text(text) | Reply::Markdown(text) => text.len(),
                 Reply::BigNumber(bytes) | Reply::Decimal(bytes) | Reply::Encoded(bytes) => bytes.len(),
                 Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
-                    items.iter().map(Reply::bytes_len).sum()
+                    // Most items are strings, which need no call.
+                    let len = |item: &Reply| match item {
+                        Reply::Bulk(text) => size_of::<Reply>() + text.len(),
+                        _ => item.bytes_len(),
+                    };
+                    items.iter().map(len).sum()
                 }
                 Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Named(pairs) => {
                     pairs.iter().map(|(key, value)| key.bytes_len() + value.bytes_len()).sum()
