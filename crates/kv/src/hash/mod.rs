@@ -87,11 +87,6 @@ fn deadline(entry: Option<Entry<'_>>) -> Option<u64> {
     entry.and_then(Entry::integer).and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms != 0)
 }
 
-/// The deadline in a member record.
-fn deadline_of(record: &Bytes) -> Option<u64> {
-    Field::decode(record).and_then(|field| field.deadline_ms)
-}
-
 /// Moves a field of a large hash within the index of deadlines.
 fn move_deadline(records: &mut Records<'_>, name: &[u8], from_ms: Option<u64>, to_ms: Option<u64>) {
     let place = |deadline_ms: u64| [&deadline_ms.to_be_bytes()[..], name].concat();
@@ -214,9 +209,13 @@ impl<'a> Hash<'a> {
             }
             Fields::Large(records) => {
                 let before = members::get(records, name)?;
-                let before_ms = before.as_ref().and_then(deadline_of);
+                let field = before.as_ref().and_then(Field::decode);
+                let before_ms = field.as_ref().and_then(|field| field.deadline_ms);
                 move_deadline(records, name, before_ms, deadline_ms);
-                Field::put(records, name, value, deadline_ms);
+                // Applications often write all fields of an object, of which few have changed.
+                if before_ms != deadline_ms || field.is_none_or(|field| field.value != value) {
+                    Field::put(records, name, value, deadline_ms);
+                }
                 (before.is_none(), before_ms)
             }
         };
