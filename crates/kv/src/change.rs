@@ -11,7 +11,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_storage::layout::{Head, Stamp, chunk, key, local};
+use dstore_storage::layout::{Head, Stamp, chunk, collection, key, local};
 use dstore_storage::{Direction, RangeId, WriteOp};
 use smallvec::SmallVec;
 
@@ -101,7 +101,7 @@ pub fn settle(
     for change in changes {
         match change {
             Change::Key { key, record, was } => settling.key(key, record, was)?,
-            Change::Sub { key, record } => settling.effects.push(put_or_delete(key, record)),
+            Change::Sub { key, record } => settling.sub(key, record),
             Change::Emptied { db: Some(db) } => settling.empty(db)?,
             Change::Emptied { db: None } => settling.empty_all()?,
         }
@@ -109,7 +109,7 @@ pub fn settle(
     settling.put_counts()
 }
 
-fn put_or_delete(key: Bytes, record: Option<Bytes>) -> WriteOp {
+pub(crate) fn put_or_delete(key: Bytes, record: Option<Bytes>) -> WriteOp {
     match record {
         Some(value) => WriteOp::Put { key, value },
         None => WriteOp::Delete { key },
@@ -157,6 +157,18 @@ impl Settling<'_> {
         self.databases.count(key[1], was.is_some(), is.is_some());
         self.effects.push(put_or_delete(key, record));
         Ok(())
+    }
+
+    fn sub(&mut self, key: Bytes, record: Option<Bytes>) {
+        let has_detached_pages = key.last() == Some(&collection::DETACHED_TABLE)
+            && record.is_some()
+            && key::is_users(&key)
+            && key::head(&key).is_ok_and(|head| collection::decode_detached(&key[head.len()..]).is_some());
+        if has_detached_pages {
+            let index_key = local::expiry_key(self.owner.range, orphans_due_ms(self.stamp), &key);
+            self.effects.push(WriteOp::Put { key: index_key, value: Bytes::new() });
+        }
+        self.effects.push(put_or_delete(key, record));
     }
 
     /// Removes a database in constant time. The sweep removes its records in the expiry index later.

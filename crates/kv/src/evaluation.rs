@@ -339,6 +339,7 @@ impl<'a> ReplyRoom<'a> {
     }
 
     /// Reserves space for an element of `len` bytes, or fails the command.
+    #[inline]
     pub(crate) fn take(&mut self, len: usize) -> Result<(), Stop> {
         self.bytes_left = self
             .bytes_left

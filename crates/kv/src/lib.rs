@@ -110,7 +110,7 @@ pub use script::library::declares_no_writes;
 pub use shared::{Shared, parse_bytes};
 pub use size::{has_size, size_of_record};
 pub use strings::get_plain;
-pub use sweep::{Sweep, next_deadline, sweep};
+pub use sweep::{Sweep, SweepPosition, next_deadline, sweep};
 pub use value::version_of;
 pub use view::{View, Visitor};
 pub use waiting::{Wait, last_ids_wanted, with_last_ids};

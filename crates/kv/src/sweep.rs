@@ -1,4 +1,4 @@
-//! The sweep: frees the space of expired keys and of orphaned sub-records.
+//! The sweep: frees the space of expired keys, of orphaned sub-records, and of the detached pages of sorted sets.
 //!
 //! The leader asks [`next_deadline`] when to sweep; then it evaluates [`sweep`] and logs the effects like those of a
 //! command. Nothing else removes expired keys: they are invisible at once and removed soon after.
@@ -6,20 +6,36 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_storage::layout::{Generation, Stamp, key, local};
+use dstore_storage::layout::{Generation, Stamp, collection, key, local};
 use dstore_storage::{Direction, RangeId, WriteOp};
 
-use crate::change::{Change, Changes, Owner, chunks_removed_at_once, settle};
+use crate::change::{Change, Changes, Owner, chunks_removed_at_once, put_or_delete, settle};
 use crate::error::{CorruptReason, ViewError};
 use crate::events::Happening;
 use crate::happenings::of_sweep;
-use crate::hash;
 use crate::sweep_room::SweepRoom;
 use crate::value::{Record, head_key};
 use crate::view::View;
+use crate::{hash, zset};
 
 /// A sweep stores so much of the key at which the next one goes on. Any beginning of that key will do.
 const RESUME_KEY_BYTES_MAX: usize = 256;
+
+/// A place in the expiry index.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SweepPosition {
+    /// The deadline.
+    pub ms: u64,
+    /// Among the keys with that deadline; empty before the first.
+    data_key: Bytes,
+}
+
+/// Before all keys with this deadline.
+impl From<u64> for SweepPosition {
+    fn from(ms: u64) -> SweepPosition {
+        SweepPosition { ms, data_key: Bytes::new() }
+    }
+}
 
 /// The result of a sweep.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,8 +47,8 @@ pub struct Sweep {
     pub keys_removed: u64,
     /// Keyspace events of the sweep.
     pub happened: Vec<Happening>,
-    /// Where the next sweep may start: no index record is due before this time. See [`sweep`].
-    pub resume_ms: u64,
+    /// Where the next sweep may start: no index record is before it. See [`sweep`].
+    pub resume: SweepPosition,
     /// Whether the limit was reached and more may be due: sweep again.
     pub more: bool,
 }
@@ -40,7 +56,7 @@ pub struct Sweep {
 /// Finds up to `index_records_max` due records of the expiry index, and what must be removed with them, for an entry at
 /// `stamp`. An orphan counts like an index record, so a large value is removed in several sweeps. Fewer are removed if they are long.
 ///
-/// `from_ms` avoids scanning the engine's tombstones from earlier sweeps. 0 is always correct. So is the `resume_ms` of
+/// `from` avoids scanning the engine's tombstones from earlier sweeps. 0 is always correct. So is the `resume` of
 /// the previous sweep, once its effects are in an entry with this stamp: commands only set deadlines after their own
 /// stamp, and later stamps are higher. A leader that steps down must reset it, since its entry may be lost.
 ///
@@ -50,13 +66,13 @@ pub fn sweep(
     view: &dyn View,
     owner: &Owner,
     stamp: Stamp,
-    from_ms: u64,
+    from: impl Into<SweepPosition>,
     index_records_max: usize,
 ) -> Result<Sweep, ViewError> {
-    let now_ms = stamp.ms();
+    let (now_ms, from) = (stamp.ms(), from.into());
     let mut due: Vec<(u64, Bytes)> = Vec::new();
     let mut more = false;
-    walk_index(view, owner.range, from_ms, now_ms + 1, &mut |deadline_ms, data_key| {
+    walk_index(view, owner.range, from.clone(), now_ms + 1, &mut |deadline_ms, data_key| {
         if due.len() == index_records_max {
             more = true;
             return ControlFlow::Break(());
@@ -67,15 +83,16 @@ pub fn sweep(
 
     let nothing_due = due.is_empty();
     let (range, room) = (owner.range, SweepRoom::new(index_records_max));
-    let mut removal = Removal { view, range, stamp, effects: Vec::new(), changes: Changes::new(), room };
+    let mut removal =
+        Removal { view, range, stamp, effects: Vec::new(), changes: Changes::new(), swept_sets: Vec::new(), room };
     // Nothing is logged, so no entry keeps later stamps, and the deadlines they set, above this one.
-    let mut resume_ms = if nothing_due { from_ms } else { now_ms + 1 };
+    let mut resume = if nothing_due { from } else { (now_ms + 1).into() };
     for (deadline_ms, data_key) in due {
-        if more {
-            resume_ms = deadline_ms;
+        let is_removed = removal.remove(deadline_ms, data_key.clone())?;
+        if more || !is_removed {
+            (more, resume) = (true, SweepPosition { ms: deadline_ms, data_key });
         }
-        if !removal.remove(deadline_ms, data_key)? {
-            (more, resume_ms) = (true, deadline_ms);
+        if !is_removed {
             break;
         }
     }
@@ -84,7 +101,7 @@ pub fn sweep(
         changes.iter().filter(|change| matches!(change, Change::Key { record: None, .. })).count() as u64;
     let happened = of_sweep(&changes, stamp);
     settle(changes, owner, stamp, view, &mut effects)?;
-    Ok(Sweep { effects, keys_removed, happened, resume_ms, more })
+    Ok(Sweep { effects, keys_removed, happened, resume, more })
 }
 
 /// The removals of a sweep.
@@ -96,6 +113,8 @@ struct Removal<'a> {
     effects: Vec<WriteOp>,
     /// Expired keys, and hashes with expired fields.
     changes: Changes,
+    /// The sorted sets whose detached pages are all deleted. The index may name one several times.
+    swept_sets: Vec<Bytes>,
     room: SweepRoom,
 }
 
@@ -106,7 +125,14 @@ impl Removal<'_> {
         self.room.is_unused = self.effects.is_empty() && self.changes.is_empty();
         let index_key = local::expiry_key(self.range, deadline_ms, &data_key);
         let decoded = key::decode(&data_key).map_err(|error| ViewError::corrupt(&data_key, error))?;
-        if !decoded.sub.is_empty() {
+        if let Some(generation) = collection::decode_detached(decoded.sub) {
+            if !self.swept_sets.contains(&data_key)
+                && !self.remove_detached(head_key(&data_key, decoded.sub), generation)?
+            {
+                return Ok(false);
+            }
+            self.swept_sets.push(data_key.clone());
+        } else if !decoded.sub.is_empty() {
             let orphans = Generation::decode_whole(decoded.sub)
                 .ok_or_else(|| ViewError::corrupt(&index_key, CorruptReason::ExpiryIndex))?;
             let span = orphans.span(head_key(&data_key, decoded.sub));
@@ -145,6 +171,18 @@ impl Removal<'_> {
         Ok(true)
     }
 
+    /// Removes detached pages of a sorted set up to the limit. Returns whether none is left.
+    fn remove_detached(&mut self, data_key: &[u8], generation: u64) -> Result<bool, ViewError> {
+        let mut changes = Changes::new();
+        let is_done = zset::sweep(self.view, data_key, generation, &mut self.room, &mut changes)?;
+        // Not settled: that would name the set in the index again.
+        for change in changes {
+            let Change::Sub { key, record } = change else { unreachable!("the head stays") };
+            self.effects.push(put_or_delete(key, record));
+        }
+        Ok(is_done)
+    }
+
     /// Removes the sub-records in `span` up to the limit. Returns the first one left.
     fn remove_orphans(&mut self, span: Range<Vec<u8>>) -> Result<Option<Vec<u8>>, ViewError> {
         let (room, effects) = (&mut self.room, &mut self.effects);
@@ -174,18 +212,19 @@ pub fn next_deadline(view: &dyn View, range: RangeId, from_ms: u64) -> Result<Op
     Ok(first)
 }
 
-/// Visits the index records with deadlines in `from_ms..to_ms`, ordered by time. (Deadlines are signed integers, so
+/// Visits the index records from a position on with deadlines before `to_ms`, ordered by time. (Deadlines are signed integers, so
 /// none is `u64::MAX`.)
 pub(crate) fn walk_index(
     view: &dyn View,
     range: RangeId,
-    from_ms: u64,
+    from: impl Into<SweepPosition>,
     to_ms: u64,
     visit: &mut dyn FnMut(u64, &[u8]) -> ControlFlow<()>,
 ) -> Result<(), ViewError> {
-    let start = local::expiry_bound(range, from_ms);
+    let from = from.into();
+    let start = [&local::expiry_bound(range, from.ms)[..], &from.data_key].concat();
     let end = local::expiry_bound(range, to_ms);
-    if start >= end {
+    if start[..] >= end[..] {
         return Ok(());
     }
     let mut bad = None;

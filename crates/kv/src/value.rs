@@ -74,6 +74,11 @@ impl Record {
         }
     }
 
+    /// What is stored behind the head.
+    pub(crate) fn behind_head(&self) -> &[u8] {
+        &self.stored[self.head.encoded_len()..]
+    }
+
     /// Its chunks, if the value is split.
     pub(crate) fn chunks(&self) -> Option<Chunks<'_>> {
         let chunked = self.head.chunked?;

@@ -100,7 +100,7 @@ impl<'a> Books<'a> {
             let (head, sub) = data_key.split_at(data_key.len() - decoded.sub.len());
             if sub.is_empty() {
                 self.deadlines.insert((head, deadline_ms));
-            } else {
+            } else if dstore_storage::layout::collection::decode_detached(sub).is_none() {
                 let generation = Generation::decode_whole(sub).ok_or_else(|| damaged("record of orphans"))?;
                 self.orphans.insert((head, generation));
             }

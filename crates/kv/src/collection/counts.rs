@@ -18,6 +18,8 @@
 //! Invariants: the boundaries in a node increase. A place belongs to the last child whose boundary is not after it, or
 //! else to the first child. So when the first record of a node is removed, the next record takes over its places.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
@@ -361,7 +363,59 @@ fn boundary_bytes(children: &[Child]) -> usize {
     children.iter().map(|child| child.boundary.len() + 8).sum()
 }
 
+/// The records that [`Counts::cut`] has taken out of the counts.
+#[derive(Debug, Default)]
+pub(crate) struct Cut {
+    /// Their places, in order.
+    pub(crate) places: Vec<Vec<u8>>,
+    /// The elements in all of them.
+    pub(crate) elements: u64,
+}
+
+/// Takes out the records below a node that lie wholly within these positions of it. Returns how many elements the node keeps.
+fn cut_below(
+    records: &mut Records<'_>,
+    (node, level): (u32, u8),
+    span: Range<u64>,
+    cut: &mut Cut,
+) -> Result<u64, ViewError> {
+    let (mut kept, mut end) = (Vec::new(), 0);
+    for mut child in children(records, node, level)? {
+        let start = end;
+        end += child.elements;
+        if level == 1 && span.start <= start && end <= span.end {
+            cut.elements += child.elements;
+            cut.places.push(child.boundary);
+            continue;
+        }
+        if level > 1 && span.start < end && start < span.end {
+            let within = span.start.saturating_sub(start)..span.end - start;
+            child.elements = cut_below(records, (child.node, level - 1), within, cut)?;
+        }
+        if child.elements > 0 {
+            kept.push(child);
+        }
+    }
+    if kept.is_empty() {
+        records.remove(Table::Counts, &node.to_be_bytes());
+        records.remove(Table::Boundaries, &node.to_be_bytes());
+    } else {
+        put_children(records, node, level, &kept);
+    }
+    Ok(kept.iter().map(|child| child.elements).sum())
+}
+
 impl Counts {
+    /// Stops counting the records that lie wholly within these positions. Changes each node once, and reads no record of the table.
+    pub(crate) fn cut(&mut self, records: &mut Records<'_>, span: Range<u64>) -> Result<Cut, ViewError> {
+        let mut cut = Cut::default();
+        self.enter(records, None)?;
+        if self.levels > 0 && cut_below(records, (ROOT, self.levels), span, &mut cut)? == 0 {
+            (self.levels, self.nodes) = (0, 0);
+        }
+        Ok(cut)
+    }
+
     /// The path to the record that a place belongs to: the last one at or before it, or the next one after it if the earlier
     /// records were removed. None if there are no records.
     pub(crate) fn path(&self, records: &Records<'_>, place: &[u8]) -> Result<Option<Path>, ViewError> {

@@ -14,7 +14,8 @@
 //! - [`members`]: members by hash: lookup, scan, random choice;
 //! - [`counts`]: positions in an ordered table; [`late`]: changes that they do not contain yet;
 //! - [`scan`]: HSCAN and related commands;
-//! - [`sample`]: random members.
+//! - [`sample`]: random members;
+//! - [`strings`]: the memory of members in a reply.
 
 pub(crate) mod counts;
 pub(crate) mod late;
@@ -22,6 +23,7 @@ pub(crate) mod members;
 pub(crate) mod records;
 pub(crate) mod sample;
 pub(crate) mod scan;
+pub(crate) mod strings;
 #[cfg(test)]
 mod tests;
 

@@ -54,6 +54,8 @@ pub(crate) enum Table {
     Held = 9,
     /// Boundaries of the parts counted in `Counts`.
     Boundaries = 10,
+    /// The pages of a sorted set that the sweep has yet to delete: see [`detached`](crate::zset::detached).
+    Detached = collection::DETACHED_TABLE,
 }
 
 /// See the [module](self).
@@ -138,12 +140,16 @@ impl<'a> Records<'a> {
         match self.changed.0.get(key) {
             Some(record) => {
                 // The view does not see it, but the command spends as much time on it.
-                let bytes = record.as_ref().map_or(0, Bytes::len);
-                self.view.meter().map_or(Ok(()), |meter| meter.count_own_record(bytes))?;
+                self.count_unread(record.as_ref().map_or(0, Bytes::len))?;
                 Ok(record.clone())
             }
             None => self.view.get(key),
         }
+    }
+
+    /// Tells the meter of work on a record that is not read from the view.
+    pub(crate) fn count_unread(&self, bytes: usize) -> Result<(), ViewError> {
+        self.view.meter().map_or(Ok(()), |meter| meter.count_own_record(bytes))
     }
 
     /// Says that two records are about to be read.

@@ -32,6 +32,13 @@ use crate::evaluation::{Evaluation, Slot};
 use crate::stop::Stop;
 use crate::value::Record;
 
+/// A trim that removes so many times what it keeps, and at least [`REBUILD_REMOVED_MIN`] elements, writes the rest anew instead.
+const REBUILD_REMOVED_PER_KEPT: u64 = 8;
+const REBUILD_REMOVED_MIN: u64 = 1_024;
+
+/// Unless the rest takes more memory than this: a trim must also work on a disk that is nearly full.
+const REBUILD_BYTES_MAX: usize = 1 << 20;
+
 /// A list that a command reads or changes.
 pub(crate) struct List<'a> {
     slot: Slot,
@@ -154,6 +161,41 @@ impl<'a> List<'a> {
             Elements::Small(listpack) => Ok(take(listpack.edit(), end)),
             Elements::Large(large) => large.pop(end),
         }
+    }
+
+    /// Keeps only `kept` elements from position `first` on. They must exist, and be at least one.
+    pub(crate) fn trim(&mut self, evaluation: &mut Evaluation<'a>, first: u64, kept: u64) -> Result<(), Stop> {
+        let removed = self.len - kept;
+        if removed >= REBUILD_REMOVED_MIN.max(kept * REBUILD_REMOVED_PER_KEPT)
+            && let Some(rest) = self.copy_if_short(first, kept)?
+        {
+            // The sweep removes the records of the old generation.
+            (self.elements, self.len) = (Elements::Small(Small::new()), 0);
+            return rest.iter().try_for_each(|element| self.push(evaluation, End::Back, element));
+        }
+        for (end, count) in [(End::Front, first), (End::Back, removed - first)] {
+            let cut = match &mut self.elements {
+                Elements::Small(_) => 0,
+                Elements::Large(large) => large.cut(end, count)?,
+            };
+            self.len -= cut;
+            (cut..count).try_for_each(|_| self.pop(end).map(drop))?;
+        }
+        Ok(())
+    }
+
+    /// `count` elements from a position on, unless they exceed [`REBUILD_BYTES_MAX`].
+    fn copy_if_short(&self, first: u64, count: u64) -> Result<Option<Vec<Vec<u8>>>, Stop> {
+        let (mut copies, mut bytes) = (Vec::new(), 0);
+        self.each(first, false, &mut |element| {
+            bytes += size_of::<Vec<u8>>() + element.len();
+            if bytes > REBUILD_BYTES_MAX || copies.len() as u64 == count {
+                return Ok(ControlFlow::Break(()));
+            }
+            copies.push(element.to_vec());
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok((copies.len() as u64 == count).then_some(copies))
     }
 
     /// The element at a position, which must exist.

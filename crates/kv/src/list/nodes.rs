@@ -26,6 +26,12 @@ const PLACE_BYTES_SHORT: usize = 16;
 /// The place of the first node. Others are placed around and between.
 const MIDDLE: u64 = 1 << 63;
 
+/// A walk looks up so many nodes one by one, which the record cache answers. Then a scan of the engine pays for its start.
+const LOOKED_UP_NODES_MAX: usize = 128;
+
+/// Fewer elements are trimmed one by one: they hardly fill a node.
+const CUT_ELEMENTS_MIN: u64 = 32;
+
 /// See the [module](self).
 pub(super) struct Large<'a> {
     records: Records<'a>,
@@ -213,6 +219,29 @@ impl<'a> Large<'a> {
         Ok(element)
     }
 
+    /// Removes the nodes that lie wholly within `count` elements from an end. Returns how many elements they had.
+    pub(super) fn cut(&mut self, end: End, count: u64) -> Result<u64, Stop> {
+        let count = count.saturating_sub(self.end(end).read().len() as u64);
+        if count < CUT_ELEMENTS_MIN {
+            return Ok(0);
+        }
+        let total = self.counts.total(&self.records)?;
+        let span = if end == End::Front { 0..count } else { total.saturating_sub(count)..total };
+        let cut = self.counts.cut(&mut self.records, span)?;
+        let (Some(first), Some(last)) = (cut.places.first(), cut.places.last()) else { return Ok(0) };
+        let (bounds, mut bytes) = ((Bound::Included(&first[..]), Bound::Included(&last[..])), 0);
+        self.records.scan(Table::Nodes, bounds, Direction::Forward, &mut |_, node| {
+            bytes += Listpack::trusted(node).iter().map(|element| element.text().len() as u64).sum::<u64>();
+            ControlFlow::Continue(())
+        })?;
+        self.bytes = self.bytes.saturating_sub(bytes);
+        cut.places.iter().for_each(|place| self.records.remove(Table::Nodes, place));
+        let first = self.counts.at(&self.records, 0)?;
+        let last = self.counts.at(&self.records, (total - cut.elements).saturating_sub(1))?;
+        self.nodes = first.zip(last).map(|(first, last)| (first.place, last.place));
+        Ok(cut.elements)
+    }
+
     fn find(&self, position: u64) -> Result<Place, Stop> {
         let front = self.front.read().len() as u64;
         let Some(behind_front) = position.checked_sub(front) else { return Ok(Place::Front(position as usize)) };
@@ -346,6 +375,33 @@ impl<'a> Large<'a> {
 
     /// See [`List::each`](super::List::each).
     pub(super) fn each(&self, position: u64, reverse: bool, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        if reverse {
+            return self.scan(position, true, visit);
+        }
+        let front = self.front.read();
+        if walk(front, position, false, visit)?.is_break() {
+            return Ok(());
+        }
+        let (mut behind_front, mut nodes) = (position.saturating_sub(front.len() as u64), 0);
+        while let Some(row) = self.counts.row_at(&self.records, behind_front)? {
+            let mut before = row.before;
+            for place in row.places() {
+                if nodes == LOOKED_UP_NODES_MAX {
+                    return self.scan(front.len() as u64 + behind_front, false, visit);
+                }
+                let node = self.node(place)?;
+                if walk(Listpack::trusted(&node), behind_front - before, false, visit)?.is_break() {
+                    return Ok(());
+                }
+                before += elements_of(&node);
+                (behind_front, nodes) = (before, nodes + 1);
+            }
+        }
+        walk(self.back.read(), behind_front.saturating_sub(self.counts.total(&self.records)?), false, visit).map(drop)
+    }
+
+    /// The same with one scan over the nodes.
+    fn scan(&self, position: u64, reverse: bool, visit: &mut Visit<'_>) -> Result<(), Stop> {
         let (front, back) = (self.front.read(), self.back.read());
         let (mut place, mut index) = match self.find(position)? {
             Place::Front(index) => (Place::Front(0), index),

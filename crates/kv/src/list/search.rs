@@ -2,15 +2,17 @@
 
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::List;
-use super::ends::End;
+use crate::collection::strings::Strings;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
 use crate::stop::Stop;
+
+/// Elements for which memory is reserved before they are found.
+const RESERVED_MAX: u64 = 1_024;
 
 fn integer(text: &[u8]) -> Result<i64, Stop> {
     parse_i64(text).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))
@@ -49,11 +51,11 @@ pub(crate) fn lrange(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let list = List::open(evaluation, &command.args[1])?;
     let (first, mut left) = span(&list, start, stop);
     let mut room = ReplyRoom::new(evaluation);
-    let mut found = Vec::new();
+    let (mut found, mut strings) = (Vec::with_capacity(left.min(RESERVED_MAX) as usize), Strings::expecting(left));
     if left > 0 {
         list.each(first, false, &mut |element| {
             room.take(element.len())?;
-            found.push(Reply::Bulk(Bytes::copy_from_slice(element)));
+            found.push(Reply::Bulk(strings.copy(element)));
             left -= 1;
             Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
@@ -68,13 +70,10 @@ pub(crate) fn ltrim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let (first, kept) = span(&list, start, stop);
     if kept == 0 {
         list.clear();
+    } else if kept == list.len() {
+        return Ok(Reply::OK);
     } else {
-        let behind = list.len() - first - kept;
-        if first + behind == 0 {
-            return Ok(Reply::OK);
-        }
-        (0..first).try_for_each(|_| list.pop(End::Front).map(drop))?;
-        (0..behind).try_for_each(|_| list.pop(End::Back).map(drop))?;
+        list.trim(evaluation, first, kept)?;
     }
     list.store(evaluation)?;
     Ok(Reply::OK)

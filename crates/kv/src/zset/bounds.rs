@@ -130,7 +130,7 @@ impl SortedSet<'_> {
     }
 
     /// The member at a position, and its score; an empty name if there is none.
-    fn member_at(&self, position: u64) -> Result<(Vec<u8>, f64), Stop> {
+    pub(super) fn member_at(&self, position: u64) -> Result<(Vec<u8>, f64), Stop> {
         let mut found = (Vec::new(), 0.0);
         self.each((&[], END), false, (position, 1), &mut |member, score| {
             found = (member.to_vec(), score);

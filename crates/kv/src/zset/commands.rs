@@ -16,7 +16,7 @@ use crate::collection::sample::{Member, Sampled};
 use crate::collection::scan::MemberScan;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
-use crate::random::parse_count;
+use crate::random::{below, parse_count};
 use crate::stop::Stop;
 
 const NAN: &str = "ERR resulting score is not a number (NaN)";
@@ -234,7 +234,7 @@ pub(crate) fn zscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let mut room = ReplyRoom::new(evaluation);
     let mut wanted = Vec::new();
     for (member, score) in found {
-        if !scan.wants(evaluation, &member)? {
+        if !scan.wants(evaluation, &member)? || set.is_stale(&member, score)? {
             continue;
         }
         room.take(member.len())?;
@@ -264,6 +264,7 @@ pub(crate) fn zrandmember(evaluation: &mut Evaluation<'_>, command: Command<'_>)
     Ok(Reply::Pairs(found.map(|(member, beside)| (Reply::Bulk(member), Reply::Double(score(beside)))).collect()))
 }
 
+/// Draws by rank: the records of members may be stale.
 impl Sampled for SortedSet<'_> {
     fn len(&self) -> u64 {
         self.len
@@ -278,6 +279,35 @@ impl Sampled for SortedSet<'_> {
 
     fn seen(&self, _: &Evaluation<'_>, member: &Bytes) -> Result<Option<Bytes>, Stop> {
         Ok(self.score(member)?.map(|score| Bytes::copy_from_slice(&score.to_be_bytes())))
+    }
+
+    fn draw(&self, evaluation: &mut Evaluation<'_>) -> Result<Option<Member>, Stop> {
+        if self.len == 0 {
+            return Ok(None);
+        }
+        let (member, score) = self.member_at(below(evaluation, self.len))?;
+        Ok(Some((member.into(), Bytes::copy_from_slice(&score.to_be_bytes()))))
+    }
+
+    fn at(
+        &self,
+        _: &Evaluation<'_>,
+        _: &Records<'_>,
+        positions: &[u64],
+        room: &mut ReplyRoom<'_>,
+    ) -> Result<Vec<Member>, Stop> {
+        let (mut found, mut at) = (Vec::new(), 0);
+        self.each((&[], END), false, (0, positions.last().map_or(0, |last| last + 1)), &mut |member, score| {
+            let times = positions[found.len()..].iter().take_while(|position| **position == at).count();
+            if times > 0 {
+                (0..times).try_for_each(|_| room.take(member.len() + size_of::<f64>()))?;
+                let drawn = (Bytes::copy_from_slice(member), Bytes::copy_from_slice(&score.to_be_bytes()));
+                found.extend(std::iter::repeat_n(drawn, times));
+            }
+            at += 1;
+            Ok(())
+        })?;
+        Ok(found)
     }
 
     fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<Member>, Stop> {

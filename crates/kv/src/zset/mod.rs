@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! small    flags | listpack: member, score, member, score ... in order
-//! large    flags | members (u64) | levels (u8) | nodes (u32);   records: see `page`
+//! large    flags | members (u64) | levels (u8) | nodes (u32);   records: see `page` and `detached`
 //! ```
 //!
 //! A *place* is the sort key of a member: the score as eight order-preserving bytes, then the member. All range
@@ -11,10 +11,13 @@
 pub(crate) mod algebra;
 pub(crate) mod bounds;
 pub(crate) mod commands;
+pub(crate) mod detached;
 mod page;
 pub(crate) mod place;
 pub(crate) mod ranges;
 pub(crate) mod take;
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_rdb::{Entry, Listpack, ListpackBuf, ScoreText};
@@ -22,11 +25,15 @@ use dstore_storage::layout::{Head, Kind};
 
 use self::page::{Large, Visit};
 use self::place::{END, ordered, place};
+use crate::change::Changes;
 use crate::collection::records::Records;
-use crate::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX, members, parts};
+use crate::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX};
+use crate::error::{CorruptReason, ViewError};
 use crate::evaluation::{Evaluation, Slot};
 use crate::stop::Stop;
+use crate::sweep_room::SweepRoom;
 use crate::value::Record;
+use crate::view::View;
 
 /// Maximum overhead of a member and its score in a listpack.
 const ENTRY_OVERHEAD_BYTES: usize = 6;
@@ -67,17 +74,16 @@ impl<'a> SortedSet<'a> {
     /// The sorted set in a slot.
     pub(crate) fn of(evaluation: &Evaluation<'a>, slot: Slot) -> Result<SortedSet<'a>, Stop> {
         let Some(record) = slot.live() else { return Ok(SortedSet::new(slot)) };
-        let (flags, rest) = parts(&slot, record, evaluation)?;
+        let flags = *record.behind_head().first().ok_or_else(|| Record::corrupt(slot.data_key()))?;
         let (members, len) = match record.head.generation {
             None => {
-                let members = decode_small(&rest);
+                let members = decode_small(&record.value(evaluation.view)?.slice(1..));
                 let len = members.len() as u64;
                 (Members::Small(members), len)
             }
             Some(generation) => {
-                let records = Records::new(evaluation.view, slot.data_key(), generation);
-                let large = Large::decode(records, &rest, evaluation.context.state.features.has_late_counts);
-                let (large, len) = large.ok_or_else(|| Record::corrupt(slot.data_key()))?;
+                let counts_late = evaluation.context.state.features.has_late_counts;
+                let (large, len) = Large::open(evaluation.view, record, generation, counts_late)?;
                 (Members::Large(large), len)
             }
         };
@@ -105,18 +111,16 @@ impl<'a> SortedSet<'a> {
     pub(crate) fn score(&self, member: &[u8]) -> Result<Option<f64>, Stop> {
         match &self.members {
             Members::Small(members) => Ok(members.iter().find(|(name, _)| name == member).map(|(_, score)| *score)),
-            Members::Large(large) => match members::get(&large.records, member)? {
-                None => Ok(None),
-                Some(record) => {
-                    let score = record[..].try_into().map(f64::from_be_bytes);
-                    score.map(Some).map_err(|_| self.corrupt())
-                }
-            },
+            Members::Large(large) => large.score(member),
         }
     }
 
-    fn corrupt(&self) -> Stop {
-        Record::corrupt(self.slot.data_key())
+    /// Whether a member's record with this score is left from a bulk removal.
+    fn is_stale(&self, member: &[u8], score: f64) -> Result<bool, Stop> {
+        match &self.members {
+            Members::Small(_) => Ok(false),
+            Members::Large(large) => large.is_stale(member, score),
+        }
     }
 
     /// Adds a member or changes its score. `before` is its current score.
@@ -190,6 +194,17 @@ impl<'a> SortedSet<'a> {
         Ok(())
     }
 
+    /// Removes the members at these positions, which exist, and stores the set.
+    fn remove_span(mut self, evaluation: &mut Evaluation<'a>, span: Range<u64>) -> Result<(), Stop> {
+        self.len -= span.end - span.start;
+        match &mut self.members {
+            _ if self.len == 0 => {}
+            Members::Small(members) => drop(members.drain(span.start as usize..span.end as usize)),
+            Members::Large(large) => large.remove_span(span, evaluation.context.state.features.has_redis_8)?,
+        }
+        self.store(evaluation)
+    }
+
     /// Number of members before this place.
     pub(crate) fn position(&self, place: &[u8]) -> Result<u64, Stop> {
         match &self.members {
@@ -258,12 +273,36 @@ impl<'a> SortedSet<'a> {
             }
             Members::Large(large) => {
                 let head = Head { generation: Some(large.records.generation()), ..head };
-                evaluation.put_collection(self.slot, head, flags, &large.encode(self.len))?;
+                let (fields, late) = large.encode(flags, self.len);
+                evaluation.put_whole(self.slot, head, [&fields, late])?;
                 large.records.store(&mut evaluation.changes);
                 Ok(())
             }
         }
     }
+}
+
+/// Deletes [detached] pages of a generation of the set at `data_key`, while there is room. Returns whether none is left.
+pub(crate) fn sweep(
+    view: &dyn View,
+    data_key: &[u8],
+    generation: u64,
+    room: &mut SweepRoom,
+    changes: &mut Changes,
+) -> Result<bool, ViewError> {
+    let is_current =
+        |record: &Record| record.head.kind == Kind::SortedSet && record.head.generation == Some(generation);
+    // Otherwise all its records are orphans.
+    let Some(head) = Record::get(view, data_key)?.filter(is_current) else { return Ok(true) };
+    let swept = Large::open(view, &head, generation, false).and_then(|(mut large, _)| {
+        let is_done = large.sweep(data_key.len(), room)?;
+        large.records.store(changes);
+        Ok(is_done)
+    });
+    swept.map_err(|stop| match stop {
+        Stop::View(error) => error,
+        Stop::Reply(_) | Stop::NeedsTime => ViewError::corrupt(data_key, CorruptReason::Collection),
+    })
 }
 
 /// Whether a member is ordered before a place.

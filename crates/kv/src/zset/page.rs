@@ -9,18 +9,22 @@
 //! the set is. Scores in a page are in their order-preserving form: see [`ordered`](super::place::ordered).
 
 use std::cmp::Ordering;
+use std::ops::Range;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::place::{place, score_of};
+use super::detached::Detached;
+use super::place::{ordered, place, score_of, short_place};
 use crate::collection::counts::{Counts, Found};
 use crate::collection::late::Late;
 use crate::collection::members;
 use crate::collection::records::{Records, Table, spliced};
 use crate::error::ViewError;
 use crate::stop::Stop;
+use crate::sweep_room::SweepRoom;
 use crate::value::Record;
+use crate::view::View;
 
 /// Called with each member and its score.
 pub(super) type Visit<'v> = dyn FnMut(&[u8], f64) -> Result<(), Stop> + 'v;
@@ -33,10 +37,20 @@ const NEW_PAGE_BYTES_MAX: usize = 384;
 
 const SCORE_BYTES: usize = 8;
 
+/// There may be [detached](super::detached) pages.
+const FLAG_DETACHED: u8 = 0x01;
+
+/// Fewer neighbours are removed one by one: they hardly fill a page.
+const CUT_MEMBERS_MIN: u64 = 32;
+
+/// The records of fewer members are deleted at once. That takes about as long as one sweep.
+const DETACHED_MEMBERS_MIN: u64 = 256;
+
 /// See the [module](self).
 pub(super) struct Large<'a> {
     pub(super) records: Records<'a>,
     counts: Counts,
+    detached: Detached,
 }
 
 /// A member in a page.
@@ -133,21 +147,65 @@ fn boundary(before: &[u8], behind: &[u8]) -> Vec<u8> {
 impl<'a> Large<'a> {
     /// Creates an empty one. With `counts_late`, changed members may wait in the head before they are counted.
     pub(super) fn new(records: Records<'a>, counts_late: bool) -> Large<'a> {
-        Large { records, counts: Counts { late: Late::new(counts_late), ..Counts::default() } }
+        let counts = Counts { late: Late::new(counts_late), ..Counts::default() };
+        Large { records, counts, detached: Detached::default() }
     }
 
-    pub(super) fn encode(&self, len: u64) -> Vec<u8> {
+    /// What follows the head, in two parts.
+    pub(super) fn encode(&self, flags: u8, len: u64) -> ([u8; 14], &[u8]) {
         let Counts { levels, nodes, late } = &self.counts;
-        [&len.to_be_bytes()[..], &[*levels], &nodes.to_be_bytes(), late.as_bytes()].concat()
+        let mut fields = [0; 14];
+        fields[0] = if self.detached.is_empty() { flags } else { flags | FLAG_DETACHED };
+        fields[1..9].copy_from_slice(&len.to_be_bytes());
+        fields[9] = *levels;
+        fields[10..].copy_from_slice(&nodes.to_be_bytes());
+        (fields, late.as_bytes())
     }
 
-    pub(super) fn decode(records: Records<'a>, stored: &[u8], counts_late: bool) -> Option<(Large<'a>, u64)> {
-        let (len, rest) = stored.split_first_chunk::<8>()?;
-        let (levels, rest) = rest.split_first()?;
-        let (nodes, late) = rest.split_first_chunk::<4>()?;
-        let late = Late::decode(late, *levels, counts_late)?;
-        let counts = Counts { levels: *levels, nodes: u32::from_be_bytes(*nodes), late };
-        Some((Large { records, counts }, u64::from_be_bytes(*len)))
+    /// The set of this generation with this head record, and the number of its members.
+    pub(super) fn open(
+        view: &'a dyn View,
+        head: &Record,
+        generation: u64,
+        counts_late: bool,
+    ) -> Result<(Large<'a>, u64), Stop> {
+        let decode = |stored: &[u8]| {
+            let (flags, rest) = stored.split_first()?;
+            let (len, rest) = rest.split_first_chunk::<8>()?;
+            let (levels, rest) = rest.split_first()?;
+            let (nodes, late) = rest.split_first_chunk::<4>()?;
+            let late = Late::decode(late, *levels, counts_late)?;
+            Some((
+                *flags,
+                u64::from_be_bytes(*len),
+                Counts { levels: *levels, nodes: u32::from_be_bytes(*nodes), late },
+            ))
+        };
+        let (flags, len, counts) = decode(head.behind_head()).ok_or_else(|| Record::corrupt(head.data_key()))?;
+        let records = Records::new(view, head.data_key(), generation);
+        let detached = if flags & FLAG_DETACHED == 0 { Detached::default() } else { Detached::read(&records)? };
+        Ok((Large { records, counts, detached }, len))
+    }
+
+    /// The score of a member.
+    pub(super) fn score(&self, member: &[u8]) -> Result<Option<f64>, Stop> {
+        let Some(score) = self.recorded_score(member)? else { return Ok(None) };
+        Ok((!self.is_stale(member, score)?).then_some(score))
+    }
+
+    fn recorded_score(&self, member: &[u8]) -> Result<Option<f64>, Stop> {
+        let decode = |record: Bytes| record[..].try_into().map(f64::from_be_bytes).map_err(|_| Record::corrupt(member));
+        members::get(&self.records, member)?.map(decode).transpose()
+    }
+
+    /// Whether a member's record with this score is left from a bulk removal.
+    pub(super) fn is_stale(&self, member: &[u8], score: f64) -> Result<bool, Stop> {
+        if self.detached.is_empty() {
+            return Ok(false);
+        }
+        let place = short_place(score, member);
+        let Some(path) = self.counts.path(&self.records, &place)? else { return Ok(true) };
+        Ok(!entries(&self.page(&path.place)?).any(|entry| entry.compare(&place).is_eq()))
     }
 
     fn page(&self, place: &[u8]) -> Result<Bytes, Stop> {
@@ -185,13 +243,15 @@ impl<'a> Large<'a> {
 
     /// Adds a member that does not exist yet.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
+        // In this order: until a page has the member, its record would count as stale.
+        self.add(place(score, member))?;
         members::put(&mut self.records, member, &[&score.to_be_bytes()]);
-        self.add(place(score, member))
+        Ok(())
     }
 
     /// Changes the score of a member.
     pub(super) fn rescore(&mut self, member: &[u8], before: f64, score: f64) -> Result<(), Stop> {
-        let (before, after) = (place(before, member), place(score, member));
+        let (before, after) = (short_place(before, member), short_place(score, member));
         if self.shift(&before, &after)? {
             members::put(&mut self.records, member, &[&score.to_be_bytes()]);
             return Ok(());
@@ -228,6 +288,7 @@ impl<'a> Large<'a> {
     /// Adds a member to the pages.
     fn add(&mut self, place: Vec<u8>) -> Result<(), Stop> {
         let Some(mut path) = self.counts.path(&self.records, &place)? else {
+            self.vacate(&[])?;
             self.put_page(&[], &[&encode(&place)]);
             return Ok(self.counts.added(&mut self.records, &[], 1)?);
         };
@@ -235,17 +296,21 @@ impl<'a> Large<'a> {
         if place < path.place {
             // No earlier page covers this place, so this page must start earlier from now on.
             let members = entries(&old).count() as u64;
+            self.vacate(&place)?;
             self.records.remove(Table::Order, &path.place);
+            self.put_page(&place, &[&old]);
             self.counts.removed(&mut self.records, &path.place, members)?;
             self.counts.added(&mut self.records, &place, members)?;
             path = self.counts.path(&self.records, &place)?.ok_or_else(|| Record::corrupt(&place))?;
         }
         let at = path.place.clone();
-        let page = with(&old, &place, &encode(&place)).concat();
-        if page.len() <= PAGE_BYTES_MAX || old.is_empty() {
-            self.put_page(&at, &[&page]);
+        let new = encode(&place);
+        let parts = with(&old, &place, &new);
+        if old.len() + new.len() <= PAGE_BYTES_MAX || old.is_empty() {
+            self.put_page(&at, &parts);
             return Ok(self.counts.changed_along(&mut self.records, &path, 1)?);
         }
+        let page = parts.concat();
         // Split in the middle; or at the new entry if it is the last, so that ordered insertion fills pages.
         let is_last = page.starts_with(&old);
         let middle = if is_last { old.len() } else { page.len() / 2 };
@@ -254,6 +319,7 @@ impl<'a> Large<'a> {
             if let Some(before) = before.filter(|_| entry.end > middle) {
                 let second = boundary(&before.place(), &entry.place());
                 let moved = entries(&page[entry.start..]).count() as u64;
+                self.vacate(&second)?;
                 self.put_page(&at, &[&page[..entry.start]]);
                 self.put_page(&second, &[&page[entry.start..]]);
                 self.counts.changed_along(&mut self.records, &path, 1 - moved as i64)?;
@@ -267,7 +333,74 @@ impl<'a> Large<'a> {
     /// Removes an existing member with this score.
     pub(super) fn remove(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
         members::remove(&mut self.records, member);
-        self.take(&place(score, member))
+        self.take(&short_place(score, member))
+    }
+
+    /// Removes the members at these positions. With `may_detach`, whole pages may be left to the sweep.
+    pub(super) fn remove_span(&mut self, mut span: Range<u64>, may_detach: bool) -> Result<(), Stop> {
+        if span.end - span.start >= CUT_MEMBERS_MIN {
+            let cut = self.counts.cut(&mut self.records, span.clone())?;
+            span.end -= cut.elements;
+            if may_detach && cut.elements >= DETACHED_MEMBERS_MIN {
+                self.detached.extend(&mut self.records, &cut.places);
+            } else {
+                cut.places.iter().try_for_each(|at| self.delete_page(at))?;
+            }
+        }
+        let mut left = Vec::new();
+        self.each(span.start, span.end, &mut |member, score| {
+            left.push((member.to_vec(), score));
+            Ok(())
+        })?;
+        left.iter().try_for_each(|(member, score)| self.remove(member, *score))
+    }
+
+    /// Deletes a page that this command has cut, with its members.
+    fn delete_page(&mut self, at: &[u8]) -> Result<(), Stop> {
+        for entry in entries(&self.page(at)?) {
+            self.records.count_unread(entry.member.len())?;
+            members::remove(&mut self.records, entry.member);
+        }
+        self.records.remove(Table::Order, at);
+        Ok(())
+    }
+
+    /// Deletes the detached page, if there is one, at a place that no counted page has.
+    fn vacate(&mut self, at: &[u8]) -> Result<(), Stop> {
+        if self.detached.is_empty() {
+            return Ok(());
+        }
+        self.records.get(Table::Order, at)?.map_or(Ok(()), |page| self.delete_detached(at, &page))
+    }
+
+    /// Deletes a detached page, and the records of its members that were not added again.
+    fn delete_detached(&mut self, at: &[u8], page: &[u8]) -> Result<(), Stop> {
+        for entry in entries(page) {
+            if let Some(score) = self.recorded_score(entry.member)?
+                && ordered(score) == *entry.score
+                && self.is_stale(entry.member, score)?
+            {
+                members::remove(&mut self.records, entry.member);
+            }
+        }
+        self.records.remove(Table::Order, at);
+        Ok(())
+    }
+
+    /// Deletes detached pages while there is room. The set's key has `key_bytes`. Returns whether none is left.
+    pub(super) fn sweep(&mut self, key_bytes: usize, room: &mut SweepRoom) -> Result<bool, Stop> {
+        while let Some(at) = self.detached.front(&self.records)? {
+            let is_counted = self.counts.path(&self.records, &at)?.is_some_and(|path| path.place == at);
+            let page = if is_counted { None } else { self.records.get(Table::Order, &at)? };
+            let (members, bytes) = page.as_ref().map_or((0, 0), |page| (entries(page).count(), page.len()));
+            if !room.take_member((members + 1) * key_bytes + at.len() + bytes) {
+                return Ok(false);
+            }
+            room.records = room.records.saturating_sub(members);
+            page.map_or(Ok(()), |page| self.delete_detached(&at, &page))?;
+            self.detached.pop_front(&mut self.records)?;
+        }
+        Ok(true)
     }
 
     /// Removes a member from the pages.

@@ -1,5 +1,7 @@
 //! The *place* of a member is its sort key: the score as eight order-preserving bytes, then the member.
 
+use smallvec::SmallVec;
+
 /// After all places.
 pub(crate) const END: &[u8] = &[0xFF; 9];
 
@@ -18,4 +20,11 @@ pub(super) fn score_of(place: &[u8]) -> Option<f64> {
 /// The place of a member.
 pub(crate) fn place(score: f64, member: &[u8]) -> Vec<u8> {
     [&ordered(score)[..], member].concat()
+}
+
+/// The same, without an allocation for most members.
+pub(super) fn short_place(score: f64, member: &[u8]) -> SmallVec<[u8; 64]> {
+    let mut place = SmallVec::from_slice(&ordered(score));
+    place.extend_from_slice(member);
+    place
 }

@@ -181,14 +181,12 @@ pub(crate) fn zremrangebylex(evaluation: &mut Evaluation<'_>, command: Command<'
 
 fn remove(evaluation: &mut Evaluation<'_>, command: Command<'_>, query: &Query) -> Result<Reply, Stop> {
     let range = query.range(&command.args[2], &command.args[3])?;
-    let mut set = SortedSet::open(evaluation, &command.args[1])?;
-    let found = query.find(evaluation, &set, &range)?;
-    if found.is_empty() {
-        return Ok(Reply::Integer(0));
+    let set = SortedSet::open(evaluation, &command.args[1])?;
+    let Span { from, to, skip, take } = set.span(&range)?;
+    let first = set.position(&from)?.saturating_add(skip);
+    let count = set.position(&to)?.saturating_sub(first).min(take);
+    if count > 0 {
+        set.remove_span(evaluation, first..first + count)?;
     }
-    for (member, score) in &found {
-        set.take_out(member, *score)?;
-    }
-    set.store(evaluation)?;
-    Ok(Reply::Integer(found.len() as i64))
+    Ok(Reply::Integer(count as i64))
 }

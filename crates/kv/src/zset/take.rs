@@ -94,10 +94,14 @@ impl<'a> SortedSet<'a> {
         if found.is_empty() {
             return Ok(found);
         }
-        for (member, score) in &found {
+        if let [(member, score)] = &found[..] {
             self.take_out(member, *score)?;
+            self.store(evaluation)?;
+        } else {
+            let taken = found.len() as u64;
+            let first = if reverse { self.len() - taken } else { 0 };
+            self.remove_span(evaluation, first..first + taken)?;
         }
-        self.store(evaluation)?;
         Ok(found)
     }
 }

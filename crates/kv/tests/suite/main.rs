@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod block;
+mod bulk;
 mod collections;
 mod cursors;
 mod differential;

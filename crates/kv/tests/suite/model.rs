@@ -389,7 +389,7 @@ struct Run {
     model: Model,
     /// Since the last FLUSHALL no FLUSHDB left index records behind.
     index_is_exact: bool,
-    resume_ms: u64,
+    resume: dstore_kv::SweepPosition,
 }
 
 impl Run {
@@ -455,12 +455,12 @@ impl Run {
 
     fn sweep(&mut self, index_records_max: usize) {
         let stamp = self.ours.next_stamp();
-        let resume_ms = self.resume_ms;
+        let resume_ms = self.resume.ms;
         let next = next_deadline(&self.ours.data, RANGE, 0).unwrap();
         assert_eq!(next_deadline(&self.ours.data, RANGE, resume_ms).unwrap(), next, "resume_ms skips a record");
-        let swept = sweep(&self.ours.data, &owner(), stamp, resume_ms, index_records_max).unwrap();
+        let swept = sweep(&self.ours.data, &owner(), stamp, self.resume.clone(), index_records_max).unwrap();
         assert_eq!(swept.effects.is_empty(), next.is_none_or(|ms| ms > stamp.ms()), "what is due is swept");
-        self.resume_ms = swept.resume_ms;
+        self.resume = swept.resume.clone();
         let before = self.ours.data.heads();
         self.ours.data.apply(&swept.effects);
         let after = self.ours.data.heads();
@@ -575,7 +575,7 @@ fn a_command_removes_a_limited_number_of_chunks_and_leaves_the_others_to_the_swe
 }
 
 fn run(mut generator: Generator, requests: u64) -> Run {
-    let mut run = Run { ours: Store::new(1_000_000), model: Model::default(), index_is_exact: true, resume_ms: 0 };
+    let mut run = Run { ours: Store::new(1_000_000), model: Model::default(), index_is_exact: true, resume: 0.into() };
     run.ours.limits.value_bytes_max = VALUE_BYTES_MAX;
     for number in 0..requests {
         // The clock of a real node does not start before the times that clients give.

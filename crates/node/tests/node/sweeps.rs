@@ -63,3 +63,36 @@ fn a_member_that_no_entry_can_remove_any_more_does_not_hold_up_the_sweep() {
     sweep_for_a_while(&mut driver);
     assert_eq!(driver.records(), 0);
 }
+
+#[test]
+fn keys_that_expire_together_leave_at_a_hundred_thousand_a_second() {
+    let mut driver = Driver::with_limits(NodeLimits { entry_bytes_max: 9 << 20, ..limits() });
+    let client = driver.connect();
+    let pairs: String = (0..3_000).map(|number| format!(" key{number} v")).collect();
+    assert_eq!(driver.run(client, &format!("MSETEX 3000{pairs} PX 500")), ":1");
+    driver.pass(600);
+    for _ in 0..30 {
+        driver.pass(1);
+        driver.read_all();
+    }
+    assert_eq!(driver.records(), 0);
+}
+
+#[test]
+fn members_that_were_removed_in_bulk_are_swept_after_a_restart_unnoticed_by_watch() {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    let pairs: String = (0..2_000).map(|number| format!(" {number} member{number}")).collect();
+    assert_eq!(driver.run(client, &format!("ZADD z{pairs}")), ":2000");
+    assert_eq!(driver.run(client, "ZREMRANGEBYSCORE z 0 1989"), ":1990");
+    let mut driver = driver.restart_with(limits());
+    let client = driver.connect();
+    assert_eq!(driver.run(client, "ZADD z 7 member7"), ":1");
+    assert!(driver.records() > 1_000);
+    driver.run(client, "WATCH z");
+    sweep_for_a_while(&mut driver);
+    assert!(driver.records() < 20, "{}", driver.records());
+    driver.run(client, "MULTI");
+    driver.run(client, "ZREM z member7 member8");
+    assert!(driver.run(client, "EXEC").contains(":1"));
+}

@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Direction, View, ViewError, Visitor};
+use dstore_kv::{Direction, SweepPosition, View, ViewError, Visitor};
 use dstore_raft::Time;
 use dstore_storage::Engine;
 use dstore_storage::layout::{Stamp, local};
@@ -23,7 +23,13 @@ use crate::scheduler::Scheduler;
 /// Interval between sweeps for expired keys; as in Redis.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The interval while more keys are expired than one sweep removes.
+/// The interval while more keys are expired than one sweep removes. A sweep takes about half of it.
+const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
+
+/// With more uncommitted entries, sweeps would outrun the quorum at that interval.
+const BULK_ENTRIES_MAX: usize = 4;
+
+/// The interval then, and while other cleanups have more to do.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Expiry index records read per sweep. Bounds how long it blocks the loop.
@@ -42,8 +48,8 @@ const SWEEP_RECORD_OVERHEAD_BYTES: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     deadline: Time,
-    /// No record of the expiry index is due before this time.
-    from_ms: u64,
+    /// No record of the expiry index is before it.
+    from: SweepPosition,
     prefetches: Prefetches,
     feeds_deadline: Time,
     feed_prefetches: Prefetches,
@@ -69,12 +75,14 @@ impl Sweeper {
 
     /// There is more to do: the next sweep comes sooner.
     pub(super) fn hurry(&mut self, now: Time) {
-        self.deadline = now + SWEEP_BACKLOG_INTERVAL;
+        self.deadline = self.deadline.min(now + SWEEP_BACKLOG_INTERVAL);
     }
 
     /// Deadlines from this time on may have been written.
     pub(super) fn rewind(&mut self, from_ms: u64) {
-        self.from_ms = self.from_ms.min(from_ms);
+        if from_ms <= self.from.ms {
+            self.from = from_ms.into();
+        }
     }
 
     pub(super) fn prefetch_ended(&mut self, token: Token) {
@@ -95,8 +103,8 @@ impl Sweeper {
         proposals.seal(replica);
         let stamp = proposals.stamp(now, replica);
         let stamp = if planted!(replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
-        let (from_ms, io, records_max) = (self.from_ms, self.prefetches.io(), records_max(&settings.limits));
-        let mut resume_ms = from_ms;
+        let (from, io, records_max) = (self.from.clone(), self.prefetches.io(), records_max(&settings.limits));
+        let mut resume = from.clone();
         for records in [records_max, 1] {
             let view = Unlocked {
                 view: &proposals.view(io, replica),
@@ -104,12 +112,12 @@ impl Sweeper {
                 end: &replica.state().owner().span.end,
                 skipped_ms: Cell::new(u64::MAX),
             };
-            let sweep = match dstore_kv::sweep(&view, replica.state().owner(), stamp, from_ms, records) {
+            let sweep = match dstore_kv::sweep(&view, replica.state().owner(), stamp, from.clone(), records) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
                     let (owner, stamp) = (replica.state().owner().clone(), Stamp::from_ms(now.wall_ms()));
                     self.prefetches.start(replica, scheduler, move |view| {
-                        dstore_kv::sweep(view, &owner, stamp, from_ms, records_max).map(drop)
+                        dstore_kv::sweep(view, &owner, stamp, from, records_max).map(drop)
                     });
                     self.hurry(now.mono);
                     return Ok(None);
@@ -119,10 +127,13 @@ impl Sweeper {
             if sweep.keys_removed > 0 {
                 mark!(SweepRemoves);
             }
-            resume_ms = sweep.resume_ms.min(view.skipped_ms.get());
+            resume = sweep.resume.min(view.skipped_ms.get().into());
             if proposals.append_swept(sweep.effects, settings.state.shared.events.messages(&sweep.happened), replica)? {
                 self.prefetches.succeeded();
-                self.from_ms = resume_ms;
+                self.from = resume;
+                if sweep.more && proposals.uncommitted(replica).sealed_entries <= BULK_ENTRIES_MAX {
+                    self.deadline = now.mono + SWEEP_BULK_INTERVAL;
+                }
                 replica.counts_mut().expired_keys += sweep.keys_removed;
                 return Ok(Some(sweep.more));
             }
@@ -135,7 +146,7 @@ impl Sweeper {
         );
         proposals.keep_time(now, replica);
         self.prefetches.succeeded();
-        self.from_ms = resume_ms.max(from_ms + 1);
+        self.from = resume.max((from.ms + 1).into());
         Ok(None)
     }
 

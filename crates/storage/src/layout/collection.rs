@@ -15,6 +15,14 @@ use bytes::Bytes;
 use super::generation::{Form, Generation};
 use super::key;
 
+/// The table that lists the removed pages of a sorted set until they are deleted.
+pub const DETACHED_TABLE: u8 = 11;
+
+/// The generation, if `sub` is the first record of its [`DETACHED_TABLE`]. The expiry index names that record while it exists.
+pub fn decode_detached(sub: &[u8]) -> Option<u64> {
+    decode(sub).filter(|(_, table, rest)| *table == DETACHED_TABLE && rest.is_empty()).map(|(number, ..)| number)
+}
+
 /// The generation of a large collection.
 pub fn generation(number: u64) -> Generation {
     Generation { form: Form::Collection, number }
