@@ -51,6 +51,10 @@ help:
 	@echo "make deb                  build a Debian package with a systemd service"
 	@echo "make test-deb             as root: install, upgrade and remove the package on a bare Debian with systemd"
 	@echo "make test-alerts          check the alert rules for Prometheus"
+	@echo "make bench-stock          one node beside Redis 8.8, Valkey 9.1 and Kvrocks, by redis-benchmark and without privileges"
+	@echo "make bench-bulk           ZREMRANGEBYSCORE, LTRIM and keys that expire together, beside Redis 8.8"
+	@echo "make bench-cores          0 to 8 I/O threads: the rate, and the busiest thread's processor time for a request"
+	@echo "make bench-stock, bench-bulk or bench-cores with PROGRAM=PATH ROUNDS=3 ROWS=\"get zadd\"   that build, fewer rounds, some rows"
 	@echo "make bench-single         one node beside redis-server and valkey-server, with ratios"
 	@echo "make bench-types          hashes, lists, sets and sorted sets beside redis-server, with ratios"
 	@echo "make bench-costs [MEMBERS=n]   what commands cost on collections of 10^3 members up to n, 10^7 by default"
@@ -241,6 +245,12 @@ test-failover: test-packages build
 # ROUNDS is another number of rounds.
 bench-single: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- $(if $(BASE),base $(BASE),all) $(ROUNDS)
+
+# The benchmark reads ROUNDS, ROWS and BASE from its environment.
+.PHONY: bench-stock bench-bulk bench-cores
+bench-stock bench-bulk bench-cores: check-packages $(if $(PROGRAM),,build)
+	DSTORE_BIN=$(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/release/dstore)) \
+		cargo run --locked -p dstore-bench --bin bench-stock -- $(@:bench-%=%)
 
 bench-scripts: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-scripts -- $(ROUNDS)

@@ -1,5 +1,6 @@
 //! What processes have spent, from `/proc`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A machine is quiet if it has used no more than so many clock ticks in one look. Nobody waits for more than so many looks.
@@ -16,6 +17,19 @@ const LOOKS_MAX: usize = 120;
 pub fn cpu(pids: &[u32]) -> Duration {
     let ticks: u64 = pids.iter().map(|pid| ticks(&read(*pid, "stat"))).sum();
     Duration::from_secs(ticks) / u32::try_from(rustix::param::clock_ticks_per_second()).expect("it is 100")
+}
+
+/// CPU time of each running thread of a process, by its id.
+///
+/// # Panics
+///
+/// When the process has ended.
+pub fn cpu_of_threads(pid: u32) -> BTreeMap<u32, Duration> {
+    let of = |task: std::fs::DirEntry| {
+        let ns = std::fs::read_to_string(task.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
+        Some((task.file_name().to_str()?.parse().ok()?, Duration::from_nanos(ns)))
+    };
+    std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten().filter_map(of).collect()
 }
 
 /// Resident memory of a process.

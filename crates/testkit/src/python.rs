@@ -25,6 +25,15 @@ pub fn redis8_server(requirements: &Path) -> PathBuf {
     program_of("redis-server ==8.8.0", "redis-server", requirements)
 }
 
+/// The path of Apache Kvrocks 2.14, which the first call installs.
+///
+/// # Panics
+///
+/// As [`interpreter`]. The requirements must list `py-rattler`, which installs packages of conda-forge.
+pub fn kvrocks(requirements: &Path) -> PathBuf {
+    program_of("kvrocks ==2.14.0", "kvrocks", requirements)
+}
+
 /// The path of SeaweedFS, a server that speaks the protocol of Amazon S3. The first call installs it.
 ///
 /// # Panics
