@@ -19,6 +19,7 @@
 //! | `pubsub` | subscriptions on all nodes, and messages between nodes |
 //! | `tracking` | the keys that clients cache |
 //! | `auth` | users, the backoff after wrong passwords, ACL LOG |
+//! | `permits` | which sessions may read on their I/O thread |
 //! | `stats` | counters, latencies, the slow log |
 //! | `settings` | limits, and what CONFIG shows |
 //! | `commands` | the other commands that need no data, as functions over the parts |

@@ -117,3 +117,66 @@ fn a_client_that_only_reads_is_not_idle() {
     }
     assert_eq!(driver.closed, []);
 }
+
+/// `loom` tries every order of a thread's reads and the loop's changes of what they share. It does not look into the lock and the
+/// pointers themselves, which are those of `crossbeam-utils` and `arc-swap`.
+#[cfg(feature = "planted")]
+mod every_order {
+    use std::collections::BTreeSet;
+    use std::sync::Mutex;
+    use std::sync::atomic::Ordering::SeqCst;
+
+    use dstore_node::{Planted, preemption};
+    use loom::sync::atomic::AtomicUsize;
+
+    use super::*;
+
+    /// Each gives both keys the next number. After the last, nothing may be read.
+    const CHANGES: [&[&str]; 3] =
+        [&["MULTI", "INCR a", "INCR b", "EXEC"], &["MSET a 3 b 3"], &["ACL SETUSER default -mget"]];
+
+    fn spawn(work: impl FnOnce() + Send + 'static) -> loom::thread::JoinHandle<()> {
+        loom::thread::Builder::new().stack_size(1 << 18).spawn(work).unwrap()
+    }
+
+    /// All answers of the thread, each with the number of changes that were confirmed before it.
+    fn answers(bug: Option<Planted>) -> Vec<(usize, String)> {
+        let all = Arc::new(Mutex::new(BTreeSet::new()));
+        let found = all.clone();
+        loom::model(move || {
+            let found = found.clone();
+            spawn(move || run(bug, found)).join().unwrap();
+        });
+        all.lock().unwrap().iter().cloned().collect()
+    }
+
+    fn run(bug: Option<Planted>, found: Arc<Mutex<BTreeSet<(usize, String)>>>) {
+        let (mut driver, mut reader, session) = node();
+        bug.into_iter().for_each(|bug| driver.node.plant(bug));
+        driver.run(session, "MGET a b");
+        let (mut permit, now, writer) = (permit_of(&mut driver, session).unwrap(), driver.now, driver.connect());
+        // Each access is a point at which `loom` may switch.
+        let confirmed = Arc::new(AtomicUsize::new(0));
+        let (seen, switch) = (confirmed.clone(), confirmed.clone());
+        let thread = spawn(move || {
+            let before = seen.fetch_add(0, SeqCst);
+            let answer = read(&mut reader, now, &mut permit, "MGET a b");
+            found.lock().unwrap().extend(answer.map(|text| (before, text.replace("*2", "").replace(" $1 ", ""))));
+        });
+        let change = |lines: &[&str]| {
+            lines.iter().for_each(|line| drop(driver.run(writer, line)));
+            driver.node.review_permits();
+            confirmed.fetch_add(1, SeqCst);
+        };
+        preemption::interleave(move || _ = switch.fetch_add(0, SeqCst), || CHANGES.into_iter().for_each(change));
+        thread.join().unwrap();
+    }
+
+    #[test]
+    fn a_thread_reads_whole_and_current_states() {
+        let allowed = [(0, "11"), (0, "22"), (1, "22"), (1, "33"), (2, "33")];
+        assert_eq!(answers(None), allowed.map(|(confirmed, values)| (confirmed, values.to_owned())));
+        assert!(answers(Some(Planted::ThreadSeesHalfEntry)).contains(&(0, "21".to_owned())));
+        assert!(answers(Some(Planted::ThreadKeepsRights)).contains(&(3, "33".to_owned())));
+    }
+}
