@@ -41,7 +41,7 @@ pub fn dry_run(name: &Bytes, user: Option<&User>, args: &[Bytes]) -> Reply {
     }
     match user.check(spec, args) {
         Ok(()) => Reply::OK,
-        Err(denied) => Reply::Bulk(denied.sentence(spec, args)),
+        Err(denied) => Reply::Bulk(denied.sentence(name, spec, args)),
     }
 }
 

@@ -20,16 +20,13 @@ pub enum Denied {
 
 impl Denied {
     /// The error reply for the client.
-    pub fn reply(self, spec: &CommandSpec) -> Reply {
-        Reply::error(match self {
-            Denied::Command => format!("NOPERM this user has no permissions to run the '{}' command", spec.full_name),
-            Denied::Key(_) => {
-                "NOPERM this user has no permissions to access one of the keys used as arguments".to_owned()
+    pub fn reply(self, user: &[u8], spec: &CommandSpec) -> Reply {
+        match self {
+            Denied::Command => Reply::Error([&b"NOPERM "[..], &self.sentence(user, spec, &[])].concat().into()),
+            Denied::Key(_) | Denied::Channel(_) => {
+                Reply::error(format!("NOPERM No permissions to access a {}", self.reason()))
             }
-            Denied::Channel(_) => {
-                "NOPERM this user has no permissions to access one of the channels used as arguments".to_owned()
-            }
-        })
+        }
     }
 
     /// Why a command in a transaction is refused by EXEC, although it was queued.
@@ -45,21 +42,20 @@ impl Denied {
         ))
     }
 
-    /// The error for a command within a script.
+    /// The error for a command within a script. Unlike Redis's it names the key, which the client's node needs for ACL LOG.
     pub fn reply_in_script(self, spec: &CommandSpec, args: &[Bytes]) -> Reply {
-        Reply::Error([SCRIPT_REFUSAL.as_bytes(), &self.sentence(spec, args)].concat().into())
+        Reply::Error([SCRIPT_REFUSAL.as_bytes(), b"This user", &self.lack(spec, args)].concat().into())
     }
 
     /// The sentence of ACL DRYRUN.
-    pub fn sentence(self, spec: &CommandSpec, args: &[Bytes]) -> Bytes {
-        let (what, name) = match self {
-            Denied::Command => {
-                return format!("This user has no permissions to run the '{}' command", spec.full_name).into();
-            }
-            Denied::Key(at) => ("key", &args[at]),
-            Denied::Channel(at) => ("channel", &args[at]),
-        };
-        [b"This user has no permissions to access the '", &name[..], b"' ", what.as_bytes()].concat().into()
+    pub fn sentence(self, user: &[u8], spec: &CommandSpec, args: &[Bytes]) -> Bytes {
+        [b"User ", user, &self.lack(spec, args)].concat().into()
+    }
+
+    fn lack(self, spec: &CommandSpec, args: &[Bytes]) -> Vec<u8> {
+        let verb: &[u8] = if self == Denied::Command { b"run" } else { b"access" };
+        [b" has no permissions to ", verb, b" the '", &self.object(spec, args), b"' ", self.reason().as_bytes()]
+            .concat()
     }
 
     /// The field `reason` of ACL LOG.

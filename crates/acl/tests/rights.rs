@@ -260,7 +260,7 @@ fn answers_need_no_state() {
     let user = Arc::new(user("+get ~a"));
     let dry = |line: &str| dry_run(user.name(), Some(&user), &words(line));
     assert_eq!(dry("GET a"), Reply::OK);
-    assert_eq!(dry("GET b"), Reply::bulk_static("This user has no permissions to access the 'b' key"));
+    assert_eq!(dry("GET b"), Reply::bulk_static("User u has no permissions to access the 'b' key"));
     assert_eq!(dry("SET a"), Reply::error("ERR wrong number of arguments for 'set' command"));
     assert_eq!(dry("nope"), Reply::error("ERR Command 'nope' not found"));
 

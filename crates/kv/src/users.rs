@@ -38,7 +38,7 @@ pub(crate) fn refusal(
         None if name == b"default" => Ok(()),
         None => Err(Denied::Command),
     };
-    Ok(checked.err().map(|denied| denied.reply(spec)))
+    Ok(checked.err().map(|denied| denied.reply(name, spec)))
 }
 
 /// Reads all users. Those that are as they were in `before` are taken from there.

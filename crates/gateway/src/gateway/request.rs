@@ -110,8 +110,9 @@ impl Gateway {
         let in_multi = session.transaction.is_open();
         if self.auth.admit(session, spec)? {
             if let Err(denied) = session.user().check(spec, args) {
+                let reply = denied.reply(session.user().name(), spec);
                 self.log_refusal(env.now, id, Refusal::new(denied, (spec, args), session.user().name(), in_multi));
-                return Err(denied.reply(spec));
+                return Err(reply);
             }
             session.user().refuses_options(spec, args).map_or(Ok(()), Err)?;
         }

@@ -5,10 +5,10 @@ use crate::driver::cluster::Cluster;
 use bytes::Bytes;
 use dstore_node::SessionId;
 
-const NO_KEY: &str = "-NOPERM this user has no permissions to access one of the keys used as arguments";
+const NO_KEY: &str = "-NOPERM No permissions to access a key";
 
-fn no_command(name: &str) -> String {
-    format!("-NOPERM this user has no permissions to run the '{name}' command")
+fn no_command(user: &str, name: &str) -> String {
+    format!("-NOPERM User {user} has no permissions to run the '{name}' command")
 }
 
 /// A client that is this user, with the password `pw`.
@@ -34,9 +34,9 @@ fn a_client_may_do_what_its_user_may() {
     assert_eq!(driver.settle(ann, "SET app:1 v"), "+OK");
     assert_eq!(driver.settle(ann, "GET app:1"), "$1 v");
     assert_eq!(driver.settle(ann, "GET other"), NO_KEY);
-    assert_eq!(driver.settle(ann, "DEL app:1"), no_command("del"));
-    assert_eq!(driver.settle(ann, "CLIENT LIST"), no_command("client|list"));
-    assert_eq!(driver.settle(ann, "ACL SETUSER ann +@all"), no_command("acl|setuser"));
+    assert_eq!(driver.settle(ann, "DEL app:1"), no_command("ann", "del"));
+    assert_eq!(driver.settle(ann, "CLIENT LIST"), no_command("ann", "client|list"));
+    assert_eq!(driver.settle(ann, "ACL SETUSER ann +@all"), no_command("ann", "acl|setuser"));
     assert!(driver.settle(chief, "CLIENT LIST").contains(" user=ann "));
     assert_eq!(driver.settle(chief, "CLIENT KILL USER ann"), ":1");
     assert_eq!(driver.settle(chief, "CLIENT KILL USER bob"), "-ERR No such user 'bob'");
@@ -47,15 +47,15 @@ fn a_client_may_do_what_its_user_may() {
 fn a_change_counts_from_its_reply_on_and_survives_a_loss_of_power() {
     let (mut driver, chief, ann) = with_ann("+@all ~*");
     assert_eq!(driver.settle(chief, "ACL SETUSER ann -get"), "+OK");
-    assert_eq!(driver.settle(ann, "GET k"), no_command("get"));
+    assert_eq!(driver.settle(ann, "GET k"), no_command("ann", "get"));
     assert_eq!(driver.settle(chief, "ACL SETUSER default -flushall >pw"), "+OK");
     let mut driver = driver.lose_power(1);
     let chief = driver.connect();
     assert_eq!(driver.settle(chief, "PING"), "-NOAUTH Authentication required.");
     assert_eq!(driver.settle(chief, "AUTH pw"), "+OK");
-    assert_eq!(driver.settle(chief, "FLUSHALL"), no_command("flushall"));
+    assert_eq!(driver.settle(chief, "FLUSHALL"), no_command("default", "flushall"));
     let ann = logged_in(&mut driver, "ann");
-    assert_eq!(driver.settle(ann, "GET k"), no_command("get"));
+    assert_eq!(driver.settle(ann, "GET k"), no_command("ann", "get"));
     let hash = "30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4";
     assert_eq!(
         driver.settle(ann, "ACL LIST"),
@@ -76,7 +76,7 @@ fn requests_behind_a_change_wait_for_it() {
     }
     driver.end_turn();
     driver.sync_all();
-    assert_eq!(driver.replies(client), format!("+OK | +OK | $3 bob | +OK | {} | $-1", no_command("ping")));
+    assert_eq!(driver.replies(client), format!("+OK | +OK | $3 bob | +OK | {} | $-1", no_command("bob", "ping")));
 }
 
 #[test]
@@ -147,11 +147,7 @@ fn clients_that_may_no_longer_listen_are_disconnected() {
     assert_eq!(driver.closed, []);
     assert_eq!(driver.settle(chief, "ACL SETUSER ann resetchannels &news"), "+OK");
     assert_eq!(driver.closed, [other]);
-    assert!(
-        driver
-            .settle(ann, "SUBSCRIBE log:1")
-            .starts_with("-NOPERM this user has no permissions to access one of the channels")
-    );
+    assert!(driver.settle(ann, "SUBSCRIBE log:1").starts_with("-NOPERM No permissions to access a channel"));
 }
 
 #[test]
@@ -170,7 +166,7 @@ fn exec_asks_again_for_each_command() {
                    longer allowed for the following reason: no permission to execute the command or subcommand";
     assert_eq!(driver.settle(ann, "EXEC"), format!("*3 {refused} $-1 +PONG"));
     driver.settle(ann, "MULTI");
-    assert_eq!(driver.settle(ann, "SET k v"), no_command("set"));
+    assert_eq!(driver.settle(ann, "SET k v"), no_command("ann", "set"));
     assert!(driver.settle(ann, "EXEC").starts_with("-EXECABORT"));
     for (line, reply) in [("MULTI", "+OK"), ("ACL SETUSER eve on", "+QUEUED"), ("ACL DELUSER eve eve", "+QUEUED")] {
         assert_eq!(driver.settle(chief, line), reply);
@@ -241,7 +237,7 @@ fn a_change_counts_at_every_node_when_it_is_confirmed() {
     // Whether it may is decided at once, before any message arrives.
     cluster.send(3, at_three, "SET k w");
     cluster.settle();
-    assert_eq!(cluster.take_replies(3), [no_command("set")]);
+    assert_eq!(cluster.take_replies(3), [no_command("ann", "set")]);
     let script = "EVAL return(redis.call('set','k','w')) 0";
     let refused = cluster.request(3, at_three, script);
     assert!(
