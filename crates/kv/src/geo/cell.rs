@@ -88,6 +88,15 @@ impl Cell {
         Cell { steps, column: part(point.longitude, LONGITUDE_MAX), row: part(point.latitude, latitude_max) }
     }
 
+    /// The smallest cells of which three by three cover a rectangle.
+    pub(super) fn between(south_west: Point, north_east: Point) -> Vec<Cell> {
+        let corners = |steps| [south_west, north_east].map(|corner| Cell::at(corner, steps, LATITUDE_MAX));
+        let are_near = |[from, to]: &[Cell; 2]| to.column - from.column < 3 && to.row - from.row < 3;
+        let [from, to] = (2..=STEPS_MAX).rev().map(corners).find(are_near).unwrap_or_else(|| corners(1));
+        let cells_of = |column| (from.row..=to.row).map(move |row| Cell { column, row, ..from });
+        (from.column..=to.column).flat_map(cells_of).collect()
+    }
+
     fn number(self) -> u64 {
         spread(self.row) | spread(self.column) << 1
     }

@@ -1,6 +1,7 @@
 //! GEOADD, GEODIST, GEOSEARCH and related commands: sorted sets whose scores encode places on the earth (see [`cell`]).
 
 pub(crate) mod cell;
+mod polygon;
 pub(crate) mod search;
 
 use bytes::Bytes;
@@ -40,13 +41,8 @@ fn distance_reply(metres: f64, unit: f64) -> Reply {
     Reply::Bulk(Bytes::from(format!("{:.4}", metres / unit)))
 }
 
-/// Longitude and latitude with up to 17 decimals.
 fn point_reply(point: Point) -> Reply {
-    let degrees = |degrees: f64| {
-        let text = format!("{degrees:.17}");
-        Reply::Decimal(Bytes::copy_from_slice(text.trim_end_matches('0').trim_end_matches('.').as_bytes()))
-    };
-    Reply::Array(vec![degrees(point.longitude), degrees(point.latitude)])
+    Reply::Array(vec![Reply::Double(point.longitude), Reply::Double(point.latitude)])
 }
 
 /// `GEOADD key [NX | XX] [CH] longitude latitude member ...`

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
 
-use super::cell::{Point, Shape, point};
+use super::cell::{Cell, Point, Shape, point};
+use super::polygon::Polygon;
 use super::{distance_reply, parse_point, point_reply, unit};
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
@@ -17,9 +18,11 @@ use crate::zset::place::place;
 #[derive(Default)]
 struct Search<'a> {
     middle: Option<Point>,
-    /// Whether the centre is a member of a sorted set that does not exist.
-    nowhere: bool,
+    /// Whether the centre is a member. If the key does not exist, there is no `middle` then.
+    from_member: bool,
     shape: Option<Shape>,
+    /// Instead of a centre and a shape.
+    polygon: Option<Polygon>,
     /// The unit of the reported distances.
     unit: f64,
     with_distance: bool,
@@ -48,7 +51,7 @@ struct Found {
 }
 
 /// `GEOSEARCH key FROMMEMBER member | FROMLONLAT longitude latitude BYRADIUS radius unit | BYBOX width height unit [ASC | DESC] [COUNT n [ANY]]
-/// [WITHCOORD] [WITHDIST] [WITHHASH]`
+/// [WITHCOORD] [WITHDIST] [WITHHASH]`; or with `BYPOLYGON n longitude latitude ...` and no centre.
 pub(crate) fn geosearch(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let set = SortedSet::read(evaluation, &command.args[1])?;
     let search = Search::default().read_options(command, set.as_ref(), &command.args[2..])?;
@@ -85,8 +88,7 @@ pub(crate) fn georadiusbymember(evaluation: &mut Evaluation<'_>, command: Comman
 }
 
 fn at_member(set: &SortedSet<'_>, member: &[u8]) -> Result<Point, Stop> {
-    let unknown = || Reply::error(format!("ERR member {} does not exist", String::from_utf8_lossy(member)));
-    set.score(member)?.map(point).ok_or_else(|| Stop::Reply(unknown()))
+    set.score(member)?.map(point).ok_or_else(|| Stop::error("ERR could not decode requested zset member"))
 }
 
 fn circle(radius: &[u8], name: &[u8]) -> Result<(Shape, f64), Stop> {
@@ -119,6 +121,7 @@ impl<'a> Search<'a> {
         let is_new = matches!(id, CommandId::GeoSearch | CommandId::GeoSearchStore);
         let stores = matches!(id, CommandId::GeoRadius | CommandId::GeoRadiusByMember);
         while let Some((option, rest)) = options.split_first() {
+            let takes_area = is_new && self.polygon.is_none();
             let taken = match (option.to_ascii_uppercase().as_slice(), rest) {
                 (word, _) if self.set_flag(word) => 0,
                 (b"COUNT", [count, ..]) => {
@@ -135,24 +138,30 @@ impl<'a> Search<'a> {
                     self.store_distance = true;
                     0
                 }
-                (b"FROMMEMBER", [member, ..]) if is_new && !self.has_middle() => {
-                    self.nowhere = set.is_none();
+                (b"FROMMEMBER", [member, ..]) if takes_area && (self.from_member || self.middle.is_none()) => {
+                    self.from_member = true;
                     self.middle = set.map(|set| at_member(set, member)).transpose()?;
                     1
                 }
-                (b"FROMLONLAT", [longitude, latitude, ..]) if is_new && !self.has_middle() => {
+                (b"FROMLONLAT", [longitude, latitude, ..]) if takes_area && !self.from_member => {
                     self.middle = Some(parse_point(longitude, latitude)?);
                     2
                 }
-                (b"BYRADIUS", [radius, name, ..]) if is_new && self.shape.is_none() => {
+                (b"BYRADIUS", [radius, name, ..]) if takes_area && !matches!(self.shape, Some(Shape::Box { .. })) => {
                     let (shape, unit) = circle(radius, name)?;
                     (self.shape, self.unit) = (Some(shape), unit);
                     2
                 }
-                (b"BYBOX", [width, height, name, ..]) if is_new && self.shape.is_none() => {
+                (b"BYBOX", [width, height, name, ..])
+                    if takes_area && !matches!(self.shape, Some(Shape::Circle { .. })) =>
+                {
                     let (shape, unit) = rectangle(width, height, name)?;
                     (self.shape, self.unit) = (Some(shape), unit);
                     3
+                }
+                (b"BYPOLYGON", [count, vertices @ ..]) if takes_area && self.shape.is_none() && !self.has_middle() => {
+                    self.unit = 1.0;
+                    1 + 2 * self.polygon.insert(Polygon::parse(count, vertices)?).vertices()
                 }
                 _ => return Err(Stop::error(errors::SYNTAX)),
             };
@@ -177,7 +186,7 @@ impl<'a> Search<'a> {
     }
 
     fn has_middle(&self) -> bool {
-        self.middle.is_some() || self.nowhere
+        self.middle.is_some() || self.from_member
     }
 
     fn check(&self, command: Command<'_>, is_new: bool) -> Result<(), Stop> {
@@ -187,10 +196,10 @@ impl<'a> Search<'a> {
             let what = if is_new { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
             return refuse(format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options"));
         }
-        if is_new && !self.has_middle() {
+        if is_new && self.polygon.is_none() && !self.has_middle() {
             return refuse(format!("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for {name}"));
         }
-        if is_new && self.shape.is_none() {
+        if is_new && self.polygon.is_none() && self.shape.is_none() {
             return refuse(format!("ERR exactly one of BYRADIUS and BYBOX can be specified for {name}"));
         }
         if self.any && self.count == 0 {
@@ -200,8 +209,17 @@ impl<'a> Search<'a> {
     }
 
     fn run<'e>(&self, evaluation: &mut Evaluation<'e>, set: Option<SortedSet<'_>>) -> Result<Reply, Stop> {
-        let mut found = match (&set, self.middle, self.shape) {
-            (Some(set), Some(middle), Some(shape)) => self.find(evaluation, set, middle, shape)?,
+        let mut found = match (&set, self.middle.zip(self.shape), &self.polygon) {
+            (Some(set), Some((middle, shape)), _) => {
+                self.find(evaluation, set, shape.cells(middle), |at| Ok(shape.reach(middle, at)))?
+            }
+            (Some(set), _, Some(polygon)) => {
+                let middle = polygon.middle();
+                self.find(evaluation, set, polygon.cells(), |at| {
+                    evaluation.spend(polygon.vertices() * size_of::<Point>())?;
+                    Ok(polygon.contains(at).then(|| middle.distance(at)))
+                })?
+            }
             _ => Vec::new(),
         };
         let order = self.order.or((self.count > 0 && !self.any).then_some(Order::Nearest));
@@ -224,21 +242,22 @@ impl<'a> Search<'a> {
         Ok(Reply::Integer(count))
     }
 
+    /// The members in these cells for which `reach` has a distance.
     fn find(
         &self,
         evaluation: &Evaluation<'_>,
         set: &SortedSet<'_>,
-        middle: Point,
-        shape: Shape,
+        cells: Vec<Cell>,
+        reach: impl Fn(Point) -> Result<Option<f64>, Stop>,
     ) -> Result<Vec<Found>, Stop> {
         let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::new();
-        for cell in shape.cells(middle) {
+        for cell in cells {
             let (from, to) = cell.scores();
             set.each((&place(from, b""), &place(to, b"")), false, (0, u64::MAX), &mut |member, score| {
                 let at = point(score);
                 let is_enough = self.any && found.len() as u64 >= self.count;
-                if let Some(distance) = shape.reach(middle, at).filter(|_| !is_enough) {
+                if let Some(distance) = reach(at)?.filter(|_| !is_enough) {
                     room.take(member.len())?;
                     found.push(Found { member: Bytes::copy_from_slice(member), score, point: at, distance });
                 }
