@@ -8,6 +8,7 @@ use dstore_storage::layout::library::{Table, key};
 use crate::change::Change;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation};
+use crate::events::Events;
 use crate::shared::Shared;
 use crate::stop::Stop;
 use crate::users::{changes, read};
@@ -28,6 +29,12 @@ pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
             Some(Ok(())) => {}
             Some(Err(why)) => return Err(Stop::Reply(Reply::error(format!("ERR {why}")))),
             None => return Err(Stop::error("ERR this is no setting of the whole cluster")),
+        }
+        if name == "notify-keyspace-events"
+            && Events::needs_redis_8(value)
+            && !evaluation.context.state.features.has_redis_8
+        {
+            return Err(Stop::error(errors::NO_REDIS_8));
         }
         let key = key(Table::Settings, name.as_bytes());
         evaluation.changes.push(Change::Sub { key, record: Some(Bytes::copy_from_slice(value)) });

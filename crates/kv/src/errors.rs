@@ -42,3 +42,14 @@ pub(crate) const REPLY_TOO_LONG: &str = "ERR reply exceeds maximum allowed size 
 pub(crate) fn constant(text: &'static str) -> Reply {
     Reply::Error(Bytes::from_static(text.as_bytes()))
 }
+
+/// An error that ends with an option, quoted as in Redis: up to a NUL, without trailing line breaks, on one line.
+pub(crate) fn quoting(start: &str, option: &[u8]) -> Reply {
+    let mut option = option.split(|byte| *byte == 0).next().unwrap_or(option);
+    while let [rest @ .., b'\r' | b'\n'] = option {
+        option = rest;
+    }
+    let mut text = start.as_bytes().to_vec();
+    text.extend(option.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
+    Reply::Error(Bytes::from(text))
+}

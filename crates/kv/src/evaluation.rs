@@ -11,7 +11,7 @@ use crate::change::{Change, Changes};
 use crate::context::{Context, Mode, Outcome};
 use crate::error::ViewError;
 use crate::errors;
-use crate::events::Message;
+use crate::events::{Happening, Message};
 use crate::meter::Meter;
 use crate::stop::Stop;
 use crate::value::{Record, WHOLE_BYTES_MAX, chunk_bits, chunk_index};
@@ -71,6 +71,8 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) changes: Changes,
     versions_used: u64,
     messages: Vec<Message>,
+    /// See [`Evaluation::tell`].
+    told: Vec<Happening>,
     /// In [`Mode::Write`]: whether a key was found expired by the entry's stamp.
     met_expired: Cell<bool>,
 }
@@ -79,7 +81,15 @@ impl<'a> Evaluation<'a> {
     pub(crate) fn new(view: &'a dyn View, mut context: Context<'a>) -> Evaluation<'a> {
         let changes = std::mem::take(&mut context.spare);
         assert!(changes.is_empty(), "changes of an earlier command");
-        Evaluation { view, context, changes, versions_used: 0, messages: Vec::new(), met_expired: Cell::new(false) }
+        Evaluation {
+            view,
+            context,
+            changes,
+            versions_used: 0,
+            messages: Vec::new(),
+            told: Vec::new(),
+            met_expired: Cell::new(false),
+        }
     }
 }
 
@@ -272,6 +282,30 @@ impl Evaluation<'_> {
             let key = Bytes::copy_from_slice(&slot.data_key);
             self.changes.push(Change::Key { key, record: None, was: Some(stored.head) });
         }
+    }
+
+    /// Reports a keyspace event, for a command on one key whose changes do not show what has happened. Such a command reports all its
+    /// events but the creation and removal of the key. Repeating the last event only adds fields to it.
+    #[inline]
+    pub(crate) fn tell<'f>(
+        &mut self,
+        slot: &Slot,
+        kind: u8,
+        name: &'static str,
+        fields: impl IntoIterator<Item = &'f Bytes>,
+    ) {
+        if !self.context.state.shared.events.is_any() {
+            return;
+        }
+        let last = self.told.pop_if(|last| last.name == name);
+        let mut event = last.unwrap_or_else(|| Happening::new(kind, name, Bytes::copy_from_slice(&slot.data_key)));
+        event.fields.extend(fields.into_iter().cloned());
+        self.told.push(event);
+    }
+
+    /// The events that the command has reported.
+    pub(crate) fn take_told(&mut self) -> Vec<Happening> {
+        std::mem::take(&mut self.told)
     }
 
     /// Whether the command found a key expired by the time of its log entry.

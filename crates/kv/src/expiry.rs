@@ -73,7 +73,7 @@ impl Condition {
                 b"XX" => condition.if_any = true,
                 b"GT" => condition.if_later = true,
                 b"LT" => condition.if_sooner = true,
-                _ => return Err(Stop::Reply(unsupported_option(option))),
+                _ => return Err(Stop::Reply(errors::quoting("ERR Unsupported option ", option))),
             }
         }
         let Condition { if_none, if_any, if_later, if_sooner } = condition;
@@ -95,17 +95,6 @@ impl Condition {
             || self.if_later && new <= current
             || self.if_sooner && new >= current)
     }
-}
-
-/// Quotes the option as Redis does: up to a NUL, without trailing line breaks, on one line.
-fn unsupported_option(option: &[u8]) -> Reply {
-    let mut option = option.split(|byte| *byte == 0).next().unwrap_or(option);
-    while let [rest @ .., b'\r' | b'\n'] = option {
-        option = rest;
-    }
-    let mut text = b"ERR Unsupported option ".to_vec();
-    text.extend(option.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
-    Reply::Error(Bytes::from(text))
 }
 
 /// `PERSIST key`

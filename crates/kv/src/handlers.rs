@@ -4,8 +4,8 @@ use dstore_resp::{COMMAND_COUNT, CommandId};
 
 use crate::evaluation::Handler;
 use crate::{
-    administer, bits, counters, dump, expiry, feed, geo, hash, hyperloglog, keys, lcs, list, object, random, rename,
-    scan, set, sort, stream, strings, versions, waiting, zset,
+    administer, bits, comparison, counters, dump, expiry, feed, geo, hash, hyperloglog, increx, keys, lcs, list,
+    object, random, rename, scan, set, sort, stream, strings, versions, waiting, zset,
 };
 
 /// The implementation of a command, if it can be evaluated.
@@ -52,7 +52,9 @@ const fn of_strings(id: CommandId) -> Option<Handler> {
         CommandId::PSetEx => strings::psetex,
         CommandId::GetEx => strings::getex,
         CommandId::GetDel => strings::getdel,
-        CommandId::DelIfEq => strings::delifeq,
+        CommandId::DelIfEq => comparison::delifeq,
+        CommandId::DelEx => comparison::delex,
+        CommandId::Digest => comparison::digest,
         CommandId::GetSet => strings::getset,
         CommandId::MGet => strings::mget,
         CommandId::MSet => strings::mset,
@@ -69,6 +71,7 @@ const fn of_strings(id: CommandId) -> Option<Handler> {
         CommandId::IncrBy => counters::incrby,
         CommandId::DecrBy => counters::decrby,
         CommandId::IncrByFloat => counters::incrbyfloat,
+        CommandId::IncrEx => increx::increx,
         _ => return None,
     })
 }
@@ -308,6 +311,7 @@ const fn of_walks(id: CommandId) -> Option<Handler> {
         CommandId::DbSize => keys::dbsize,
         CommandId::FlushDb => keys::flushdb,
         CommandId::FlushAll => keys::flushall,
+        CommandId::SwapDb => rename::swapdb,
         CommandId::RandomKey => random::randomkey,
         CommandId::Scan => scan::scan,
         CommandId::Keys => scan::keys,

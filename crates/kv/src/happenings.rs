@@ -1,4 +1,6 @@
-//! The keyspace events of a command, derived from its changes. So the commands themselves need no code for them.
+//! The keyspace events of a command, derived from its changes. So most commands need no code for them.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Group};
@@ -8,6 +10,7 @@ use crate::change::Change;
 use crate::evaluation::Command;
 use crate::events::Happening;
 use crate::stream::groups::is_new_consumer;
+use crate::zset::bounds::parse_score;
 
 /// A key changed by a command.
 struct Changed<'a> {
@@ -17,15 +20,20 @@ struct Changed<'a> {
     was_there: bool,
     /// Whether it existed but had expired.
     had_expired: bool,
+    /// Whether the new value has another type than the old one.
+    has_new_type: bool,
 }
 
 /// The events caused by a command's changes, in an entry at `stamp`. `ordinal` is the number of versions that others used before it.
 pub(crate) fn of_command(command: Command<'_>, changes: &[Change], (stamp, ordinal): (Stamp, u64)) -> Vec<Happening> {
-    if command.spec.group == Group::Scripting {
-        // The commands called by the script have already reported their events.
+    if command.spec.group == Group::Scripting || command.spec.id == CommandId::SwapDb {
+        // The commands called by a script have already reported their events. SWAPDB has none.
         return Vec::new();
     }
     let changed: Vec<Changed<'_>> = changes.iter().filter_map(|change| Changed::of(change, stamp)).collect();
+    if matches!(command.spec.id, CommandId::MSet | CommandId::MSetNx | CommandId::MSetEx) {
+        return of_several_strings(command, changed);
+    }
     let mut happened = Vec::new();
     if let Some(steps) = steps(command) {
         // RENAME and MOVE create the new key first, as Redis does.
@@ -59,35 +67,83 @@ pub(crate) fn of_command(command: Command<'_>, changes: &[Change], (stamp, ordin
     happened
 }
 
+/// Completes the events that a command has reported about its one key.
+pub(crate) fn around(told: Vec<Happening>, changes: &[Change], stamp: Stamp) -> Vec<Happening> {
+    let mut happened = Vec::new();
+    let data_key = told[0].data_key.clone();
+    let changed = match changes.iter().find_map(|change| Changed::of(change, stamp)) {
+        Some(changed) => changed,
+        // HSETEX has created a hash whose fields were due at once.
+        None if told[0].name == "hset" => {
+            Changed { data_key: &data_key, record: None, was_there: false, had_expired: false, has_new_type: false }
+        }
+        None => return told,
+    };
+    if changed.had_expired {
+        changed.push(b'x', "expired", &mut happened);
+    }
+    if !changed.was_there {
+        changed.push(b'n', "new", &mut happened);
+    }
+    happened.extend(told);
+    if changed.record.is_none() {
+        changed.push(b'g', "del", &mut happened);
+    }
+    happened
+}
+
+/// MSET and similar commands change a repeated key once, but report each time that it is named.
+fn of_several_strings(command: Command<'_>, changed: Vec<Changed<'_>>) -> Vec<Happening> {
+    let mut changed: BTreeMap<_, _> =
+        changed.into_iter().filter_map(|one| Some((key::decode(one.data_key).ok()?.key, one))).collect();
+    let (mut happened, sets_deadline) = (Vec::new(), sets_deadline(command));
+    for name in command.spec.keys(command.args) {
+        let Some(one) = changed.get_mut(&name[..]) else { continue };
+        match one.record {
+            Some(_) => one.tell(b'$', "set", &mut happened),
+            None => one.tell(b'g', "del", &mut happened),
+        }
+        if sets_deadline && one.expires() {
+            happened.insert(happened.len() - 1, Happening::new(b'g', "expire", one.data_key.clone()));
+        }
+        (one.was_there, one.had_expired, one.has_new_type) = (one.record.is_some(), false, false);
+    }
+    happened
+}
+
 /// What has happened to a stream of which a group has changed, and nothing else.
 fn of_group(command: Command<'_>, change: &Change) -> Option<Happening> {
     let Change::Sub { key: data_key, .. } = change else { return None };
     let head = Bytes::copy_from_slice(key::head(data_key).ok()?);
-    let changed = Changed { data_key: &head, record: Some(&head), was_there: true, had_expired: false };
+    let changed =
+        Changed { data_key: &head, record: Some(&head), was_there: true, had_expired: false, has_new_type: false };
     let (kind, name) = verb(command, &changed)?;
-    Some(Happening { kind, name, data_key: head.clone() })
+    Some(Happening::new(kind, name, head.clone()))
 }
 
 /// These commands create the consumer that they name if it does not exist.
 fn new_consumer(change: &Change, first_version: u64) -> Option<Happening> {
     let Change::Sub { key: data_key, record: Some(record) } = change else { return None };
     let data_key = key::head(data_key).ok().filter(|_| is_new_consumer(data_key, record, first_version))?;
-    Some(Happening { kind: b't', name: "xgroup-createconsumer", data_key: Bytes::copy_from_slice(data_key) })
+    Some(Happening::new(b't', "xgroup-createconsumer", Bytes::copy_from_slice(data_key)))
 }
 
 /// A key was evicted.
 pub(crate) fn evicted(data_key: &[u8]) -> Happening {
-    Happening { kind: b'e', name: "evicted", data_key: Bytes::copy_from_slice(data_key) }
+    Happening::new(b'e', "evicted", Bytes::copy_from_slice(data_key))
 }
 
 /// The events of a sweep: expired keys, and hashes with expired fields.
-pub(crate) fn of_sweep(changes: &[Change], stamp: Stamp) -> Vec<Happening> {
+pub(crate) fn of_sweep(changes: &[Change], mut fields: BTreeMap<Bytes, Vec<Bytes>>, stamp: Stamp) -> Vec<Happening> {
     let mut happened = Vec::new();
     for changed in changes.iter().filter_map(|change| Changed::of(change, stamp)) {
         if changed.had_expired {
             changed.push(b'x', "expired", &mut happened);
-        } else {
-            changed.tell(b'h', "hexpired", &mut happened);
+        } else if let Some(fields) = fields.remove(changed.data_key).filter(|fields| !fields.is_empty()) {
+            happened.push(Happening { fields, ..Happening::new(b'h', "hexpired", changed.data_key.clone()) });
+            if changed.record.is_none() {
+                changed.push(b'g', "del", &mut happened);
+            }
         }
     }
     happened
@@ -97,7 +153,15 @@ impl<'a> Changed<'a> {
     fn of(change: &'a Change, stamp: Stamp) -> Option<Changed<'a>> {
         let Change::Key { key, record, was } = change else { return None };
         let had_expired = was.is_some_and(|head| head.expired_at(stamp.ms()));
-        Some(Changed { data_key: key, record: record.as_ref(), was_there: was.is_some() && !had_expired, had_expired })
+        let is = record.as_ref().and_then(|record| Head::decode(record).ok());
+        let has_new_type = was.zip(is).is_some_and(|(was, is)| was.kind != is.kind);
+        Some(Changed {
+            data_key: key,
+            record: record.as_ref(),
+            was_there: was.is_some() && !had_expired,
+            had_expired,
+            has_new_type,
+        })
     }
 
     /// Whether this is the first (or second) key of a command with two keys.
@@ -110,7 +174,7 @@ impl<'a> Changed<'a> {
     }
 
     fn push(&self, kind: u8, name: &'static str, happened: &mut Vec<Happening>) {
-        happened.push(Happening { kind, name, data_key: self.data_key.clone() });
+        happened.push(Happening::new(kind, name, self.data_key.clone()));
     }
 
     /// Adds the event, and related events before and after it.
@@ -118,21 +182,37 @@ impl<'a> Changed<'a> {
         if self.had_expired {
             self.push(b'x', "expired", happened);
         }
-        // COPY removes what it replaces first; RENAME and MOVE have said it already.
+        // COPY and RESTORE remove what they replace first; RENAME and MOVE have said it already.
         let is_new = match name {
-            "copy_to" => true,
+            "copy_to" | "restore" => true,
             "rename_to" | "move_to" => false,
             _ => self.record.is_some() && !self.was_there,
         };
         if is_new {
             self.push(b'n', "new", happened);
         }
+        let replaces_last = matches!(name, "copy_to" | "rename_to" | "restore");
+        if !replaces_last && (name == "set" || name.ends_with("store")) {
+            self.tell_replaced(happened);
+        }
         if self.record.is_some() || self.was_there {
             self.push(kind, name, happened);
+        }
+        if replaces_last {
+            self.tell_replaced(happened);
         }
         // The last element was removed, and with it the key.
         if self.record.is_none() && self.was_there && kind != b'g' {
             self.push(b'g', "del", happened);
+        }
+    }
+
+    fn tell_replaced(&self, happened: &mut Vec<Happening>) {
+        if self.was_there {
+            self.push(b'o', "overwritten", happened);
+            if self.has_new_type {
+                self.push(b'c', "type_changed", happened);
+            }
         }
     }
 
@@ -178,7 +258,7 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
     }
     let name = match spec.id {
         CommandId::Set | CommandId::SetNx | CommandId::SetEx | CommandId::PSetEx | CommandId::GetSet => "set",
-        CommandId::MSet | CommandId::MSetNx | CommandId::MSetEx | CommandId::BitOp | CommandId::KvCas => "set",
+        CommandId::BitOp | CommandId::KvCas => "set",
         CommandId::BitField => "setbit",
         CommandId::Incr | CommandId::Decr | CommandId::IncrBy | CommandId::DecrBy => "incrby",
         CommandId::PfMerge => "pfadd",
@@ -186,17 +266,23 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         CommandId::GetEx => return Some((b'g', "expire")),
         CommandId::PExpire | CommandId::ExpireAt | CommandId::PExpireAt => "expire",
         CommandId::Copy => "copy_to",
+        CommandId::RestoreAsking => "restore",
         CommandId::Sort => return Some((b'l', "sortstore")),
         CommandId::LPushX => "lpush",
         CommandId::RPushX => "rpush",
         CommandId::BLPop => "lpop",
         CommandId::BRPop => "rpop",
         CommandId::LMPop | CommandId::BLMPop => where_from(args, ["lpop", "rpop"]),
-        CommandId::HMSet | CommandId::HSetNx | CommandId::HSetEx => "hset",
-        CommandId::HGetDel => "hdel",
-        CommandId::HGetEx if has(b"persist") => "hpersist",
-        CommandId::HGetEx | CommandId::HPExpire | CommandId::HExpireAt | CommandId::HPExpireAt => "hexpire",
-        CommandId::ZAdd if has(b"incr") => "zincr",
+        // These report their own events, unless they have only removed expired fields.
+        CommandId::HDel | CommandId::HGetDel => "hexpired",
+        CommandId::ZAdd
+            if args[2..]
+                .iter()
+                .take_while(|arg| parse_score(arg).is_none())
+                .any(|arg| arg.eq_ignore_ascii_case(b"incr")) =>
+        {
+            "zincr"
+        }
         CommandId::ZIncrBy => "zincr",
         CommandId::GeoAdd => "zadd",
         CommandId::GeoRadius | CommandId::GeoRadiusByMember => "georadiusstore",

@@ -24,10 +24,6 @@ use crate::zset::SortedSet;
 const EMBEDDED_BYTES_MAX: usize = 44;
 /// Longest text that Redis stores as a number.
 const NUMBER_BYTES_MAX: usize = 20;
-/// Redis shares smaller integers between all keys.
-const SHARED_INTEGERS: i64 = 10_000;
-/// The reference count that Redis reports for shared integers.
-const SHARED_REFERENCES: i64 = i32::MAX as i64;
 
 /// Default number of members that MEMORY USAGE samples.
 pub(crate) const MEMORY_SAMPLES: usize = 5;
@@ -70,13 +66,9 @@ fn collection_encoding(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> R
     })
 }
 
-/// `OBJECT REFCOUNT key`
+/// `OBJECT REFCOUNT key`: no value is shared.
 pub(crate) fn refcount(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let Some(record) = evaluation.read(&command.args[2])? else {
-        return Ok(Reply::Null);
-    };
-    let shared = number(evaluation, &record)?.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number));
-    Ok(Reply::Integer(if shared { SHARED_REFERENCES } else { 1 }))
+    Ok(evaluation.read(&command.args[2])?.map_or(Reply::Null, |_| Reply::Integer(1)))
 }
 
 /// `OBJECT IDLETIME key`: seconds since the last write. Reads are not tracked.

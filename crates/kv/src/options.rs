@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::{CommandSpec, Reply};
 
+use crate::comparison::Comparison;
 use crate::errors;
 use crate::evaluation::Evaluation;
 use crate::number::parse_i64;
@@ -24,7 +25,7 @@ impl TimeForm {
     pub(crate) const PXAT: TimeForm = TimeForm { seconds: false, absolute: true };
 
     /// The form that belongs to an option of SET.
-    fn named(option: &[u8]) -> Option<TimeForm> {
+    pub(crate) fn named(option: &[u8]) -> Option<TimeForm> {
         [(&b"EX"[..], Self::EX), (b"PX", Self::PX), (b"EXAT", Self::EXAT), (b"PXAT", Self::PXAT)]
             .into_iter()
             .find(|(name, _)| option.eq_ignore_ascii_case(name))
@@ -51,8 +52,8 @@ pub(crate) enum TtlOption<'a> {
 pub(crate) struct SetOptions<'a> {
     pub(crate) if_absent: bool,
     pub(crate) if_present: bool,
-    /// IFEQ: the required current value.
-    pub(crate) if_equal: Option<&'a Bytes>,
+    /// A condition on the current value, with its argument.
+    pub(crate) comparison: Option<(Comparison, &'a Bytes)>,
     pub(crate) get: bool,
     pub(crate) ttl: TtlOption<'a>,
 }
@@ -64,13 +65,15 @@ impl<'a> SetOptions<'a> {
         let mut rest = args.iter();
         while let Some(option) = rest.next() {
             let is = |name: &[u8]| option.eq_ignore_ascii_case(name);
-            let has_condition = options.if_absent || options.if_present || options.if_equal.is_some();
-            if is(b"NX") && (options.if_absent || !has_condition) {
+            if is(b"NX") && !options.if_present {
                 options.if_absent = true;
-            } else if is(b"XX") && (options.if_present || !has_condition) {
+            } else if is(b"XX") && !options.if_absent {
                 options.if_present = true;
-            } else if is(b"IFEQ") && !has_condition {
-                options.if_equal = Some(rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?);
+            } else if let Some(comparison) = Comparison::named(option)
+                && !(options.if_absent || options.if_present)
+                && options.comparison.is_none_or(|(earlier, _)| earlier == comparison)
+            {
+                options.comparison = Some((comparison, rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?));
             } else if is(b"GET") {
                 options.get = true;
             } else if is(b"KEEPTTL") && matches!(options.ttl, TtlOption::Unsaid | TtlOption::Keep) {
@@ -98,11 +101,7 @@ pub(crate) fn parse_getex(args: &[Bytes]) -> Result<TtlOption<'_>, Stop> {
 }
 
 /// Parses EX, PX, EXAT or PXAT with its time. The same option may be repeated, and the last one counts; different ones are an error.
-pub(crate) fn expire_option<'a>(
-    before: TtlOption<'a>,
-    option: &[u8],
-    time: Option<&'a Bytes>,
-) -> Result<TtlOption<'a>, Stop> {
+fn expire_option<'a>(before: TtlOption<'a>, option: &[u8], time: Option<&'a Bytes>) -> Result<TtlOption<'a>, Stop> {
     match (TimeForm::named(option), time, before) {
         (Some(form), Some(time), TtlOption::Unsaid) => Ok(TtlOption::Expire(form, time)),
         (Some(form), Some(time), TtlOption::Expire(same, _)) if same == form => Ok(TtlOption::Expire(form, time)),

@@ -1,16 +1,28 @@
-//! Moves and copies values: RENAME, RENAMENX, COPY, MOVE.
+//! Moves and copies values: RENAME, RENAMENX, COPY, MOVE, SWAPDB.
 //!
 //! A value's records contain its key, so all of these rewrite it, including chunks. The expiry is kept.
 
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::layout::Kind;
+use dstore_storage::Direction;
+use dstore_storage::layout::{Kind, key};
 
+use crate::change::Change;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, Slot};
 use crate::number::parse_int;
 use crate::stop::Stop;
 use crate::value::chunk_bits;
+use crate::walk::walk;
+
+/// SWAPDB rewrites both databases in one log entry. These limits are for both together.
+const SWAPPED_KEYS_MAX: u64 = 50_000;
+const SWAPPED_BYTES_MAX: usize = 32 << 20;
+const SWAP_TOO_LARGE: &str = "ERR SWAPDB rewrites both databases, which may have 50000 keys and 32 MiB together; let the clients \
+    SELECT the other database instead";
 
 /// `RENAME key newkey`
 pub(crate) fn rename(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -91,6 +103,45 @@ pub(crate) fn move_to(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     transfer(evaluation, &from, to)?;
     evaluation.remove(&from);
     Ok(Reply::Integer(1))
+}
+
+/// `SWAPDB index index`
+pub(crate) fn swapdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    parse_int(&command.args[1]).map_err(|_| Stop::error("ERR invalid first DB index"))?;
+    parse_int(&command.args[2]).map_err(|_| Stop::error("ERR invalid second DB index"))?;
+    let (one, other) = (database(evaluation, &command.args[1])?, database(evaluation, &command.args[2])?);
+    if one == other {
+        return Ok(Reply::OK);
+    }
+    if evaluation.view.key_count(one)? + evaluation.view.key_count(other)? > SWAPPED_KEYS_MAX {
+        return Err(Stop::error(SWAP_TOO_LARGE));
+    }
+    let mut bytes_left = SWAPPED_BYTES_MAX;
+    let mut take = |bytes: usize| -> Result<(), Stop> {
+        bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| Stop::error(SWAP_TOO_LARGE))?;
+        Ok(())
+    };
+    let mut names = BTreeSet::new();
+    for span in [one, other].map(key::db_span) {
+        walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
+            take(entry.user_key.len())?;
+            names.insert(entry.user_key);
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    for name in names {
+        let earlier = evaluation.changes.len();
+        // A command does not see its own changes, so the second direction still reads the old value.
+        for (from, to) in [(one, other), (other, one)] {
+            let (from, to) = (evaluation.open_in(from, &name)?, evaluation.open_in(to, &name)?);
+            match from.live() {
+                Some(_) => transfer(evaluation, &from, to)?,
+                None => evaluation.remove(&to),
+            }
+        }
+        take(evaluation.changes[earlier..].iter().map(Change::bytes_len).sum())?;
+    }
+    Ok(Reply::OK)
 }
 
 /// Copies the value and expiry of `from` to `to`.

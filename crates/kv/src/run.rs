@@ -38,13 +38,18 @@ pub(crate) fn run(
     let needs_time = evaluation.met_expired();
     let (reply, needs_time) = match result {
         Ok(reply) => {
-            let mut outcome = evaluation.into_outcome(reply);
+            let mut messages = Vec::new();
             if wanted.is_any()
                 && let Mode::Write { stamp, ordinal } = mode
             {
-                let happened = happenings::of_command(command, &outcome.changes, (stamp, ordinal));
-                outcome.messages.extend(wanted.messages(&happened));
+                let happened = match evaluation.take_told() {
+                    told if told.is_empty() => happenings::of_command(command, &evaluation.changes, (stamp, ordinal)),
+                    told => happenings::around(told, &evaluation.changes, stamp),
+                };
+                messages = wanted.messages(&happened);
             }
+            let mut outcome = evaluation.into_outcome(reply);
+            outcome.messages.append(&mut messages);
             assert!(outcome.changes.is_empty() || matches!(mode, Mode::Write { .. }), "a read changes nothing");
             return Ok(outcome);
         }

@@ -3,7 +3,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_resp::{Reply, glob_matches};
+use dstore_resp::{CommandId, Reply, glob_matches};
 use dstore_storage::Direction;
 use dstore_storage::layout::{Kind, key};
 
@@ -62,28 +62,22 @@ pub(crate) struct ScanOptions<'a> {
     pub(crate) pattern: &'a [u8],
     /// How many keys or members to visit.
     pub(crate) count: u64,
-    /// HSCAN: return fields without values.
+    /// NOVALUES of HSCAN, NOSCORES of ZSCAN.
     pub(crate) without_values: bool,
     /// Only keys of this type; `Some(None)` is a type that no key has.
     kind: Option<Option<Kind>>,
 }
 
 impl<'a> ScanOptions<'a> {
-    fn parse(args: &'a [Bytes]) -> Result<ScanOptions<'a>, Stop> {
-        ScanOptions::parse_where(args, false)
-    }
-
-    /// The options for scanning members: NOVALUES is allowed, TYPE is not.
-    pub(crate) fn parse_for_members(args: &'a [Bytes]) -> Result<ScanOptions<'a>, Stop> {
-        ScanOptions::parse_where(args, true)
-    }
-
-    fn parse_where(args: &'a [Bytes], of_members: bool) -> Result<ScanOptions<'a>, Stop> {
+    pub(crate) fn parse(id: CommandId, args: &'a [Bytes]) -> Result<ScanOptions<'a>, Stop> {
         let mut options = ScanOptions { pattern: b"*", count: 10, without_values: false, kind: None };
         let mut rest = args.iter();
         while let Some(option) = rest.next() {
             let option = option.to_ascii_uppercase();
-            if of_members && option == b"NOVALUES" {
+            if option == b"NOVALUES" && id != CommandId::HScan {
+                return Err(Stop::error(errors::NOVALUES));
+            }
+            if option == b"NOVALUES" || (option == b"NOSCORES" && id == CommandId::ZScan) {
                 options.without_values = true;
                 continue;
             }
@@ -97,7 +91,7 @@ impl<'a> ScanOptions<'a> {
                         .filter(|count| *count > 0)
                         .ok_or_else(|| Stop::error(errors::SYNTAX))?;
                 }
-                b"TYPE" if !of_members => {
+                b"TYPE" if id == CommandId::Scan => {
                     let known = Kind::ALL.into_iter().find(|kind| value.eq_ignore_ascii_case(kind.name().as_bytes()));
                     options.kind = Some(known);
                 }
@@ -114,7 +108,7 @@ const EXTRA_KEYS_MAX: u64 = 1_000;
 /// `SCAN cursor [MATCH pattern] [COUNT n] [TYPE type]`, in key order.
 pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let cursor = parse_cursor(&command.args[1]).ok_or_else(|| Stop::error("ERR invalid cursor"))?;
-    let options = ScanOptions::parse(&command.args[2..])?;
+    let options = ScanOptions::parse(command.spec.id, &command.args[2..])?;
     check_pattern(evaluation.context.limits, options.pattern)?;
     let db = evaluation.context.db;
     let span = pattern_span(db, options.pattern);
@@ -209,14 +203,14 @@ impl Batch<'_> {
     }
 }
 
-/// Parses a cursor as Redis does, with C's `strtoul`: a sign is allowed, negative numbers wrap around, an empty text is
-/// 0, and a NUL ends the text. No spaces.
+/// Parses a cursor as Redis 7.0 does, with C's `strtoul`: a sign is allowed, negative numbers wrap around, an empty text is
+/// 0, and a NUL ends the text. Spaces may stand before it.
 pub(crate) fn parse_cursor(text: &[u8]) -> Option<u64> {
     let text = text.split(|byte| *byte == 0).next().unwrap_or(text);
     if text.is_empty() {
         return Some(0);
     }
-    let (negative, digits) = match text {
+    let (negative, digits) = match text.trim_ascii_start() {
         [b'-', digits @ ..] => (true, digits),
         [b'+', digits @ ..] => (false, digits),
         digits => (false, digits),
@@ -304,11 +298,12 @@ mod tests {
     fn cursors_are_read_as_strtoul_reads_them() {
         assert_eq!(parse_cursor(b""), Some(0));
         assert_eq!(parse_cursor(b"007"), Some(7));
+        assert_eq!(parse_cursor(b" 7"), Some(7));
         assert_eq!(parse_cursor(b"+7"), Some(7));
         assert_eq!(parse_cursor(b"7\0x"), Some(7));
         assert_eq!(parse_cursor(b"-1"), Some(u64::MAX));
         assert_eq!(parse_cursor(b"18446744073709551615"), Some(u64::MAX));
-        for bad in ["18446744073709551616", "-", "+", "x", "1x", " 1", "1 ", "--1"] {
+        for bad in ["18446744073709551616", "-", "+", "x", "1x", " ", "1 ", "--1"] {
             assert_eq!(parse_cursor(bad.as_bytes()), None, "{bad}");
         }
     }

@@ -60,7 +60,7 @@ impl Shared {
                     self.events = events;
                     Ok(())
                 }
-                None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+                None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'."),
             }),
             "maxmemory" => Some(match parse_bytes(value) {
                 Some(bytes) => {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::layout::{Head, Kind, key};
 
+use crate::comparison::Comparison;
 use crate::draft::Draft;
 use crate::error::ViewError;
 use crate::errors;
@@ -83,7 +84,7 @@ fn value_of(evaluation: &Evaluation<'_>, key: &[u8], room: &mut ReplyRoom<'_>) -
     Ok(value_reply(evaluation.view, record)?)
 }
 
-/// `SET key value [NX | XX | IFEQ value] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+/// `SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
 pub(crate) fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = SetOptions::parse(&command.args[3..])?;
     let new_deadline_ms = match options.ttl {
@@ -91,15 +92,15 @@ pub(crate) fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
         _ => None,
     };
     let key = &command.args[1];
-    let is_read = options.get || options.if_equal.is_some();
+    let is_read = options.get || options.comparison.is_some();
     let slot = if is_read { evaluation.open_as(Kind::String, key)? } else { evaluation.open(key)? };
     let present = slot.live().is_some();
     let old = if options.get { slot.string(evaluation.view)? } else { Reply::Null };
-    let differs = match options.if_equal {
-        Some(value) => !holds(evaluation, &slot, value)?,
-        None => false,
-    };
-    if (options.if_absent && present) || (options.if_present && !present) || differs {
+    let holds = |(comparison, given): (Comparison, &Bytes)| comparison.holds(evaluation, &slot, given);
+    if (options.if_absent && present)
+        || (options.if_present && !present)
+        || !options.comparison.map_or(Ok(true), holds)?
+    {
         return Ok(old);
     }
     let expires_at_ms = match options.ttl {
@@ -108,25 +109,6 @@ pub(crate) fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
     };
     put_until(evaluation, &slot, &command.args[2], expires_at_ms)?;
     Ok(if options.get { old } else { Reply::OK })
-}
-
-/// Whether a slot has this string as its current value.
-fn holds(evaluation: &Evaluation<'_>, slot: &Slot, value: &[u8]) -> Result<bool, Stop> {
-    match slot.live() {
-        // Compare lengths first, to avoid reading a long value.
-        Some(record) if record.len() == value.len() => Ok(record.value(evaluation.view)? == value),
-        _ => Ok(false),
-    }
-}
-
-/// `DELIFEQ key value`
-pub(crate) fn delifeq(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let slot = evaluation.open_as(Kind::String, &command.args[1])?;
-    let is_equal = holds(evaluation, &slot, &command.args[2])?;
-    if is_equal {
-        evaluation.remove(&slot);
-    }
-    Ok(Reply::Integer(is_equal.into()))
 }
 
 /// Stores a value whose expiry may already have passed (EXAT or PXAT in the past); the key is then removed instead.
@@ -302,11 +284,11 @@ pub(crate) fn msetnx(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 /// `MSETEX n key value ... [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
 pub(crate) fn msetex(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let count = parse_i64(&command.args[1]).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
-    let count = count.ok_or_else(|| Stop::error("ERR invalid numkeys value or out of range"))?;
+    let count = count.ok_or_else(|| Stop::error("ERR invalid numkeys value"))?;
     let split = command.args[2..].split_at_checked(2 * count as usize);
-    let (pairs, options) = split.ok_or_else(|| Stop::error(errors::SYNTAX))?;
+    let (pairs, options) = split.ok_or_else(|| Stop::error("ERR wrong number of key-value pairs"))?;
     let options = SetOptions::parse(options)?;
-    if options.get || options.if_equal.is_some() {
+    if options.get || options.comparison.is_some() {
         return Err(Stop::error(errors::SYNTAX));
     }
     let new_deadline_ms = match options.ttl {
@@ -346,7 +328,8 @@ fn last_pairs(pairs: &[Bytes]) -> Vec<(&Bytes, &Bytes)> {
     pairs().filter(|(at, pair)| last[&pair[0]] == *at).map(|(_, pair)| (&pair[0], &pair[1])).collect()
 }
 
-/// The keys of a command without duplicates.
-pub(crate) fn distinct(keys: &[Bytes]) -> BTreeSet<&Bytes> {
-    keys.iter().collect()
+/// The keys of a command in their order, without duplicates.
+pub(crate) fn distinct(keys: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+    let mut seen = BTreeSet::new();
+    keys.iter().filter(move |key| keys.len() == 1 || seen.insert(*key))
 }

@@ -3,6 +3,7 @@
 //! The leader asks [`next_deadline`] when to sweep; then it evaluates [`sweep`] and logs the effects like those of a
 //! command. Nothing else removes expired keys: they are invisible at once and removed soon after.
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
@@ -83,8 +84,16 @@ pub fn sweep(
 
     let nothing_due = due.is_empty();
     let (range, room) = (owner.range, SweepRoom::new(index_records_max));
-    let mut removal =
-        Removal { view, range, stamp, effects: Vec::new(), changes: Changes::new(), swept_sets: Vec::new(), room };
+    let mut removal = Removal {
+        view,
+        range,
+        stamp,
+        effects: Vec::new(),
+        changes: Changes::new(),
+        fields: BTreeMap::new(),
+        swept_sets: Vec::new(),
+        room,
+    };
     // Nothing is logged, so no entry keeps later stamps, and the deadlines they set, above this one.
     let mut resume = if nothing_due { from } else { (now_ms + 1).into() };
     for (deadline_ms, data_key) in due {
@@ -96,10 +105,10 @@ pub fn sweep(
             break;
         }
     }
-    let Removal { mut effects, changes, .. } = removal;
+    let Removal { mut effects, changes, fields, .. } = removal;
     let keys_removed =
         changes.iter().filter(|change| matches!(change, Change::Key { record: None, .. })).count() as u64;
-    let happened = of_sweep(&changes, stamp);
+    let happened = of_sweep(&changes, fields, stamp);
     settle(changes, owner, stamp, view, &mut effects)?;
     Ok(Sweep { effects, keys_removed, happened, resume, more })
 }
@@ -113,6 +122,8 @@ struct Removal<'a> {
     effects: Vec<WriteOp>,
     /// Expired keys, and hashes with expired fields.
     changes: Changes,
+    /// The expired fields of each hash.
+    fields: BTreeMap<Bytes, Vec<Bytes>>,
     /// The sorted sets whose detached pages are all deleted. The index may name one several times.
     swept_sets: Vec<Bytes>,
     room: SweepRoom,
@@ -164,6 +175,7 @@ impl Removal<'_> {
                 self.room.records = records.max(1);
                 let swept = hash::sweep::sweep(self.view, &data_key, self.stamp, &mut self.room)?;
                 self.changes.extend(swept.changes);
+                self.fields.insert(data_key.clone(), swept.fields);
                 return Ok(!swept.more);
             }
             _ => self.effects.push(WriteOp::Delete { key: index_key }),

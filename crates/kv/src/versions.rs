@@ -31,7 +31,7 @@ pub(crate) fn stamp(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<R
 pub(crate) fn cas(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let expected = parse_version(&command.args[2]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
     let options = SetOptions::parse(&command.args[4..])?;
-    if options.if_absent || options.if_present || options.if_equal.is_some() || options.get {
+    if options.if_absent || options.if_present || options.comparison.is_some() || options.get {
         return Err(Stop::error(errors::SYNTAX));
     }
     let new_deadline_ms = match options.ttl {

@@ -1,4 +1,4 @@
-//! BITOP: AND, OR, XOR and NOT of whole values. Reads one source at a time, so memory is bounded by two values.
+//! BITOP: combines whole values bit by bit. Reads one source at a time, so memory is bounded by three values.
 
 use bytes::Bytes;
 use dstore_resp::Reply;
@@ -14,20 +14,37 @@ enum Operation {
     Or,
     Xor,
     Not,
+    /// In the first source, and in no other.
+    Diff,
+    /// Not in the first source, but in another.
+    Diff1,
+    /// In the first source, and in another.
+    AndOr,
+    /// In exactly one source.
+    One,
 }
 
-/// `BITOP AND|OR|XOR|NOT destkey key ...`: missing keys and bytes count as zeros. Returns the length of the result.
+/// `BITOP AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE destkey key ...`: missing keys and bytes count as zeros. Returns the length of the result.
 pub(crate) fn bitop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let operation = match command.args[1].to_ascii_uppercase().as_slice() {
+    let name = command.args[1].to_ascii_uppercase();
+    let operation = match name.as_slice() {
         b"AND" => Operation::And,
         b"OR" => Operation::Or,
         b"XOR" => Operation::Xor,
         b"NOT" => Operation::Not,
+        b"DIFF" => Operation::Diff,
+        b"DIFF1" => Operation::Diff1,
+        b"ANDOR" => Operation::AndOr,
+        b"ONE" => Operation::One,
         _ => return Err(Stop::error(errors::SYNTAX)),
     };
     let sources = &command.args[3..];
     if operation == Operation::Not && sources.len() != 1 {
         return Err(Stop::error("ERR BITOP NOT must be called with a single source key."));
+    }
+    if matches!(operation, Operation::Diff | Operation::Diff1 | Operation::AndOr) && sources.len() < 2 {
+        let text = format!("ERR BITOP {} must be called with at least two source keys.", name.escape_ascii());
+        return Err(Stop::Reply(Reply::error(text)));
     }
     let result = combine(evaluation, operation, sources)?;
     let slot = evaluation.open(&command.args[2])?;
@@ -41,31 +58,45 @@ pub(crate) fn bitop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 }
 
 fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes]) -> Result<Vec<u8>, Stop> {
-    let mut result: Option<Vec<u8>> = None;
-    for key in sources {
+    let read = |key: &Bytes| -> Result<Bytes, Stop> {
         let record = evaluation.read_as(Kind::String, key)?;
-        let source = record.map_or(Ok(Bytes::new()), |record| record.into_value(evaluation.view))?;
-        let Some(result) = &mut result else {
-            result = Some(source.to_vec());
-            continue;
-        };
-        if result.len() < source.len() {
-            result.resize(source.len(), 0);
-        }
-        let (together, alone) = result.split_at_mut(source.len());
-        let pairs = together.iter_mut().zip(&source[..]);
+        Ok(record.map_or(Ok(Bytes::new()), |record| record.into_value(evaluation.view))?)
+    };
+    // `others` has the bits of all sources but the first; for ONE, the bits that came twice.
+    let (mut result, mut others) = (read(&sources[0])?.to_vec(), Vec::new());
+    for key in &sources[1..] {
+        let source = read(key)?;
         match operation {
-            Operation::And => {
-                pairs.for_each(|(left, right)| *left &= right);
-                alone.fill(0);
+            Operation::And => merge(&mut result, &source, |left, right| left & right).fill(0),
+            Operation::Or => _ = merge(&mut result, &source, |left, right| left | right),
+            Operation::Xor | Operation::Not => _ = merge(&mut result, &source, |left, right| left ^ right),
+            Operation::Diff | Operation::Diff1 | Operation::AndOr => {
+                _ = merge(&mut others, &source, |left, right| left | right)
             }
-            Operation::Or => pairs.for_each(|(left, right)| *left |= right),
-            Operation::Xor | Operation::Not => pairs.for_each(|(left, right)| *left ^= right),
+            Operation::One => {
+                others.resize(result.len(), 0);
+                others
+                    .iter_mut()
+                    .zip(result.iter().zip(&source[..]))
+                    .for_each(|(twice, (seen, new))| *twice |= seen & new);
+                merge(&mut result, &source, |left, right| left | right);
+            }
         }
     }
-    let mut result = result.unwrap_or_default();
-    if operation == Operation::Not {
-        result.iter_mut().for_each(|byte| *byte = !*byte);
+    match operation {
+        Operation::And | Operation::Or | Operation::Xor => {}
+        Operation::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
+        Operation::Diff | Operation::One => _ = merge(&mut result, &others, |left, right| left & !right),
+        Operation::Diff1 => merge(&mut result, &others, |left, right| !left & right).fill(0),
+        Operation::AndOr => merge(&mut result, &others, |left, right| left & right).fill(0),
     }
     Ok(result)
+}
+
+/// Combines `source` into `result`, which grows to its length. Returns the bytes of `result` beyond the source.
+fn merge<'r>(result: &'r mut Vec<u8>, source: &[u8], combine: impl Fn(u8, u8) -> u8) -> &'r mut [u8] {
+    result.resize(result.len().max(source.len()), 0);
+    let (together, beyond) = result.split_at_mut(source.len());
+    together.iter_mut().zip(source).for_each(|(left, right)| *left = combine(*left, *right));
+    beyond
 }

@@ -90,21 +90,17 @@ fn bit_range(len: usize, start: i64, end: i64, of_bits: bool) -> Range<usize> {
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`
 pub(crate) fn bitcount(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let Some(record) = evaluation.read_as(Kind::String, &command.args[1])? else {
-        return Ok(Reply::Integer(0));
-    };
     let position = |text: &[u8]| parse_i64(text).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER));
-    let range = match &command.args[2..] {
-        [] => 0..8 * record.len(),
-        [start, end, unit @ ..] if unit.len() <= 1 => {
-            let (start, end) = (position(start)?, position(end)?);
-            if start < 0 && end < 0 && start > end {
-                return Ok(Reply::Integer(0));
-            }
-            bit_range(record.len(), start, end, counts_bits(unit.first())?)
-        }
+    let (start, end, of_bits) = match &command.args[2..] {
+        [] => (0, -1, false),
+        [start, end, unit @ ..] if unit.len() <= 1 => (position(start)?, position(end)?, counts_bits(unit.first())?),
         _ => return Err(Stop::error(errors::SYNTAX)),
     };
+    let is_backwards = start < 0 && end < start;
+    let Some(record) = evaluation.read_as(Kind::String, &command.args[1])?.filter(|_| !is_backwards) else {
+        return Ok(Reply::Integer(0));
+    };
+    let range = bit_range(record.len(), start, end, of_bits);
     let bytes = record.part(evaluation.view, range.start / 8..range.end.div_ceil(8))?;
     let mut count = ones(&bytes);
     if let (Some(first), Some(last)) = (bytes.first(), bytes.last()) {
@@ -138,19 +134,18 @@ pub(crate) fn bitpos(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
         1 => true,
         _ => return Err(Stop::error("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(record) = evaluation.read_as(Kind::String, &command.args[1])? else {
-        return Ok(Reply::Integer(if bit { -1 } else { 0 }));
-    };
-    let (range, end_given) = match &command.args[3..] {
-        [] => (0..8 * record.len(), false),
-        [start] => (bit_range(record.len(), position(start)?, -1, false), false),
+    let (start, of_bits, end) = match &command.args[3..] {
+        [] => (0, false, None),
+        [start] => (position(start)?, false, None),
         [start, end, unit @ ..] if unit.len() <= 1 => {
-            let start = position(start)?;
-            let of_bits = counts_bits(unit.first())?;
-            (bit_range(record.len(), start, position(end)?, of_bits), true)
+            (position(start)?, counts_bits(unit.first())?, Some(position(end)?))
         }
         _ => return Err(Stop::error(errors::SYNTAX)),
     };
+    let Some(record) = evaluation.read_as(Kind::String, &command.args[1])? else {
+        return Ok(Reply::Integer(if bit { -1 } else { 0 }));
+    };
+    let range = bit_range(record.len(), start, end.unwrap_or(-1), of_bits);
     if range.is_empty() {
         return Ok(Reply::Integer(-1));
     }
@@ -158,7 +153,7 @@ pub(crate) fn bitpos(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let found = match first_bit(&bytes, bit, range.start % 8) {
         Some(at) if range.start / 8 * 8 + at < range.end => (range.start / 8 * 8 + at) as i64,
         // Without an `end`, the string counts as followed by infinitely many zeros.
-        _ if !bit && !end_given => range.end as i64,
+        _ if !bit && end.is_none() => range.end as i64,
         _ => -1,
     };
     Ok(Reply::Integer(found))

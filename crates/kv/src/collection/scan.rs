@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use crate::evaluation::Evaluation;
+use crate::evaluation::{Command, Evaluation};
 use crate::scan::{ScanOptions, check_pattern, parse_cursor, pattern_matches};
 use crate::stop::Stop;
 
@@ -20,10 +20,15 @@ impl<'a> MemberScan<'a> {
         parse_cursor(text).ok_or_else(|| Stop::error("ERR invalid cursor"))
     }
 
-    pub(crate) fn new(evaluation: &Evaluation<'_>, cursor: u64, options: &'a [Bytes]) -> Result<MemberScan<'a>, Stop> {
-        let options = ScanOptions::parse_for_members(options)?;
+    pub(crate) fn new(evaluation: &Evaluation<'_>, cursor: u64, command: Command<'a>) -> Result<MemberScan<'a>, Stop> {
+        let options = ScanOptions::parse(command.spec.id, &command.args[3..])?;
         check_pattern(evaluation.context.limits, options.pattern)?;
         Ok(MemberScan { cursor, options })
+    }
+
+    /// Whether one call returns all members, whatever its COUNT. Redis does so for its compact encodings, and applications rely on it.
+    pub(crate) fn is_whole(evaluation: &Evaluation<'_>, encoding: &str, len: u64) -> bool {
+        !matches!(encoding, "hashtable" | "skiplist") && len <= evaluation.context.limits.scan_count_max
     }
 
     /// How many members to visit.

@@ -49,6 +49,39 @@ impl Extended {
     /// Zero.
     pub(crate) const ZERO: Extended = Extended::Finite { negative: false, significand: 0, exponent: EXPONENT_MIN };
 
+    /// The largest finite number.
+    pub(crate) const MAX: Extended =
+        Extended::Finite { negative: false, significand: u64::MAX, exponent: EXPONENT_MAX };
+
+    pub(crate) fn is_finite(self) -> bool {
+        matches!(self, Extended::Finite { .. })
+    }
+
+    pub(crate) const fn negated(mut self) -> Extended {
+        let (Extended::Finite { negative, .. } | Extended::Infinite { negative }) = &mut self;
+        *negative = !*negative;
+        self
+    }
+
+    pub(crate) fn to_f64(self) -> f64 {
+        let (negative, magnitude) = match self {
+            // Two steps, since the power alone may be out of range.
+            Extended::Finite { negative, significand, exponent } => {
+                (negative, significand as f64 * 2_f64.powi(exponent / 2) * 2_f64.powi(exponent - exponent / 2))
+            }
+            Extended::Infinite { negative } => (negative, f64::INFINITY),
+        };
+        if negative { -magnitude } else { magnitude }
+    }
+
+    pub(crate) fn is_below(self, other: Extended) -> bool {
+        // With gradual underflow, only equal numbers have a difference of zero.
+        matches!(
+            self.sum(other.negated()),
+            Some(Extended::Finite { negative: true, significand: 1.., .. } | Extended::Infinite { negative: true })
+        )
+    }
+
     /// The nearest number to `(-1)^negative * (wide + d) * 2^exponent`, where `d` is 0, or anything between 0 and 1 if
     /// `inexact`; then `wide` must have 66 bits or more.
     fn rounded(negative: bool, wide: u128, inexact: bool, exponent: i64) -> Extended {

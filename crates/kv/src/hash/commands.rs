@@ -14,7 +14,7 @@ use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::extended::Extended;
 use crate::number::parse_i64;
-use crate::random::parse_count;
+use crate::random::parse_count_with;
 use crate::stop::Stop;
 
 /// `HSET key field value ...`
@@ -39,6 +39,7 @@ fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<i64, Sto
     for pair in pairs.chunks_exact(2) {
         added += i64::from(!hash.put(evaluation, &pair[0], &pair[1], None)?);
     }
+    hash.tell(evaluation, "hset", pairs.iter().step_by(2));
     hash.store(evaluation)?;
     Ok(added)
 }
@@ -50,6 +51,7 @@ pub(crate) fn hsetnx(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
         return Ok(Reply::Integer(0));
     }
     hash.put(evaluation, &command.args[2], &command.args[3], None)?;
+    hash.tell(evaluation, "hset", [&command.args[2]]);
     hash.store(evaluation)?;
     Ok(Reply::Integer(1))
 }
@@ -78,7 +80,10 @@ pub(crate) fn hdel(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let mut hash = Hash::open(evaluation, &command.args[1])?;
     let (before, mut removed) = (hash.len, 0);
     for name in &command.args[2..] {
-        removed += i64::from(hash.remove(evaluation, name)?);
+        if hash.remove(evaluation, name)? {
+            hash.tell(evaluation, "hdel", [name]);
+            removed += 1;
+        }
     }
     if hash.len < before {
         hash.store(evaluation)?;
@@ -154,6 +159,7 @@ pub(crate) fn hincrby(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     };
     let new = old.checked_add(increment).ok_or_else(|| Stop::error(errors::OVERFLOW))?;
     hash.put(evaluation, &command.args[2], new.to_string().as_bytes(), deadline_ms)?;
+    hash.tell(evaluation, "hincrby", [&command.args[2]]);
     hash.store(evaluation)?;
     Ok(Reply::Integer(new))
 }
@@ -176,6 +182,7 @@ pub(crate) fn hincrbyfloat(evaluation: &mut Evaluation<'_>, command: Command<'_>
     let new = old.sum(increment).and_then(Extended::to_decimal);
     let new = Bytes::from(new.ok_or_else(|| Stop::error(errors::NAN_OR_INFINITY))?);
     hash.put(evaluation, &command.args[2], &new, deadline_ms)?;
+    hash.tell(evaluation, "hincrbyfloat", [&command.args[2]]);
     hash.store(evaluation)?;
     Ok(Reply::Bulk(new))
 }
@@ -186,7 +193,7 @@ pub(crate) fn hscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let Some(hash) = Hash::read(evaluation, &command.args[1])? else {
         return Ok(MemberScan::reply(0, Vec::new()));
     };
-    let scan = MemberScan::new(evaluation, cursor, &command.args[3..])?;
+    let scan = MemberScan::new(evaluation, cursor, command)?;
     let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
     let mut take = |name: Bytes, value: Bytes| {
@@ -201,11 +208,7 @@ pub(crate) fn hscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         Ok(())
     };
     let next = match &hash.fields {
-        Fields::Small { .. } => {
-            hash.each(evaluation, &mut |name, field| take(name, field.value).map(ControlFlow::Continue))?;
-            0
-        }
-        Fields::Large(records) => {
+        Fields::Large(records) if !MemberScan::is_whole(evaluation, hash.encoding(), hash.len) => {
             let mut names = Vec::new();
             let next = members::page(records, scan.cursor, scan.count(evaluation), &mut |name, _| {
                 names.push(Bytes::copy_from_slice(name));
@@ -217,6 +220,10 @@ pub(crate) fn hscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             }
             next
         }
+        _ => {
+            hash.each(evaluation, &mut |name, field| take(name, field.value).map(ControlFlow::Continue))?;
+            0
+        }
     };
     Ok(MemberScan::reply(next, found))
 }
@@ -227,12 +234,7 @@ pub(crate) fn hrandfield(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
         let Some(hash) = Hash::read(evaluation, &command.args[1])? else { return Ok(Reply::Null) };
         return Ok(hash.draw(evaluation)?.map_or(Reply::Null, |(name, _)| Reply::Bulk(name)));
     };
-    let with_values = match &command.args[3..] {
-        [] => false,
-        [option] if option.eq_ignore_ascii_case(b"WITHVALUES") => true,
-        _ => return Err(Stop::error(errors::SYNTAX)),
-    };
-    let count = parse_count(count, with_values)?;
+    let (count, with_values) = parse_count_with(count, &command.args[3..], b"WITHVALUES")?;
     let Some(hash) = Hash::read(evaluation, &command.args[1])? else { return Ok(Reply::Array(Vec::new())) };
     let found = hash.sample(evaluation, count)?;
     if with_values {

@@ -1,34 +1,13 @@
 //! Expiring fields: HEXPIRE, HTTL and related commands, HSETEX, HGETEX, HGETDEL.
 
-use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::Hash;
+use super::options::{Expiry, Options, condition_and_fields, deadline_ms, only_fields};
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
-use crate::expiry::{Condition, deadline_ms, told};
-use crate::number::parse_i64;
-use crate::options::{TimeForm, TtlOption, expire_option, invalid_expire_time};
+use crate::expiry::told;
+use crate::options::TimeForm;
 use crate::stop::Stop;
-use crate::{errors, options};
-
-const NUMFIELDS: &str = "ERR numfields should be greater than 0 and match the provided number of fields";
-
-/// Parses `FIELDS n field ...`, with `each` arguments per field.
-fn fields(args: &[Bytes], each: usize) -> Result<&[Bytes], Stop> {
-    let [word, count, fields @ ..] = args else { return Err(Stop::error(errors::SYNTAX)) };
-    if !word.eq_ignore_ascii_case(b"FIELDS") {
-        return Err(Stop::error(errors::SYNTAX));
-    }
-    let count = parse_i64(count).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
-    let wanted = usize::try_from(count).ok().filter(|count| *count > 0).and_then(|count| count.checked_mul(each));
-    if wanted == Some(fields.len()) { Ok(fields) } else { Err(Stop::error(NUMFIELDS)) }
-}
-
-/// The position of `FIELDS`.
-fn fields_at(args: &[Bytes], from: usize) -> usize {
-    let found = args[from..].iter().position(|arg| arg.eq_ignore_ascii_case(b"FIELDS"));
-    found.map_or(args.len(), |at| from + at)
-}
 
 /// `HEXPIRE key seconds [NX | XX | GT | LT] FIELDS n field ...`
 pub(crate) fn hexpire(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -51,26 +30,23 @@ pub(crate) fn hpexpireat(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
 }
 
 fn expire(evaluation: &mut Evaluation<'_>, command: Command<'_>, form: TimeForm) -> Result<Reply, Stop> {
-    let at = fields_at(command.args, 3);
-    let condition = Condition::parse(&command.args[3..at])?;
-    let fields = fields(&command.args[at..], 1)?;
-    let time = parse_i64(&command.args[2]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
-    let invalid = || Stop::Reply(invalid_expire_time(command.spec));
-    let deadline_ms = deadline_ms(form, time, evaluation.time_ms()).filter(|_| time >= 0).ok_or_else(invalid)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
-    let deadline = u64::try_from(deadline_ms).ok().filter(|deadline_ms| *deadline_ms > evaluation.time_ms());
+    let deadline_ms = deadline_ms(evaluation, command, form, &command.args[2])?;
+    let (condition, fields) = condition_and_fields(&command.args[3..])?;
     let (mut has_changed, mut done) = (false, Vec::with_capacity(fields.len()));
     for name in fields {
         let outcome = match hash.get(evaluation, name)? {
             None => -2,
-            Some(field) if !condition.holds(field.deadline_ms, deadline_ms) => 0,
-            Some(field) if deadline.is_some() => {
-                hash.put(evaluation, name, &field.value, deadline)?;
+            Some(field) if !condition.holds(field.deadline_ms, deadline_ms.cast_signed()) => 0,
+            Some(field) if deadline_ms > evaluation.time_ms() => {
+                hash.put(evaluation, name, &field.value, Some(deadline_ms))?;
+                hash.tell(evaluation, "hexpire", [name]);
                 1
             }
             // The deadline has already passed: delete the field at once.
             Some(_) => {
                 hash.remove(evaluation, name)?;
+                hash.tell(evaluation, "hdel", [name]);
                 2
             }
         };
@@ -85,8 +61,8 @@ fn expire(evaluation: &mut Evaluation<'_>, command: Command<'_>, form: TimeForm)
 
 /// `HPERSIST key FIELDS n field ...`
 pub(crate) fn hpersist(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let fields = fields(&command.args[2..], 1)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
+    let fields = only_fields(command.args)?;
     let (mut has_changed, mut done) = (false, Vec::with_capacity(fields.len()));
     for name in fields {
         let outcome = match hash.get(evaluation, name)? {
@@ -94,6 +70,7 @@ pub(crate) fn hpersist(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
             Some(field) if field.deadline_ms.is_none() => -1,
             Some(field) => {
                 hash.put(evaluation, name, &field.value, None)?;
+                hash.tell(evaluation, "hpersist", [name]);
                 has_changed = true;
                 1
             }
@@ -127,27 +104,25 @@ pub(crate) fn hpexpiretime(evaluation: &mut Evaluation<'_>, command: Command<'_>
 }
 
 fn tell(evaluation: &mut Evaluation<'_>, command: Command<'_>, form: TimeForm) -> Result<Reply, Stop> {
-    let fields = fields(&command.args[2..], 1).map_err(|stop| match stop {
-        // In Valkey the reading commands report this error differently.
-        Stop::Reply(Reply::Error(text)) if text == NUMFIELDS => Stop::error(errors::SYNTAX),
-        stop => stop,
-    })?;
     let hash = Hash::open(evaluation, &command.args[1])?;
+    let fields = only_fields(command.args)?;
+    let time = |deadline_ms| match told(evaluation, deadline_ms, TimeForm { seconds: false, ..form }) {
+        // Unlike those of keys, the seconds of fields are rounded up.
+        ms @ 0.. if form.seconds => ms.saturating_add(999) / 1000,
+        other => other,
+    };
     let mut done = Vec::with_capacity(fields.len());
     for name in fields {
         let field = hash.get(evaluation, name)?;
-        done.push(Reply::Integer(field.map_or(-2, |field| told(evaluation, field.deadline_ms, form))));
+        done.push(Reply::Integer(field.map_or(-2, |field| time(field.deadline_ms))));
     }
     Ok(Reply::Array(done))
 }
 
 /// `HGETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST] FIELDS n field ...`
 pub(crate) fn hgetex(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let at = fields_at(command.args, 2);
-    let ttl = options::parse_getex(&command.args[2..at])?;
-    let fields = fields(&command.args[at..], 1)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
-    let new_deadline_ms = expiry(evaluation, command, ttl)?;
+    let Options { fields, expiry, .. } = Options::parse(evaluation, command)?;
     let mut room = ReplyRoom::new(evaluation);
     let (mut has_changed, mut found) = (false, Vec::with_capacity(fields.len()));
     for name in fields {
@@ -155,17 +130,17 @@ pub(crate) fn hgetex(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
             found.push(Reply::Null);
             continue;
         };
-        has_changed |= match (ttl, new_deadline_ms) {
-            (TtlOption::Unsaid | TtlOption::Keep, _) => false,
-            (TtlOption::Persist, _) if field.deadline_ms.is_none() => false,
-            (TtlOption::Expire(..), Some(deadline_ms)) if deadline_ms <= evaluation.time_ms() => {
-                hash.remove(evaluation, name)?
-            }
-            (_, deadline_ms) => {
-                hash.put(evaluation, name, &field.value, deadline_ms)?;
-                true
-            }
+        let event = match expiry.unwrap_or(Expiry::Keep) {
+            Expiry::Keep => None,
+            Expiry::Persist if field.deadline_ms.is_none() => None,
+            Expiry::Persist => hash.put(evaluation, name, &field.value, None)?.then_some("hpersist"),
+            Expiry::At(at_ms) => hash.put(evaluation, name, &field.value, Some(at_ms))?.then_some("hexpire"),
+            Expiry::Passed => hash.remove(evaluation, name)?.then_some("hdel"),
         };
+        if let Some(event) = event {
+            hash.tell(evaluation, event, [name]);
+            has_changed = true;
+        }
         room.take(field.value.len())?;
         found.push(Reply::Bulk(field.value));
     }
@@ -177,13 +152,15 @@ pub(crate) fn hgetex(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 
 /// `HGETDEL key FIELDS n field ...`
 pub(crate) fn hgetdel(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let fields = fields(&command.args[2..], 1)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
+    let fields = only_fields(command.args)?;
     let mut room = ReplyRoom::new(evaluation);
     let (before, mut found) = (hash.len, Vec::with_capacity(fields.len()));
     for name in fields {
         let field = hash.get(evaluation, name)?;
-        hash.remove(evaluation, name)?;
+        if hash.remove(evaluation, name)? {
+            hash.tell(evaluation, "hdel", [name]);
+        }
         room.take(field.as_ref().map_or(0, |field| field.value.len()))?;
         found.push(field.map_or(Reply::Null, |field| Reply::Bulk(field.value)));
     }
@@ -195,86 +172,37 @@ pub(crate) fn hgetdel(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 
 /// `HSETEX key [NX | XX] [FNX | FXX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] FIELDS n field value ...`
 pub(crate) fn hsetex(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let at = fields_at(command.args, 2);
-    let options = SetOptions::parse(&command.args[2..at])?;
-    let pairs = fields(&command.args[at..], 2)?;
+    let Options { fields: pairs, expiry, key_present, field_present } = Options::parse(evaluation, command)?;
     let mut hash = Hash::open(evaluation, &command.args[1])?;
-    if options.key_present.is_some_and(|wanted| wanted != (hash.len > 0)) {
+    let (names, expiry) = (|| pairs.iter().step_by(2), expiry.unwrap_or(Expiry::Persist));
+    if key_present.is_some_and(|wanted| wanted != (hash.len > 0)) {
         return Ok(Reply::Integer(0));
     }
-    let new_deadline_ms = expiry(evaluation, command, options.ttl)?;
-    let mut may = true;
-    for pair in pairs.chunks_exact(2) {
-        may &= match options.field_present {
-            Some(wanted) => hash.get(evaluation, &pair[0])?.is_some() == wanted,
-            None => true,
-        };
-    }
-    if !may {
-        return Ok(Reply::Integer(0));
-    }
-    let has_passed = new_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= evaluation.time_ms());
-    let before = hash.len;
-    for pair in pairs.chunks_exact(2) {
-        let deadline_ms = match options.ttl {
-            TtlOption::Keep => hash.get(evaluation, &pair[0])?.and_then(|field| field.deadline_ms),
-            _ => new_deadline_ms,
-        };
-        if has_passed {
-            hash.remove(evaluation, &pair[0])?;
-        } else {
-            hash.put(evaluation, &pair[0], &pair[1], deadline_ms)?;
-        }
-    }
-    if !has_passed || hash.len < before {
-        hash.store(evaluation)?;
-    }
-    Ok(Reply::Integer(1))
-}
-
-/// The deadline given by an option. It may already have passed.
-fn expiry(evaluation: &Evaluation<'_>, command: Command<'_>, ttl: TtlOption<'_>) -> Result<Option<u64>, Stop> {
-    let TtlOption::Expire(form, time) = ttl else { return Ok(None) };
-    let time = parse_i64(time).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
-    let deadline_ms = deadline_ms(form, time, evaluation.time_ms()).filter(|_| time >= 0);
-    let deadline_ms = deadline_ms.and_then(|deadline_ms| u64::try_from(deadline_ms).ok());
-    deadline_ms.map(Some).ok_or_else(|| Stop::Reply(invalid_expire_time(command.spec)))
-}
-
-/// The options of HSETEX.
-#[derive(Default)]
-struct SetOptions<'a> {
-    /// XX: the key must exist; NX: it must not.
-    key_present: Option<bool>,
-    /// FXX and FNX: the same for all fields.
-    field_present: Option<bool>,
-    ttl: TtlOption<'a>,
-}
-
-impl<'a> SetOptions<'a> {
-    fn parse(args: &'a [Bytes]) -> Result<SetOptions<'a>, Stop> {
-        let mut options = SetOptions::default();
-        let mut rest = args.iter();
-        while let Some(option) = rest.next() {
-            let (place, value) = match option.to_ascii_uppercase().as_slice() {
-                b"NX" => (&mut options.key_present, false),
-                b"XX" => (&mut options.key_present, true),
-                b"FNX" => (&mut options.field_present, false),
-                b"FXX" => (&mut options.field_present, true),
-                b"KEEPTTL" if matches!(options.ttl, TtlOption::Unsaid | TtlOption::Keep) => {
-                    options.ttl = TtlOption::Keep;
-                    continue;
-                }
-                _ => {
-                    options.ttl = expire_option(options.ttl, option, rest.next())?;
-                    continue;
-                }
-            };
-            if place.is_some_and(|before| before != value) {
-                return Err(Stop::error(errors::SYNTAX));
+    if let Some(wanted) = field_present {
+        for name in names() {
+            if hash.get(evaluation, name)?.is_some() != wanted {
+                return Ok(Reply::Integer(0));
             }
-            *place = Some(value);
         }
-        Ok(options)
     }
+    hash.tell(evaluation, "hset", names());
+    for [name, value] in pairs.as_chunks::<2>().0 {
+        match expiry {
+            Expiry::Persist => hash.put(evaluation, name, value, None)?,
+            Expiry::Keep => {
+                let deadline_ms = hash.get(evaluation, name)?.and_then(|field| field.deadline_ms);
+                hash.put(evaluation, name, value, deadline_ms)?
+            }
+            Expiry::At(at_ms) => {
+                hash.tell(evaluation, "hexpire", [name]);
+                hash.put(evaluation, name, value, Some(at_ms))?
+            }
+            Expiry::Passed => {
+                hash.tell(evaluation, "hdel", [name]);
+                hash.remove(evaluation, name)?
+            }
+        };
+    }
+    hash.store(evaluation)?;
+    Ok(Reply::Integer(1))
 }

@@ -3,19 +3,23 @@
 //! ```text
 //! small    flags | listpack: field, value, field, value ...
 //!                  or, where a field has a deadline: field, value, deadline (0: none) ...
-//! large    flags | fields (u64);   member record: 0 | value, or 1 | deadline (u64) | value
-//!                                  table 5:       deadline (u64) | field  =  nothing
+//! large    flags | fields (u64) | [next rank (u64)]
+//!          member record: tags (u8) | [deadline (u64), tag 1] | [rank (u64), tag 2] | value
+//!          table 5:       deadline (u64) | field  =  nothing
 //! ```
+//!
+//! Redis returns the fields of a `listpack` in the order of their insertion. While a large hash has that encoding, *ranks* keep this order.
 //!
 //! A field is invisible as soon as its deadline has passed; the sweep removes it soon after. The head stores when the next field may be due.
 
 pub(crate) mod commands;
 pub(crate) mod deadlines;
+mod options;
 pub(crate) mod sweep;
 
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use dstore_rdb::{Entry, Position};
 use dstore_storage::layout::{Head, Kind};
 
@@ -28,6 +32,13 @@ use crate::value::Record;
 /// The listpack of a small hash contains deadlines.
 const FLAG_DEADLINES: u8 = 0x01;
 
+const TAG_DEADLINE: u8 = 0x01;
+const TAG_RANK: u8 = 0x02;
+
+/// Fields are sorted by rank in memory. So a hash with more or longer fields has no order, whatever the settings for encodings are.
+const RANKED_FIELDS_MAX: u64 = 4096;
+const RANKED_FIELD_BYTES_MAX: usize = 4096;
+
 /// A hash that a command reads or changes.
 pub(crate) struct Hash<'a> {
     slot: Slot,
@@ -36,6 +47,8 @@ pub(crate) struct Hash<'a> {
     len: u64,
     /// See [`FLAG_OUTGROWN`].
     outgrown: bool,
+    /// The rank of the next new field, if this is a large hash that keeps its order.
+    next_rank: Option<u64>,
     /// No field has an earlier deadline.
     expire_from_ms: Option<u64>,
     pub(crate) expires_at_ms: Option<u64>,
@@ -55,26 +68,33 @@ enum Fields<'a> {
 pub(crate) struct Field {
     pub(crate) value: Bytes,
     pub(crate) deadline_ms: Option<u64>,
+    rank: Option<u64>,
 }
 
 impl Field {
     fn decode(record: &Bytes) -> Option<Field> {
-        match record.first()? {
-            0 => Some(Field { value: record.slice(1..), deadline_ms: None }),
-            1 => {
-                let deadline = record.get(1..9)?.try_into().ok()?;
-                Some(Field { value: record.slice(9..), deadline_ms: Some(u64::from_be_bytes(deadline)) })
-            }
-            _ => None,
-        }
+        let tags = record.first().filter(|tags| **tags <= TAG_DEADLINE | TAG_RANK)?;
+        let mut value = record.slice(1..);
+        let mut number = |tag: u8| (tags & tag != 0).then(|| value.try_get_u64()).transpose().ok();
+        let (deadline_ms, rank) = (number(TAG_DEADLINE)?, number(TAG_RANK)?);
+        Some(Field { value, deadline_ms, rank })
     }
 
-    fn put(records: &mut Records<'_>, name: &[u8], value: &[u8], deadline_ms: Option<u64>) {
-        match deadline_ms {
-            None => members::put(records, name, &[&[0], value]),
-            Some(deadline_ms) => members::put(records, name, &[&[1], &deadline_ms.to_be_bytes(), value]),
-        }
+    fn put(records: &mut Records<'_>, name: &[u8], value: &[u8], deadline_ms: Option<u64>, rank: Option<u64>) {
+        let tags = deadline_ms.map_or(0, |_| TAG_DEADLINE) | rank.map_or(0, |_| TAG_RANK);
+        let (deadline, rank) = (deadline_ms.map(u64::to_be_bytes), rank.map(u64::to_be_bytes));
+        members::put(
+            records,
+            name,
+            &[&[tags], deadline.as_slice().as_flattened(), rank.as_slice().as_flattened(), value],
+        );
     }
+}
+
+/// The rank for a new field, if the hash keeps its order.
+fn take_rank(next_rank: &mut Option<u64>) -> Option<u64> {
+    let rank = (*next_rank)?;
+    next_rank.replace(rank + 1)
 }
 
 /// The text of a listpack entry.
@@ -112,28 +132,39 @@ impl<'a> Hash<'a> {
     pub(crate) fn of(evaluation: &Evaluation<'a>, slot: Slot) -> Result<Hash<'a>, Stop> {
         let Some(record) = slot.live() else { return Ok(Hash::new(slot)) };
         let (flags, rest) = parts(&slot, record, evaluation)?;
-        let (fields, len) = match record.head.generation {
+        let (fields, len, next_rank) = match record.head.generation {
             Some(generation) => {
-                let len = rest[..].try_into().map_err(|_| Record::corrupt(slot.data_key()))?;
+                let ([len, next_rank @ ..], []) = rest.as_chunks::<8>() else {
+                    return Err(Record::corrupt(slot.data_key()));
+                };
                 let records = Records::new(evaluation.view, slot.data_key(), generation);
-                (Fields::Large(records), u64::from_be_bytes(len))
+                (Fields::Large(records), u64::from_be_bytes(*len), next_rank.first().copied().map(u64::from_be_bytes))
             }
             None => {
                 let entries = if flags & FLAG_DEADLINES != 0 { 3 } else { 2 };
                 let listpack = Small::Stored(rest);
                 let len = listpack.read().len() / entries;
-                (Fields::Small { listpack, entries }, len as u64)
+                (Fields::Small { listpack, entries }, len as u64, None)
             }
         };
         let (outgrown, expire_from_ms) = (flags & FLAG_OUTGROWN != 0, record.head.members_expire_from_ms);
         let expires_at_ms = slot.expires_at_ms();
-        Ok(Hash { slot, fields, len, outgrown, expire_from_ms, expires_at_ms, version: None })
+        Ok(Hash { slot, fields, len, outgrown, next_rank, expire_from_ms, expires_at_ms, version: None })
     }
 
     /// An empty hash that replaces the value in a slot.
     pub(crate) fn new(slot: Slot) -> Hash<'a> {
         let fields = Fields::Small { listpack: Small::new(), entries: 2 };
-        Hash { slot, fields, len: 0, outgrown: false, expire_from_ms: None, expires_at_ms: None, version: None }
+        Hash {
+            slot,
+            fields,
+            len: 0,
+            outgrown: false,
+            next_rank: None,
+            expire_from_ms: None,
+            expires_at_ms: None,
+            version: None,
+        }
     }
 
     /// Number of fields; see [`Hash`].
@@ -143,7 +174,22 @@ impl<'a> Hash<'a> {
 
     /// The name of its encoding in Redis.
     pub(crate) fn encoding(&self) -> &'static str {
-        if self.outgrown { "hashtable" } else { "listpack" }
+        let had_deadlines = self.expire_from_ms.is_some() || matches!(self.fields, Fields::Small { entries: 3, .. });
+        match (self.outgrown, had_deadlines) {
+            (true, _) => "hashtable",
+            (false, true) => "listpackex",
+            (false, false) => "listpack",
+        }
+    }
+
+    /// Reports a keyspace event about these fields.
+    fn tell<'f>(
+        &self,
+        evaluation: &mut Evaluation<'_>,
+        event: &'static str,
+        fields: impl IntoIterator<Item = &'f Bytes>,
+    ) {
+        evaluation.tell(&self.slot, b'h', event, fields);
     }
 
     /// The field as clients see it.
@@ -163,7 +209,7 @@ impl<'a> Hash<'a> {
                 let mut found = listpack.iter_from(at).skip(1);
                 let value = found.next().map(text).unwrap_or_default();
                 let deadline_ms = if *entries == 3 { deadline(found.next()) } else { None };
-                Ok(Some(Field { value, deadline_ms }))
+                Ok(Some(Field { value, deadline_ms, rank: None }))
             }
             Fields::Large(records) => match members::get(records, name)? {
                 None => Ok(None),
@@ -212,9 +258,10 @@ impl<'a> Hash<'a> {
                 let field = before.as_ref().and_then(Field::decode);
                 let before_ms = field.as_ref().and_then(|field| field.deadline_ms);
                 move_deadline(records, name, before_ms, deadline_ms);
+                let rank = field.as_ref().map_or_else(|| take_rank(&mut self.next_rank), |field| field.rank);
                 // Applications often write all fields of an object, of which few have changed.
                 if before_ms != deadline_ms || field.is_none_or(|field| field.value != value) {
-                    Field::put(records, name, value, deadline_ms);
+                    Field::put(records, name, value, deadline_ms, rank);
                 }
                 (before.is_none(), before_ms)
             }
@@ -224,6 +271,9 @@ impl<'a> Hash<'a> {
         self.outgrown |=
             name.len().max(value.len()) > limits.hash_max_listpack_value || self.len > limits.hash_max_listpack_entries;
         self.enlarge(evaluation)?;
+        if self.outgrown || self.len > RANKED_FIELDS_MAX || name.len() + value.len() > RANKED_FIELD_BYTES_MAX {
+            self.next_rank = None;
+        }
         Ok(!is_new && !evaluation.has_passed(before_ms)?)
     }
 
@@ -243,12 +293,13 @@ impl<'a> Hash<'a> {
         let generation = evaluation.next_version();
         self.version = Some(generation);
         let mut records = Records::new(evaluation.view, self.slot.data_key(), generation);
+        let mut next_rank = (!self.outgrown && evaluation.context.state.features.has_redis_8).then_some(0);
         self.each_stored(&mut |name, field| {
             move_deadline(&mut records, &name, None, field.deadline_ms);
-            Field::put(&mut records, &name, &field.value, field.deadline_ms);
+            Field::put(&mut records, &name, &field.value, field.deadline_ms, take_rank(&mut next_rank));
             ControlFlow::Continue(())
         })?;
-        self.fields = Fields::Large(records);
+        (self.fields, self.next_rank) = (Fields::Large(records), next_rank);
         Ok(())
     }
 
@@ -305,7 +356,7 @@ impl<'a> Hash<'a> {
                 let mut all = listpack.read().iter();
                 while let (Some(name), Some(value)) = (all.next(), all.next()) {
                     let deadline_ms = if *entries == 3 { deadline(all.next()) } else { None };
-                    if visit(text(name), Field { value: text(value), deadline_ms }).is_break() {
+                    if visit(text(name), Field { value: text(value), deadline_ms, rank: None }).is_break() {
                         break;
                     }
                 }
@@ -313,14 +364,20 @@ impl<'a> Hash<'a> {
             }
             Fields::Large(records) => records,
         };
-        let mut is_sound = true;
+        let (mut is_sound, mut ranked) = (true, Vec::new());
         members::walk(records, 0, &mut |name, record| match Field::decode(&Bytes::copy_from_slice(record)) {
+            Some(field) if self.next_rank.is_some() => {
+                ranked.push((Bytes::copy_from_slice(name), field));
+                ControlFlow::Continue(())
+            }
             Some(field) => visit(Bytes::copy_from_slice(name), field),
             None => {
                 is_sound = false;
                 ControlFlow::Break(())
             }
         })?;
+        ranked.sort_unstable_by_key(|(_, field)| field.rank);
+        let _ = ranked.into_iter().try_for_each(|(name, field)| visit(name, field));
         if is_sound { Ok(()) } else { Err(self.corrupt()) }
     }
 
@@ -342,7 +399,9 @@ impl<'a> Hash<'a> {
             }
             Fields::Large(records) => {
                 let head = Head { generation: Some(records.generation()), ..head };
-                evaluation.put_collection(self.slot, head, outgrown, &self.len.to_be_bytes())?;
+                let numbers = [self.len, self.next_rank.unwrap_or(0)].map(u64::to_be_bytes);
+                let stored = if self.next_rank.is_some() { &numbers[..] } else { &numbers[..1] };
+                evaluation.put_collection(self.slot, head, outgrown, stored.as_flattened())?;
                 records.store(&mut evaluation.changes);
                 Ok(())
             }

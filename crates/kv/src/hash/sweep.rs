@@ -24,6 +24,8 @@ const RECORDS_PER_FIELD: usize = 2;
 /// The result of sweeping one hash.
 pub(crate) struct Swept {
     pub(crate) changes: Changes,
+    /// The removed fields.
+    pub(crate) fields: Vec<Bytes>,
     /// Whether more fields are due than were removed.
     pub(crate) more: bool,
 }
@@ -59,10 +61,10 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
         hash.expire_from_ms = hash.next_deadline_ms()?;
         let more = hash.expire_from_ms.is_some_and(|next_ms| next_ms <= stamp.ms());
         hash.store(&mut evaluation)?;
-        Ok(more)
+        Ok((due, more))
     };
     match sweep() {
-        Ok(more) => Ok(Swept { changes: evaluation.changes, more }),
+        Ok((fields, more)) => Ok(Swept { changes: evaluation.changes, fields, more }),
         Err(Stop::View(error)) => Err(error),
         Err(Stop::Reply(_) | Stop::NeedsTime) => Err(ViewError::corrupt(data_key, CorruptReason::Collection)),
     }

@@ -71,6 +71,7 @@ pub(crate) fn ltrim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     if kept == 0 {
         list.clear();
     } else if kept == list.len() {
+        evaluation.tell(&list.slot, b'l', "ltrim", []);
         return Ok(Reply::OK);
     } else {
         list.trim(evaluation, first, kept)?;

@@ -57,6 +57,17 @@ pub(crate) fn sintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     let Some((keys, options)) = command.args[2..].split_at_checked(count) else {
         return Err(Stop::error("ERR Number of keys can't be greater than number of args"));
     };
+    let limit = parse_limit(options)?;
+    let mut found = 0;
+    combine(evaluation, keys, Operation::Intersection, &mut |_| {
+        found += 1;
+        Ok(if found == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(Reply::Integer(found as i64))
+}
+
+/// The options of SINTERCARD and ZINTERCARD; 0 for no limit.
+pub(crate) fn parse_limit(options: &[Bytes]) -> Result<u64, Stop> {
     let mut limit = 0;
     let mut options = options.iter();
     while let Some(option) = options.next() {
@@ -65,12 +76,7 @@ pub(crate) fn sintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
         let value = parse_i64(value).and_then(|limit| u64::try_from(limit).ok());
         limit = value.ok_or_else(|| Stop::error("ERR LIMIT can't be negative"))?;
     }
-    let mut found = 0;
-    combine(evaluation, keys, Operation::Intersection, &mut |_| {
-        found += 1;
-        Ok(if found == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
-    Ok(Reply::Integer(found as i64))
+    Ok(limit)
 }
 
 fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -> Result<Reply, Stop> {

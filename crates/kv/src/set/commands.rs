@@ -115,7 +115,7 @@ pub(crate) fn spop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
 pub(crate) fn srandmember(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let count = match &command.args[2..] {
         [] => None,
-        [count] => Some(parse_count(count, false)?),
+        [count] => Some(parse_count(count)?),
         _ => return Err(Stop::error(errors::SYNTAX)),
     };
     let set = Set::read(evaluation, &command.args[1])?;
@@ -134,15 +134,14 @@ pub(crate) fn srandmember(evaluation: &mut Evaluation<'_>, command: Command<'_>)
 pub(crate) fn sscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let cursor = MemberScan::cursor(&command.args[2])?;
     let Some(set) = Set::read(evaluation, &command.args[1])? else { return Ok(MemberScan::reply(0, Vec::new())) };
-    let scan = MemberScan::new(evaluation, cursor, &command.args[3..])?;
-    if scan.without_values() {
-        return Err(Stop::error(errors::NOVALUES));
-    }
+    let scan = MemberScan::new(evaluation, cursor, command)?;
     let mut found = Vec::new();
     let next = match &set.members {
-        Members::Large(records) => members::page(records, scan.cursor, scan.count(evaluation), &mut |member, _| {
-            found.push(Bytes::copy_from_slice(member));
-        })?,
+        Members::Large(records) if !MemberScan::is_whole(evaluation, set.encoding(), set.len()) => {
+            members::page(records, scan.cursor, scan.count(evaluation), &mut |member, _| {
+                found.push(Bytes::copy_from_slice(member));
+            })?
+        }
         _ => {
             found = set.all(evaluation)?;
             0

@@ -15,6 +15,7 @@ use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
 use crate::set::Set;
+use crate::set::algebra::parse_limit;
 use crate::stop::Stop;
 
 /// The operation.
@@ -32,13 +33,15 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights.
+    Count,
 }
 
 impl Aggregate {
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
             // Infinities of opposite sign add up to 0.
-            Aggregate::Sum => Some(one + other).filter(|sum| !sum.is_nan()).unwrap_or(0.0),
+            Aggregate::Sum | Aggregate::Count => Some(one + other).filter(|sum| !sum.is_nan()).unwrap_or(0.0),
             Aggregate::Min => one.min(other),
             Aggregate::Max => one.max(other),
         }
@@ -55,6 +58,8 @@ const MEMBERS_AT_ONCE: u64 = 1_000;
 struct Source<'a> {
     members: Members<'a>,
     weight: f64,
+    /// Whether every score counts as 1.
+    only_counts: bool,
 }
 
 enum Members<'a> {
@@ -70,7 +75,7 @@ impl<'a> Source<'a> {
         } else {
             Members::SortedSet(SortedSet::open(evaluation, key)?)
         };
-        Ok(Source { members, weight: 1.0 })
+        Ok(Source { members, weight: 1.0, only_counts: false })
     }
 
     fn len(&self) -> u64 {
@@ -81,6 +86,7 @@ impl<'a> Source<'a> {
     }
 
     fn weighed(&self, score: f64) -> f64 {
+        let score = if self.only_counts { 1.0 } else { score };
         Some(score * self.weight).filter(|score| !score.is_nan()).unwrap_or(0.0)
     }
 
@@ -89,7 +95,8 @@ impl<'a> Source<'a> {
             Members::Set(set) => set.contains(member)?.then_some(1.0),
             Members::SortedSet(set) => set.score(member)?,
         };
-        Ok(score.map(|score| self.weighed(score)))
+        // Infinity times 0 stays NaN here: it makes a sum 0, and MIN and MAX pass over it.
+        Ok(score.map(|score| if self.only_counts { self.weight } else { score * self.weight }))
     }
 
     /// Visits the members, until `visit` breaks or fails.
@@ -157,6 +164,7 @@ impl<'a> Request<'a> {
                         Some(b"SUM") => Aggregate::Sum,
                         Some(b"MIN") => Aggregate::Min,
                         Some(b"MAX") => Aggregate::Max,
+                        Some(b"COUNT") => Aggregate::Count,
                         _ => return Err(Stop::error(errors::SYNTAX)),
                     };
                 }
@@ -164,6 +172,8 @@ impl<'a> Request<'a> {
                 _ => return Err(Stop::error(errors::SYNTAX)),
             }
         }
+        let only_counts = matches!(request.aggregate, Aggregate::Count);
+        request.sources.iter_mut().for_each(|source| source.only_counts = only_counts);
         Ok(request)
     }
 
@@ -235,12 +245,12 @@ fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Opera
     replace(evaluation, &command.args[1], found)
 }
 
-/// `ZUNION numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZUNION numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`
 pub(crate) fn zunion(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     tell(evaluation, command, Operation::Union)
 }
 
-/// `ZINTER numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`
+/// `ZINTER numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`
 pub(crate) fn zinter(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     tell(evaluation, command, Operation::Intersection)
 }
@@ -250,12 +260,12 @@ pub(crate) fn zdiff(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     tell(evaluation, command, Operation::Difference)
 }
 
-/// `ZUNIONSTORE destination numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX]`
+/// `ZUNIONSTORE destination numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT]`
 pub(crate) fn zunionstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     store(evaluation, command, Operation::Union)
 }
 
-/// `ZINTERSTORE destination numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX]`
+/// `ZINTERSTORE destination numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT]`
 pub(crate) fn zinterstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     store(evaluation, command, Operation::Intersection)
 }
@@ -269,14 +279,7 @@ pub(crate) fn zdiffstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
 pub(crate) fn zintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (keys, options) = Request::keys(command, 1)?;
     let sources = keys.iter().map(|key| Source::open(evaluation, key)).collect::<Result<Vec<_>, Stop>>()?;
-    let limit = match options {
-        [] => 0,
-        [word, limit] if word.eq_ignore_ascii_case(b"LIMIT") => {
-            let limit = parse_i64(limit).and_then(|limit| u64::try_from(limit).ok());
-            limit.ok_or_else(|| Stop::error("ERR LIMIT can't be negative"))?
-        }
-        _ => return Err(Stop::error(errors::SYNTAX)),
-    };
+    let limit = parse_limit(options)?;
     let mut request = Request { sources, aggregate: Aggregate::default(), with_scores: false };
     request.sources.sort_by_key(Source::len);
     let mut found = 0;

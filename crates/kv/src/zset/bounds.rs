@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::SortedSet;
 use super::place::{END, ordered, place};
 use crate::errors;
+use crate::extended::Extended;
 use crate::number::parse_i64;
 use crate::stop::Stop;
 
@@ -18,9 +19,10 @@ pub(crate) fn parse_score(text: &[u8]) -> Option<f64> {
     (is_exact && (score != 0.0 || !has_digits())).then_some(score)
 }
 
-/// Parses a score as a bound; a number out of range becomes an infinity.
+/// Parses a score as a bound; a number out of range becomes an infinity. As in C, it may be hexadecimal.
 fn parse_bound(text: &[u8]) -> Option<f64> {
-    let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    let score: f64 =
+        std::str::from_utf8(text).ok()?.parse().ok().or_else(|| Extended::parse(text).map(Extended::to_f64))?;
     (!score.is_nan()).then_some(score)
 }
 
@@ -55,7 +57,8 @@ impl Range {
     pub(crate) fn scores(min: &[u8], max: &[u8]) -> Result<Range, Stop> {
         let bound = |text: &[u8]| {
             let (is_open, text) = text.strip_prefix(b"(").map_or((false, text), |text| (true, text));
-            let score = parse_bound(text).ok_or_else(|| Stop::error("ERR min or max is not a float"))?;
+            let score = if text.is_empty() { Some(0.0) } else { parse_bound(text.trim_ascii_start()) };
+            let score = score.ok_or_else(|| Stop::error("ERR min or max is not a float"))?;
             Ok::<_, Stop>((ordered(score), is_open))
         };
         let ((min, min_is_open), (max, max_is_open)) = (bound(min)?, bound(max)?);

@@ -16,7 +16,7 @@ use crate::collection::sample::{Member, Sampled};
 use crate::collection::scan::MemberScan;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
-use crate::random::{below, parse_count};
+use crate::random::{below, parse_count_with};
 use crate::stop::Stop;
 
 const NAN: &str = "ERR resulting score is not a number (NaN)";
@@ -196,7 +196,8 @@ fn rank(evaluation: &mut Evaluation<'_>, command: Command<'_>, reverse: bool) ->
     let with_score = match &command.args[3..] {
         [] => false,
         [option] if option.eq_ignore_ascii_case(b"WITHSCORE") => true,
-        _ => return Err(Stop::error(errors::SYNTAX)),
+        [_] => return Err(Stop::error(errors::SYNTAX)),
+        _ => return Err(Stop::Reply(command.spec.arity_error())),
     };
     let member = &command.args[2];
     let set = SortedSet::open(evaluation, &command.args[1])?;
@@ -208,20 +209,22 @@ fn rank(evaluation: &mut Evaluation<'_>, command: Command<'_>, reverse: bool) ->
     Ok(if with_score { Reply::Array(vec![rank, Reply::Double(score)]) } else { rank })
 }
 
-/// `ZSCAN key cursor [MATCH pattern] [COUNT n]`
+/// `ZSCAN key cursor [MATCH pattern] [COUNT n] [NOSCORES]`
 pub(crate) fn zscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let cursor = MemberScan::cursor(&command.args[2])?;
     let Some(set) = SortedSet::read(evaluation, &command.args[1])? else {
         return Ok(MemberScan::reply(0, Vec::new()));
     };
-    let scan = MemberScan::new(evaluation, cursor, &command.args[3..])?;
-    if scan.without_values() {
-        return Err(Stop::error(errors::NOVALUES));
-    }
+    let scan = MemberScan::new(evaluation, cursor, command)?;
     let mut found = Vec::new();
     let next = match &set.members {
         Members::Small(members) => {
             found.clone_from(members);
+            0
+        }
+        Members::Large(_) if MemberScan::is_whole(evaluation, set.encoding(), set.len()) => {
+            let score = |beside: Bytes| beside[..].try_into().map_or(f64::NAN, f64::from_be_bytes);
+            found.extend(set.all(evaluation)?.into_iter().map(|(member, beside)| (member, score(beside))));
             0
         }
         Members::Large(large) => {
@@ -238,7 +241,10 @@ pub(crate) fn zscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             continue;
         }
         room.take(member.len())?;
-        wanted.extend([Reply::Bulk(member), Reply::Bulk(Bytes::copy_from_slice(&ScoreText::new(score)))]);
+        wanted.push(Reply::Bulk(member));
+        if !scan.without_values() {
+            wanted.push(Reply::Bulk(Bytes::copy_from_slice(&ScoreText::new(score))));
+        }
     }
     Ok(MemberScan::reply(next, wanted))
 }
@@ -249,12 +255,7 @@ pub(crate) fn zrandmember(evaluation: &mut Evaluation<'_>, command: Command<'_>)
         let Some(set) = SortedSet::read(evaluation, &command.args[1])? else { return Ok(Reply::Null) };
         return Ok(set.draw(evaluation)?.map_or(Reply::Null, |(member, _)| Reply::Bulk(member)));
     };
-    let with_scores = match &command.args[3..] {
-        [] => false,
-        [option] if option.eq_ignore_ascii_case(b"WITHSCORES") => true,
-        _ => return Err(Stop::error(errors::SYNTAX)),
-    };
-    let count = parse_count(count, with_scores)?;
+    let (count, with_scores) = parse_count_with(count, &command.args[3..], b"WITHSCORES")?;
     let Some(set) = SortedSet::read(evaluation, &command.args[1])? else { return Ok(Reply::Array(Vec::new())) };
     let found = set.sample(evaluation, count)?.into_iter();
     if !with_scores {

@@ -24,6 +24,7 @@ struct Query {
     by: By,
     reverse: bool,
     with_scores: bool,
+    stores: bool,
     /// LIMIT: how many to skip, and how many to return.
     limit: Option<(i64, i64)>,
 }
@@ -33,7 +34,7 @@ const RESERVED_MAX: u64 = 128;
 
 impl Query {
     const fn of(by: By, reverse: bool) -> Query {
-        Query { by, reverse, with_scores: false, limit: None }
+        Query { by, reverse, with_scores: false, stores: false, limit: None }
     }
 
     /// Parses the options after the bounds. For ZRANGE they include the type of the bounds.
@@ -41,21 +42,22 @@ impl Query {
         let mut rest = options.iter();
         while let Some(option) = rest.next() {
             match option.to_ascii_uppercase().as_slice() {
-                b"WITHSCORES" => self.with_scores = true,
-                b"LIMIT" => {
+                b"WITHSCORES" if !self.stores => self.with_scores = true,
+                b"LIMIT" if rest.len() >= 2 => {
                     let mut number = || {
                         let text = rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?;
                         parse_i64(text).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))
                     };
                     self.limit = Some((number()?, number()?));
                 }
-                b"REV" if is_zrange => self.reverse = true,
-                b"BYSCORE" if is_zrange => self.by = By::Score,
-                b"BYLEX" if is_zrange => self.by = By::Name,
+                b"REV" if is_zrange && !self.reverse => self.reverse = true,
+                b"BYSCORE" if is_zrange && self.by == By::Position => self.by = By::Score,
+                b"BYLEX" if is_zrange && self.by == By::Position => self.by = By::Name,
                 _ => return Err(Stop::error(errors::SYNTAX)),
             }
         }
-        if self.limit.is_some() && self.by == By::Position {
+        // Redis takes a count of -1 for no LIMIT here.
+        if self.by == By::Position && self.limit.take().is_some_and(|(_, count)| count != -1) {
             return Err(Stop::error(
                 "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
@@ -137,10 +139,7 @@ pub(crate) fn zrevrangebylex(evaluation: &mut Evaluation<'_>, command: Command<'
 
 /// `ZRANGESTORE destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]`
 pub(crate) fn zrangestore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let query = Query::of(By::Position, false).parse(&command.args[5..], true)?;
-    if query.with_scores {
-        return Err(Stop::error(errors::SYNTAX));
-    }
+    let query = Query { stores: true, ..Query::of(By::Position, false) }.parse(&command.args[5..], true)?;
     let range = query.range(&command.args[3], &command.args[4])?;
     let source = SortedSet::open(evaluation, &command.args[2])?;
     let found = query.find(evaluation, &source, &range)?;

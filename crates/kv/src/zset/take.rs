@@ -70,10 +70,12 @@ pub(crate) fn parse_mpop<'a>(args: &'a [Bytes], words: [&[u8]; 2]) -> Result<(&'
     let second = said.ok_or_else(|| Stop::error(errors::SYNTAX))? == 1;
     let count = match options {
         [] => 1,
-        [word, count] if word.eq_ignore_ascii_case(b"COUNT") => positive(count, "ERR count should be greater than 0")?,
+        [word, count, ..] if word.eq_ignore_ascii_case(b"COUNT") => {
+            positive(count, "ERR count should be greater than 0")?
+        }
         _ => return Err(Stop::error(errors::SYNTAX)),
     };
-    Ok((keys, second, count))
+    if options.len() > 2 { Err(Stop::error(errors::SYNTAX)) } else { Ok((keys, second, count)) }
 }
 
 impl<'a> SortedSet<'a> {

@@ -297,3 +297,64 @@ fn pfdebug_shows_and_changes_the_encoding() {
     assert_eq!(run("pfcount key"), Reply::Integer(3));
     assert_eq!(run("pfselftest"), Reply::OK);
 }
+
+#[test]
+fn a_scan_returns_all_of_a_compact_collection_at_once() {
+    for (add, scan, before) in [("sadd", "sscan", ""), ("zadd", "zscan", "1 ")] {
+        let mut store = Store::new(1_000);
+        for number in 0..65 {
+            run(&mut store, &format!("{add} k {before}member{number:039}"));
+        }
+        assert_eq!(run(&mut store, &format!("{scan} k 0 count 50")).matches("member").count(), 65);
+        run(&mut store, &format!("{add} k {before}member{:070}", 0));
+        assert_eq!(run(&mut store, &format!("{scan} k 0 count 50")).matches("member").count(), 50);
+    }
+}
+
+#[test]
+fn a_compact_hash_keeps_the_order_of_insertion_once_all_nodes_can_read_it() {
+    for has_redis_8 in [true, false] {
+        let mut store = Store::new(1_000);
+        store.state.features.has_redis_8 = has_redis_8;
+        let mut names: Vec<String> = (0..60).map(|number| format!("f{}", number * 7 % 60)).collect();
+        for name in &names {
+            run(&mut store, &format!("hset h {name} {}", "v".repeat(40)));
+        }
+        for line in ["hset h f7 changed", "hdel h f0", "hset h f0 again", "rename h moved"] {
+            run(&mut store, line);
+        }
+        names.rotate_left(1);
+        for line in ["hkeys moved", "hgetall moved", "hscan moved 0 count 5"] {
+            let reply = run(&mut store, line);
+            let found: Vec<&str> = reply.split('"').filter(|text| text.starts_with('f')).collect();
+            assert_eq!((found.len(), found == names), (60, has_redis_8), "{line}");
+        }
+    }
+}
+
+#[test]
+fn new_commands_and_events_wait_for_all_nodes() {
+    let mut store = store();
+    store.state.features.has_redis_8 = false;
+    for line in ["delex string", "swapdb 0 1", "zrank zset member withscore", "kv.setting notify-keyspace-events Ko"] {
+        assert_eq!(store.run(&words(line)), Reply::error(dstore_kv::NO_REDIS_8), "{line}");
+    }
+    assert_eq!(store.run(&words("zrank zset member")), Reply::Integer(0));
+}
+
+#[test]
+fn swapdb_exchanges_keys_of_all_types_or_nothing() {
+    let mut store = store();
+    let all = |store: &mut Store| COLLECTIONS.map(|key| contents(store, key, key.trim_start_matches("large-")));
+    let before = all(&mut store);
+    run(&mut store, "copy large-list large-set db 1");
+    assert_eq!(store.run(&words("swapdb 0 1")), Reply::OK);
+    assert_eq!(store.run(&words("dbsize")), Reply::Integer(1));
+    assert_eq!(store.run(&words("llen large-set")), Reply::Integer(300));
+    store.data.check(false);
+    store.db = 1;
+    assert_eq!(all(&mut store), before);
+    store.run(&["set".into(), "long".into(), vec![1; 32 << 20].into()]);
+    assert!(run(&mut store, "swapdb 0 1").contains("SWAPDB rewrites"));
+    assert_eq!(all(&mut store), before);
+}

@@ -237,7 +237,7 @@ fn settings_are_read_changed_and_refused_as_in_redis() {
         ("CONFIG GET notify* timeout", "*4 $22 notify-keyspace-events $3 AKE $7 timeout $1 8"),
         (
             "CONFIG SET notify-keyspace-events q",
-            &failed("notify-keyspace-events", "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."),
+            &failed("notify-keyspace-events", "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'."),
         ),
         ("CONFIG RESETSTAT", "+OK"),
     ]);
