@@ -30,6 +30,7 @@ help:
 	@echo "make fuzz [MINUTES=m] [TARGET=t]   look for inputs that break something, 5 minutes for each kind by default"
 	@echo "make test-power-loss      lose power 20 times in a row under write load"
 	@echo "make test-redis           compare a million requests with Redis, fuzz, and measure hostile clients and long commands"
+	@echo "make test-grammar [REQUESTS=1000000]   requests drawn from Redis's COMMAND DOCS, through a follower while ranges split and merge"
 	@echo "make test-redis-suite     Redis's own test suite on a node and on a real Redis, and what passes there alone"
 	@echo "make test-applications [APPLICATIONS=\"bullmq rq\"]   real applications on three nodes, while the leader is killed"
 	@echo "make test-redis-suite or test-applications with CHURN=1   the same while ranges split and merge; the applications on six nodes, with moves"
@@ -209,9 +210,13 @@ test-bucket: test-packages build
 test-redis: test-packages build
 	KV_DIFFERENTIAL=200000 KV_FUZZ=1000000 cargo test $(CARGO_FLAGS) -p dstore-kv
 	DSTORE_TEST_ROUNDS=200000 cargo test $(CARGO_FLAGS) -p dstore-resp --test random
-	DSTORE_SEED=$(SEED_OF_TESTS) DIFFERENTIAL=1000000 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture differential::
+	DSTORE_SEED=$(SEED_OF_TESTS) DIFFERENTIAL=1000000 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture differential:: --skip grammar
 	HOSTILE_IDLE=10000 COSTS_KEYS=1000000 LANGUAGES_MIN=5 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e --test alone -- \
 		--nocapture --test-threads 1 hostile:: costs:: languages:: clients::
+
+.PHONY: test-grammar
+test-grammar: test-packages build
+	DSTORE_SEED=$(SEED_OF_TESTS) DIFFERENTIAL=$(or $(REQUESTS),1000000) cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture differential::grammar
 
 # UNITS names some of its units, such as "type/list sort".
 SUITE_SOURCE := $(CARGO_TARGET_DIR)/redis-source

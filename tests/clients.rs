@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use dstore_e2e::connect;
-use dstore_testkit::process::{Dstore, PATIENCE, Server, run, run_to_end, start_redis};
+use dstore_testkit::process::{Dstore, PATIENCE, Server, run, run_to_end, start_redis_like};
 use dstore_testkit::python;
 use dstore_testkit::scratch::Scratch;
 
@@ -203,7 +203,7 @@ fn answer_to(address: SocketAddr, bytes: &[u8]) -> String {
 fn what_is_no_request_is_answered_as_redis_does_and_hurts_nobody() {
     let scratch = Scratch::new("hostile");
     let server = start(&scratch);
-    let redis = start_redis(&scratch, &scratch.directory("redis"), &["--save", ""]);
+    let redis = start_redis_like(&python::oracle(), &scratch, &scratch.directory("redis"), &["--save", ""]);
     let hostile: [&[u8]; 16] = [
         b"PING\r\n",
         b"\r\n\r\nping\nPING\r\n",
@@ -233,7 +233,12 @@ fn what_is_no_request_is_answered_as_redis_does_and_hurts_nobody() {
 fn commands_about_connections_and_the_server_are_answered_as_redis_does() {
     let scratch = Scratch::new("connections");
     let server = start(&scratch);
-    let redis = start_redis(&scratch, &scratch.directory("redis"), &["--save", "", "--enable-debug-command", "yes"]);
+    let redis = start_redis_like(
+        &python::oracle(),
+        &scratch,
+        &scratch.directory("redis"),
+        &["--save", "", "--enable-debug-command", "yes"],
+    );
     let dialogues = [
         // Otherwise a busy machine decides what is in it.
         "CONFIG SET slowlog-log-slower-than -1|SLOWLOG RESET",

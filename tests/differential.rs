@@ -1,10 +1,12 @@
-//! The same conversation with a real `redis-server` (about collections: a real Valkey) and with a real node, over sockets: the answers must be
+//! The same conversation with a real Redis 8.8 and with a real node, over sockets: the answers must be
 //! the same to the byte, in RESP2 and RESP3, but for what `dstore_e2e::exceptions` names.
 //!
 //! Several connections take turns. In its turn a connection sends a few hundred requests at once, the same to both
 //! servers, and reads all answers before the next has its turn: so both servers execute everything in the same order,
 //! and what one connection watches, others change. Now and then keys are made to expire and everything waits until they
 //! have, and what is stored under each key is compared.
+//!
+//! The tests named `grammar` run `grammar/run.py` instead, which draws its requests from the oracle's COMMAND DOCS.
 //!
 //! `DIFFERENTIAL=1000000` compares that many requests, `DSTORE_SEED=n` repeats a run, and with
 //! `DIFFERENTIAL_LOOKS=1` it finds the turn after which something else is stored.
@@ -14,7 +16,8 @@
 use std::collections::VecDeque;
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::process::Command;
 
 use bytes::Bytes;
 use dstore_e2e::conversation::{Conversation, Request};
@@ -24,7 +27,7 @@ use dstore_testkit::client::pack;
 use dstore_testkit::cluster::Plan;
 use dstore_testkit::collections::Collections;
 use dstore_testkit::process::{Dstore, PATIENCE, Server, start_redis_like};
-use dstore_testkit::python::valkey_server;
+use dstore_testkit::python::{interpreter, oracle, requirements, valkey_server};
 use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::requests::{KEYS, Random};
 use dstore_testkit::scratch::Scratch;
@@ -171,13 +174,12 @@ enum Ranges {
 impl Servers {
     fn start(scratch: &Scratch, about: About, ranges: Ranges) -> Servers {
         let [theirs, ours] = VALUE_BYTES_MAX;
-        let (mut flags, mut program) =
-            (vec!["--save", "", "--proto-max-bulk-len", theirs], PathBuf::from("redis-server"));
-        if let About::Collections(_) = about {
-            program = valkey_server(&Path::new(env!("CARGO_MANIFEST_DIR")).join("requirements.txt"));
-            flags.extend(["--extended-redis-compatibility", "yes"]);
-        }
-        let redis = start_redis_like(&program, scratch, &scratch.directory("redis"), &flags);
+        let redis = start_redis_like(
+            &oracle(),
+            scratch,
+            &scratch.directory("redis"),
+            &["--save", "", "--proto-max-bulk-len", theirs],
+        );
         let flags = ["--value-bytes-max", ours];
         // An election would fail the next EXEC that watches an absent key.
         let plan = Plan::new("differential-nodes").flags(&flags).flags(&["--election-timeout-ms", "3000"]);
@@ -270,11 +272,11 @@ fn payloads(control: &mut Pair) -> Vec<Bytes> {
 /// What a conversation is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum About {
-    /// Strings, keys, connection and server, beside Redis.
+    /// Strings, keys, connection and server.
     Strings,
     /// Strings of some hundred KiB.
     LongStrings,
-    /// All other types, beside Valkey. Of so many members one is drawn.
+    /// All other types. Of so many members one is drawn.
     Collections(u64),
 }
 
@@ -352,7 +354,7 @@ fn a_node_answers_as_redis_does_about_long_values() {
 }
 
 #[test]
-fn a_node_answers_about_collections_as_valkey_does() {
+fn a_node_answers_about_collections_as_redis_does() {
     run("differential-short-collections", requests(), About::Collections(12), Ranges::One);
     run("differential-long-collections", requests() / 4, About::Collections(3000), Ranges::One);
 }
@@ -365,7 +367,7 @@ fn a_node_with_many_ranges_answers_as_redis_does() {
 }
 
 #[test]
-fn three_nodes_with_many_ranges_answer_about_collections_as_valkey_does() {
+fn three_nodes_with_many_ranges_answer_about_collections_as_redis_does() {
     let cuts = Ranges::Cut("e2,g2,h2,l2,p2,s2,z2,1/l2,1/s2");
     run("differential-ranges-short", requests() / 4, About::Collections(12), cuts);
     run("differential-ranges-long", requests() / 16, About::Collections(3000), cuts);
@@ -377,7 +379,7 @@ fn a_node_without_a_replica_answers_as_redis_does() {
 }
 
 #[test]
-fn a_node_without_a_replica_answers_about_collections_as_valkey_does() {
+fn a_node_without_a_replica_answers_about_collections_as_redis_does() {
     run("differential-elsewhere-short", requests() / 8, About::Collections(12), Ranges::Elsewhere("h2,l2,s2,z2,1/l2"));
 }
 
@@ -392,6 +394,30 @@ fn a_follower_answers_as_redis_does_under_churn() {
 }
 
 #[test]
-fn three_nodes_answer_about_collections_as_valkey_does_under_churn() {
+fn three_nodes_answer_about_collections_as_redis_does_under_churn() {
     run("differential-churn-nodes", setting("DIFFERENTIAL", REQUESTS / 4), About::Collections(12), Ranges::Churn);
+}
+
+fn run_grammar(oracle: &Server, node: SocketAddr, requests: u64, flags: &[&str]) {
+    let mut command = Command::new(interpreter(&requirements()));
+    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("grammar/run.py")).args(flags);
+    command.args([
+        oracle.address().to_string(),
+        node.to_string(),
+        format!("--requests={requests}"),
+        format!("--seed={}", seed()),
+    ]);
+    assert!(command.status().unwrap().success(), "{command:?} has printed what differs");
+}
+
+#[test]
+#[allow(clippy::print_stdout)] // belongs to the output of a test
+fn grammar_of_redis_and_valkey_gives_the_same_through_a_follower_under_churn() {
+    let (scratch, requests) = (Scratch::new("differential-grammar"), setting("DIFFERENTIAL", REQUESTS / 16));
+    let servers = Servers::start(&scratch, About::Strings, Ranges::ChurnAtFollower);
+    run_grammar(&servers.redis, servers.ours[0], requests, &[]);
+    let valkey =
+        start_redis_like(&valkey_server(&requirements()), &scratch, &scratch.directory("valkey"), &["--save", ""]);
+    run_grammar(&valkey, servers.ours[0], requests / 50, &["--valkey", "--commands=delifeq|hsetex|zscan|geosearch.*"]);
+    println!("{} splits and merges", servers.churn.as_ref().unwrap().wait_for_changes(1));
 }

@@ -3,16 +3,17 @@
 //!
 //! | command | what may differ | why |
 //! |---|---|---|
-//! | `HELLO` | `id`, `version`, `modules` | connections are counted by each server for itself; we report 7.2.4; Valkey runs scripts in a module |
+//! | `HELLO` | `id`, `modules` | connections are counted by each server for itself; Redis has its vector sets in a module |
 //! | `TTL` `PTTL` `EXPIRETIME` `PEXPIRETIME` | by less than [`MOMENT_MS`] | the two servers were given a relative time, or asked, at different moments |
 //! | `KEYS` | the order | Redis's is that of its hash table |
 //! | `SCAN` | cursors, and what comes before them | the same; a scan that is finished by one call gives the same keys |
 //! | `SCAN` `TYPE none` | keys in Redis, none here | a key that Redis finds expired at this look has that type, and is told |
 //! | `RANDOMKEY` | the key | it is random |
 //! | `DUMP` | payloads that Redis has compressed | it does so with strings of more than 20 bytes where that saves something; here they are plain |
+//! | `DUMP` | version and checksum | the version is lower here, so that older servers restore the payload too |
 //! | `OBJECT ENCODING` | `raw` in Redis; `embstr` there and `int` here | here it is told from the value, there from how the value was made |
 //! | `OBJECT ENCODING` | that of a collection | there it stays what it was when the collection was larger |
-//! | `OBJECT REFCOUNT` | 1 in Redis; 2 there, 1 here | a copied small number is not shared there; a value set in a block is shared with the queued request |
+//! | `OBJECT REFCOUNT` | more than 1 in Redis | a value set in a block is shared with the queued request |
 //! | `OBJECT IDLETIME` | the number | reads count there |
 //! | `HGETALL` `SMEMBERS` `SINTER` and their like | the order | there is none |
 //!
@@ -61,7 +62,10 @@ pub fn excuses(request: &Request, queued: &[Request], theirs: &Answer, ours: &An
         }
         "DUMP" => match (theirs, ours) {
             (Answer::Bulk(Some(theirs)), Answer::Bulk(Some(ours))) => {
-                theirs.get(1) == Some(&DUMP_COMPRESSED) && ours.len() > DUMP_BYTES_PLAIN
+                let [their_value, our_value] =
+                    [theirs, ours].map(|payload| payload.split_last_chunk::<10>().map(|(value, _)| value));
+                (their_value.is_some() && their_value == our_value)
+                    || (theirs.get(1) == Some(&DUMP_COMPRESSED) && ours.len() > DUMP_BYTES_PLAIN)
             }
             _ => false,
         },
@@ -78,18 +82,15 @@ fn object(about: &Bytes, theirs: &Answer, ours: &Answer) -> bool {
     match about.to_ascii_uppercase().as_slice() {
         b"ENCODING" => {
             let of_collection = |answer| {
-                ["quicklist", "hashtable", "skiplist", "listpack", "intset"].iter().any(|name| is(answer, name))
+                ["quicklist", "hashtable", "skiplist", "listpack", "listpackex", "intset"]
+                    .iter()
+                    .any(|name| is(answer, name))
             };
             (is(theirs, "raw") && matches!(ours, Answer::Bulk(Some(_))))
                 || (is(theirs, "embstr") && is(ours, "int"))
                 || (of_collection(theirs) && of_collection(ours))
         }
-        b"REFCOUNT" => {
-            matches!(
-                (theirs, ours),
-                (Answer::Integer(1), Answer::Integer(_)) | (Answer::Integer(2), Answer::Integer(1))
-            )
-        }
+        b"REFCOUNT" => matches!((theirs, ours), (Answer::Integer(2..), Answer::Integer(1))),
         b"IDLETIME" => matches!((theirs, ours), (Answer::Integer(_), Answer::Integer(_))),
         _ => false,
     }
@@ -103,7 +104,7 @@ fn near(theirs: &Answer, ours: &Answer, far: u64) -> bool {
 fn without_self(answer: &Answer) -> Option<Vec<Answer>> {
     let (Answer::Array(Some(fields)) | Answer::Map(fields)) = answer else { return None };
     let mut fields = fields.clone();
-    for name in ["id", "version", "modules"] {
+    for name in ["id", "modules"] {
         let at = fields.iter().position(|field| *field == Answer::Bulk(Some(Bytes::from(name))))?;
         fields.drain(at..at + 2);
     }

@@ -1,23 +1,22 @@
-//! Random users with random rules, here and in a real Redis 7.0: what ACL SETUSER answers, and whether a user may run random requests.
+//! Random users with random rules, here and in a real Redis 8.8: what ACL SETUSER answers, and whether a user may run random requests.
 //!
 //! The rules as we describe them are given to a second user there, who must have the same rights.
 //!
 //! `DIFFERENTIAL=n` tries that many users, `DSTORE_SEED=n` repeats a run.
 
-#![allow(clippy::unwrap_used, clippy::print_stdout)] // tests fail by panicking, and say why they are skipped
+#![allow(clippy::unwrap_used)] // tests fail by panicking
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
 use bytes::Bytes;
 use dstore_acl::{User, dry_run};
 use dstore_resp::{Categories, CommandSpec, ProtocolVersion, encode};
 use dstore_testkit::client::{Client, Reply, pack};
-use dstore_testkit::process::{PATIENCE, start_redis};
+use dstore_testkit::process::{PATIENCE, start_redis_like};
+use dstore_testkit::python::oracle;
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
-use dstore_testkit::skipped::skipped;
 
 /// Users in an ordinary test run, and requests for each.
 const USERS: u64 = 200;
@@ -30,14 +29,10 @@ const WORDS: [&str; 18] = [
     "AND", "x*",
 ];
 
-/// Commands of Redis 7.0.
+/// The commands that Redis has too.
 fn commands() -> Vec<&'static CommandSpec> {
-    let is_later = |since: &str| {
-        let mut numbers = since.split('.').map(|number| number.parse::<u32>().unwrap());
-        (numbers.next(), numbers.next()) > (Some(7), Some(0))
-    };
-    let is_ours = |name: &str| name.starts_with("kv.") || name.starts_with("sentinel");
-    CommandSpec::all().iter().filter(|spec| !is_ours(spec.full_name) && !is_later(spec.since)).collect()
+    let others = ["kv.", "sentinel", "commandlog", "delifeq", "client|capa", "client|maint", "script|show"];
+    CommandSpec::all().iter().filter(|spec| !others.iter().any(|start| spec.full_name.starts_with(start))).collect()
 }
 
 fn rule(random: &mut Random, commands: &[&CommandSpec]) -> String {
@@ -123,13 +118,8 @@ fn shown(reply: &Reply) -> String {
 
 #[test]
 fn users_have_the_rights_that_redis_gives_them() {
-    let version = Command::new("redis-server").arg("--version").output();
-    if !version.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains("v=7.0.")) {
-        skipped("redis-server 7.0 is not installed");
-        return;
-    }
     let scratch = Scratch::new("acl");
-    let server = start_redis(&scratch, scratch.path(), &["--save", ""]);
+    let server = start_redis_like(&oracle(), &scratch, scratch.path(), &["--save", ""]);
     let mut redis = Client::connect(server.address(), PATIENCE).unwrap();
     let (mut random, commands) = (Random(seed()), commands());
     let users = std::env::var("DIFFERENTIAL").map_or(USERS, |count| count.parse().unwrap());

@@ -1,8 +1,8 @@
-//! Beside a real Redis 7.0: the command table, error texts, protocol errors and the encoding of replies.
+//! Beside a real Redis 8.8: the command table, error texts, protocol errors and the encoding of replies.
 //!
 //! What differs on purpose, and why:
 //!
-//! - Our own commands, those of Sentinels, and those of later versions, are not in a Redis 7.0.
+//! - Our own commands, those of Sentinels, and Valkey's, are not in Redis. Some commands have Valkey's further options.
 //! - `COMMAND DOCS`: summaries and complexities are in our own words and tell our own costs; `history` tells of Redis's
 //!   releases and is left out.
 //! - The subcommands of CLIENT and CONFIG are only those that exist here.
@@ -14,13 +14,16 @@ mod common;
 use bytes::Bytes;
 use common::golden::GOLDEN;
 use common::redis::{Client, Redis};
-use common::{Random, decode_in_pieces, decode_replies, is_later, rounds};
+use common::{Random, decode_in_pieces, decode_replies, is_unlisted, rounds};
 use dstore_resp::{CommandSpec, Limits, ProtocolVersion, Reply, answer_command, encode, resolve};
 
-/// Commands that Redis 7.0 does not have.
+/// Commands whose arguments are described as in Valkey, which has more options for them.
+const WITH_VALKEYS_OPTIONS: [&str; 7] =
+    ["client|kill", "client|list", "geosearch", "geosearchstore", "hsetex", "shutdown", "zscan"];
+
+/// Commands that Redis does not have.
 fn is_ours_alone(name: &str) -> bool {
-    let spec = CommandSpec::all().iter().find(|spec| spec.full_name == name);
-    name.starts_with("kv.") || name.starts_with("sentinel") || spec.is_some_and(|spec| is_later(spec.since))
+    is_unlisted(name) || name.starts_with("commandlog") || ["delifeq", "client|capa", "script|show"].contains(&name)
 }
 
 fn names_to_compare() -> Vec<&'static str> {
@@ -68,7 +71,7 @@ fn comparable(reply: Reply) -> Reply {
             Reply::Set(items)
         }
         Reply::Array(mut items) => {
-            items.retain(|item| exists_on_both_sides(&subcommand(item)) && !came_later(item));
+            items.retain(|item| exists_on_both_sides(&subcommand(item)));
             items.sort_by_key(subcommand);
             Reply::Array(items.into_iter().map(comparable).collect())
         }
@@ -77,6 +80,10 @@ fn comparable(reply: Reply) -> Reply {
             let mut pairs: Vec<_> = pairs.into_iter().filter(|(key, _)| keep(&text(key))).collect();
             if pairs.iter().any(|(key, _)| text(key).contains('|')) {
                 pairs.sort_by_key(|(key, _)| text(key));
+                if pairs.len() > 1 {
+                    // These are compared one by one.
+                    pairs.retain(|(key, _)| !WITH_VALKEYS_OPTIONS.contains(&&*text(key)));
+                }
             }
             Reply::Map(pairs.into_iter().map(|(key, value)| (key, comparable(value))).collect())
         }
@@ -84,10 +91,11 @@ fn comparable(reply: Reply) -> Reply {
     }
 }
 
-/// An argument that Redis 7.0 does not have.
-fn came_later(item: &Reply) -> bool {
-    let Reply::Map(fields) = item else { return false };
-    fields.iter().any(|(name, value)| text(name) == "since" && is_later(&text(value)))
+/// The arguments in the answer to COMMAND DOCS of one command.
+fn arguments(docs: &mut Reply) -> &mut Reply {
+    let Reply::Map(commands) = docs else { panic!("COMMAND DOCS gives a map") };
+    let Reply::Map(fields) = &mut commands[0].1 else { panic!("a command is a map") };
+    &mut fields.iter_mut().find(|(name, _)| text(name) == "arguments").expect("it has arguments").1
 }
 
 /// False only for a subcommand that is missing here or there.
@@ -103,14 +111,16 @@ fn client_in_resp3(redis: &Redis) -> Client {
 
 #[test]
 fn command_info_and_docs_are_redis_s() {
-    let Some(redis) = Redis::start() else {
-        return;
-    };
+    let redis = Redis::start();
     let mut client = client_in_resp3(&redis);
+    let valkey = Redis::start_valkey();
     for name in names_to_compare() {
         for question in ["INFO", "DOCS"] {
             let line = format!("COMMAND {question} {name}");
-            let (_, theirs) = client.line(&line);
+            let (_, mut theirs) = client.line(&line);
+            if question == "DOCS" && WITH_VALKEYS_OPTIONS.contains(&name) {
+                std::mem::swap(arguments(&mut theirs), arguments(&mut client_in_resp3(&valkey).line(&line).1));
+            }
             let (ours, theirs) = (comparable(our_answer(&words(&line))), comparable(theirs));
             assert_eq!(format!("{ours:#?}"), format!("{theirs:#?}"), "{line}");
         }
@@ -126,9 +136,7 @@ fn command_info_and_docs_are_redis_s() {
 
 #[test]
 fn questions_about_commands_are_answered_as_redis_does() {
-    let Some(redis) = Redis::start() else {
-        return;
-    };
+    let redis = Redis::start();
     let mut client = client_in_resp3(&redis);
     let lines = [
         "COMMAND GETKEYS mset a b c d",
@@ -141,6 +149,12 @@ fn questions_about_commands_are_answered_as_redis_does() {
         "COMMAND GETKEYS get",
         "COMMAND GETKEYS get a b",
         "COMMAND GETKEYS watch a b",
+        "COMMAND GETKEYS eval return 0",
+        "COMMAND GETKEYS fcall f 2 a",
+        "COMMAND GETKEYS xreadgroup group g c claim 1 streams a 0",
+        "COMMAND GETKEYSANDFLAGS delex a",
+        "COMMAND GETKEYSANDFLAGS delex a ifne b",
+        "COMMAND GETKEYSANDFLAGS set a b ifeq c",
         "COMMAND GETKEYSANDFLAGS set a b",
         "COMMAND GETKEYSANDFLAGS set a b ex 10 GeT",
         "COMMAND GETKEYSANDFLAGS set get get",
@@ -186,9 +200,7 @@ fn questions_about_commands_are_answered_as_redis_does() {
 
 #[test]
 fn refused_requests_are_refused_in_redis_s_words() {
-    let Some(redis) = Redis::start() else {
-        return;
-    };
+    let redis = Redis::start();
     let mut random = Random::from_environment();
     let mut client = redis.connect();
     let mut requests: Vec<Vec<Vec<u8>>> = Vec::new();
@@ -229,9 +241,7 @@ fn refused_requests_are_refused_in_redis_s_words() {
 
 #[test]
 fn inputs_mean_to_redis_what_they_mean_here() {
-    let Some(redis) = Redis::start() else {
-        return;
-    };
+    let redis = Redis::start();
     let end = b"\r\n*2\r\n$4\r\nECHO\r\n$7\r\nthe end\r\n";
     for (input, requests, error) in GOLDEN {
         let shown = input.escape_ascii();
@@ -262,9 +272,7 @@ fn inputs_mean_to_redis_what_they_mean_here() {
 
 #[test]
 fn replies_of_each_type_are_encoded_as_redis_encodes_them() {
-    let Some(redis) = Redis::start() else {
-        return;
-    };
+    let redis = Redis::start();
     let (mut resp2, mut resp3) = (redis.connect(), client_in_resp3(&redis));
     resp2.line("SET s value");
     resp2.line("HSET h f v");
@@ -320,8 +328,9 @@ fn replies_of_each_type_are_encoded_as_redis_encodes_them() {
     // An attribute before a reply is read over; a push is a reply of its own.
     let (_, with_attribute) = resp3.line("DEBUG PROTOCOL attrib");
     assert_eq!(text(&with_attribute), "Some real reply following the attribute");
+    resp3.line("DEBUG PROTOCOL push");
     assert_eq!(
-        resp3.line("DEBUG PROTOCOL push").1,
+        resp3.receive().expect("the push follows the reply").1,
         Reply::Push(vec![Reply::bulk_static("server-cpu-usage"), Reply::Integer(42)])
     );
 }

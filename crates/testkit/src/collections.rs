@@ -30,7 +30,7 @@ const EQUALS: &str = "zadd zadd zadd zadd zrem zrangebylex zrevrangebylex zlexco
 const SKETCHES: &str = "pfadd pfadd pfadd pfadd pfcount pfmerge get";
 const PLACES: &str = "geoadd geoadd geoadd geodist geopos geohash georadius georadiusbymember geosearch geosearch geosearch geosearchstore";
 const ANY: &str = "sort sort sort sort type exists del copy rename expireat persist expiretime get append object";
-const STRINGS: &str = "set set set delifeq msetex get";
+const STRINGS: &str = "set set set delex msetex get";
 
 /// Commands whose results have no defined order.
 const UNORDERED: &str =
@@ -161,7 +161,7 @@ impl Collections {
     }
 
     fn any(&mut self, name: &str, args: &mut Vec<String>) {
-        // Appending to a HyperLogLog corrupts it, and Valkey changes part of it before it reports the error.
+        // Appending to a HyperLogLog corrupts it, and Redis changes part of it before it reports the error.
         let key = if name == "append" { "text" } else { self.random.pick(SHARED_KEYS) };
         if name == "object" {
             // The encoding of a string depends on how it was created.
@@ -209,6 +209,9 @@ impl Collections {
             return self.maybe(args, &UNTIL);
         }
         args.push(key(self));
+        if name == "delex" {
+            args.push(self.random.pick(&["IFEQ", "IFNE"]).to_owned());
+        }
         if name != "get" {
             args.push(self.random.pick(&VALUES).to_owned());
         }
@@ -245,7 +248,7 @@ impl Collections {
             }
             "hgetex" => self.maybe(args, &[&UNTIL[..], &["PERSIST", "PERSIST", "PERSIST EXAT 4102444800"]].concat()),
             "hsetex" => {
-                self.maybe(args, &["NX", "XX", "FNX", "FXX", "FNX FXX", "NX XX"]);
+                self.maybe(args, &["FNX", "FXX", "FNX FXX"]);
                 self.maybe(args, &[&UNTIL[..], &["KEEPTTL", "KEEPTTL"]].concat());
             }
             _ => {}
@@ -395,7 +398,7 @@ impl Collections {
             }
             "lpop" | "rpop" => self.maybe(args, &["1", "2", "0", "-1", "x", "30"]),
             "lindex" => args.push(self.number()),
-            // Valkey truncates an index to 32 bits.
+            // Redis truncates an index to 32 bits.
             "lset" => args.extend([self.number().replace("9223372036854775807", "-3"), self.member()]),
             "lrange" => args.extend([self.number(), self.number()]),
             "ltrim" if self.random.one_in(3) => args.extend([self.number(), self.number()]),

@@ -34,6 +34,20 @@ pub fn kvrocks(requirements: &Path) -> PathBuf {
     program_of("kvrocks ==2.14.0", "kvrocks", requirements)
 }
 
+/// The requirements of this repository's tests.
+pub fn requirements() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/requirements.txt")
+}
+
+/// The path of the server whose answers count as right: Redis 8.8.
+///
+/// # Panics
+///
+/// As [`interpreter`].
+pub fn oracle() -> PathBuf {
+    redis8_server(&requirements())
+}
+
 /// The path of SeaweedFS, a server that speaks the protocol of Amazon S3. The first call installs it.
 ///
 /// # Panics

@@ -1,4 +1,4 @@
-//! The same random requests to us and to a real Redis 7.0: the answers must be the same.
+//! The same random requests to us and to a real Redis 8.8: the answers must be the same.
 //!
 //! Time is no matter of luck. A request goes to Redis between two TIMEs, so its moment is known to within a few
 //! milliseconds. Where the moment shows (a relative expiry), Redis is asked for the deadline it set; ours must be able
@@ -151,9 +151,7 @@ impl Pair {
             }
             CommandId::RandomKey => self.compare_random(spec, request, theirs),
             CommandId::Dump => self.compare_dump(spec, request, theirs),
-            CommandId::ObjectEncoding | CommandId::ObjectRefCount | CommandId::ObjectIdleTime => {
-                self.compare_object(spec, request, theirs)
-            }
+            CommandId::ObjectEncoding | CommandId::ObjectIdleTime => self.compare_object(spec, request, theirs),
             _ => self.compare_effects(spec, request, theirs, deadline_ms.integer(), before_ms..=after_ms),
         }
     }
@@ -272,7 +270,9 @@ impl Pair {
             // No request may carry it.
             return Ok(());
         }
-        if our_payload.len() <= 20 && their_payload != our_payload {
+        // The last ten bytes are the version, which is lower here, and a checksum.
+        if our_payload.len() <= 20 && their_payload[..their_payload.len() - 10] != our_payload[..our_payload.len() - 10]
+        {
             return Err(differ(theirs, &ours));
         }
         let [restore, key, ttl] = ["restore", OTHER_KEY, "0"].map(Bytes::from);
@@ -301,8 +301,6 @@ impl Pair {
                 let is = |answer: &Answer, name: &'static str| *answer == Answer::Bulk(Some(Bytes::from(name)));
                 (is(theirs, "raw") && !ours.is_nothing()) || (is(theirs, "embstr") && is(&ours, "int"))
             }
-            // A copy of a shared number is not shared.
-            CommandId::ObjectRefCount => *theirs == Answer::Integer(1) && !ours.is_nothing(),
             // Reads count there.
             _ => matches!((theirs, &ours), (Answer::Integer(_), Answer::Integer(_))),
         };

@@ -1,4 +1,4 @@
-//! The same random requests about collections to us and to a real Valkey: the answers must be the same, but for the order where there is
+//! The same random requests about collections to us and to a real Redis: the answers must be the same, but for the order where there is
 //! none. Both versions of the protocol have their turns.
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ const REQUESTS: u64 = 20_000;
 const TURN: u64 = 500;
 
 fn compare(members: u64, seed: u64, requests: u64) {
-    let server = RedisServer::start_valkey();
+    let server = RedisServer::start().unwrap();
     let (mut redis, mut ours) = (server.connect(), Store::new(1_000_000));
     let mut generator = Collections { random: Random(seed), members };
     let mut version = ProtocolVersion::Resp2;
@@ -53,11 +53,11 @@ fn compare(members: u64, seed: u64, requests: u64) {
 }
 
 #[test]
-fn answers_about_short_collections_are_those_of_valkey() {
+fn answers_about_short_collections_are_those_of_redis() {
     compare(12, setting("KV_SEED", 1), setting("KV_DIFFERENTIAL", REQUESTS));
 }
 
 #[test]
-fn answers_about_long_collections_are_those_of_valkey() {
+fn answers_about_long_collections_are_those_of_redis() {
     compare(3000, setting("KV_SEED", 1), setting("KV_DIFFERENTIAL", REQUESTS) / 2);
 }

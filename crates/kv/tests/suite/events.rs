@@ -7,7 +7,7 @@ use dstore_resp::{CommandId, CommandSpec, resolve};
 use crate::redis::{Answer, RedisServer};
 use crate::support::{Store, words};
 
-const KINDS: &str = "KEAn";
+const KINDS: &str = "KEAnocSTIV";
 
 #[test]
 fn commands_tell_what_they_did_as_in_redis() {
@@ -61,7 +61,7 @@ fn what_expires_is_told_once_by_the_sweep_or_by_who_writes_over_it() {
 fn the_setting_is_written_as_redis_writes_it() {
     let server = RedisServer::start().expect("there is a redis-server to compare with");
     let mut redis = server.connect();
-    for text in ["", "KEA", "AKE", "g$lshzxetdKE", "Elx", "xE", "KEAmn", "zK", "m", "n"] {
+    for text in ["", "KEA", "AKE", "g$lshzxetdKE", "Elx", "xE", "KEAmn", "zK", "m", "n", "caoVS", "AocI"] {
         let set = [Bytes::from("config"), "set".into(), "notify-keyspace-events".into(), text.into()];
         let answers = redis.pipeline(&[&set, &words("config get notify-keyspace-events")]);
         let Answer::Array(Some(pair)) = &answers[1] else { panic!("a pair") };

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply, encode, encode_request};
 pub(crate) use dstore_testkit::answer::Answer;
-use dstore_testkit::python::valkey_server;
+use dstore_testkit::python::{oracle, valkey_server};
 use tempfile::TempDir;
 
 /// A running server; it ends with this value.
@@ -18,12 +18,12 @@ pub(crate) struct RedisServer {
 }
 
 impl RedisServer {
-    /// Starts one, or says why that is not possible here.
+    /// Starts Redis 8.8, or says why that is not possible here.
     pub(crate) fn start() -> Result<RedisServer, String> {
-        RedisServer::start_program(Path::new("redis-server"))
+        RedisServer::start_program(&oracle())
     }
 
-    /// Starts Valkey 9.1, for what is newer than Redis 7.0.
+    /// Starts Valkey 9.1.
     pub(crate) fn start_valkey() -> RedisServer {
         let requirements = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/requirements.txt");
         RedisServer::start_program(&valkey_server(&requirements)).unwrap()

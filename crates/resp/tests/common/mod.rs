@@ -79,8 +79,7 @@ pub(crate) fn decode_replies(input: &[u8]) -> Vec<Reply> {
     replies
 }
 
-/// Whether a version is later than Redis 7.0.
-pub(crate) fn is_later(version: &str) -> bool {
-    let numbers: Vec<u32> = version.split('.').map(|number| number.parse().expect("a number")).collect();
-    numbers[..2] > [7, 0][..]
+/// Whether neither Redis nor Valkey lists a command: it is ours, a Sentinel's, or of Redis's commercial servers.
+pub(crate) fn is_unlisted(name: &str) -> bool {
+    name.starts_with("kv.") || name.starts_with("sentinel") || name == "client|maint_notifications"
 }

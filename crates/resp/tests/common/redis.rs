@@ -4,12 +4,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits};
-use dstore_testkit::skipped::skipped;
+use dstore_testkit::python::{oracle, requirements, valkey_server};
 
 /// A `redis-server` of our own on a Unix socket, stopped when dropped.
 pub(crate) struct Redis {
@@ -18,24 +18,20 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// Starts one; `None`, with the reason printed, if it is not installed or not the version compared with.
-    pub(crate) fn start() -> Option<Redis> {
-        let version = match Command::new("redis-server").arg("--version").output() {
-            Ok(output) => String::from_utf8_lossy(&output.stdout).into_owned(),
-            Err(error) => {
-                skipped(&format!("redis-server cannot be run: {error}"));
-                return None;
-            }
-        };
-        if !version.contains("v=7.0.") {
-            skipped(&format!("this compares with Redis 7.0, installed is {version}"));
-            return None;
-        }
+    pub(crate) fn start() -> Redis {
+        Redis::start_program(&oracle())
+    }
+
+    pub(crate) fn start_valkey() -> Redis {
+        Redis::start_program(&valkey_server(&requirements()))
+    }
+
+    fn start_program(program: &Path) -> Redis {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let unique = format!("dstore-resp-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let directory = std::env::temp_dir().join(unique);
         std::fs::create_dir_all(&directory).expect("the temporary directory can be written");
-        let mut process = Command::new("redis-server")
+        let mut process = Command::new(program)
             .args(["--port", "0", "--unixsocket", "socket", "--save", "", "--enable-debug-command", "yes", "--dir"])
             .arg(&directory)
             .current_dir(&directory)
@@ -49,8 +45,8 @@ impl Redis {
         for line in BufReader::new(stdout).lines() {
             log.push(line.expect("the log is text"));
             // Redis announces each way in; the socket is the only one.
-            if log.last().is_some_and(|line| line.contains("accept connections at") || line.contains("unix socket")) {
-                return Some(redis);
+            if log.last().is_some_and(|line| line.contains("Ready to accept connections")) {
+                return redis;
             }
         }
         panic!("redis-server ended: {log:#?}");
