@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply};
+use smallvec::SmallVec;
 
 /// Maximum number of calls of one request that MONITOR shows.
 const SHOWN_MAX: usize = 1000;
@@ -20,7 +21,7 @@ fn code(error: &[u8]) -> Bytes {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScriptCalls {
     /// How often each command was called.
-    pub counts: Vec<CallCount>,
+    pub counts: SmallVec<[CallCount; 4]>,
     /// The first calls with their databases and arguments, if a client of this node uses MONITOR.
     pub shown: Vec<(u8, Vec<Bytes>)>,
     shown_bytes: usize,

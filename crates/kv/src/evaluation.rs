@@ -324,7 +324,11 @@ impl Evaluation<'_> {
     pub(crate) fn take_over(&mut self, outcome: Outcome) -> Reply {
         let Outcome { reply, changes, versions_used, needs_time, messages } = outcome;
         self.messages.extend(messages);
-        self.changes.extend(changes);
+        if self.changes.is_empty() {
+            self.changes = changes
+        } else {
+            self.changes.extend(changes)
+        }
         self.versions_used += versions_used;
         self.met_expired.set(self.met_expired.get() || needs_time);
         reply

@@ -153,11 +153,14 @@ static int freeze(lua_State *L) {
   return 1;
 }
 
-/* force(table, key, value) is `rawset` for read-only tables. */
-static int force(lua_State *L) {
-  luaL_checktype(L, 1, LUA_TTABLE);
-  lua_settop(L, 3);
-  lua_rawset(L, 1);
+/* set_arguments(keys, args) sets the globals KEYS and ARGV, whose names are its upvalues. */
+static int set_arguments(lua_State *L) {
+  lua_settop(L, 2);
+  for (int at = 1; at <= 2; at++) {
+    lua_pushvalue(L, lua_upvalueindex(at));
+    lua_pushvalue(L, at);
+    lua_rawset(L, LUA_GLOBALSINDEX);
+  }
   return 0;
 }
 
@@ -166,7 +169,7 @@ int sandbox_open(lua_State *L) {
   static const luaL_Reg of_base[] = {{"pcall", protected_call}, {"load", load_pieces}, {"gcinfo", created}, {"collectgarbage", collect}, {NULL, NULL}};
   static const luaL_Reg of_string[] = {{"rep", repeated}, {NULL, NULL}};
   static const luaL_Reg tools[] = {
-    {"checked", checked}, {"freeze", freeze}, {"force", force}, {"with_shortcut", with_shortcut}, {"with_variant", with_variant}, {NULL, NULL},
+    {"checked", checked}, {"freeze", freeze}, {"with_shortcut", with_shortcut}, {"with_variant", with_variant}, {NULL, NULL},
   };
   /* The functions that a built-in function creates are built-in too. */
   curr_func(L)->c.isC = IS_BUILTIN;
@@ -180,5 +183,9 @@ int sandbox_open(lua_State *L) {
   lua_gc(L, LUA_GCSETSTEPMUL, 0);
   lua_newtable(L);
   luaL_register(L, NULL, tools);
+  lua_pushliteral(L, "KEYS");
+  lua_pushliteral(L, "ARGV");
+  lua_pushcclosure(L, set_arguments, 2);
+  lua_setfield(L, -2, "set_arguments");
   return 1;
 }

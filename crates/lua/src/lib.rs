@@ -18,7 +18,7 @@ use std::ffi::c_int;
 
 use mlua::{Lua, LuaOptions, StdLib, Table, lua_State};
 
-pub use self::shortcut::{Argument, Plain, Shortcut, shortcut};
+pub use self::shortcut::{Argument, Entry, Returned, Shortcut, Slot, shortcut};
 
 /// Receives the work since the last report. Returns whether the script may go on. It must not use the interpreter.
 pub type Report = extern "C" fn(u64) -> bool;

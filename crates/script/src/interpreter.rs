@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use dstore_lua::{End, Stage};
+use dstore_lua::{End, Entry, Returned, Stage};
 use dstore_resp::Reply;
 use mlua::chunk::ChunkMode;
-use mlua::{IntoLua, Lua, Table, Value};
+use mlua::{Lua, RegistryKey, Table, Value};
 
 use crate::header::{Flags, Header, LibraryHeader};
 use crate::host::{Halt, Host, lend, report_compiling, report_running};
@@ -80,23 +80,17 @@ pub struct Function {
 
 /// Compiled code of a script or library. Its source is not parsed again.
 struct Code {
-    chunk: mlua::Function,
+    chunk: Rc<RegistryKey>,
     /// For another interpreter, if this one runs out of memory.
     source: Bytes,
     /// The header, for a script.
     header: Header,
     /// The functions of a library, by name, while its variables are as its code has left them.
-    functions: Option<Table>,
+    functions: Option<Callbacks>,
 }
 
-/// Bytes that are converted to a Lua string.
-struct Text<'a>(&'a Bytes);
-
-impl IntoLua for Text<'_> {
-    fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
-        lua.create_string(self.0).map(Value::String)
-    }
-}
+/// The functions of a library, by their names in lower case.
+type Callbacks = Rc<BTreeMap<String, RegistryKey>>;
 
 /// Compiled code, by the SHA-1 of its source.
 #[derive(Default)]
@@ -106,7 +100,7 @@ struct Compiled {
 }
 
 impl Compiled {
-    fn keep(&mut self, script: Script<'_>, header: Header, chunk: mlua::Function) {
+    fn keep(&mut self, script: Script<'_>, header: Header, chunk: Rc<RegistryKey>) {
         if self.source_bytes + script.source.len() > COMPILED_BYTES_MAX || self.by_sha.len() >= COMPILED_MAX {
             // Happens rarely; needed code is compiled again.
             *self = Compiled::default();
@@ -116,7 +110,7 @@ impl Compiled {
         self.by_sha.insert(script.sha.to_string(), code);
     }
 
-    fn set_functions(&mut self, sha: &str, functions: Option<Table>) {
+    fn set_functions(&mut self, sha: &str, functions: Option<Callbacks>) {
         if let Some(code) = self.by_sha.get_mut(sha) {
             code.functions = functions;
         }
@@ -145,9 +139,9 @@ struct World {
     environment_of_functions: Table,
     /// Resets the state left by the last run.
     begin: mlua::Function,
-    run: mlua::Function,
+    run: Entry,
     load_library: mlua::Function,
-    run_function: mlua::Function,
+    run_function: Entry,
     scripts: Compiled,
     libraries: Compiled,
     /// Memory use above which garbage is collected.
@@ -165,6 +159,7 @@ impl World {
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude").set_mode(ChunkMode::Text);
         let (environment_of_functions, begin, run, load_library, run_function) =
             prelude.call((natives.table, tools))?;
+        let (run, run_function) = (Entry::new(&lua, run)?, Entry::new(&lua, run_function)?);
         let (scripts, libraries) = Default::default();
         Ok(World {
             lua,
@@ -181,13 +176,15 @@ impl World {
     }
 
     /// Compiles code, before anything runs. Errors call it `name`.
-    fn compile(&self, code: &[u8], name: &str, environment: Table) -> Result<mlua::Function, String> {
+    fn compile(&self, code: &[u8], name: &str, environment: Table) -> Result<Rc<RegistryKey>, String> {
         if code.len() > SOURCE_BYTES_MAX {
             return Err(format!("{name}:1: code is longer than {SOURCE_BYTES_MAX} bytes"));
         }
         dstore_lua::begin(self.state.bytes_max, report_compiling);
         let chunk = self.lua.load(code).set_name(format!("@{name}")).set_mode(ChunkMode::Text);
         let chunk = chunk.set_environment(environment).into_function().map_err(|error| text_of(&error))?;
+        self.lua.expire_registry_values();
+        let chunk = Rc::new(self.lua.create_registry_value(chunk).map_err(|error| text_of(&error))?);
         dstore_lua::report();
         if dstore_lua::ended().is_some() {
             return Err("the script was ended".to_string());
@@ -197,7 +194,7 @@ impl World {
     }
 
     /// The compiled code of a script.
-    fn script(&mut self, script: Script<'_>) -> Result<(mlua::Function, Header), Failure> {
+    fn script(&mut self, script: Script<'_>) -> Result<(Rc<RegistryKey>, Header), Failure> {
         if let Some(code) = self.scripts.by_sha.get(script.sha) {
             return Ok((code.chunk.clone(), code.header));
         }
@@ -210,7 +207,7 @@ impl World {
     }
 
     /// The compiled code of a library.
-    fn library(&mut self, library: Script<'_>) -> Result<mlua::Function, Failure> {
+    fn library(&mut self, library: Script<'_>) -> Result<Rc<RegistryKey>, Failure> {
         if let Some(code) = self.libraries.by_sha.get(library.sha) {
             return Ok(code.chunk.clone());
         }
@@ -222,13 +219,12 @@ impl World {
         Ok(chunk)
     }
 
-    /// Creates the tables KEYS and ARGV.
-    fn strings(&self, keys: &[Bytes], args: &[Bytes]) -> mlua::Result<(Table, Table)> {
+    /// Runs code with its keys and arguments. `name` is the script or function, for errors.
+    fn enter(&self, entry: &Entry, name: &str, code: &RegistryKey, given: [&[Bytes]; 2]) -> Result<Reply, Failure> {
         const VALUE_BYTES: usize = 64;
         self.state.spend(START_NS)?;
-        self.state.reserve(&self.lua, keys.iter().chain(args).map(|text| VALUE_BYTES + text.len()).sum())?;
-        let array = |texts: &[Bytes]| self.lua.create_sequence_from(texts.iter().map(Text));
-        Ok((array(keys)?, array(args)?))
+        self.state.reserve(&self.lua, given.into_iter().flatten().map(|text| VALUE_BYTES + text.len()).sum())?;
+        entry.call(code, given, |returned| self.answer(name, returned))?
     }
 
     /// Collects the garbage of earlier scripts if there is much. Returns false if too much memory remains in use.
@@ -237,19 +233,29 @@ impl World {
             return true;
         }
         dstore_lua::begin(self.state.bytes_max, report_running);
+        self.lua.expire_registry_values();
         let is_collected = self.begin.call::<()>(()).is_ok() && self.lua.gc_collect().is_ok();
         self.tidy_bytes_max = self.lua.used_memory() + LITTER_BYTES_MAX;
         is_collected && self.lua.used_memory() <= self.state.bytes_max / 2
     }
 
-    /// Converts the result of a run to a reply. `name` is the script or function, for errors.
-    fn answer(&self, name: &str, (is_done, value): (bool, Value)) -> Result<Reply, Failure> {
-        if !is_done {
-            let line = error_line(&value, Some(name));
-            self.state.spend(line.len() as u64)?;
-            return Ok(Reply::Error(line));
-        }
-        match Answer::new(&self.state).value(&value, 0) {
+    /// Converts the result of a run to a reply.
+    fn answer(&self, name: &str, returned: Returned<'_>) -> Result<Reply, Failure> {
+        let mut answer = Answer::new(&self.state);
+        let converted = match returned {
+            Returned::One(value) => answer.plain(value),
+            Returned::List(items) => {
+                items.into_iter().map(|item| answer.plain(item)).collect::<Result<_, _>>().map(Reply::Array)
+            }
+            Returned::Status(text) => answer.status(text),
+            Returned::Other(value) => answer.value(&value, 0),
+            Returned::Error(error) => {
+                let line = error_line(&error, Some(name));
+                self.state.spend(line.len() as u64)?;
+                Ok(Reply::Error(line))
+            }
+        };
+        match converted {
             Ok(reply) => Ok(reply),
             Err(Refusal::Text(why)) => Ok(Reply::error(format!("{why} script: {name}"))),
             Err(Refusal::Lua(error)) => Err(error.into()),
@@ -258,16 +264,16 @@ impl World {
 
     fn run_script(&mut self, script: Script<'_>, keys: &[Bytes], args: &[Bytes]) -> Result<Reply, Failure> {
         let (chunk, _) = self.script(script)?;
-        let (keys, args) = self.strings(keys, args)?;
-        self.answer(script.sha, self.run.call((chunk, keys, args))?)
+        self.enter(&self.run, script.sha, &chunk, [keys, args])
     }
 
     /// Runs a library's code, which registers its functions. Returns them, and what it has said about them.
-    fn load(&mut self, library: Script<'_>) -> Result<(Table, Vec<Function>), Failure> {
+    fn load(&mut self, library: Script<'_>) -> Result<(Callbacks, Vec<Function>), Failure> {
         let chunk = self.library(library)?;
+        self.lua.expire_registry_values();
         self.state.spend(START_NS)?;
         dstore_lua::enter(Stage::Library);
-        let loaded = self.load_library.call(chunk);
+        let loaded = self.load_library.call(&*chunk);
         dstore_lua::enter(Stage::Run);
         let registered = self.state.registered.take();
         let callbacks = match loaded? {
@@ -278,6 +284,7 @@ impl World {
                 return Err(Failure(Reply::Error(text.into())));
             }
         };
+        let callbacks: Callbacks = Rc::new(callbacks.pairs::<String, RegistryKey>().collect::<Result<_, _>>()?);
         self.libraries.set_functions(library.sha, Some(callbacks.clone()));
         let function = |Registered { name, description, flags }| Function { name, description, flags };
         Ok((callbacks, registered.into_values().map(function).collect()))
@@ -301,17 +308,15 @@ impl World {
             Some(callbacks) => callbacks,
             None => self.load(library)?.0,
         };
-        let callback = callbacks.raw_get::<Value>(name.to_ascii_lowercase())?;
-        if callback.is_nil() {
+        let Some(callback) = callbacks.get(&name.to_ascii_lowercase()) else {
             return Ok(Reply::error("ERR Function not found"));
-        }
-        let (keys, args) = self.strings(keys, args)?;
-        let ended = self.run_function.call((callback, keys, args));
+        };
+        let reply = self.enter(&self.run_function, name, callback, [keys, args]);
         // Other threads and nodes do not have the change, and this run may be dropped. So the next call loads the library again.
         if dstore_lua::has_changed_library() {
             self.libraries.set_functions(library.sha, None);
         }
-        self.answer(name, ended?)
+        reply
     }
 }
 
@@ -393,6 +398,7 @@ impl Interpreter {
         dstore_lua::begin(self.limits.memory_bytes_max, report_running);
         lend(host, || {
             let done = operation(world);
+            world.state.reply.take();
             dstore_lua::report();
             dstore_lua::ended().map_or(Ok(done), Err)
         })

@@ -3,8 +3,8 @@
 --
 -- `native` holds the functions written in Rust. Each returns true and its results, or false and an error; `checked` raises the latter.
 local native, tools = ...
-local checked, force, freeze = tools.checked, tools.force, tools.freeze
-local globals = _G
+local checked, freeze, set_arguments = tools.checked, tools.freeze, tools.set_arguments
+local globals, xpcall = _G, xpcall
 
 for _, name in ipairs({ "dofile", "getfenv", "loadfile", "newproxy", "print", "setfenv" }) do globals[name] = nil end
 
@@ -143,16 +143,16 @@ local function located(err)
   return { err = rawget(err, "err"), source = source, line = line }
 end
 
--- Every run begins here. No script sees the KEYS and ARGV of another.
-local function begin(seen_by_functions, keys, args)
+-- Resets what the last run has left. No function sees the KEYS and ARGV of a script.
+local function begin(seen_by_functions)
   registering, outer_of = nil, nil
   of_functions.__index = seen_by_functions
-  force(globals, "KEYS", keys)
-  force(globals, "ARGV", args)
+  set_arguments()
 end
 
 local function run(script, keys, args)
-  begin(globals, keys, args)
+  outer_of = nil
+  set_arguments(keys, args)
   return xpcall(script, located)
 end
 

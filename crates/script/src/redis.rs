@@ -1,7 +1,8 @@
 //! `redis`: runs commands, logs, and registers the functions of libraries.
 
 use bytes::Bytes;
-use dstore_lua::{Argument, End, Plain, Shortcut, shortcut};
+use dstore_lua::{Argument, End, Shortcut, Slot, shortcut};
+use dstore_rdb::{Decimal, ScoreText};
 use dstore_resp::Reply;
 use mlua::{Lua, MultiValue, Value};
 
@@ -9,7 +10,7 @@ use crate::header::{BAD_NAME, Flags, is_name};
 use crate::host::{LogLevel, with_host};
 use crate::natives::{Answer, Natives, number, one};
 use crate::refusal::Refusal;
-use crate::reply::{error_table, error_text, general_ns, number_text, to_lua};
+use crate::reply::{error_table, error_text, fill, general_ns, to_lua};
 use crate::source::sha1_hex;
 use crate::state::{RUNNING, Registered, State, end};
 
@@ -30,11 +31,15 @@ fn request<'a>(state: &State, args: impl ExactSizeIterator<Item = Argument<'a>>)
             }
             Argument::Number(number) => {
                 spend(general_ns(number))?;
-                let is_integer = number.fract() == 0.0 && number.abs() < i64::MAX as f64;
-                let text = if is_integer { (number as i64).to_string() } else { number_text(number) };
-                Bytes::copy_from_slice(text.as_bytes())
+                // Beyond 2^62, Redis writes an exponent, which no command takes as an integer.
+                match number.fract() == 0.0 && number.abs() < i64::MAX as f64 {
+                    true => Bytes::copy_from_slice(&Decimal::new(number as i64)),
+                    false => Bytes::copy_from_slice(&ScoreText::new(number)),
+                }
             }
-            Argument::Other => return Err("ERR Lua redis lib command arguments must be strings or integers"),
+            Argument::Nil | Argument::Other => {
+                return Err("ERR Lua redis lib command arguments must be strings or integers");
+            }
         };
         bytes_left = bytes_left.saturating_sub(word.len());
         request.push(word);
@@ -45,26 +50,23 @@ fn request<'a>(state: &State, args: impl ExactSizeIterator<Item = Argument<'a>>)
     Ok(request)
 }
 
-/// Longer strings take the way that makes room for them first.
-const PLAIN_BYTES_MAX: usize = 16 << 10;
+/// Larger replies take the way that makes room for them first.
+const PLAIN_BYTES_MAX: usize = 64 << 10;
 
 /// Runs a command, and returns its reply if that is plain.
 struct Command;
 
 impl Shortcut for Command {
-    fn call<'a>(arguments: impl ExactSizeIterator<Item = Argument<'a>>, give: impl FnOnce(Plain<'_>)) {
+    fn call<'a>(arguments: impl ExactSizeIterator<Item = Argument<'a>>, result: Slot<'_>) {
         RUNNING.with_borrow(|state| {
             let reply = match request(state, arguments) {
                 Ok(request) => with_host(|host| host.call(request)).and_then(Result::ok),
                 Err(why) => Some(Reply::error(why)),
             };
-            match &reply {
-                Some(Reply::Integer(number)) => give(Plain::Number(*number as f64)),
-                Some(Reply::Bulk(text)) if text.len() <= PLAIN_BYTES_MAX => give(Plain::Text(text)),
-                Some(Reply::Simple(text)) => give(Plain::Status(text.as_bytes())),
-                Some(Reply::Null) if !state.resp3.get() => give(Plain::False),
-                _ => *state.reply.borrow_mut() = reply,
+            if let Some(reply) = reply.as_ref().filter(|reply| reply.bytes_len() <= PLAIN_BYTES_MAX) {
+                fill(result, reply, state.resp3.get());
             }
+            *state.reply.borrow_mut() = reply;
         });
     }
 }

@@ -1,8 +1,10 @@
 //! Converts between replies and Lua values, by the rules of Redis.
 
 use bytes::Bytes;
+use dstore_lua::{Argument, Slot};
+use dstore_rdb::ScoreText;
 use dstore_resp::Reply;
-use mlua::{Lua, LuaString, Table, Value};
+use mlua::{Lua, Table, Value};
 
 use crate::refusal::Refusal;
 use crate::state::State;
@@ -47,9 +49,9 @@ pub(crate) fn general(number: f64, precision: usize) -> String {
     trim(&format!("{number:.*}", (precision as i32 - 1 - exponent).max(0) as usize))
 }
 
-/// Formats a number as an argument of a command.
-pub(crate) fn number_text(number: f64) -> String {
-    general(number, 17)
+/// Truncates a number as C does on x86-64.
+pub(crate) fn truncated(number: f64) -> i64 {
+    if number.abs() < i64::MAX as f64 { number as i64 } else { i64::MIN }
 }
 
 /// An error as scripts see it: a table.
@@ -63,6 +65,24 @@ pub(crate) fn error_table(lua: &Lua, text: &[u8]) -> mlua::Result<Table> {
 pub(crate) fn error_text(text: &[u8]) -> Vec<u8> {
     let text = text.strip_prefix(b"-").unwrap_or(text);
     if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
+}
+
+/// A faster [`to_lua`] for common replies. For others the slot stays empty.
+pub(crate) fn fill(slot: Slot<'_>, reply: &Reply, resp3: bool) {
+    match reply {
+        Reply::Integer(number) => slot.number(*number as f64),
+        Reply::Bulk(text) => slot.text(text),
+        Reply::Simple(text) => slot.status(text.as_bytes()),
+        _ if resp3 => {}
+        Reply::Null | Reply::NullArray => slot.boolean(false),
+        Reply::Double(number) => slot.text(&ScoreText::new(*number)),
+        Reply::Array(items) | Reply::Set(items) => slot.list(items.len(), |at, slot| fill(slot, &items[at], resp3)),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => slot.list(2 * pairs.len(), |at, slot| {
+            let (key, value) = &pairs[at / 2];
+            fill(slot, [key, value][at % 2], resp3);
+        }),
+        _ => {}
+    }
 }
 
 /// Converts a command's reply to a Lua value, for the protocol version that the script selected.
@@ -86,7 +106,7 @@ pub(crate) fn to_lua(lua: &Lua, reply: Reply, resp3: bool) -> mlua::Result<Value
             let number = std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN);
             field("double", Value::Number(number))?
         }
-        Reply::Double(number) => string(number_text(number).as_bytes())?,
+        Reply::Double(number) => string(&ScoreText::new(number))?,
         Reply::BigNumber(text) if resp3 => field("big_number", string(&text)?)?,
         Reply::Decimal(text) | Reply::BigNumber(text) | Reply::Encoded(text) => string(&text)?,
         Reply::Boolean(is) if resp3 => Value::Boolean(is),
@@ -164,19 +184,32 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
-    fn text(&mut self, text: &LuaString) -> Result<Bytes, Refusal> {
-        let text = text.as_bytes();
+    fn text(&mut self, text: &[u8]) -> Result<Bytes, Refusal> {
         self.take(text.len())?;
         self.state.spend(text.len() as u64 / 4)?;
-        Ok(Bytes::copy_from_slice(&text))
+        Ok(Bytes::copy_from_slice(text))
     }
 
     /// Reads a field without using metatables.
     fn field(&mut self, table: &Table, name: &str) -> Result<Option<Bytes>, Refusal> {
         match table.raw_get::<Value>(name)? {
-            Value::String(text) => Ok(Some(self.text(&text)?)),
+            Value::String(text) => Ok(Some(self.text(&text.as_bytes())?)),
             _ => Ok(None),
         }
+    }
+
+    /// Converts a string, a number or `nil`.
+    pub(crate) fn plain(&mut self, value: Argument<'_>) -> Result<Reply, Refusal> {
+        Ok(match value {
+            Argument::Text(text) => Reply::Bulk(self.text(text)?),
+            Argument::Number(number) => Reply::Integer(truncated(number)),
+            Argument::Nil | Argument::Other => Reply::Null,
+        })
+    }
+
+    /// Converts `{ok = text}`.
+    pub(crate) fn status(&mut self, text: &[u8]) -> Result<Reply, Refusal> {
+        Ok(Reply::Status(line(&self.text(text)?)))
     }
 
     /// Converts a value at this nesting depth.
@@ -188,13 +221,9 @@ impl<'a> Answer<'a> {
         self.state.spend(VALUE_NS)?;
         let resp3 = self.state.resp3.get();
         Ok(match value {
-            Value::String(text) => Reply::Bulk(self.text(text)?),
+            Value::String(text) => Reply::Bulk(self.text(&text.as_bytes())?),
             Value::Integer(number) => Reply::Integer(*number),
-            // As C converts it on the common platforms.
-            Value::Number(number) if number.abs() >= 9_223_372_036_854_775_808.0 || number.is_nan() => {
-                Reply::Integer(i64::MIN)
-            }
-            Value::Number(number) => Reply::Integer(*number as i64),
+            Value::Number(number) => Reply::Integer(truncated(*number)),
             Value::Boolean(is) if resp3 => Reply::Boolean(*is),
             Value::Boolean(true) => Reply::Integer(1),
             Value::Table(table) => self.table(table, depth)?,

@@ -6,9 +6,9 @@ pub(crate) const SOURCE_BYTES_MAX: usize = 4 << 20;
 /// SHA-1 as lower-case hexadecimal digits: the id of a script.
 pub fn sha1_hex(bytes: &[u8]) -> String {
     use sha1::Digest as _;
-    use std::fmt::Write as _;
-    sha1::Sha1::digest(bytes).iter().fold(String::with_capacity(40), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("strings take everything");
-        text
-    })
+    let mut text = vec![0; 40];
+    for (pair, byte) in text.chunks_exact_mut(2).zip(sha1::Sha1::digest(bytes)) {
+        pair.copy_from_slice(&[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+    }
+    String::from_utf8(text).expect("digits are ASCII")
 }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, absent};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, absent};
 use dstore_script::{Flags, Halt, Host, LogLevel};
 
 use crate::block::Block;
@@ -113,7 +113,8 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
     #[allow(clippy::disallowed_methods, reason = "the time decides on which thread a script runs, never its result")]
     fn run_timed(&mut self, spec: &'static CommandSpec, args: &[Bytes]) -> Result<Reply, Halt> {
         let meter = self.evaluation.context.meter;
-        let (began, spent) = (self.evaluation.context.limits.measures_scripts.then(Instant::now), meter.spent());
+        let may_scan = spec.group != Group::String && self.evaluation.context.limits.measures_scripts;
+        let (began, spent) = (may_scan.then(Instant::now), meter.spent());
         let reply = self.run(spec, args)?;
         let delay_ns = began.map_or(0, |began| began.elapsed().as_nanos() as u64).saturating_sub(meter.spent() - spent);
         if delay_ns >= DELAY_NS_MIN
