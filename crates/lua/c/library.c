@@ -85,6 +85,12 @@ static int collect(lua_State *L) {
   return 1;
 }
 
+/* os.clock. It tells the script's work in place of the time, so that it is the same in every run. */
+static int worked(lua_State *L) {
+  lua_pushnumber(L, sandbox_work() / 1e9);
+  return 1;
+}
+
 static int call_checked(lua_State *L) {
   int count = lua_gettop(L);
   if (count > NATIVE_ARGUMENTS_MAX) return luaL_error(L, "too many arguments");
@@ -168,6 +174,7 @@ int sandbox_open(lua_State *L) {
   static const lua_CFunction libraries[] = {luaopen_base, luaopen_table, luaopen_string, luaopen_math, sandbox_open_bit, NULL};
   static const luaL_Reg of_base[] = {{"pcall", protected_call}, {"load", load_pieces}, {"gcinfo", created}, {"collectgarbage", collect}, {NULL, NULL}};
   static const luaL_Reg of_string[] = {{"rep", repeated}, {NULL, NULL}};
+  static const luaL_Reg of_os[] = {{"clock", worked}, {NULL, NULL}};
   static const luaL_Reg tools[] = {
     {"checked", checked}, {"freeze", freeze}, {"with_shortcut", with_shortcut}, {"with_variant", with_variant}, {NULL, NULL},
   };
@@ -179,6 +186,7 @@ int sandbox_open(lua_State *L) {
   }
   luaL_register(L, "_G", of_base);
   luaL_register(L, "string", of_string);
+  luaL_register(L, "os", of_os);
   /* A collection runs to its end. In small steps it would fall behind scripts that use long strings. */
   lua_gc(L, LUA_GCSETSTEPMUL, 0);
   lua_newtable(L);

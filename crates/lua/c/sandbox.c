@@ -22,6 +22,7 @@ void sandbox_begin(size_t bytes_max, bool (*report)(uint64_t)) {
 
 void sandbox_enter(int stage) {
   sandbox.stage = stage;
+  sandbox.reported = sandbox.fuel - REPORT_WORK;
   sandbox.objects = 0;
   sandbox.created_bytes = 0;
   sandbox.has_changed_library = false;
@@ -39,11 +40,15 @@ bool sandbox_has_changed_library(void) { return sandbox.has_changed_library; }
 bool sandbox_report(void) {
   if (!sandbox.ended && sandbox.report) {
     uint64_t work = REPORT_WORK - sandbox.fuel;
+    sandbox.reported += work;
     sandbox.fuel = REPORT_WORK;
     if (!sandbox.report(work)) sandbox_end(END_HALTED);
   }
   return !sandbox.ended;
 }
+
+/* The work of this stage so far. */
+int64_t sandbox_work(void) { return sandbox.reported + REPORT_WORK - sandbox.fuel; }
 
 bool sandbox_spend(uint64_t work) { return sandbox_count(work) >= 0 || sandbox_report(); }
 

@@ -37,6 +37,7 @@ enum { END_NONE, END_HALTED, END_OUT_OF_MEMORY };
 
 typedef struct Sandbox {
   int64_t fuel;  /* work until the next report; negative once the script has ended */
+  int64_t reported;  /* work of this stage up to the last report */
   int ended;
   int stage;
   unsigned objects;  /* created in this stage */
@@ -60,6 +61,7 @@ extern __thread Sandbox sandbox __attribute__((tls_model("initial-exec")));
 
 /* sandbox.c */
 bool sandbox_spend(uint64_t work);
+int64_t sandbox_work(void);
 void sandbox_poll(struct lua_State *L);
 bool sandbox_in_builtin(struct lua_State *L);
 void sandbox_out_of_memory(struct lua_State *L);

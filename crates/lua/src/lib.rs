@@ -55,7 +55,7 @@ pub enum End {
     OutOfMemory = 2,
 }
 
-/// Creates an interpreter with the libraries `string`, `table`, `math`, `coroutine` and `bit`. Nothing is limited until [`begin`].
+/// Creates an interpreter with the libraries `string`, `table`, `math`, `coroutine` and `bit`, and `os.clock`. Nothing is limited until [`begin`].
 ///
 /// The table has the tools to build an environment for scripts, which must not get them: see `c/library.c`.
 ///

@@ -274,7 +274,6 @@ impl World {
         self.state.spend(START_NS)?;
         dstore_lua::enter(Stage::Library);
         let loaded = self.load_library.call(&*chunk);
-        dstore_lua::enter(Stage::Run);
         let registered = self.state.registered.take();
         let callbacks = match loaded? {
             (true, _) if registered.is_empty() => return Err(Failure(Reply::error("ERR No functions registered"))),
@@ -285,6 +284,7 @@ impl World {
             }
         };
         let callbacks: Callbacks = Rc::new(callbacks.pairs::<String, RegistryKey>().collect::<Result<_, _>>()?);
+        dstore_lua::enter(Stage::Run);
         self.libraries.set_functions(library.sha, Some(callbacks.clone()));
         let function = |Registered { name, description, flags }| Function { name, description, flags };
         Ok((callbacks, registered.into_values().map(function).collect()))

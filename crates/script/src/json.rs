@@ -1,15 +1,18 @@
 //! `cjson`: its output, errors and limits match the library of the same name in Redis.
 
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 
-use crate::json_config::JsonConfig;
-use crate::natives::{Answer, Natives, number, one, text};
+use crate::json_config::{FUNCTIONS, JsonConfig, Setting, Values};
+use crate::natives::{Answer, Natives, integer, kind, one, text, until_zero};
 use crate::refusal::Refusal;
 use crate::reply::{general, general_ns};
 use crate::state::State;
 
 /// Maximum nesting, whatever a script sets: each level uses native stack.
 const DEPTH_MAX: u32 = 1000;
+
+/// A table is an array, even without elements, if its metatable has this field.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 struct Encoder<'a> {
     config: JsonConfig,
@@ -18,12 +21,7 @@ struct Encoder<'a> {
 }
 
 fn cannot(value: &Value, why: &str) -> Refusal {
-    let kind = match value {
-        Value::LightUserData(_) => "userdata",
-        value => value.type_name(),
-    };
-    let kind = if kind == "integer" { "number" } else { kind };
-    Refusal::Text(format!("Cannot serialise {kind}: {why}"))
+    Refusal::Text(format!("Cannot serialise {}: {why}", kind(Some(value))))
 }
 
 impl Encoder<'_> {
@@ -41,12 +39,13 @@ impl Encoder<'_> {
     }
 
     fn number(&mut self, value: &Value) -> Result<(), Refusal> {
-        let number = number(Some(value)).unwrap_or(f64::NAN);
-        if !number.is_finite() && !self.config.encode_invalid {
-            return Err(cannot(value, "must not be NaN or Inf"));
-        }
+        let number = value.as_number().or(value.as_integer().map(|number| number as f64)).unwrap_or(f64::NAN);
         self.state.spend(general_ns(number))?;
-        self.out.extend_from_slice(general(number, self.config.precision as usize).as_bytes());
+        match self.config.get(Setting::EncodeInvalid) {
+            0 if !number.is_finite() => return Err(cannot(value, "must not be NaN or Inf")),
+            2 if !number.is_finite() => self.out.extend_from_slice(b"null"),
+            _ => self.out.extend_from_slice(general(number, self.config.get(Setting::Precision) as usize).as_bytes()),
+        }
         Ok(())
     }
 
@@ -84,10 +83,12 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: u32) -> Result<(), Refusal> {
-        if depth > self.config.encode_depth_max.min(DEPTH_MAX) {
+        if depth > self.config.get(Setting::EncodeDepthMax).min(DEPTH_MAX) {
             return Err(Refusal::Text(format!("Cannot serialise, excessive nesting ({depth})")));
         }
-        match self.array_len(table)? {
+        let is_marked = table.metatable().map_or(Ok(false), |meta| meta.raw_get(ARRAY_MARK))?;
+        match if is_marked { Some(table.raw_len() as u64) } else { self.array_len(table)? } {
+            Some(0) if is_marked => self.out.extend_from_slice(b"[]"),
             Some(len) if len > 0 => {
                 for at in 1..=len {
                     self.state.spend(50)?;
@@ -138,12 +139,12 @@ impl Encoder<'_> {
             longest = longest.max(key);
             items += 1;
         }
-        let JsonConfig { sparse_convert, sparse_ratio, sparse_safe, .. } = self.config;
+        let (sparse_ratio, sparse_safe) = (self.config.get(Setting::SparseRatio), self.config.get(Setting::SparseSafe));
         let is_sparse = sparse_ratio > 0
             && longest > items.saturating_mul(u64::from(sparse_ratio))
             && longest > u64::from(sparse_safe);
         match is_sparse {
-            true if sparse_convert => Ok(None),
+            true if self.config.is_on(Setting::SparseConvert) => Ok(None),
             true => Err("Cannot serialise table: excessively sparse array".into()),
             false => Ok(Some(longest)),
         }
@@ -192,10 +193,11 @@ struct Decoder<'a> {
     text: &'a [u8],
     at: usize,
     config: JsonConfig,
+    array_metatable: &'a Table,
 }
 
 /// The longest prefix that C's `strtod` accepts as a number, and its value.
-fn c_number(text: &[u8]) -> Option<(f64, usize)> {
+fn c_number(lua: &Lua, text: &[u8]) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text.first(), Some(b'-' | b'+')));
     let negate = |value: f64| if text[0] == b'-' { -value } else { value };
     let rest = &text[sign..];
@@ -205,33 +207,25 @@ fn c_number(text: &[u8]) -> Option<(f64, usize)> {
             return Some((negate(value), sign + word.len()));
         }
     }
-    if begins(b"0x") {
-        let digits = rest[2..].iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
-        let value = rest[2..2 + digits]
-            .iter()
-            .fold(0.0, |value, byte| value * 16.0 + f64::from(char::from(*byte).to_digit(16).unwrap_or(0)));
-        return (digits > 0).then(|| (negate(value), sign + 2 + digits));
-    }
-    let digits = |from: usize| rest[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let mut end = digits(0);
-    let mut all = end;
+    let is_hex = begins(b"0x") && rest.get(2).is_some_and(u8::is_ascii_hexdigit);
+    let (start, radix, letter) = if is_hex { (2, 16, b'p') } else { (0, 10, b'e') };
+    let digits = |from: usize, radix| rest[from..].iter().take_while(|byte| char::from(**byte).is_digit(radix)).count();
+    let mut end = start + digits(start, radix);
     if rest.get(end) == Some(&b'.') {
-        let fraction = digits(end + 1);
-        all += fraction;
-        end += 1 + fraction;
+        end += 1 + digits(end + 1, radix);
     }
-    if all == 0 {
-        return None;
-    }
-    if matches!(rest.get(end), Some(b'e' | b'E')) {
+    if rest.get(end).is_some_and(|byte| byte.eq_ignore_ascii_case(&letter)) {
         let signed = end + 1 + usize::from(matches!(rest.get(end + 1), Some(b'-' | b'+')));
-        let exponent = if signed <= rest.len() { digits(signed) } else { 0 };
-        if exponent > 0 {
+        if let exponent @ 1.. = digits(signed, 10) {
             end = signed + exponent;
         }
     }
-    let value = std::str::from_utf8(&text[..sign + end]).ok()?.parse().ok()?;
-    Some((value, sign + end))
+    let text = &text[..sign + end];
+    let value = match is_hex {
+        true => lua.coerce_number(Value::String(lua.create_string(text).ok()?)).ok()??,
+        false => std::str::from_utf8(text).ok()?.parse().ok()?,
+    };
+    Some((value, text.len()))
 }
 
 impl Decoder<'_> {
@@ -267,14 +261,15 @@ impl Decoder<'_> {
         if byte == b'"' {
             return self.string();
         }
-        let may_be_number = byte.is_ascii_digit() || matches!(byte, b'-' | b'+' | b'i' | b'I' | b'n' | b'N');
-        match c_number(rest).filter(|_| may_be_number) {
-            Some((value, len)) if self.config.decode_invalid || is_json_number(&rest[..len]) => {
+        let is_lax = self.config.is_on(Setting::DecodeInvalid);
+        let is_number = byte.is_ascii_digit() || byte == b'-' || (is_lax && byte == b'+');
+        match c_number(self.lua, rest).filter(|_| byte != b'.') {
+            Some((value, len)) if is_lax || is_json_number(&rest[..len]) => {
                 self.at += len;
                 (Token::Number(value), start)
             }
-            Some(_) => (Token::Wrong("invalid number"), start),
-            None => (Token::Wrong("invalid token"), start),
+            _ if is_number => (Token::Wrong("invalid number"), start),
+            _ => (Token::Wrong("invalid token"), start),
         }
     }
 
@@ -325,7 +320,7 @@ impl Decoder<'_> {
     fn value(&mut self, token: (Token, usize), depth: u32) -> Result<Value, Refusal> {
         self.state.spend(50)?;
         if matches!(token.0, Token::ObjectBegin | Token::ArrayBegin)
-            && depth + 1 > self.config.decode_depth_max.min(DEPTH_MAX)
+            && depth + 1 > self.config.get(Setting::DecodeDepthMax).min(DEPTH_MAX)
         {
             let (depth, at) = (depth + 1, self.at);
             return Err(Refusal::Text(format!("Found too many nested data structures ({depth}) at character {at}")));
@@ -367,6 +362,9 @@ impl Decoder<'_> {
 
     fn array(&mut self, depth: u32) -> Result<Table, Refusal> {
         let table = self.lua.create_table()?;
+        if self.config.is_on(Setting::MarksArrays) {
+            table.set_metatable(Some(self.array_metatable.clone()))?;
+        }
         let mut token = self.next();
         if token.0 == Token::ArrayEnd {
             return Ok(table);
@@ -416,7 +414,7 @@ fn encode(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     Ok(one(state.string(lua, &encoder.out)?))
 }
 
-fn decode(lua: &Lua, state: &State, args: &[Value]) -> Answer {
+fn decode(lua: &Lua, state: &State, args: &[Value], array_metatable: &Table) -> Answer {
     let [value] = args else { return Err(Refusal::argument(1, "decode", "expected 1 argument")) };
     let text = text(lua, Some(value), 1, "decode")?;
     let text = &text.as_bytes()[..];
@@ -424,7 +422,7 @@ fn decode(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }
-    let mut decoder = Decoder { lua, state, text, at: 0, config: state.json.get() };
+    let mut decoder = Decoder { lua, state, text: until_zero(text), at: 0, config: state.json.get(), array_metatable };
     let first = decoder.next();
     let value = decoder.value(first, 0)?;
     let end = decoder.next();
@@ -434,65 +432,51 @@ fn decode(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     Ok(one(value))
 }
 
-/// Reads an integer setting and checks its bounds. Without an argument, the old value stays.
-fn setting(args: &[Value], at: usize, old: u32, bounds: (u32, u32), function: &str) -> Result<u32, Refusal> {
-    let Some(given) = args.get(at).filter(|value| !value.is_nil()) else { return Ok(old) };
-    let (least, most) = bounds;
-    let given = number(Some(given)).filter(|given| (f64::from(least)..=f64::from(most)).contains(given));
-    given
-        .map(|given| given as u32)
-        .ok_or_else(|| Refusal::argument(at + 1, function, format!("expected integer between {least} and {most}")))
+/// Changes a setting to argument number `at`, unless that is missing or `nil`. Returns the setting's value.
+fn configure(
+    lua: &Lua,
+    state: &State,
+    (function, args): (&str, &[Value]),
+    at: usize,
+    setting: Setting,
+) -> Result<Value, Refusal> {
+    let value = match (args.get(at - 1), setting.values()) {
+        (None | Some(Value::Nil), _) => state.json.get().get(setting),
+        (Some(Value::Boolean(is)), Values::Words(_)) => u32::from(*is),
+        (given, Values::Words(words)) => {
+            let given = text(lua, given, at, function)?.as_bytes();
+            let given = String::from_utf8_lossy(until_zero(&given));
+            let known = words.iter().position(|word| *word == given);
+            known.ok_or_else(|| Refusal::argument(at, function, format!("invalid option '{given}'")))? as u32
+        }
+        (_, Values::Between(least, most)) => match integer(lua, args, at, function)? as i32 {
+            given if (least..=most).contains(&given) => given.cast_unsigned(),
+            _ => return Err(Refusal::argument(1, function, format!("expected integer between {least} and {most}"))),
+        },
+    };
+    state.json.set(state.json.get().with(setting, value));
+    Ok(match setting.values() {
+        Values::Words(_) if value <= 1 => Value::Boolean(value == 1),
+        Values::Words(words) => Value::String(lua.create_string(words[value as usize])?),
+        Values::Between(..) => Value::Number(value.into()),
+    })
 }
-
-fn switch(args: &[Value], old: bool) -> bool {
-    args.first().map_or(old, |value| !matches!(value, Value::Nil | Value::Boolean(false)))
-}
-
-const INT_MAX: u32 = i32::MAX as u32;
 
 pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
+    let array_metatable = natives.lua.create_table_from([(ARRAY_MARK, true)])?;
+    natives.table.raw_set("array_metatable", &array_metatable)?;
     natives.add("encode", encode)?;
-    natives.add("decode", decode)?;
-    natives.add("encode_sparse_array", |_, state, args| {
-        let mut config = state.json.get();
-        config.sparse_convert = switch(args, config.sparse_convert);
-        config.sparse_ratio = setting(args, 1, config.sparse_ratio, (0, INT_MAX), "encode_sparse_array")?;
-        config.sparse_safe = setting(args, 2, config.sparse_safe, (0, INT_MAX), "encode_sparse_array")?;
-        state.json.set(config);
-        let values = [f64::from(config.sparse_ratio), f64::from(config.sparse_safe)].map(Value::Number);
-        Ok(MultiValue::from_iter([Value::Boolean(config.sparse_convert)].into_iter().chain(values)))
-    })?;
-    type Number = fn(&mut JsonConfig) -> &mut u32;
-    let numbers: [(&str, (u32, u32), Number); 3] = [
-        ("encode_max_depth", (1, INT_MAX), |config| &mut config.encode_depth_max),
-        ("decode_max_depth", (1, INT_MAX), |config| &mut config.decode_depth_max),
-        ("encode_number_precision", (1, 14), |config| &mut config.precision),
-    ];
-    for (name, bounds, field) in numbers {
-        natives.add(name, move |_, state, args| {
-            let mut config = state.json.get();
-            let field = field(&mut config);
-            *field = setting(args, 0, *field, bounds, name)?;
-            let value = f64::from(*field);
-            state.json.set(config);
-            Ok(one(Value::Number(value)))
+    natives.add("decode", move |lua, state, args| decode(lua, state, args, &array_metatable))?;
+    for (name, settings) in FUNCTIONS {
+        natives.add(name, move |lua, state, args| {
+            if args.len() > settings.len() {
+                return Err(Refusal::argument(settings.len() + 1, name, "found too many arguments"));
+            }
+            (1..).zip(settings).map(|(at, setting)| configure(lua, state, (name, args), at, *setting)).collect()
         })?;
     }
-    type Switch = fn(&mut JsonConfig) -> &mut bool;
-    let switches: [(&str, Switch); 3] = [
-        ("encode_keep_buffer", |config| &mut config.keep_buffer),
-        ("encode_invalid_numbers", |config| &mut config.encode_invalid),
-        ("decode_invalid_numbers", |config| &mut config.decode_invalid),
-    ];
-    for (name, field) in switches {
-        natives.add(name, move |_, state, args| {
-            let mut config = state.json.get();
-            let field = field(&mut config);
-            *field = switch(args, *field);
-            let value = *field;
-            state.json.set(config);
-            Ok(one(Value::Boolean(value)))
-        })?;
-    }
-    Ok(())
+    natives.add("swap_json_settings", |lua, state, args| {
+        let given = args.first().and_then(Value::as_string).map(|text| JsonConfig::from_bytes(&text.as_bytes()));
+        Ok(one(state.string(lua, &state.json.replace(given.unwrap_or_default()).to_bytes())?))
+    })
 }

@@ -3,26 +3,22 @@
 use mlua::{MultiValue, Value};
 
 use crate::host::with_host;
-use crate::natives::{Natives, number, one};
+use crate::natives::{Natives, float, integer, one};
 use crate::random::Random;
 use crate::refusal::Refusal;
 
 pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
-    natives.add("randomseed", |_, state, args| {
-        let seed =
-            number(args.first()).ok_or_else(|| Refusal::argument(1, "randomseed", "number expected, got no value"))?;
-        state.random.set(Some(Random::new(seed as i64 as i32)));
+    natives.add("randomseed", |lua, state, args| {
+        state.random.set(Some(Random::new(integer(lua, args, 1, "randomseed")? as i32)));
         Ok(MultiValue::new())
     })?;
-    natives.add("random", |_, state, args| {
+    natives.add("random", |lua, state, args| {
         let mut random =
             state.random.get().unwrap_or_else(|| Random::of_host(with_host(|host| host.random_seed()).unwrap_or(0)));
         let drawn = random.draw();
         state.random.set(Some(random));
-        let bound = |at: usize| {
-            let bound = number(args.get(at)).ok_or_else(|| Refusal::argument(at + 1, "random", "number expected"))?;
-            Ok::<_, Refusal>(bound.trunc())
-        };
+        // Redis cuts the bounds to 32 bits.
+        let bound = |at: usize| float(lua, args.get(at), at + 1, "random").map(f64::trunc);
         let (low, high) = match args.len() {
             0 => return Ok(one(Value::Number(drawn))),
             1 => (1.0, bound(0)?),

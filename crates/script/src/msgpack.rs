@@ -2,7 +2,7 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use crate::natives::{Answer, Natives, VALUES_MAX, number, one, text};
+use crate::natives::{Answer, Natives, VALUES_MAX, integer, one, optional, text};
 use crate::refusal::Refusal;
 use crate::state::State;
 
@@ -34,7 +34,10 @@ fn pack_value(state: &State, value: &Value, depth: usize, out: &mut Vec<u8>) -> 
             out.extend_from_slice(&text);
         }
         Value::Boolean(is) => out.push(if *is { 0xc3 } else { 0xc2 }),
+        // The bindings take 2^63 for the largest integer.
+        Value::Integer(i64::MAX) => pack_value(state, &Value::Number(i64::MAX as f64), depth, out)?,
         Value::Integer(number) => pack_integer(*number, out),
+        Value::Number(number) if *number == 0.0 => out.push(0),
         Value::Number(number) if f64::from(*number as f32) == *number => {
             out.push(0xca);
             out.extend((*number as f32).to_be_bytes());
@@ -206,16 +209,17 @@ impl Unpacker<'_> {
 }
 
 /// Unpacks up to `limit` values (or all) starting at `offset`. With a limit, the first result is the offset at which to continue.
-fn unpack(lua: &Lua, state: &State, args: &[Value], limit: Option<usize>, offset: f64) -> Answer {
-    let input = text(lua, args.first(), 1, "unpack")?;
+fn unpack(lua: &Lua, state: &State, (function, args): (&str, &[Value]), limit: i64, offset: i64) -> Answer {
+    let input = text(lua, args.first(), 1, function)?;
     let input = &input.as_bytes()[..];
-    if offset < 0.0 {
-        let limit = limit.unwrap_or(0);
-        return Err(Refusal::Text(format!("Invalid request to unpack with offset of {offset} and limit of {limit}.")));
+    let (shown, len) = (offset as i32, input.len());
+    if offset < 0 || limit < 0 {
+        // Redis names the length as the limit.
+        return Err(Refusal::Text(format!("Invalid request to unpack with offset of {shown} and limit of {len}.")));
     }
-    let limit = limit.filter(|limit| *limit > 0 || offset > 0.0);
+    let limit = (limit > 0 || offset > 0).then_some(limit as usize);
     let Some(rest) = input.get(offset as usize..) else {
-        return Err(Refusal::Text(format!("Start offset {offset} greater than input length {}.", input.len())));
+        return Err(Refusal::Text(format!("Start offset {shown} greater than input length {len}.")));
     };
     let mut unpacker = Unpacker { lua, state, rest };
     let mut values = MultiValue::new();
@@ -243,13 +247,13 @@ pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
         }
         Ok(one(state.string(lua, &out)?))
     })?;
-    natives.add("msg_unpack", |lua, state, args| unpack(lua, state, args, None, 0.0))?;
+    natives.add("msg_unpack", |lua, state, args| unpack(lua, state, ("unpack", args), 0, 0))?;
     natives.add("msg_unpack_one", |lua, state, args| {
-        unpack(lua, state, args, Some(1), number(args.get(1)).unwrap_or(0.0))
+        let name = "unpack_one";
+        unpack(lua, state, (name, args), 1, optional(lua, args, 2, name)?.unwrap_or(0))
     })?;
     natives.add("msg_unpack_limit", |lua, state, args| {
-        let limit = number(args.get(1)).filter(|limit| *limit >= 0.0);
-        let limit = limit.ok_or_else(|| Refusal::argument(2, "unpack_limit", "number expected"))?;
-        unpack(lua, state, args, Some(limit as usize), number(args.get(2)).unwrap_or(0.0))
+        let name = "unpack_limit";
+        unpack(lua, state, (name, args), integer(lua, args, 2, name)?, optional(lua, args, 3, name)?.unwrap_or(0))
     })
 }

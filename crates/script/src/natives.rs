@@ -63,25 +63,51 @@ pub(crate) fn one(value: Value) -> MultiValue {
     MultiValue::from_iter([value])
 }
 
-/// Converts a string, or a number as Lua formats it.
+/// The name that Lua has for the type of an argument.
+pub(crate) fn kind(value: Option<&Value>) -> &'static str {
+    match value {
+        None => "no value",
+        Some(Value::LightUserData(_)) => "userdata",
+        Some(Value::Integer(_)) => "number",
+        Some(value) => value.type_name(),
+    }
+}
+
+/// Reads argument number `at`: a string, or a number as Lua formats it.
 pub(crate) fn text(lua: &Lua, value: Option<&Value>, at: usize, function: &str) -> Result<mlua::LuaString, Refusal> {
-    let given = value.cloned().unwrap_or(Value::Nil);
-    let kind = if value.is_none() { "no value" } else { given.type_name() };
-    let text = match &given {
-        Value::String(_) | Value::Integer(_) | Value::Number(_) => lua.coerce_string(given)?,
-        _ => None,
-    };
-    text.ok_or_else(|| Refusal::argument(at, function, format!("string expected, got {kind}")))
+    let text = lua.coerce_string(value.cloned().unwrap_or(Value::Nil))?;
+    text.ok_or_else(|| Refusal::argument(at, function, format!("string expected, got {}", kind(value))))
+}
+
+/// A string as C reads it: up to its first zero byte.
+pub(crate) fn until_zero(text: &[u8]) -> &[u8] {
+    text.split(|byte| *byte == 0).next().unwrap_or(text)
 }
 
 /// Converts a number, or a string that contains one.
-pub(crate) fn number(value: Option<&Value>) -> Option<f64> {
+pub(crate) fn number(lua: &Lua, value: Option<&Value>) -> Option<f64> {
     match value? {
         Value::Integer(number) => Some(*number as f64),
-        Value::Number(number) => Some(*number),
-        Value::String(text) if dstore_lua::spend(text.as_bytes().len() as u64) => {
-            std::str::from_utf8(&text.as_bytes()).ok()?.trim().parse().ok()
-        }
-        _ => None,
+        value => lua.coerce_number(value.clone()).ok()?,
     }
+}
+
+/// Reads argument number `at` as a number.
+pub(crate) fn float(lua: &Lua, value: Option<&Value>, at: usize, function: &str) -> Result<f64, Refusal> {
+    number(lua, value).ok_or_else(|| Refusal::argument(at, function, format!("number expected, got {}", kind(value))))
+}
+
+/// Truncates a number as C does on x86-64.
+pub(crate) fn truncated(number: f64) -> i64 {
+    if number.abs() < i64::MAX as f64 { number as i64 } else { i64::MIN }
+}
+
+/// Reads argument number `at` as an integer.
+pub(crate) fn integer(lua: &Lua, args: &[Value], at: usize, function: &str) -> Result<i64, Refusal> {
+    float(lua, args.get(at - 1), at, function).map(truncated)
+}
+
+/// The same for an argument that may be missing or `nil`.
+pub(crate) fn optional(lua: &Lua, args: &[Value], at: usize, function: &str) -> Result<Option<i64>, Refusal> {
+    args.get(at - 1).filter(|value| !value.is_nil()).map(|_| integer(lua, args, at, function)).transpose()
 }

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, MultiValue, Value};
 
-use crate::natives::{Answer, Natives, VALUES_MAX, number, one, text};
+use crate::natives::{Answer, Natives, VALUES_MAX, float, number, one, optional, text, truncated, until_zero};
 use crate::refusal::Refusal;
 use crate::state::State;
 
@@ -32,20 +32,20 @@ struct Format<'a> {
 }
 
 impl Format<'_> {
-    fn number(&mut self, default: usize) -> usize {
+    fn number(&mut self, default: usize) -> Result<usize, Refusal> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (number, rest) = self.rest.split_at(digits);
         self.rest = rest;
         if digits == 0 {
-            default
-        } else {
-            std::str::from_utf8(number).ok().and_then(|n| n.parse().ok()).unwrap_or(usize::MAX)
+            return Ok(default);
         }
+        let number = std::str::from_utf8(number).ok().and_then(|digits| digits.parse::<i32>().ok());
+        Ok(number.ok_or("integral size overflow")? as usize)
     }
 
     fn integer_bytes(&mut self, default: usize) -> Result<usize, Refusal> {
-        match self.number(default) {
-            len @ 1..=INTEGER_BYTES_MAX => Ok(len),
+        match self.number(default)? {
+            len @ 0..=INTEGER_BYTES_MAX => Ok(len),
             len => Err(Refusal::Text(format!("integral size {len} is larger than limit of {INTEGER_BYTES_MAX}"))),
         }
     }
@@ -64,9 +64,9 @@ impl Format<'_> {
                     continue;
                 }
                 b'!' => {
-                    self.align_max = self.number(8);
+                    self.align_max = self.number(8)?;
                     if !self.align_max.is_power_of_two() {
-                        return Err("alignment is not a power of 2".into());
+                        return Err(format!("alignment {} is not a power of 2", self.align_max).into());
                     }
                     continue;
                 }
@@ -82,10 +82,11 @@ impl Format<'_> {
                 b'f' => Item::Float,
                 b'd' => Item::Double,
                 b's' => Item::Terminated,
-                b'c' => Item::Characters(self.number(1)),
+                b'c' => Item::Characters(self.number(1)?),
                 b'x' => Item::Padding,
+                other if other.is_ascii_alphanumeric() && self.function == "size" => continue,
                 other => {
-                    let what = format!("invalid format option '{}'", char::from(other));
+                    let what = format!("invalid format option '{}'", String::from_utf8_lossy(&[other]));
                     return Err(Refusal::argument(1, self.function, what));
                 }
             };
@@ -111,14 +112,15 @@ impl Format<'_> {
 }
 
 fn format<'a>(text: &'a [u8], function: &'static str) -> Format<'a> {
-    Format { rest: text, is_little: cfg!(target_endian = "little"), align_max: 1, function }
+    Format { rest: until_zero(text), is_little: cfg!(target_endian = "little"), align_max: 1, function }
 }
 
 /// Encodes an integer in `len` bytes, little-endian.
 fn integer(number: f64, len: usize) -> Vec<u8> {
-    let number = if number < 0.0 { number as i64 } else { (number as u64).cast_signed() };
-    let fill = if number < 0 { 0xff } else { 0 };
-    number.to_le_bytes().into_iter().chain(std::iter::repeat(fill)).take(len).collect()
+    // As C converts to 64 bits without a sign, on x86-64.
+    let half = i64::MAX as f64;
+    let number = if number >= half { truncated(number - half) ^ i64::MIN } else { truncated(number) };
+    number.to_le_bytes().into_iter().chain(std::iter::repeat(0)).take(len).collect()
 }
 
 fn pack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
@@ -134,13 +136,9 @@ fn pack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
             out.push(0);
             continue;
         }
-        let value = args.get(at);
+        let value = Some(args.get(at).unwrap_or(&Value::Nil));
         at += 1;
-        let wanted = || {
-            let kind = value.map_or("no value", |value| value.type_name());
-            number(value.filter(|value| !matches!(value, Value::String(_)) || number(Some(value)).is_some()))
-                .ok_or_else(|| Refusal::argument(at, "pack", format!("number expected, got {kind}")))
-        };
+        let wanted = || float(lua, value, at, "pack");
         match item {
             Item::Signed(len) | Item::Unsigned(len) => format.put(integer(wanted()?, len), &mut out),
             Item::Float => format.put((wanted()? as f32).to_le_bytes().to_vec(), &mut out),
@@ -163,7 +161,7 @@ fn pack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
 
 /// Decodes a little-endian integer. Bits beyond 64 are ignored.
 fn integer_in(bytes: &[u8], is_signed: bool) -> f64 {
-    let is_negative = is_signed && bytes.last().is_some_and(|byte| *byte >= 0x80);
+    let is_negative = is_signed && bytes.iter().take(8).next_back().is_some_and(|byte| *byte >= 0x80);
     let mut word = [if is_negative { 0xff } else { 0 }; 8];
     let len = bytes.len().min(8);
     word[..len].copy_from_slice(&bytes[..len]);
@@ -176,15 +174,17 @@ fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
     state.spend(pattern.len() as u64 * 4)?;
     let data = text(lua, args.get(1), 2, "unpack")?;
     let data = &data.as_bytes()[..];
-    let start = number(args.get(2)).unwrap_or(1.0);
-    // Also refuses NaN.
-    if start < 1.0 || start.is_nan() {
+    let start = optional(lua, args, 3, "unpack")?.unwrap_or(1);
+    if start == 0 {
         return Err(Refusal::argument(3, "unpack", "offset must be 1 or greater"));
     }
     let mut at = start as usize - 1;
     let mut format = format(pattern, "unpack");
     let mut values = MultiValue::new();
     let too_short = || Refusal::argument(2, "unpack", "data string too short");
+    if at > data.len() && !format.rest.is_empty() {
+        return Err(too_short());
+    }
     while let Some((item, padding)) = format.next(at)? {
         state.spend(50)?;
         at = at.saturating_add(padding);
@@ -209,16 +209,15 @@ fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
                 let rest = data.get(here..).ok_or_else(too_short)?;
                 let len = rest.iter().position(|byte| *byte == 0);
                 state.spend(len.unwrap_or(rest.len()) as u64)?;
-                let len = len.ok_or_else(|| Refusal::argument(2, "unpack", "unfinished string in data"))?;
+                let len = len.ok_or("unfinished string in data")?;
                 let text = Value::String(lua.create_string(take(len)?)?);
                 take(1)?;
                 text
             }
             Item::Characters(len) => {
                 let len = match (len, values.pop_back()) {
-                    (0, last) => number(last.as_ref())
-                        .filter(|len| *len >= 0.0)
-                        .map(|len| len as usize)
+                    (0, last) => number(lua, last.as_ref())
+                        .map(|len| truncated(len) as usize)
                         .ok_or_else(|| Refusal::from("format 'c0' needs a previous size"))?,
                     (len, last) => {
                         values.extend(last);
@@ -233,7 +232,7 @@ fn unpack(lua: &Lua, state: &State, args: &[Value]) -> Answer {
             return Err("too many results to unpack".into());
         }
     }
-    values.push_back(Value::Number((at + 1) as f64));
+    values.push_back(Value::Number((at + 1).cast_signed() as f64));
     Ok(values)
 }
 

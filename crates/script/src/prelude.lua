@@ -60,11 +60,26 @@ end
 
 add(math, "", { "random", "randomseed" })
 
-globals.cjson = add({ _NAME = "cjson", _VERSION = "2.1.0", null = native.null }, "", {
+local of_json = {
   "encode", "decode", "encode_sparse_array", "encode_max_depth", "decode_max_depth", "encode_number_precision",
-  "encode_keep_buffer", "encode_invalid_numbers", "decode_invalid_numbers",
-})
-function globals.cjson.new() return globals.cjson end
+  "encode_keep_buffer", "encode_invalid_numbers", "decode_invalid_numbers", "decode_array_with_array_mt",
+}
+
+-- Another `cjson`. Its own settings are in force while one of its functions runs.
+local function new_json()
+  local library, settings = { _NAME = "cjson", _VERSION = "2.1.0", null = native.null, new = new_json }, nil
+  local function swap(...)
+    settings = select(2, native.swap_json_settings(settings))
+    return ...
+  end
+  for _, name in ipairs(of_json) do
+    library[name] = checked(function(...) return swap(native[name](swap(...))) end)
+  end
+  return library
+end
+
+globals.cjson = add(new_json(), "", of_json)
+freeze(native.array_metatable)
 
 globals.cmsgpack = add(
   { _NAME = "cmsgpack", _VERSION = "lua-cmsgpack 0.4.0", _COPYRIGHT = "", _DESCRIPTION = "MessagePack C implementation for Lua" },
@@ -83,9 +98,10 @@ redis.call = tools.with_shortcut(native.finish_call, nil, native.command)
 redis.pcall = tools.with_shortcut(native.finish_pcall, nil, native.command)
 add(redis, "", { "error_reply", "status_reply" })
 add(redis, "", { "sha1hex", "log", "setresp", "acl_check_cmd" }, as_reply)
-redis.set_repl = checked(function(flags)
-  if type(flags) ~= "number" then return false, "redis.set_repl() requires two arguments." end
-  if flags < 0 or flags > 3 then return false, "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE." end
+redis.set_repl = checked(function(...)
+  if select("#", ...) ~= 1 then return false, "redis.set_repl() requires one argument." end
+  local flags = tonumber((...)) or 0
+  if not (flags > -1 and flags < 4) then return false, "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE." end
   return true
 end, as_reply)
 function redis.replicate_commands() return true end

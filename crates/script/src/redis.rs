@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use dstore_lua::{Argument, End, Shortcut, Slot, shortcut};
 use dstore_rdb::{Decimal, ScoreText};
-use dstore_resp::Reply;
+use dstore_resp::{CommandSpec, Reply};
 use mlua::{Lua, MultiValue, Value};
 
 use crate::header::{BAD_NAME, Flags, is_name};
 use crate::host::{LogLevel, with_host};
-use crate::natives::{Answer, Natives, number, one};
+use crate::natives::{Answer, Natives, number, one, truncated};
 use crate::refusal::Refusal;
 use crate::reply::{error_table, error_text, fill, general_ns, to_lua};
 use crate::source::sha1_hex;
@@ -101,15 +101,15 @@ fn log(lua: &Lua, args: &[Value]) -> Answer {
     if words.is_empty() {
         return Err("redis.log() requires two arguments or more.".into());
     }
-    let Some(level) = number(Some(level)) else {
+    let Some(level) = number(lua, Some(level)) else {
         return Err("First argument must be a number (log level).".into());
     };
-    let level = match level as i64 {
+    let level = match truncated(level) {
         0 => LogLevel::Debug,
         1 => LogLevel::Verbose,
         2 => LogLevel::Notice,
         3 => LogLevel::Warning,
-        _ => return Err("Invalid debug level.".into()),
+        _ => return Err("Invalid log level.".into()),
     };
     let mut line = Vec::new();
     for word in words {
@@ -145,26 +145,26 @@ pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
         Ok(one(Value::String(lua.create_string(sha1_hex(&text.as_bytes()))?)))
     })?;
     natives.add("log", |lua, _, args| log(lua, args))?;
-    natives.add("setresp", |_, state, args| {
+    natives.add("setresp", |lua, state, args| {
         let [version] = args else { return Err("redis.setresp() requires one argument.".into()) };
-        match number(Some(version)) {
+        match number(lua, Some(version)).map(f64::trunc) {
             Some(2.0) => state.resp3.set(false),
             Some(3.0) => state.resp3.set(true),
             _ => return Err("RESP version must be 2 or 3.".into()),
         }
         Ok(MultiValue::new())
     })?;
-    natives.add("acl_check_cmd", |_, state, args| {
-        if args.is_empty() {
-            return Err("Please specify at least one argument for this redis.acl_check_cmd() call".into());
-        }
+    natives.add("acl_check_cmd", |lua, state, args| {
         let texts: Vec<_> = args.iter().map(|arg| arg.as_string().map(|text| text.as_bytes())).collect();
         let arguments = args.iter().zip(&texts).map(|(arg, text)| match text {
             Some(text) => Argument::Text(text),
-            None => number(Some(arg)).map_or(Argument::Other, Argument::Number),
+            None => number(lua, Some(arg)).map_or(Argument::Other, Argument::Number),
         });
         let request = request(state, arguments);
         let request = request.map_err(|why| Refusal::Text(why.trim_start_matches("ERR ").to_owned()))?;
+        if CommandSpec::find(&request).is_some_and(|spec| !spec.arity_allows(request.len())) {
+            return Err("Wrong number of args for redis.acl_check_cmd()".into());
+        }
         match with_host(|host| host.may_call(&request)) {
             Some(None) => Err("Invalid command passed to redis.acl_check_cmd()".into()),
             may => Ok(one(Value::Boolean(may.flatten().unwrap_or(false)))),

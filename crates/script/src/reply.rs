@@ -6,6 +6,7 @@ use dstore_rdb::ScoreText;
 use dstore_resp::Reply;
 use mlua::{Lua, Table, Value};
 
+use crate::natives::{truncated, until_zero};
 use crate::refusal::Refusal;
 use crate::state::State;
 
@@ -49,11 +50,6 @@ pub(crate) fn general(number: f64, precision: usize) -> String {
     trim(&format!("{number:.*}", (precision as i32 - 1 - exponent).max(0) as usize))
 }
 
-/// Truncates a number as C does on x86-64.
-pub(crate) fn truncated(number: f64) -> i64 {
-    if number.abs() < i64::MAX as f64 { number as i64 } else { i64::MIN }
-}
-
 /// An error as scripts see it: a table.
 pub(crate) fn error_table(lua: &Lua, text: &[u8]) -> mlua::Result<Table> {
     let table = lua.create_table()?;
@@ -63,8 +59,13 @@ pub(crate) fn error_table(lua: &Lua, text: &[u8]) -> mlua::Result<Table> {
 
 /// The error text that `redis.error_reply` produces: it starts with an error code.
 pub(crate) fn error_text(text: &[u8]) -> Vec<u8> {
-    let text = text.strip_prefix(b"-").unwrap_or(text);
-    if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
+    let text = until_zero(text.strip_prefix(b"-").unwrap_or(text));
+    let space = text.iter().position(|byte| *byte == b' ');
+    let (code, mut message) = space.map_or((&b"ERR "[..], text), |at| text.split_at(at + 1));
+    while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
+        message = rest;
+    }
+    [code, message].concat()
 }
 
 /// A faster [`to_lua`] for common replies. For others the slot stays empty.
