@@ -7,9 +7,9 @@ use bytes::Bytes;
 use dstore_kv::Shared;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::RangeId;
-use dstore_wire::Now;
 use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::Awaited;
+use dstore_wire::{Batch, Now};
 
 /// The time of an event, and the node that the gateway belongs to.
 #[derive(Clone, Copy)]
@@ -48,6 +48,9 @@ pub trait LocalNode {
 
     /// Whether the first argument of EVAL, EVALSHA or FCALL is, or names, code with the flag `no-writes`.
     fn declares_no_writes(&self, command: CommandId, code: &[u8]) -> bool;
+
+    /// The batches, of any gateway, whose first piece runs on another thread of this node.
+    fn long_work(&self) -> Vec<&Batch>;
 
     /// Those of this gateway's batches that a range on this node works on. They do not time out.
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited;

@@ -225,13 +225,6 @@ impl Settings {
         out.push(Output::Limits(Box::new(self.limits.commands.clone())));
     }
 
-    /// Turns on or off that ranges tell the arguments of commands that scripts call.
-    pub(crate) fn show_calls_of_scripts(&mut self, wanted: bool, out: &mut Outbox) {
-        if std::mem::replace(&mut self.limits.commands.shows_calls, wanted) != wanted {
-            out.push(Output::Limits(Box::new(self.limits.commands.clone())));
-        }
-    }
-
     /// Sets the address that clients connect to, once it is known.
     pub(crate) fn set_client_address(&mut self, address: SocketAddr) {
         self.info.client_address = address.to_string();

@@ -58,6 +58,10 @@ impl LocalNode for Alone {
         false
     }
 
+    fn long_work(&self) -> Vec<&dstore_wire::Batch> {
+        Vec::new()
+    }
+
     fn working_on(&self, _: Now, _: &Awaited) -> Awaited {
         Awaited::default()
     }

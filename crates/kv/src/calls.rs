@@ -1,15 +1,19 @@
 //! [`ScriptCalls`]: the commands that scripts call, for INFO, MONITOR and CLIENT TRACKING.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply};
+use dstore_resp::{CommandId, CommandSpec, Reply};
 use smallvec::SmallVec;
 
 /// Maximum number of calls of one request that MONITOR shows.
 const SHOWN_MAX: usize = 1000;
 /// Maximum size of their arguments.
 const SHOWN_BYTES_MAX: usize = 1 << 20;
+/// Maximum memory for the keys that were read.
+const READ_BYTES_MAX: usize = 256 << 10;
+/// Maximum number of lines of `redis.log`.
+const LOGGED_MAX: usize = 20;
 /// Maximum number of distinct error codes.
 const ERRORS_MAX: usize = 16;
 
@@ -22,13 +26,20 @@ fn code(error: &[u8]) -> Bytes {
 pub struct ScriptCalls {
     /// How often each command was called.
     pub counts: SmallVec<[CallCount; 4]>,
-    /// The first calls with their databases and arguments, if a client of this node uses MONITOR.
+    /// The first calls with their databases and arguments, if the client's node has a MONITOR.
     pub shown: Vec<(u8, Vec<Bytes>)>,
     shown_bytes: usize,
     /// The errors that scripts got and did not return, by code.
     pub errors: BTreeMap<Bytes, u64>,
-    /// Whether a script called a read-only command. Then the client may cache the keys that it gave to the script.
-    pub has_read: bool,
+    /// The keys of read-only commands, if the client caches keys.
+    pub read: BTreeSet<Bytes>,
+    read_bytes: usize,
+    /// Whether more keys were read than fit into `read`.
+    pub has_read_more: bool,
+    /// The first lines of `redis.log`, each with Redis's number for its level.
+    pub logged: Vec<(u8, Bytes)>,
+    /// A command that only the client's node can answer. The evaluation must be repeated with the answer: see [`Caller`](crate::Caller).
+    pub question: Option<Vec<Bytes>>,
 }
 
 /// How often scripts have called a command.
@@ -79,7 +90,20 @@ impl ScriptCalls {
         if let Some(error) = error {
             self.add_errors(code(error), 1);
         }
-        self.has_read |= spec.flags.has(CommandFlags::READONLY);
+    }
+
+    pub(super) fn note_read(&mut self, name: &Bytes) {
+        if self.read_bytes >= READ_BYTES_MAX {
+            self.has_read_more = true;
+        } else if self.read.insert(name.clone()) {
+            self.read_bytes += name.len() + size_of::<Bytes>();
+        }
+    }
+
+    pub(super) fn log(&mut self, level: u8, line: &[u8]) {
+        if self.logged.len() < LOGGED_MAX {
+            self.logged.push((level, Bytes::copy_from_slice(line)));
+        }
     }
 
     /// Keeps the arguments of a call for MONITOR.
@@ -108,6 +132,8 @@ impl ScriptCalls {
             self.shown.extend(other.shown);
         }
         other.errors.into_iter().for_each(|(code, count)| self.add_errors(code, count));
-        self.has_read |= other.has_read;
+        other.read.iter().for_each(|name| self.note_read(name));
+        other.logged.iter().for_each(|(level, line)| self.log(*level, line));
+        self.has_read_more |= other.has_read_more;
     }
 }

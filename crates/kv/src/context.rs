@@ -79,8 +79,6 @@ pub struct Limits {
     pub script_memory_bytes_max: usize,
     /// Whether a script with slow commands leaves the loop sooner. Off in simulations, which must repeat exactly.
     pub measures_scripts: bool,
-    /// Whether the arguments of commands that scripts call are kept, for MONITOR.
-    pub shows_calls: bool,
     /// OBJECT ENCODING reports a hash with more fields as `hashtable`. This and the following limits affect nothing else.
     pub hash_max_listpack_entries: u64,
     /// The same for a hash with a longer field or value.
@@ -117,7 +115,6 @@ impl Default for Limits {
             databases: 16,
             script_memory_bytes_max: 64 << 20,
             measures_scripts: true,
-            shows_calls: false,
             hash_max_listpack_entries: 512,
             hash_max_listpack_value: 64,
             list_max_listpack_size: -2,

@@ -6,10 +6,12 @@
 //!
 //! Its owner may also limit the memory of the reply: [`Meter::with_memory`].
 //!
-//! It also carries what scripts have called, which its owner takes when the evaluation has succeeded.
+//! It also carries the caller of a script, and what scripts have called, which its owner takes when the evaluation has succeeded.
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
+use crate::caller::Caller;
 use crate::calls::ScriptCalls;
 use crate::error::ViewError;
 
@@ -38,6 +40,8 @@ pub struct Meter<'a> {
     may_hold: &'a dyn Fn(usize) -> bool,
     /// What scripts have called.
     script_calls: RefCell<Option<Box<ScriptCalls>>>,
+    /// The caller of the next script.
+    caller: Cell<Option<Arc<Caller>>>,
     shown_version: Cell<u64>,
 }
 
@@ -62,6 +66,7 @@ impl<'a> Meter<'a> {
             asks_to_hold_at: Cell::new(MEMORY_STEP_BYTES),
             may_hold: &|_| true,
             script_calls: RefCell::default(),
+            caller: Cell::new(None),
             shown_version: Cell::new(0),
         }
     }
@@ -148,9 +153,20 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// A script begins to run.
-    pub(crate) fn begin_script(&self) {
+    /// Names the caller of the next script.
+    pub fn set_caller(&self, caller: Option<Arc<Caller>>) {
+        self.caller.set(caller);
+    }
+
+    /// A script begins to run. Returns its caller.
+    pub(crate) fn begin_script(&self) -> Option<Arc<Caller>> {
         self.note_script(|_| ());
+        self.caller.take()
+    }
+
+    /// Whether a script has ended with a [question](ScriptCalls::question).
+    pub fn has_question(&self) -> bool {
+        self.script_calls.borrow().as_ref().is_some_and(|calls| calls.question.is_some())
     }
 
     /// Notes what a script calls.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_kv::ScriptCalls;
 use dstore_raft::Time;
 use dstore_resp::HAND_OVER_BYTES_MIN;
 use dstore_rpc::Identity;
@@ -46,14 +47,20 @@ impl Answers {
     }
 
     /// The answer to an EXECUTE call. `fetches`: whether the gateway's version can fetch.
-    pub(crate) fn encode(&mut self, now: Time, outcome: Outcome, fetches: bool) -> Bytes {
+    pub(crate) fn encode(
+        &mut self,
+        now: Time,
+        outcome: Outcome,
+        calls: Option<Box<ScriptCalls>>,
+        fetches: bool,
+    ) -> Bytes {
         let Outcome { origin, batch, result, .. } = outcome;
         let done = match result {
             Ok(done) => done,
             Err(why) => return Executed::encode_refusal(why),
         };
         if !fetches || done.iter().map(Done::bytes).sum::<usize>() <= self.part_bytes {
-            let answer = Executed::encode_results(&batch, &done);
+            let answer = Executed::with_calls(Executed::encode_results(&batch, &done), calls);
             return if answer.len() < HAND_OVER_BYTES_MIN { answer } else { self.budget.charged(answer) };
         }
         mark!(AnswerKept);
@@ -61,7 +68,7 @@ impl Answers {
         let (answer, pieces) = Executed::encode_kept(&batch, done, self.last);
         let pieces = pieces.into_iter().map(|piece| self.budget.kept(piece)).collect();
         self.kept.insert(self.last.number, Kept { origin, offset: 0, pieces, fetched_at: now, awaited_at: now });
-        answer
+        Executed::with_calls(answer, calls)
     }
 
     /// Gives out the next part of an answer.

@@ -1,7 +1,9 @@
 //! [`Batch`]: commands of one connection for the leader of a range; and `Done`, their results.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use dstore_kv::Wait;
+use dstore_kv::{Caller, Wait};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Group, ProtocolVersion, Reply};
 
@@ -16,6 +18,8 @@ pub struct Command {
     pub db: u8,
     /// The user whose rights a blocking command or the commands of a script need; none if everything is allowed.
     pub user: Option<Bytes>,
+    /// Set for EVAL, FCALL and their variants.
+    pub caller: Option<Arc<Caller>>,
 }
 
 /// A watched key; EXEC compares its version.
@@ -82,6 +86,8 @@ pub enum Done {
     Block(Option<Vec<Reply>>),
     /// The versions of the keys, in order.
     Versions(Vec<u64>),
+    /// Nothing was done: a script needs the gateway's answer to this command. It is the last result of its batch.
+    Question(Vec<Bytes>),
 }
 
 impl Done {
@@ -91,6 +97,7 @@ impl Done {
             Done::Reply(reply) => reply.bytes_len(),
             Done::Block(replies) => replies.iter().flatten().map(Reply::bytes_len).sum(),
             Done::Versions(versions) => versions.len() * size_of::<u64>(),
+            Done::Question(args) => bytes_of(args),
         }
     }
 }
@@ -202,6 +209,12 @@ impl Batch {
 #[inline]
 pub fn publishes(spec: &CommandSpec) -> bool {
     matches!(spec.id, CommandId::Publish | CommandId::SPublish)
+}
+
+/// Whether a command is EVAL, FCALL or one of their variants.
+#[inline]
+pub fn has_caller(spec: &CommandSpec) -> bool {
+    spec.group == Group::Scripting && spec.parent.is_none()
 }
 
 /// Total size of arguments.

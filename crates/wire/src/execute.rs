@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use dstore_kv::{Caller, ScriptCalls, Subscribers};
 use dstore_raft::Time;
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply, encode, resolve};
 use prost::Message;
 
-use crate::batch::{Batch, Command, Done, Item, Watched, Work, publishes};
+use crate::batch::{Batch, Command, Done, Item, Watched, Work, has_caller, publishes};
 use crate::large_answer::{KeptAnswer, take_front};
 use crate::limits::DATABASES;
+use crate::script::{WireCalls, WireOptions};
 
 /// A gateway's request to the leader of a range to execute a batch.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -64,6 +66,9 @@ pub struct Executed {
     /// If the key space is cut: no version that the batch has read or written is higher.
     #[prost(uint64, tag = "4")]
     pub stamp: u64,
+    /// What its scripts have called.
+    #[prost(message, optional, boxed, tag = "5")]
+    calls: Option<Box<WireCalls>>,
 }
 
 /// Why a leader refused a batch.
@@ -89,6 +94,7 @@ pub enum Refused {
 const ONE: u32 = 1;
 const BLOCK: u32 = 2;
 const WATCH: u32 = 3;
+const QUESTION: u32 = 4;
 
 /// A fetched reply up to this size is joined into one piece, so that the gateway can look into it.
 const JOINED_BYTES_MAX: usize = 64 << 10;
@@ -119,6 +125,8 @@ struct WireCommand {
     args: Vec<Bytes>,
     #[prost(bytes = "bytes", optional, tag = "3")]
     user: Option<Bytes>,
+    #[prost(message, optional, boxed, tag = "4")]
+    options: Option<Box<WireOptions>>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -135,7 +143,7 @@ struct WireWatched {
 struct WireDone {
     #[prost(uint32, tag = "1")]
     kind: u32,
-    /// Encoded replies: one for a command, all for a block.
+    /// Encoded replies: one for a command, all for a block. Or the words of a question.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     replies: Vec<Bytes>,
     /// Whether a block did not run because a watched key had changed.
@@ -158,11 +166,11 @@ impl Execute {
     }
 
     /// Decodes the batch. `None` if this version cannot read it or it is invalid.
-    pub fn batch(self, now: Time) -> Option<Batch> {
+    pub fn batch(self, now: Time, subscribers: &Subscribers) -> Option<Batch> {
         // The number after the last item must be valid too, since the next batch starts there.
         self.first.checked_add(self.items.len() as u64)?;
         let came = Time::from_nanos(now.as_nanos().saturating_sub(self.waited_us.saturating_mul(1000)));
-        let items: Option<Vec<Item>> = self.items.into_iter().map(|item| from_wire(item, came)).collect();
+        let items: Option<Vec<Item>> = self.items.into_iter().map(|item| from_wire(item, came, subscribers)).collect();
         items.filter(|items| !items.is_empty()).map(|items| Batch { first: self.first, items })
     }
 }
@@ -176,6 +184,7 @@ fn to_wire(item: &Item) -> WireItem {
         db: command.db.into(),
         args: command.args.clone(),
         user: command.user.clone(),
+        options: command.caller.as_ref().map(|caller| WireOptions::new(caller.options()).into()),
     };
     let mut wire =
         WireItem { resp3: item.version == ProtocolVersion::Resp3, no_touch: item.no_touch, ..WireItem::default() };
@@ -193,19 +202,23 @@ fn to_wire(item: &Item) -> WireItem {
         }
         Work::Watch { db, keys } => {
             (wire.kind, wire.commands) =
-                (WATCH, vec![WireCommand { db: (*db).into(), args: keys.clone(), user: None }]);
+                (WATCH, vec![WireCommand { db: (*db).into(), args: keys.clone(), ..WireCommand::default() }]);
         }
     }
     wire
 }
 
-fn from_wire(wire: WireItem, arrived: Time) -> Option<Item> {
+fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option<Item> {
     let is_block = wire.kind == BLOCK;
     let command = |wire: WireCommand| {
         let spec = (!wire.args.is_empty()).then(|| resolve(&wire.args).ok()).flatten()?;
         // Other commands run on the client's own node.
         let is_for_range = spec.is_evaluated() || (is_block && publishes(spec));
-        is_for_range.then_some(Command { spec, args: wire.args, db: database(wire.db)?, user: wire.user })
+        let caller = match has_caller(spec) {
+            true => Some(Caller::new(wire.options.unwrap_or_default().read()?, subscribers).into()),
+            false => None,
+        };
+        is_for_range.then_some(Command { spec, args: wire.args, db: database(wire.db)?, user: wire.user, caller })
     };
     let work = match wire.kind {
         ONE => Work::One(command(wire.commands.into_iter().next()?)?),
@@ -248,6 +261,7 @@ fn done_to_wire(version: ProtocolVersion, done: &Done) -> WireDone {
         Done::Block(Some(replies)) => {
             WireDone { kind: BLOCK, replies: replies.iter().map(bytes).collect(), ..WireDone::default() }
         }
+        Done::Question(args) => WireDone { kind: QUESTION, replies: args.clone(), ..WireDone::default() },
         Done::Versions(versions) => WireDone { kind: WATCH, versions: versions.clone(), ..WireDone::default() },
     }
 }
@@ -260,6 +274,18 @@ impl Executed {
             return answer;
         }
         [&answer[..], &Executed { stamp, ..Executed::default() }.encode_to_vec()].concat().into()
+    }
+
+    /// Adds what scripts have called to an encoded answer.
+    pub fn with_calls(answer: Bytes, calls: Option<Box<ScriptCalls>>) -> Bytes {
+        let Some(calls) = calls else { return answer };
+        let more = Executed { calls: Some(WireCalls::new(*calls).into()), ..Executed::default() };
+        [&answer[..], &more.encode_to_vec()].concat().into()
+    }
+
+    /// Takes what scripts have called.
+    pub fn take_calls(&mut self) -> Option<Box<ScriptCalls>> {
+        self.calls.take().map(|calls| calls.read())
     }
 
     /// Encodes the answer with the results of a batch.
@@ -282,7 +308,7 @@ impl Executed {
             let (kind, replies) = match done {
                 Done::Reply(reply) => (ONE, vec![reply]),
                 Done::Block(Some(replies)) => (BLOCK, replies),
-                Done::Block(None) | Done::Versions(_) => return done_to_wire(item.version, &done),
+                Done::Block(None) | Done::Versions(_) | Done::Question(_) => return done_to_wire(item.version, &done),
             };
             let push =
                 |reply| u32::try_from(encoder.push(reply, item.version)).expect("replies are bounded below 4 GiB");
@@ -317,6 +343,9 @@ impl Executed {
             pieces => Reply::Pieces(pieces),
         };
         let read = |wire: WireDone| {
+            if wire.kind == QUESTION {
+                return Some(Done::Question(wire.replies));
+            }
             let mut replies =
                 wire.replies.into_iter().map(Reply::Encoded).chain(wire.lengths.into_iter().map(&mut take));
             Some(match wire.kind {
@@ -346,7 +375,7 @@ mod tests {
 
     fn command(line: &str) -> Command {
         let args: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        Command { spec: resolve(&args).unwrap(), args, db: 3, user: Some(Bytes::from_static(b"ann")) }
+        Command { spec: resolve(&args).unwrap(), args, db: 3, user: Some(Bytes::from_static(b"ann")), caller: None }
     }
 
     #[test]
@@ -372,7 +401,7 @@ mod tests {
         let mut request = Execute { range: 1, term: 2, ..Execute::default() };
         request.set_batch(Time::from_millis(7), &batch);
         let read = Execute::decode(&request.encode_to_vec()[..]).unwrap();
-        let read = read.batch(Time::from_millis(7)).unwrap();
+        let read = read.batch(Time::from_millis(7), &Subscribers::default()).unwrap();
         assert_eq!(format!("{read:?}"), format!("{batch:?}"));
 
         let done = [
@@ -401,8 +430,8 @@ mod tests {
     fn a_batch_of_another_version_is_not_read() {
         let item = WireItem { kind: 9, ..WireItem::default() };
         let request = Execute { items: vec![item], ..Execute::default() };
-        assert!(request.batch(Time::default()).is_none());
-        assert!(Execute::default().batch(Time::default()).is_none());
+        assert!(request.batch(Time::default(), &Subscribers::default()).is_none());
+        assert!(Execute::default().batch(Time::default(), &Subscribers::default()).is_none());
     }
 
     #[test]
@@ -410,11 +439,11 @@ mod tests {
         let wire = |line: &str, db| WireCommand {
             db,
             args: line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect(),
-            user: None,
+            ..WireCommand::default()
         };
         let is_read = |first, kind, commands: Vec<WireCommand>| {
             let items = vec![WireItem { kind, commands, ..WireItem::default() }];
-            Execute { first, items, ..Execute::default() }.batch(Time::default()).is_some()
+            Execute { first, items, ..Execute::default() }.batch(Time::default(), &Subscribers::default()).is_some()
         };
         assert!(is_read(u64::MAX - 1, ONE, vec![wire("GET k", 15)]));
         assert!(!is_read(u64::MAX, ONE, vec![wire("GET k", 15)]), "there is no number behind it");

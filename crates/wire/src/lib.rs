@@ -24,8 +24,9 @@ pub mod plan;
 mod planted;
 mod reply_budget;
 mod request;
+mod script;
 
-pub use batch::{Batch, Command, Done, Item, Watched, Work, bytes_of, publishes};
+pub use batch::{Batch, Command, Done, Item, Watched, Work, bytes_of, has_caller, publishes};
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Refused};
 pub use limits::{DATABASES, NodeLimits};

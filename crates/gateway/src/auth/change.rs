@@ -39,7 +39,7 @@ fn hash_rule(password: &[u8]) -> Bytes {
 fn kv_user(words: impl IntoIterator<Item = Bytes>) -> Command {
     let spec = CommandSpec::of(CommandId::KvUser);
     let name = Bytes::from_static(spec.full_name.as_bytes());
-    Command { spec, args: std::iter::once(name).chain(words).collect(), db: 0, user: None }
+    Command { spec, args: std::iter::once(name).chain(words).collect(), db: 0, user: None, caller: None }
 }
 
 /// The two parts of KV.USER's reply: what the client is told, and how often users were changed. An error has no second part.

@@ -50,6 +50,10 @@ impl Query {
             CommandId::ClientKill if self.is_plain && self.count == 0 => Reply::error("ERR No such client"),
             CommandId::ClientKill if self.is_plain => Reply::OK,
             CommandId::ClientPause | CommandId::ClientUnpause => Reply::OK,
+            CommandId::ScriptKill | CommandId::FunctionKill if self.count > 0 => Reply::OK,
+            CommandId::ScriptKill | CommandId::FunctionKill => {
+                Reply::error("NOTBUSY No scripts in execution right now.")
+            }
             _ => Reply::Integer(self.count),
         }
     }

@@ -96,7 +96,7 @@ pub(crate) fn set(
         return Ok(Some(password_change(auth.initial_password(), password)));
     }
     let is_shared = args.len() > 1;
-    let command = Command { spec: CommandSpec::of(CommandId::KvSetting), args, db: 0, user: None };
+    let command = Command { spec: CommandSpec::of(CommandId::KvSetting), args, db: 0, user: None, caller: None };
     Ok(is_shared.then_some(command))
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod leaders;
 pub(crate) mod maintenance;
 pub(crate) mod monitor;
 pub(crate) mod operator;
+pub(crate) mod script_kill;
 pub(crate) mod sentinel;
 pub(crate) mod server;
 pub(crate) mod sharding;

@@ -1,4 +1,4 @@
-//! MONITOR: shows the commands of this node's clients as they arrive.
+//! MONITOR: shows the commands of this node's clients as they arrive, and the calls of their scripts when these have ended.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,6 @@ use dstore_wire::{Now, SessionId};
 
 use crate::output::Outbox;
 use crate::session::{Session, Sessions};
-use crate::settings::Settings;
 
 /// Longer arguments are cut.
 const ARG_BYTES_MAX: usize = 16 << 10;
@@ -20,11 +19,8 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct Monitors(BTreeSet<SessionId>);
 
 impl Monitors {
-    pub(crate) fn set(&mut self, id: SessionId, is_on: bool, settings: &mut Settings, out: &mut Outbox) {
-        let has_changed = if is_on { self.0.insert(id) } else { self.0.remove(&id) };
-        if has_changed {
-            settings.show_calls_of_scripts(!self.0.is_empty(), out);
-        }
+    pub(crate) fn set(&mut self, id: SessionId, is_on: bool) {
+        _ = if is_on { self.0.insert(id) } else { self.0.remove(&id) };
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -7,7 +7,7 @@ use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply, answer_command, help, resolve, wrong_subcommand};
 use dstore_rpc::Status;
 use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold};
-use dstore_wire::{Command, Now, SessionId, Work, publishes};
+use dstore_wire::{Command, SessionId, Work, publishes};
 use prost::Message as _;
 
 use super::Gateway;
@@ -15,7 +15,7 @@ use crate::auth::{audit, script_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, is_for_all_nodes};
 use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
-use crate::commands::{client, cluster, config, connection, discovery, operator, server, sharding};
+use crate::commands::{client, cluster, config, connection, discovery, operator, script_kill, server, sharding};
 use crate::env::{ClientStats, Env};
 use crate::output::{Output, Sharding};
 use crate::pubsub::{ACK_TIMEOUT, Topic};
@@ -82,8 +82,8 @@ impl Gateway {
                 return Ok(self.poll_wait(env, id, Wait::parse(now, name, args)?.into()));
             }
             CommandId::ConfigSet => return self.set_config(env, id, args, false),
-            _ if is_for_all_nodes(name) => {
-                let here = self.query_clients(env.now, Some(id), name, args)?;
+            _ if is_for_all_nodes(name) || script_kill::is_kill(name) => {
+                let here = self.query_clients(env, Some(id), name, args)?;
                 match self.queries.start(id, command, here, self.pubsub.linked_nodes(), &mut self.out) {
                     None => self.sessions.block(id, Blocked::ClientQuery, now + ANSWER_WITHIN),
                     reply => return Ok(reply),
@@ -122,7 +122,7 @@ impl Gateway {
     }
 
     /// The commands that are answered at once. Inside EXEC all are: they cannot wait there.
-    fn run_here(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError {
+    pub(super) fn run_here(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError {
         let (spec, args) = (command.spec, &command.args[..]);
         let settings = &self.settings;
         let Some(session) = self.sessions.get_mut(id) else { return Ok(Reply::Null) };
@@ -167,7 +167,7 @@ impl Gateway {
             CommandId::Client if spec.id == CommandId::ClientMaintNotifications => {
                 self.maintenance.switch(session, &args[2..])?
             }
-            CommandId::Client => self.run_client(env.now, id, command)?,
+            CommandId::Client => self.run_client(env, id, command)?,
             CommandId::Config => match spec.id {
                 CommandId::ConfigGet => config::get(env, settings, &self.auth, &args[2..]),
                 CommandId::ConfigSet => self.set_config(env, id, args, true)?.unwrap_or(Reply::OK),
@@ -179,7 +179,7 @@ impl Gateway {
             CommandId::CommandLog => self.stats.command_log(spec.id, args),
             CommandId::Acl => self.auth.command(env.now, session, spec.id, args),
             CommandId::Monitor => {
-                self.monitors.set(id, true, &mut self.settings, &mut self.out);
+                self.monitors.set(id, true);
                 Reply::OK
             }
             _ => return self.run_about_node(env, id, command),
@@ -234,12 +234,12 @@ impl Gateway {
     }
 
     /// CLIENT, without waiting for other nodes.
-    fn run_client(&mut self, now: Now, id: SessionId, command: &Command) -> OrError {
+    fn run_client(&mut self, env @ Env { now, .. }: Env<'_>, id: SessionId, command: &Command) -> OrError {
         let (args, limits) = (&command.args[..], &self.settings.limits().commands);
         match command.spec.id {
             CommandId::ClientInfo => Ok(Reply::Text(self.client_view().describe(now, id, Some(args)).into())),
             name if is_for_all_nodes(name) => {
-                let here = self.query_clients(now, Some(id), name, args)?;
+                let here = self.query_clients(env, Some(id), name, args)?;
                 let others = self.pubsub.linked_nodes().filter(|_| name != CommandId::ClientList);
                 let reply = self.queries.start(id, command, here, others, &mut self.out);
                 Ok(reply.or_else(|| self.queries.finish(id)).unwrap_or(Reply::Null))
@@ -255,11 +255,14 @@ impl Gateway {
     /// This node's share of a command about all clients. `asker` is the calling client, if it is connected here.
     fn query_clients(
         &mut self,
-        now: Now,
+        env @ Env { now, .. }: Env<'_>,
         asker: Option<SessionId>,
         name: CommandId,
         args: &[Bytes],
     ) -> OrError<ClientsTold> {
+        if script_kill::is_kill(name) {
+            return Ok(script_kill::kill(env, name));
+        }
         let mut told = ClientsTold::default();
         if name == CommandId::ClientList {
             told.lines = self.client_view().list(now, &self.auth, asker, args)?;
@@ -295,7 +298,7 @@ impl Gateway {
             let ranges = env.node.figures(env.now, &ranges, args == ["INFO"]);
             return Ok(ClientsTold { ranges, ..ClientsTold::default() }.encode_to_vec().into());
         }
-        let told = resolve(&args).and_then(|spec| self.query_clients(env.now, None, spec.id, &args));
+        let told = resolve(&args).and_then(|spec| self.query_clients(env, None, spec.id, &args));
         Ok(told.unwrap_or_default().encode_to_vec().into())
     }
 
@@ -324,7 +327,7 @@ impl Gateway {
         let (mut commands, mut steps) = (Vec::new(), Vec::with_capacity(queued.len()));
         for (spec, args) in queued {
             let user = self.sessions.get(id).and_then(|session| script_user(session, spec));
-            let command = Command { spec, args, db, user };
+            let command = Command { spec, args, db, user, caller: self.caller(id, spec) };
             if let Some(denied) = self.recheck(env.now, id, &command, true) {
                 steps.push(Step::Refused(denied.reply_in_exec()));
                 continue;
@@ -353,9 +356,7 @@ impl Gateway {
         if commands.is_empty() && !watches && is_first {
             return Ok(Some(self.combine(env, id, steps, Vec::new()).0));
         }
-        if let Some(session) = self.sessions.get(id) {
-            self.tracking.note_reads(session, &commands, &self.settings.limits().commands);
-        }
+        self.tracking.note_reads(id, &commands, &self.settings.limits().commands);
         self.submit(env, id, Work::Block { watched: Vec::new(), commands }, Some(transaction), Expects::Exec(steps));
         Ok(None)
     }

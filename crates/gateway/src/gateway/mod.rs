@@ -6,6 +6,7 @@
 mod dispatch;
 mod outcome;
 mod request;
+mod scripts;
 mod threads;
 
 use std::collections::BTreeMap;
@@ -27,7 +28,6 @@ use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
 use crate::commands::leaders::Leaders;
 use crate::commands::maintenance::Maintenance;
-use crate::commands::monitor;
 use crate::commands::monitor::Monitors;
 use crate::commands::sentinel::Sentinel;
 use crate::commands::topology::Topology;
@@ -126,7 +126,7 @@ impl Gateway {
         self.pubsub.remove(id);
         self.maintenance.remove(id);
         self.tracking.remove(id, &mut self.out);
-        self.monitors.set(id, false, &mut self.settings, &mut self.out);
+        self.monitors.set(id, false);
     }
 
     /// Closes sessions without sending the replies still owed. A command in progress may still take effect.
@@ -134,7 +134,7 @@ impl Gateway {
         for id in ids {
             let Some(session) = self.sessions.get_mut(id) else { continue };
             self.router.cancel(id, &mut self.out);
-            self.monitors.set(id, false, &mut self.settings, &mut self.out);
+            self.monitors.set(id, false);
             session.abort(&mut self.out);
             self.permits.void_all();
             self.sessions.unblock(id);
@@ -365,16 +365,9 @@ impl Gateway {
                 self.invalidate(changed);
             }
             Told::Contended(keys) => self.router.note_contended(env.now.mono, &keys),
-            Told::ScriptCalls(reply_to, called) => {
-                self.stats.count_script_calls(&called);
-                called
-                    .shown
-                    .iter()
-                    .for_each(|(db, args)| self.tell_monitors(&monitor::line(env.now, *db, "lua", args)));
-                if let (ReplyTo::Session(id), false) = (reply_to, called.has_read) {
-                    self.tracking.forget_keys_of_script(id);
-                }
-            }
+            Told::ScriptCalls(ReplyTo::Session(id), called) => self.hear_calls(env.now, id, called),
+            // The node passes these on to other nodes.
+            Told::ScriptCalls(ReplyTo::Peer { .. }, _) => {}
         }
     }
 

@@ -39,6 +39,9 @@ impl Gateway {
             self.leaders.handle_reply(token, result);
         } else if !self.queries.awaits(token) {
             let finished = self.router.handle_reply(env.now.mono, token, result, &mut self.out);
+            if let Some((id, called)) = self.router.take_script_calls() {
+                self.hear_calls(env.now, id, called);
+            }
             self.finish(env, finished);
         } else if let Some(id) = self.queries.handle_reply(token, result) {
             self.wake(env, id);
@@ -70,7 +73,14 @@ impl Gateway {
         if finished.session.lane() != 0 {
             return self.finish_in_lane(env, finished);
         }
-        let Finished { session: id, batch, outcomes, is_uncertain } = finished;
+        let Finished { session: id, batch, mut outcomes, is_uncertain } = finished;
+        if let Some(Done::Question(question)) = outcomes.pop_if(|done| matches!(done, Done::Question(_))) {
+            self.answer_script(env, id, batch.items[outcomes.len()].clone(), &question);
+        }
+        if self.tracking.is_on(id) {
+            let outdated = self.tracking.scripts_ended(id, self.router.origin(id), &batch.items, &outcomes);
+            self.invalidate(outdated);
+        }
         for (item, outcome) in batch.items.iter().zip(outcomes) {
             self.finish_item(env, id, item, outcome, is_uncertain);
         }
@@ -153,7 +163,7 @@ impl Gateway {
                 (reply, None) => reply,
                 (reply, Some(users)) => return self.answer_when_in_force(env, id, reply, users),
             },
-            (_, Done::Block(_) | Done::Versions(_)) => Reply::error(WRONG_OUTCOME),
+            (_, Done::Block(_) | Done::Versions(_) | Done::Question(_)) => Reply::error(WRONG_OUTCOME),
         };
         self.send(id, reply, version);
     }

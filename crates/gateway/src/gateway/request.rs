@@ -11,7 +11,7 @@ use dstore_wire::{Command, Item, Now, Request, SessionId, Work};
 
 use super::Gateway;
 use crate::auth::{Refusal, may_be_guessing, redacted, script_user};
-use crate::commands::monitor;
+use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 use crate::pubsub::ACK_TIMEOUT;
 use crate::reply::{NO_AUTH, OrError, fail};
@@ -74,8 +74,8 @@ impl Gateway {
             };
             return self.answer(id, reply);
         }
-        let mut command = Command { spec, args, db: session.client.db, user: script_user(session, spec) };
-        if !spec.is_evaluated() {
+        let mut command = Command { spec, args, db: session.client.db, user: script_user(session, spec), caller: None };
+        if !spec.is_evaluated() || script_kill::is_kill(spec.id) {
             if matches!(
                 spec.parent.unwrap_or(spec.id),
                 CommandId::Info | CommandId::Client | CommandId::Config | CommandId::Latency
@@ -89,8 +89,9 @@ impl Gateway {
             // The leader checks the rights of a blocking command again whenever it tries it.
             (expects, command.user) = (Expects::Unblocked, Some(session.user().name().clone()));
         }
+        command.caller = self.caller(id, spec);
         if self.tracking.is_on(id) {
-            self.tracking.note_reads(session, std::slice::from_ref(&command), &self.settings.limits().commands);
+            self.tracking.note_reads(id, std::slice::from_ref(&command), &self.settings.limits().commands);
         }
         self.show(env.now, id, &command);
         self.submit(env, id, Work::One(command), None, expects);

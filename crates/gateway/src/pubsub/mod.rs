@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::Limits;
+use dstore_kv::{Limits, Subscribed, Subscribers};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
 use dstore_rpc::Identity;
@@ -93,6 +93,8 @@ pub(crate) struct PubSub {
     needs_flush: bool,
     unconfirmed: BTreeMap<SessionId, Unconfirmed>,
     peers: BTreeMap<u64, Peer>,
+    /// The sums of `topics` and the topics of linked peers, for scripts.
+    totals: Subscribers,
     /// Steps of pattern matching in this turn.
     steps: u64,
     /// Messages of scripts and keyspace events that wait for the next turn, because this one has compared enough.
@@ -174,6 +176,25 @@ impl PubSub {
     fn note_change(&mut self, topic: &Topic) {
         (self.version, self.needs_flush) = (self.version + 1, true);
         self.changed.insert(topic.clone());
+        self.recount(topic);
+    }
+
+    fn recount(&self, topic: &Topic) {
+        let kind = match topic.kind {
+            TopicKind::Channel => Subscribed::Channel,
+            TopicKind::Pattern => Subscribed::Pattern,
+            TopicKind::Shard => Subscribed::Shard,
+        };
+        let elsewhere = self.linked().filter_map(|peer| peer.topics().get(topic).copied());
+        self.totals.set(kind, &topic.name, elsewhere.fold(self.clients_here(topic), u64::saturating_add));
+    }
+
+    fn topics_at(&self, node: u64) -> Vec<Topic> {
+        self.peers.get(&node).into_iter().flat_map(|peer| peer.topics().keys().cloned()).collect()
+    }
+
+    pub(crate) fn totals(&self) -> &Subscribers {
+        &self.totals
     }
 
     /// Sends a message. Returns the number of receivers on all nodes.
@@ -260,6 +281,7 @@ impl PubSub {
     /// The connection to a node is up or down.
     pub(crate) fn handle_link(&mut self, now: Time, node: u64, is_up: bool, out: &mut Outbox) {
         self.peer(node).set_linked(is_up);
+        self.topics_at(node).iter().for_each(|topic| self.recount(topic));
         if is_up {
             self.needs_flush = true;
             self.send_all_topics(now, node, out);
@@ -281,11 +303,18 @@ impl PubSub {
     }
 
     pub(crate) fn peer_started(&mut self, from: Identity) {
+        let changed = self.topics_at(from.node.0);
         self.peers.entry(from.node.0).and_modify(|peer| peer.started(from.incarnation.0));
+        changed.iter().for_each(|topic| self.recount(topic));
     }
 
     pub(crate) fn handle_wants(&mut self, from: Identity, wants: Wants, out: &mut Outbox) {
+        let mut changed = if wants.anew { self.topics_at(from.node.0) } else { Vec::new() };
+        let topic =
+            |wanted: &Wanted| Some(Topic { kind: TopicKind::from_wire(wanted.kind)?, name: wanted.name.clone() });
+        changed.extend(wants.topics.iter().filter_map(topic));
         self.peer(from.node.0).handle_wants(from.incarnation.0, wants, out);
+        changed.iter().for_each(|topic| self.recount(topic));
     }
 
     pub(crate) fn handle_heard(&mut self, now: Time, node: u64, heard: &Heard) {

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_kv::ScriptCalls;
 use dstore_raft::Time;
 use dstore_resp::Reply;
 use dstore_rpc::{Cause, Code, Execution, Identity, Status};
@@ -103,6 +104,8 @@ pub(crate) struct Router {
     retries: Retries,
     fetches: Fetches,
     fences: Fences,
+    /// What the scripts in the last answer of another node have called.
+    called: Option<(SessionId, Box<ScriptCalls>)>,
     /// Closed connections that a leader may still have request records of.
     closed: Vec<u64>,
     /// Whether one of them was blocked: leaders must learn quickly that it takes no more data.
@@ -226,7 +229,7 @@ impl Router {
         if let Some(fetching) = self.fetches.take_running(token) {
             return self.handle_fetched(now, fetching, result, out);
         }
-        let result = result.map(Executed::decode);
+        let mut result = result.map(Executed::decode);
         if let Ok(Ok(executed)) = &result {
             self.note_stamp(executed.stamp);
         }
@@ -240,6 +243,9 @@ impl Router {
             return None;
         };
         let first = part.batch.first;
+        if let Ok(Ok(executed)) = &mut result {
+            self.called = executed.take_calls().map(|calls| (id, calls));
+        }
         match result {
             Ok(Ok(executed @ Executed { kept: Some(answer), .. })) => {
                 part.place = Place::Kept(answer);
@@ -269,6 +275,16 @@ impl Router {
             }
         }
         None
+    }
+
+    pub(crate) fn take_script_calls(&mut self) -> Option<(SessionId, Box<ScriptCalls>)> {
+        self.called.take()
+    }
+
+    /// Queues the last item of a finished part again, before all others.
+    pub(crate) fn resubmit(&mut self, id: SessionId, item: Item) {
+        self.waiting_bytes += item.work.bytes();
+        self.queues.get_or_default(id).requeue(item);
     }
 
     /// Completes a part with the outcomes from another node; `None` if they cannot be read.

@@ -353,7 +353,7 @@ impl Queue {
         Some(batch)
     }
 
-    fn requeue(&mut self, item: Item) {
+    pub(super) fn requeue(&mut self, item: Item) {
         self.bytes += item.work.bytes();
         self.unsent.push_front((item, None));
     }
@@ -393,7 +393,8 @@ fn names_all_keys(work: &Work) -> bool {
 fn ask_last_ids(item: &mut Item) -> Option<Box<Item>> {
     let Work::One(command) = &item.work else { return None };
     let args = dstore_kv::last_ids_wanted(command.spec, &command.args)?;
-    let question = Command { spec: CommandSpec::of(CommandId::KvLastId), args, db: command.db, user: None };
+    let question =
+        Command { spec: CommandSpec::of(CommandId::KvLastId), args, db: command.db, user: None, caller: None };
     Some(Box::new(Item { work: std::mem::replace(&mut item.work, Work::One(question)), ..*item }))
 }
 
@@ -409,7 +410,7 @@ pub(super) mod tests {
 
     pub(crate) fn item(line: &'static str) -> Item {
         let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
-        let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None };
+        let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None, caller: None };
         Item { work: Work::One(command), version: Default::default(), no_touch: false, arrived: Time::default() }
     }
 

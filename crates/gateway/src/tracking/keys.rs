@@ -34,15 +34,6 @@ impl TrackedKeys {
         true
     }
 
-    /// A client does not cache this key after all.
-    pub(super) fn forget_copy(&mut self, name: &[u8], client: SessionId) {
-        let Some(clients) = self.keys.get_mut(name) else { return };
-        self.copies -= usize::from(clients.remove(&client));
-        if clients.is_empty() {
-            self.take(name);
-        }
-    }
-
     /// Removes a key. Returns the clients that may cache it.
     pub(super) fn take(&mut self, name: &[u8]) -> BTreeSet<SessionId> {
         let Some(clients) = self.keys.remove(name) else { return BTreeSet::new() };
@@ -94,8 +85,7 @@ mod tests {
         assert_eq!(tracked.take_surplus(3, 3 * each - 1), Some((Bytes::from("a"), BTreeSet::from(clients))));
         assert_eq!(tracked.take(b"a"), BTreeSet::new());
         assert!(tracked.note(b"a", clients[0]));
-        tracked.forget_copy(b"a", clients[0]);
-        tracked.forget_copy(b"a", clients[0]);
+        tracked.take(b"a");
         assert!(!tracked.note(b"c", clients[0]));
         assert_eq!(tracked.counts(), [2, 4]);
         assert_eq!(tracked.take_surplus(2, 3 * each), None);

@@ -12,21 +12,23 @@
 
 mod keys;
 mod options;
+mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
 use dstore_kv::Limits;
-use dstore_resp::{CommandFlags, CommandSpec, Group, ProtocolVersion, Reply};
+use dstore_resp::{CommandFlags, Group, ProtocolVersion, Reply};
 use dstore_storage::layout::key;
-use dstore_wire::{Command, Origin, SessionId, Touched, planted};
+use dstore_wire::{Command, Done, Item, Origin, SessionId, Touched, planted};
 
 use self::keys::TrackedKeys;
 use self::options::Options;
+use self::scripts::{Reads, RunningScripts};
 use crate::output::{Outbox, Output};
 use crate::pubsub::{PubSub, Topic, TopicKind};
-use crate::reply::{OrError, either, fail};
+use crate::reply::{OrError, either, error_text, fail};
 use crate::session::{Invalidation, PerSession, Session, Sessions};
 use crate::settings::Settings;
 
@@ -41,6 +43,7 @@ pub(crate) type Invalidations = Vec<(SessionId, Invalidation)>;
 pub(crate) struct Tracking {
     clients: PerSession<Options>,
     keys: TrackedKeys,
+    scripts: RunningScripts,
     prefixes: BTreeMap<Bytes, BTreeSet<SessionId>>,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -106,6 +109,7 @@ impl Tracking {
         if self.clients.remove(id).is_none() {
             return;
         }
+        self.scripts.remove(id);
         self.prefixes.retain(|_, clients| !(clients.remove(&id) && clients.is_empty()));
         if self.clients.is_empty() {
             // Keys of clients that are gone stay until they change or no client tracks any more.
@@ -114,36 +118,57 @@ impl Tracking {
         }
     }
 
-    /// Records the keys that a client reads and may cache.
-    pub(crate) fn note_reads(&mut self, session: &Session, commands: &[Command], limits: &Limits) {
-        let id = session.id();
-        let Some(options) = self.clients.get_mut(id).filter(|options| options.prefixes.is_none()) else { return };
-        options.of_script.clear();
-        let caching = options.caching.take();
-        if options.opt_in && caching != Some(true) || options.opt_out && caching == Some(false) {
+    /// Whether a client may cache what its next request reads.
+    pub(crate) fn caches_next(&self, id: SessionId) -> bool {
+        self.clients.get(id).is_some_and(|it| it.prefixes.is_none() && it.caching.unwrap_or(!it.opt_in))
+    }
+
+    /// Records the keys that a client's request reads, if it may cache them.
+    pub(crate) fn note_reads(&mut self, id: SessionId, commands: &[Command], limits: &Limits) {
+        let caches = self.caches_next(id);
+        self.clients.get_mut(id).into_iter().for_each(|options| options.caching = None);
+        if !caches {
             return;
         }
-        // Of several commands it is not known which one reads a key.
-        let mut is_alone = session.replies_owed() == 0;
-        let reads = |spec: &CommandSpec| spec.flags.has(CommandFlags::READONLY) || spec.group == Group::Scripting;
-        for (at, Command { spec, args, .. }) in commands.iter().filter(|command| reads(command.spec)).enumerate() {
-            if at > 0 {
-                (is_alone, options.of_script) = (false, Vec::new());
-            }
-            // A key with a longer name cannot exist.
-            let names = spec.keys(args).filter(|name| name.len() <= limits.key_bytes_max);
-            for name in names {
-                if self.keys.note(name, id) && is_alone && spec.group == Group::Scripting {
-                    options.of_script.push(Bytes::copy_from_slice(name));
-                }
+        if has_tracked_script(commands) {
+            self.scripts.begin(id);
+        }
+        for Command { spec, args, .. } in commands {
+            if spec.flags.has(CommandFlags::READONLY) && spec.group != Group::Scripting {
+                // A key with a longer name cannot exist.
+                spec.keys(args)
+                    .filter(|name| name.len() <= limits.key_bytes_max)
+                    .for_each(|name| _ = self.keys.note(name, id));
             }
         }
     }
 
-    /// The client's script has read nothing, so there is nothing to cache.
-    pub(crate) fn forget_keys_of_script(&mut self, id: SessionId) {
-        let Some(options) = self.clients.get_mut(id) else { return };
-        std::mem::take(&mut options.of_script).iter().for_each(|name| self.keys.forget_copy(name, id));
+    /// Keeps what a client's scripts have read for [`Tracking::scripts_ended`].
+    pub(crate) fn report_reads(&mut self, id: SessionId, reads: Reads) {
+        self.scripts.report(id, reads);
+    }
+
+    /// Records the keys that the scripts of a batch have read, before their replies are sent. Returns those that are outdated already.
+    pub(crate) fn scripts_ended(
+        &mut self,
+        id: SessionId,
+        origin: Origin,
+        items: &[Item],
+        done: &[Done],
+    ) -> Invalidations {
+        let mut tracked = items.iter().zip(done).filter(|(item, _)| has_tracked_script(item.work.commands()));
+        let Some((after, names)) = self.scripts.end(id, tracked.clone().count()) else {
+            let has_values = tracked.any(|(_, done)| match done {
+                Done::Reply(reply) => error_text(reply).is_none(),
+                done => *done != Done::Block(None),
+            });
+            return Vec::from_iter(has_values.then_some((id, Invalidation::All)));
+        };
+        let ignored = self.clients.get(id).filter(|options| options.no_loop).and(Some(origin));
+        let (outdated, current): (Vec<_>, Vec<_>) =
+            names.into_iter().partition(|name| self.scripts.has_changed(name, after, ignored));
+        current.iter().for_each(|name| _ = self.keys.note(name, id));
+        outdated.into_iter().map(|name| (id, Invalidation::Keys(vec![name]))).collect()
     }
 
     /// Drops a key if all of them take too much memory; its clients are told that it has changed. Call it when the
@@ -168,6 +193,7 @@ impl Tracking {
         for (data_key, writer) in &touched.keys {
             let Ok(name) = key::decode(data_key) else { continue };
             let name = Bytes::from(name.key);
+            self.scripts.note_change(&name, *writer);
             let known = names.entry(name.clone()).or_insert(*writer);
             *known = known.filter(|_| known == writer);
             in_order.push(name);
@@ -256,4 +282,8 @@ impl Tracking {
         let [keys, copies] = self.keys.counts();
         [self.clients.ids().count(), keys, copies, self.prefixes.len()]
     }
+}
+
+fn has_tracked_script(commands: &[Command]) -> bool {
+    commands.iter().filter_map(|command| command.caller.as_ref()).any(|caller| caller.options().tracks_reads)
 }

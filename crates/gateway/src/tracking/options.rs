@@ -19,14 +19,12 @@ pub(super) struct Options {
     pub(super) opt_in: bool,
     /// Do not track keys read right after CLIENT CACHING NO.
     pub(super) opt_out: bool,
-    /// Do not report the client's own changes, if this node leads: others do not know whose they are.
+    /// Do not report the client's own changes.
     pub(super) no_loop: bool,
     /// The last CLIENT CACHING, for the next command.
     pub(super) caching: Option<bool>,
     /// Whether the client given by `redirect` is gone.
     pub(super) is_broken: bool,
-    /// The keys that are tracked only because the client gave them to the script that runs now.
-    pub(super) of_script: Vec<Bytes>,
 }
 
 impl Options {

@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, absent};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, absent, answer_command, help};
 use dstore_script::{Flags, Halt, Host, LogLevel};
 
 use crate::block::Block;
+use crate::caller::{Caller, ScriptOptions};
 use crate::context::{Context, Mode};
 use crate::evaluation::{Command, Evaluation};
 use crate::events::Message;
@@ -16,8 +17,8 @@ use crate::handlers::handler;
 use crate::number::parse_i64;
 use crate::run::run;
 use crate::stop::Stop;
+use crate::subscribers::Subscribed;
 use crate::view::Metered;
-use crate::waiting::Wait;
 
 /// The cost of a call besides what it reads, in the unit of the meter.
 const CALL_BYTES: u64 = 200;
@@ -40,6 +41,8 @@ pub(super) struct ScriptHost<'a, 'e> {
     flags: Flags,
     /// Whose rights its commands need; none if everything is allowed.
     user: Option<Arc<User>>,
+    /// None while code is only compiled or loaded.
+    pub(super) caller: Option<Arc<Caller>>,
     /// The work of the compiler so far.
     compiled: u64,
     /// Why the script was stopped.
@@ -47,6 +50,9 @@ pub(super) struct ScriptHost<'a, 'e> {
 }
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+
+/// Maximum size of a command that the client's node must answer.
+const QUESTION_BYTES_MAX: usize = 8 << 10;
 
 /// Maximum size of a script's changes and messages. Larger than a log entry, so that the entry's limit applies first.
 const CHANGES_BYTES_MAX: usize = 72 << 20;
@@ -60,13 +66,17 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             known.cloned().unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name))))
         };
         let user = evaluation.context.user.map(find);
-        ScriptHost { evaluation, block: Block::new(view), db, flags, user, compiled: 0, stopped_by: None }
+        ScriptHost { evaluation, block: Block::new(view), db, flags, user, caller: None, compiled: 0, stopped_by: None }
     }
 
     /// Stops the script and drops its changes.
     fn stop<T>(&mut self, why: Stop) -> Result<T, Halt> {
         self.stopped_by = Some(why);
         Err(Halt)
+    }
+
+    fn options(&self) -> Option<&ScriptOptions> {
+        self.caller.as_deref().map(Caller::options)
     }
 
     fn has_room(&mut self) -> Result<(), Halt> {
@@ -92,11 +102,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         if let Some(refusal) = self.user.as_ref().and_then(|user| lacks_right(user, spec, args)) {
             return Err(refusal);
         }
-        if matches!(spec.id, CommandId::XRead | CommandId::XReadGroup) && Wait::of(spec, args).is_some() {
-            let name = spec.full_name;
-            return Err(Reply::error(format!("ERR {name} command is not allowed with BLOCK option from scripts")));
-        }
-        if spec.writes() && self.flags.no_writes {
+        if (spec.writes() || matches!(spec.id, CommandId::Publish | CommandId::SPublish)) && self.flags.no_writes {
             return error("ERR Write commands are not allowed from read-only scripts.");
         }
         // A script that has already written may continue, so that its work is not left half done.
@@ -128,7 +134,8 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
     /// Runs an admitted command.
     fn run(&mut self, spec: &'static CommandSpec, args: &[Bytes]) -> Result<Reply, Halt> {
         let Some(handler) = handler(spec.id) else {
-            let reply = self.answer(spec, args);
+            let reply = self.answer(spec, args)?;
+            self.spend(reply.bytes_len() as u64)?;
             return self.has_room().map(|()| reply);
         };
         let mode = self.evaluation.context.mode;
@@ -145,8 +152,8 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
     }
 
     /// Answers commands that do not concern data.
-    fn answer(&mut self, spec: &CommandSpec, args: &[Bytes]) -> Reply {
-        match spec.id {
+    fn answer(&mut self, spec: &CommandSpec, args: &[Bytes]) -> Result<Reply, Halt> {
+        Ok(match spec.id {
             CommandId::Ping => args.get(1).map_or(Reply::Simple("PONG"), |message| Reply::Bulk(message.clone())),
             CommandId::Echo => Reply::Bulk(args[1].clone()),
             CommandId::Select => match parse_i64(&args[1]) {
@@ -157,23 +164,50 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
                 Some(_) => Reply::error("ERR DB index is out of range"),
                 None => Reply::error("ERR value is not an integer or out of range"),
             },
-            CommandId::Publish | CommandId::SPublish if self.flags.no_writes => {
-                Reply::error("ERR Write commands are not allowed from read-only scripts.")
-            }
-            CommandId::Publish | CommandId::SPublish => {
-                let is_shard = spec.id == CommandId::SPublish;
-                self.block.publish(Message { is_shard, channel: args[1].clone(), payload: args[2].clone() });
-                // The message is sent when the script's changes are committed. The number of receivers is not known yet.
-                Reply::Integer(0)
-            }
+            CommandId::Publish => self.publish(Subscribed::Channel, &args[1], &args[2])?,
+            CommandId::SPublish => self.publish(Subscribed::Shard, &args[1], &args[2])?,
+            CommandId::PubSubNumSub => self.count_subscribers(Subscribed::Channel, &args[2..]),
+            CommandId::PubSubShardNumSub => self.count_subscribers(Subscribed::Shard, &args[2..]),
+            CommandId::ScriptHelp => help(CommandId::Script),
+            CommandId::FunctionHelp => help(CommandId::Function),
             CommandId::Time => {
                 // The entry's time, so that a script that stores it stores the log's time.
                 let ms = self.evaluation.time_ms();
                 let number = |number: u64| Reply::Bulk(Bytes::from(number.to_string()));
                 Reply::Array(vec![number(ms / 1000), number(ms % 1000 * 1000)])
             }
-            _ => Reply::error(NOT_ALLOWED),
+            _ => answer_command(spec.id, args).map_or_else(|| self.ask(args), Ok)?,
+        })
+    }
+
+    /// The message is sent when the script's changes are committed. The reply counts those who listen now.
+    fn publish(&mut self, kind: Subscribed, channel: &Bytes, payload: &Bytes) -> Result<Reply, Halt> {
+        let (is_shard, meter) = (kind == Subscribed::Shard, self.evaluation.context.meter);
+        self.block.publish(Message { is_shard, channel: channel.clone(), payload: payload.clone() });
+        // A message to a longer name is dropped.
+        let caller = self.caller.as_ref().filter(|_| channel.len() <= self.evaluation.context.limits.pattern_bytes_max);
+        match caller.map_or(Ok(0), |caller| caller.subscribers().receivers(kind, channel, meter)) {
+            Ok(receivers) => Ok(Reply::Integer(receivers.cast_signed())),
+            Err(error) => self.stop(Stop::View(error)),
         }
+    }
+
+    fn count_subscribers(&self, kind: Subscribed, names: &[Bytes]) -> Reply {
+        let count = |name| self.caller.as_ref().map_or(0, |caller| caller.subscribers().get(kind, name).cast_signed());
+        Reply::Array(names.iter().flat_map(|name| [Reply::Bulk(name.clone()), Reply::Integer(count(name))]).collect())
+    }
+
+    /// The answer of the client's node. Without one, the script ends with this question.
+    fn ask(&mut self, args: &[Bytes]) -> Result<Reply, Halt> {
+        let Some(ScriptOptions { may_ask, answers, .. }) = self.options() else { return Ok(Reply::error(NOT_ALLOWED)) };
+        if let Some((_, answer)) = answers.iter().find(|(question, _)| question == args) {
+            return Ok(answer.clone());
+        } else if !may_ask || args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>() > QUESTION_BYTES_MAX
+        {
+            return Ok(Reply::error("ERR the script asks too much about the server"));
+        }
+        self.evaluation.context.meter.note_script(|calls| calls.question = Some(args.to_vec()));
+        self.stop(Stop::error(NOT_ALLOWED))
     }
 }
 
@@ -198,8 +232,13 @@ impl Host for ScriptHost<'_, '_> {
                 return Ok(refusal);
             }
         };
-        if self.evaluation.context.limits.shows_calls {
+        if self.options().is_some_and(|options| options.shows_calls) && !spec.flags.has(CommandFlags::ADMIN) {
             self.evaluation.context.meter.note_script(|calls| calls.show(self.db, &args));
+        }
+        if self.options().is_some_and(|options| options.tracks_reads) && spec.flags.has(CommandFlags::READONLY) {
+            // A key with a longer name cannot exist.
+            let names = spec.keys(&args).filter(|name| name.len() <= self.evaluation.context.limits.key_bytes_max);
+            self.evaluation.context.meter.note_script(|calls| names.for_each(|name| calls.note_read(name)));
         }
         let reply = self.run_timed(spec, &args)?;
         let error = if let Reply::Error(error) = &reply { Some(error) } else { None };
@@ -213,6 +252,9 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn spend(&mut self, ns: u64) -> Result<(), Halt> {
+        if self.caller.as_ref().is_some_and(|caller| caller.is_killed()) {
+            return self.stop(Stop::error("ERR Script killed by user with SCRIPT KILL... Its changes were dropped."));
+        }
         self.evaluation.context.meter.spend(ns).or_else(|error| self.stop(Stop::View(error)))
     }
 
@@ -229,7 +271,7 @@ impl Host for ScriptHost<'_, '_> {
         (self.block, self.db) = (Block::new(self.evaluation.view), self.evaluation.context.db);
     }
 
-    fn log(&mut self, _: LogLevel, _: &[u8]) {
-        // Evaluation is pure and has no log. A script may also run several times, so its log lines would be misleading.
+    fn log(&mut self, level: LogLevel, line: &[u8]) {
+        self.evaluation.context.meter.note_script(|calls| calls.log(level as u8, line));
     }
 }

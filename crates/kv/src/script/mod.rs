@@ -69,8 +69,9 @@ fn run(
     run: impl FnOnce(&mut Interpreter, &mut ScriptHost<'_, '_>) -> Result<Reply, dstore_script::Halt>,
 ) -> Result<Reply, Stop> {
     let limits = evaluation.context.limits;
-    evaluation.context.meter.begin_script();
+    let caller = evaluation.context.meter.begin_script();
     let mut host = ScriptHost::new(evaluation, flags);
+    host.caller = caller;
     let ended = with_interpreter(limits, |interpreter| run(interpreter, &mut host));
     let ScriptHost { block, stopped_by, .. } = host;
     match (ended, stopped_by) {
@@ -86,9 +87,7 @@ fn run(
 /// Refuses a script or function with flags if the data has reached `maxmemory` and its flags do not allow it to run then.
 fn check_memory(evaluation: &Evaluation<'_>, flags: Flags) -> Result<(), Stop> {
     if evaluation.context.state.is_full && !flags.allow_oom && !flags.no_writes {
-        return Err(Stop::error(
-            "OOM allow-oom flag is not set on the script, can not run it when used memory > 'maxmemory'",
-        ));
+        return Err(Stop::error("OOM command not allowed when used memory > 'maxmemory'."));
     }
     Ok(())
 }
@@ -181,10 +180,13 @@ pub(crate) fn debug(_: &mut Evaluation<'_>, command: Command<'_>) -> Result<Repl
     if command.args[2].eq_ignore_ascii_case(b"no") {
         return Ok(Reply::OK);
     }
+    if !command.args[2].eq_ignore_ascii_case(b"yes") && !command.args[2].eq_ignore_ascii_case(b"sync") {
+        return Err(Stop::error("ERR Use SCRIPT DEBUG YES/SYNC/NO"));
+    }
     Err(Stop::error("ERR there is no debugger for scripts"))
 }
 
-/// `SCRIPT KILL` and `FUNCTION KILL`: report no running script, since long ones run on another thread.
+/// `SCRIPT KILL` and `FUNCTION KILL` inside MULTI. Outside of it, the gateway answers them.
 pub(crate) fn kill(_: &mut Evaluation<'_>, _: Command<'_>) -> Result<Reply, Stop> {
     Err(Stop::error(NOT_RUNNING))
 }

@@ -10,6 +10,7 @@ macro_rules! at {
                 cluster: &$node.cluster,
                 process: &$node.process,
                 coordinator: &$node.transactions.coordinator,
+                drafts: &$node.transactions.drafts,
             },
         }
     };
@@ -246,10 +247,11 @@ impl<E: Engine> Node<E> {
         {
             self.gateway.note_stamp(replica.applied().stamp.as_u64());
         }
+        let mut calls = None;
         while let Some(output) = self.ranges.poll_output(range) {
             let output = match output {
                 FromRange::Outcome(outcome @ Outcome { reply_to: ReplyTo::Peer { request, fetches }, .. }) => {
-                    let answer = self.answers.encode(now.mono, outcome, fetches);
+                    let answer = self.answers.encode(now.mono, outcome, calls.take(), fetches);
                     Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) }
                 }
                 FromRange::Outcome(Outcome { reply_to, batch, result, .. }) => {
@@ -262,6 +264,10 @@ impl<E: Engine> Node<E> {
                 }
                 FromRange::Tell(Told::Changed(touched)) => {
                     self.tell_changes(now, range, touched);
+                    continue;
+                }
+                FromRange::Tell(Told::ScriptCalls(ReplyTo::Peer { .. }, called)) => {
+                    calls = Some(called);
                     continue;
                 }
                 FromRange::Tell(told) => {

@@ -152,6 +152,7 @@ impl<E: Engine> Node<E> {
             cluster: &self.cluster,
             process: &self.process,
             coordinator: &self.transactions.coordinator,
+            drafts: &self.transactions.drafts,
         }
     }
 

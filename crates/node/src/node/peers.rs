@@ -218,7 +218,7 @@ impl<E: Engine> Node<E> {
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
             Refused::Stale
         } else if let Some(replica) = self.ranges.get_mut(range).filter(|replica| replica.generation() >= generation) {
-            if let Some(batch) = execute.batch(now.mono) {
+            if let Some(batch) = execute.batch(now.mono, self.gateway.subscribers()) {
                 if stamp > 0 && batch.writes() {
                     replica.pass_stamp(now, stamp);
                 }

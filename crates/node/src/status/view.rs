@@ -32,6 +32,7 @@ pub(crate) struct NodeView<'a, E> {
     pub(crate) cluster: &'a Controller,
     pub(crate) process: &'a Process,
     pub(crate) coordinator: &'a Coordinator,
+    pub(crate) drafts: &'a dstore_range::Drafts,
 }
 
 impl<E: Engine> LocalNode for NodeView<'_, E> {
@@ -120,6 +121,10 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         dstore_kv::declares_no_writes(command, code, |key| {
             self.ranges.engine().get(key).map_err(|error| self.process.fail(error.into())).ok()?
         })
+    }
+
+    fn long_work(&self) -> Vec<&dstore_wire::Batch> {
+        self.ranges.user_ranges().flat_map(|range| range.long_work()).chain(self.drafts.long_work()).collect()
     }
 
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited {

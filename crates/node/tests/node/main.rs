@@ -25,6 +25,7 @@ mod passwords;
 mod placement;
 mod range_operations;
 mod recovery;
+mod scripts;
 mod sweeps;
 mod thread_reads;
 mod transactions;

@@ -105,7 +105,7 @@ fn a_client_without_loop_is_not_notified_of_its_own_changes() {
 }
 
 #[test]
-fn keys_of_a_script_are_cached_if_it_reads() {
+fn the_keys_that_a_script_reads_are_cached() {
     let mut driver = Driver::new();
     let [client, other] = [(); 2].map(|()| driver.connect());
     driver.settle(client, "HELLO 3");
@@ -114,8 +114,8 @@ fn keys_of_a_script_are_cached_if_it_reads() {
     assert_eq!(driver.settle(client, "EVAL redis.call('set','x','1') 2 read given"), "_");
     driver.settle(other, "MSET given 1 read 1");
     assert_eq!(driver.replies(client), ">2 $10 invalidate *1 $4 read", "it was read before the script");
-    driver.settle(client, "EVAL return(redis.call('get','x')) 2 b a");
-    driver.settle(other, "MSET b 1 a 1");
+    driver.settle(client, "EVAL return(redis.call('mget','b','a')) 1 x");
+    driver.settle(other, "MSET x 1 b 1 a 1");
     assert_eq!(driver.replies(client), ">2 $10 invalidate *1 $1 b | >2 $10 invalidate *1 $1 a");
     assert_eq!(driver.settle(other, "FLUSHDB"), "+OK");
     assert_eq!(driver.replies(client), ">2 $10 invalidate _");

@@ -25,7 +25,7 @@ use crate::eval::misses::Misses;
 use crate::eval::ownership::is_of_script;
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
-use crate::eval::{Evaluator, Settings, done_of, without_returned};
+use crate::eval::{Evaluator, Settings, conclude_calls, done_of};
 use crate::format::spans::{LIBRARY_RANGE, library_span};
 use crate::job::Evaluated;
 use crate::leader::long_writes::{encoded_for, why_too_long};
@@ -160,7 +160,7 @@ impl Sources {
             let commands = Vec::from_iter(batch.items.iter().flat_map(|item| item.work.commands()).cloned());
             self.without_staged(evaluator.block(&commands, &view, mode)?)
         };
-        let done = match reply {
+        let mut done = match reply {
             reply if is_single => vec![done_of(&first.work, encoded_for(first, reply))],
             Reply::Array(replies) if staged.is_empty() => replies.into_iter().map(Done::Reply).collect(),
             _ => return Ok(Drafted::TooMany),
@@ -177,7 +177,7 @@ impl Sources {
             changes_library,
             ..self.basis.clone()
         };
-        let script_calls = meter.take_script_calls().map(|calls| done.iter().fold(calls, without_returned));
+        let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
         let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
         let mut draft = Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ..Draft::default() });
         if draft.feed.is_some() {

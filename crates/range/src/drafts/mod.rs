@@ -145,6 +145,12 @@ impl Drafts {
         self.fetches.end(connection);
     }
 
+    /// The batches of the long drafts that have begun.
+    pub fn long_work(&self) -> impl Iterator<Item = &Batch> {
+        let begun = self.jobs.values().map(|(task, _)| task).chain(self.fetching.values()).chain(&self.new);
+        begun.filter(|task| task.long.is_some()).map(|task| &*task.request.batch)
+    }
+
     /// Takes a node's answer to a fetch.
     pub fn handle_page(&mut self, from: u64, page: &Page) {
         self.fetches.handle_page(from, page);

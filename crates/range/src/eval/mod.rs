@@ -119,6 +119,14 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    #[inline]
+    fn context_of<'c>(&'c mut self, command: &'c Command, mode: Mode) -> Context<'c> {
+        if command.caller.is_some() {
+            self.meter.set_caller(command.caller.clone());
+        }
+        self.context(command.db, mode, command.user.as_ref())
+    }
+
     /// Chooses keys to evict.
     pub(crate) fn evict(
         &mut self,
@@ -135,7 +143,7 @@ impl<'a> Evaluator<'a> {
     pub(crate) fn one(&mut self, command: &Command, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
         #[cfg(feature = "planted")]
         let view = self.stale.filter(|_| command.spec.full_name == "incr").unwrap_or(view);
-        let context = self.context(command.db, mode, command.user.as_ref());
+        let context = self.context_of(command, mode);
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
         let mut outcome = dstore_kv::evaluate(command.spec, &command.args, view, context)?;
         let sets_deadline = || matches!(command.spec.full_name, "persist" | "pexpire" | "pexpireat" | "getex");
@@ -156,7 +164,7 @@ impl<'a> Evaluator<'a> {
             let reply = match is_stale {
                 true => self.one(command, view, mode).map(|outcome| outcome.reply),
                 false => {
-                    let context = self.context(command.db, mode, command.user.as_ref());
+                    let context = self.context_of(command, mode);
                     block.evaluate(command.spec, &command.args, context)
                 }
             };
@@ -167,6 +175,9 @@ impl<'a> Evaluator<'a> {
                 Err(ViewError::NotHere) if self.finds_misses => Reply::Null,
                 reply => reply?,
             };
+            if self.meter.has_question() {
+                return Ok(Outcome::unchanged(reply));
+            }
             let bytes = reply.bytes_len();
             reply_bytes += bytes;
             replies.push(reply);
@@ -301,11 +312,16 @@ pub(crate) fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
 }
 
 /// What scripts have called, without the errors that the client gets: these are counted as replies.
-pub(crate) fn without_returned(mut calls: Box<ScriptCalls>, done: &Done) -> Box<ScriptCalls> {
-    let replies = match done {
+/// If a script has a question, that becomes the result, and nothing counts.
+pub(crate) fn conclude_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
+    if let Some(question) = calls.question.take() {
+        *done = Done::Question(question);
+        return Box::default();
+    }
+    let replies = match &*done {
         Done::Reply(reply) => std::slice::from_ref(reply),
         Done::Block(Some(replies)) => replies,
-        Done::Block(None) | Done::Versions(_) => &[],
+        Done::Block(None) | Done::Versions(_) | Done::Question(_) => &[],
     };
     for reply in replies {
         if let Reply::Error(error) = reply {

@@ -28,7 +28,7 @@ use dstore_wire::{Batch, Claim, Command, Done, Now, Origin, Refused};
 use super::Executor;
 use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};
 use crate::eval::view::OverlayView;
-use crate::eval::{Evaluator, without_returned};
+use crate::eval::{Evaluator, conclude_calls};
 use crate::job::{Answer, Read, Token};
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
@@ -135,14 +135,19 @@ impl LongReads {
             return false;
         };
         executor.cursors.join(cursors);
-        let Some(done) = done else {
+        let Some(mut done) = done else {
             self.queued.push_back(LongRead { as_of_ms: Some(now_ms), ..read });
             return true;
         };
         let mut task = scheduler.take(Reason::LongRead, token).expect("a long read is in the table").task;
-        task.script_calls = script_calls.map(|calls| without_returned(calls, &done));
+        task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
         scheduler.finish(task, vec![done]);
         false
+    }
+
+    /// The batches that other threads work on.
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Batch> {
+        self.running.iter().map(|running| &*running.read.batch)
     }
 
     fn all(&self) -> impl Iterator<Item = &LongRead> {

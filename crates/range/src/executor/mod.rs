@@ -30,7 +30,7 @@ use self::preload::preload_for;
 use crate::error::NodeError;
 use crate::eval::ownership::library_version;
 use crate::eval::view::{IoMode, OverlayView};
-use crate::eval::{Evaluator, Settings, Tried, Versions, done_of, unmetered, without_returned};
+use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, unmetered};
 use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
 use crate::format::spans::LIBRARY_RANGE;
@@ -222,7 +222,7 @@ impl Executor {
             self.sample(now, work, replica);
         }
         let meter = loop_meter(&self.settings.limits, work);
-        let tried = match run(self, replica, &meter) {
+        let mut tried = match run(self, replica, &meter) {
             Err(ViewError::NotInMemory) => Ok(Tried::NotInMemory),
             Err(ViewError::TooMuch) => Ok(Tried::TooMuch),
             Err(ViewError::NotHere) => Ok(Tried::NotHere),
@@ -230,8 +230,8 @@ impl Executor {
             tried => tried,
         };
         self.pool.turn.spend(meter.spent());
-        if let (Ok(Tried::Done(done, _)), Some(calls)) = (&tried, meter.take_script_calls()) {
-            self.script_calls.get_or_insert_default().add(*without_returned(calls, done));
+        if let (Ok(Tried::Done(done, _)), Some(calls)) = (&mut tried, meter.take_script_calls()) {
+            self.script_calls.get_or_insert_default().add(*conclude_calls(calls, done));
         }
         tried
     }
@@ -309,7 +309,7 @@ impl Executor {
         let Some(name) = command.spec.keys(&command.args).next() else { return };
         let Some((db, name)) = self.hot_keys.count(now.mono, (command.db, name)) else { return };
         let args = vec![Bytes::from_static(b"MEMORY"), Bytes::from_static(b"USAGE"), name.clone()];
-        let usage = Command { spec: CommandSpec::of(CommandId::MemoryUsage), args, db, user: None };
+        let usage = Command { spec: CommandSpec::of(CommandId::MemoryUsage), args, db, user: None, caller: None };
         let (state, io) = (replica.state(), IoMode::NonBlocking);
         let engine = &OverlayView { io, ..OverlayView::frozen(replica.id(), state.engine().inner()) };
         let (view, mode) = (Estimate { view: &state.view(io), engine }, Mode::Read { applied: state.applied().stamp });

@@ -80,8 +80,11 @@ impl Leader {
             }
             record => {
                 executor.begin_batch(task.batch(), replica);
-                let ran = self.run_batch(now, &task, record?.as_ref(), replica, executor, scheduler)?;
-                task.script_calls = executor.take_script_calls();
+                let record = record?;
+                let ran = self.run_batch(now, &task, record.as_ref(), replica, executor, scheduler)?;
+                // A record lacks the calls of scripts. The gateway must not take the others for all.
+                let is_new = || record.is_none_or(|record| !record.has(task.batch().first));
+                task.script_calls = executor.take_script_calls().filter(|_| is_new());
                 ran
             }
         };
@@ -153,6 +156,11 @@ impl Leader {
                     return Ok(Ran::Refused(Refused::Forgotten));
                 }
                 Remembered::No => match self.run_piece(now, &item.work, &mut run, replica, executor)? {
+                    // It is returned alone, so that no request record has it.
+                    Tried::Done(question @ Done::Question(_), _) if at == 0 => {
+                        return Ok(Ran::Done(None, vec![question]));
+                    }
+                    Tried::Done(Done::Question(_), _) => break,
                     // Side effects of an empty result (a new consumer) may safely be repeated.
                     Tried::Done(done, _) if has_nothing(item, &done) => match done {
                         Done::Reply(nothing) if at == 0 => return Ok(Ran::Blocks(nothing)),
@@ -513,7 +521,8 @@ impl Leader {
         let moves = |command: &&Command| matches!(command.spec.id, CommandId::BLMove | CommandId::BRPopLPush);
         let Some(Command { args, db, .. }) = task.batch().waiting_command().filter(moves) else { return Ok(false) };
         let args = vec![Bytes::from_static(b"LLEN"), args[1].clone()];
-        let len = Work::One(Command { spec: CommandSpec::of(CommandId::LLen), args, db: *db, user: None });
+        let len =
+            Work::One(Command { spec: CommandSpec::of(CommandId::LLen), args, db: *db, user: None, caller: None });
         // The command has just read this key, so it is in memory.
         let tried = self.try_work(now, &len, task, IoMode::Blocking, replica, executor)?;
         Ok(matches!(tried, Tried::Done(Done::Reply(Reply::Integer(_)), _)))

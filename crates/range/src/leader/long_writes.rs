@@ -132,6 +132,11 @@ impl LongWrites {
         self.queue.front().map(|write| write.token)
     }
 
+    /// The batch that is being evaluated, or is about to be.
+    pub(super) fn running(&self) -> Option<&Batch> {
+        self.queue.front().filter(|_| !matches!(self.phase, Phase::Staging(..))).map(|write| &*write.batch)
+    }
+
     pub(super) fn waits_for_memory(&self) -> bool {
         self.queue.iter().any(|write| write.claim.waits())
     }

@@ -44,7 +44,7 @@ use self::results::Unresolved;
 use self::sweep::Sweeper;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
-use crate::eval::{done_of, unmetered, without_returned};
+use crate::eval::{conclude_calls, done_of, unmetered};
 use crate::executor::Executor;
 use crate::format::shape::Shape;
 use crate::format::spans::LIBRARY_RANGE;
@@ -370,6 +370,10 @@ impl Leader {
         Ok(())
     }
 
+    pub(crate) fn long_write(&self) -> Option<&dstore_wire::Batch> {
+        self.long_writes.running()
+    }
+
     /// Carries out steps of the first long write until it waits or ends.
     fn step_long_write(
         &mut self,
@@ -467,8 +471,8 @@ impl Leader {
         self.proposals.signal_feeds(&mut self.blocked);
         // It may have set deadlines that are already past.
         self.sweeper.rewind(stamp.ms());
-        let done = done_of(&task.batch().items[0].work, outcome.reply);
-        task.script_calls = script_calls.map(|calls| without_returned(calls, &done));
+        let mut done = done_of(&task.batch().items[0].work, outcome.reply);
+        task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
         match (has_nothing(&task.batch().items[0], &done), done) {
             (true, Done::Reply(nothing)) => self.block(now, task, nothing, replica, scheduler),
             (_, done) => self.proposals.answer_one(now, task, (done, has_changed), replica, scheduler),

@@ -13,7 +13,7 @@ use dstore_resp::Reply;
 use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::Step;
 use dstore_wire::messages::{Awaited, Forget, UNBLOCKED, Unblock};
-use dstore_wire::{Done, Item, Now, Origin, Refused, Request, Work, planted};
+use dstore_wire::{Batch, Done, Item, Now, Origin, Refused, Request, Work, planted};
 
 use super::{Range, serving};
 use crate::error::NodeError;
@@ -180,7 +180,7 @@ impl<E: Engine> Range<E> {
                 }
             }
             bytes += done.last().map_or(0, Done::bytes);
-            if executor.ends_batch(bytes) {
+            if executor.ends_batch(bytes) || matches!(done.last(), Some(Done::Question(_))) {
                 break;
             }
         }
@@ -392,6 +392,11 @@ impl<E: Engine> Range<E> {
         let mut connections: Vec<u64> = origins.map(|origin| origin.connection).collect();
         connections.sort_unstable();
         Awaited { connections, ..*awaited }
+    }
+
+    /// The batches whose first piece runs on another thread.
+    pub fn long_work(&self) -> impl Iterator<Item = &Batch> {
+        self.long_reads.running().chain(self.leader.as_deref().and_then(Leader::long_write))
     }
 
     /// A gateway on another node still waits for these batches.
