@@ -2,15 +2,18 @@
 //!
 //! Such a node subscribes at all peers before it forwards a read, on the same connection. Each peer numbers its messages and sends at least one
 //! a second. After a gap, and when a range's changes come from another leader or term, the clients must drop all that they cache.
+//!
+//! Nodes that vote subscribe too, for what the log does not tell: who has changed a key, and that an empty database was flushed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_raft::{ProgressState, Time};
 use dstore_range::Range;
 use dstore_rpc::{Identity, NodeId};
-use dstore_storage::{Engine, RangeId, Term};
-use dstore_wire::placement::{ChangedKey, INVALIDATION, Invalidation, SUBSCRIPTION, Subscription};
+use dstore_storage::{Engine, Position, RangeId, Term};
+use dstore_wire::placement::{ChangedKey, INVALIDATION, Invalidation, SUBSCRIPTION, Subscription, Writers};
 use dstore_wire::{Origin, Touched, planted};
 
 use crate::output::{Outbox, Output};
@@ -49,8 +52,12 @@ struct Subscriber {
 
 impl Subscriber {
     fn send(&mut self, to: NodeId, keys: Vec<ChangedKey>, all: bool, out: &mut Outbox) {
+        self.post(to, Invalidation { keys, all, ..Invalidation::default() }, out);
+    }
+
+    fn post(&mut self, to: NodeId, message: Invalidation, out: &mut Outbox) {
         self.sent += 1;
-        let body = INVALIDATION.encode(&Invalidation { number: self.sent, keys, all });
+        let body = INVALIDATION.encode(&Invalidation { number: self.sent, ..message });
         out.push_back(Output::Send { to, method: INVALIDATION.number, body });
     }
 }
@@ -81,7 +88,7 @@ impl Invalidations {
 
     /// Begins this node's subscriptions if they are needed now; and renews running ones, if that `is_due`.
     pub(crate) fn subscribe(&mut self, peers: Vec<NodeId>, is_due: bool, out: &mut Outbox) {
-        let renews = std::mem::replace(&mut self.is_subscribed, self.is_wanted && !self.sources.is_empty());
+        let renews = std::mem::replace(&mut self.is_subscribed, self.is_wanted);
         if self.is_subscribed && (is_due || !renews) {
             let body = SUBSCRIPTION.encode(&Subscription { renews });
             out.extend(peers.into_iter().map(|to| Output::Send {
@@ -133,12 +140,39 @@ impl Invalidations {
         }
     }
 
+    /// Tells each subscriber which keys its connections change in an entry.
+    pub(crate) fn publish_writers(
+        &mut self,
+        range: RangeId,
+        entry: Position,
+        all: &[(Bytes, Origin)],
+        out: &mut Outbox,
+    ) {
+        for (node, subscriber) in self.subscribers.iter_mut().filter(|(_, it)| it.until.is_some()) {
+            let own = all.iter().filter(|(_, writer)| writer.node == node.0);
+            if (1..=MESSAGE_BYTES_MAX).contains(&own.clone().map(|(key, _)| key.len() + 16).sum()) {
+                let keys =
+                    own.map(|(key, it)| ChangedKey { key: key.clone(), writer: vec![it.incarnation, it.connection] });
+                let writers =
+                    Writers { range: range.0, term: entry.term.0, index: entry.index.0, keys: keys.collect() };
+                subscriber.post(*node, Invalidation { writers: Some(writers), ..Invalidation::default() }, out);
+            }
+        }
+    }
+
+    /// Tells all subscribers of a flush that has found nothing to delete.
+    pub(crate) fn publish_flush(&mut self, out: &mut Outbox) {
+        for (node, subscriber) in self.subscribers.iter_mut().filter(|(_, it)| it.until.is_some()) {
+            subscriber.post(*node, Invalidation { is_flush: true, ..Invalidation::default() }, out);
+        }
+    }
+
     /// The changes in a leader's message, for the gateway of the node `me`.
     pub(crate) fn receive(
         &mut self,
         me: NodeId,
         from: Identity,
-        Invalidation { number, keys, all }: Invalidation,
+        Invalidation { number, keys, all, is_flush, .. }: Invalidation,
     ) -> Touched {
         let before = self.received.insert(from.node, (from.incarnation.0, number));
         let last = before.filter(|(start, _)| *start == from.incarnation.0).map_or(0, |(_, last)| last);
@@ -147,10 +181,14 @@ impl Invalidations {
             mark!(InvalidationsMissed);
         }
         let all = (all || has_gap) && self.sources.values().flatten().any(|(leader, _)| *leader == from.node.0);
-        let keys = keys.into_iter().map(|ChangedKey { key, writer }| match writer[..] {
-            [incarnation, connection] => (key, Some(Origin { node: me.0, incarnation, connection })),
-            _ => (key, None),
-        });
-        Touched { keys: keys.collect(), all }
+        Touched { keys: keys.into_iter().map(|key| with_writer(me, key)).collect(), all: all || is_flush }
+    }
+}
+
+/// A key, and the connection of the node `me` that has changed it.
+pub(crate) fn with_writer(me: NodeId, ChangedKey { key, writer }: ChangedKey) -> (Bytes, Option<Origin>) {
+    match writer[..] {
+        [incarnation, connection] => (key, Some(Origin { node: me.0, incarnation, connection })),
+        _ => (key, None),
     }
 }

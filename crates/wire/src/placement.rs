@@ -290,6 +290,29 @@ pub struct Invalidation {
     /// Whether any key may have changed.
     #[prost(bool, tag = "3")]
     pub all: bool,
+    /// Whether a client has flushed databases that were empty. No log entry tells of that.
+    #[prost(bool, tag = "4")]
+    pub is_flush: bool,
+    /// For a receiver that applies the entries itself.
+    #[prost(message, optional, tag = "5")]
+    pub writers: Option<Writers>,
+}
+
+/// The keys that the receiver's connections change in an entry. It is sent before the entry is committed.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Writers {
+    /// The range.
+    #[prost(uint64, tag = "1")]
+    pub range: u64,
+    /// The entry's term.
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    /// The entry's index.
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    /// The keys.
+    #[prost(message, repeated, tag = "4")]
+    pub keys: Vec<ChangedKey>,
 }
 
 /// A key in an [`Invalidation`].

@@ -119,6 +119,10 @@ pub enum Told {
     Message(Message),
     /// These keys have changed: tell the clients that track them.
     Changed(Touched),
+    /// A client has flushed databases that were empty: clients at all nodes drop their caches, as after any flush.
+    FlushedNothing,
+    /// The leader has proposed an entry that changes these keys, each for one connection.
+    Proposed(dstore_storage::Position, Vec<(Bytes, Origin)>),
     /// Scripts have called these commands. Told before their outcome, which goes to this receiver.
     ScriptCalls(ReplyTo, Box<ScriptCalls>),
     /// The transaction of a pipeline has met a conflict on these data keys. Told before its outcome.

@@ -364,10 +364,14 @@ impl Gateway {
                 let changed = self.tracking.keys_changed(&touched, |id| self.router.origin(id));
                 self.invalidate(changed);
             }
+            Told::FlushedNothing => {
+                let all = self.tracking.invalidate_all();
+                self.invalidate(all);
+            }
             Told::Contended(keys) => self.router.note_contended(env.now.mono, &keys),
             Told::ScriptCalls(ReplyTo::Session(id), called) => self.hear_calls(env.now, id, called),
             // The node passes these on to other nodes.
-            Told::ScriptCalls(ReplyTo::Peer { .. }, _) => {}
+            Told::ScriptCalls(ReplyTo::Peer { .. }, _) | Told::Proposed(..) => {}
         }
     }
 

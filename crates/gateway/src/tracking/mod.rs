@@ -200,10 +200,16 @@ impl Tracking {
         }
         let ignores = |id, writer| writer == Some(origin(id)) && self.clients.get(id).is_some_and(|it| it.no_loop);
         for name in &in_order {
-            // A client that has gone over to prefixes is told of those alone.
-            let clients =
-                self.keys.take(name).into_iter().filter(|id| !self.is_broadcast(*id) && !ignores(*id, names[name]));
-            all.extend(clients.map(|id| (id, Invalidation::Keys(vec![name.clone()]))));
+            for id in self.keys.take(name) {
+                if self.is_broadcast(id) {
+                    // A client that has gone over to prefixes is told of those alone.
+                } else if ignores(id, names[name]) {
+                    // It may have read the key again behind its write.
+                    self.keys.note(name, id);
+                } else {
+                    all.push((id, Invalidation::Keys(vec![name.clone()])));
+                }
+            }
         }
         // As in Redis, one message for all keys with a prefix that changed together.
         for (prefix, clients) in &self.prefixes {

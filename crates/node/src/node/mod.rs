@@ -262,16 +262,12 @@ impl<E: Engine> Node<E> {
                     self.events.push((range, event));
                     continue;
                 }
-                FromRange::Tell(Told::Changed(touched)) => {
-                    self.tell_changes(now, range, touched);
-                    continue;
-                }
                 FromRange::Tell(Told::ScriptCalls(ReplyTo::Peer { .. }, called)) => {
                     calls = Some(called);
                     continue;
                 }
                 FromRange::Tell(told) => {
-                    self.gateway.hear_range(at!(self, now), told);
+                    self.tell(now, range, told);
                     continue;
                 }
                 FromRange::Answer(to, answer) => {
@@ -314,7 +310,7 @@ impl<E: Engine> Node<E> {
                 ForGateway::PointOf { node, connection, range } => {
                     self.backups.keep(node, connection, Frozen::of(&self.ranges, range))
                 }
-                ForGateway::Told(told) => self.gateway.hear_range(at!(self, now), told),
+                ForGateway::Told(told) => self.tell(now, COORDINATOR, told),
             }
         }
         Ok(())

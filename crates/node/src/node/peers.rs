@@ -15,7 +15,7 @@ use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::overview::OVERVIEW;
 use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
-use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request, Told};
+use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request};
 use prost::Message as _;
 
 use super::Node;
@@ -110,11 +110,7 @@ impl<E: Engine> Node<E> {
                 self.invalidations.handle_subscription(now.mono, peer, decode(body), out);
                 self.follow_changes(false);
             }
-            number if number == INVALIDATION.number => {
-                let touched = self.invalidations.receive(ranges.me(), peer, decode(body));
-                self.gateway.hear_range(at!(self, now), Told::Changed(touched));
-                self.drain_gateway(now);
-            }
+            number if number == INVALIDATION.number => self.handle_invalidation(now, peer, decode(body)),
             _ => {
                 mark!(UnknownMessage);
                 tracing::debug!("node {from} sent message {method}, which this version does not know");

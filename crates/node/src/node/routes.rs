@@ -2,12 +2,15 @@
 
 use dstore_gateway::Route;
 use dstore_range::{LIBRARY_RANGE, SYSTEM_RANGE, Shape};
-use dstore_storage::{Engine, RangeId};
+use dstore_rpc::Identity;
+use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
 use dstore_wire::messages::Descriptor;
+use dstore_wire::placement::{Invalidation, Writers};
 use dstore_wire::{Now, Told, Touched, planted};
 
 use super::Node;
 use crate::NodeError;
+use crate::invalidations::with_writer;
 
 impl<E: Engine> Node<E> {
     /// Takes in the state of a range after its turn, or its news.
@@ -72,8 +75,36 @@ impl<E: Engine> Node<E> {
         self.ranges.report_changes(self.invalidations.needs_changes());
     }
 
+    /// Passes on what a range or the coordinator tells: to the gateway, or to those of other nodes.
+    pub(super) fn tell(&mut self, now: Now, range: RangeId, told: Told) {
+        match told {
+            Told::Changed(touched) => return self.tell_changes(now, range, touched),
+            Told::Proposed(entry, ref writers) => {
+                self.invalidations.publish_writers(range, entry, writers, &mut self.outputs)
+            }
+            Told::FlushedNothing => self.invalidations.publish_flush(&mut self.outputs),
+            Told::Message(_) | Told::ScriptCalls(..) | Told::Contended(_) => {}
+        }
+        self.gateway.hear_range(at!(self, now), told);
+    }
+
+    /// Takes in a leader's message about changed keys.
+    pub(super) fn handle_invalidation(&mut self, now: Now, from: Identity, mut message: Invalidation) {
+        let me = self.ranges.me();
+        if let Some(Writers { range, term, index, keys }) = message.writers.take()
+            && let Some(replica) = self.ranges.get_mut(RangeId(range))
+        {
+            let writers =
+                keys.into_iter().map(|key| with_writer(me, key)).filter_map(|(key, writer)| Some((key, writer?)));
+            replica.hear_writers(Position { index: LogIndex(index), term: Term(term) }, writers);
+        }
+        let touched = self.invalidations.receive(me, from, message);
+        self.gateway.hear_range(at!(self, now), Told::Changed(touched));
+        self.drain_gateway(now);
+    }
+
     /// Passes on the keys that a replica has changed.
-    pub(super) fn tell_changes(&mut self, now: Now, range: RangeId, touched: Touched) {
+    fn tell_changes(&mut self, now: Now, range: RangeId, touched: Touched) {
         if let Some(leader) =
             self.ranges.get(range).filter(|replica| replica.leads() && !self.ranges.is_everywhere(range))
         {

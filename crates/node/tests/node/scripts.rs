@@ -145,3 +145,27 @@ fn tracking_follows_what_a_script_reads() {
         assert_eq!(client.say(cluster, too_many), "_ | >2 $10 invalidate _");
     });
 }
+
+#[test]
+fn noloop_hides_the_own_changes_and_no_others() {
+    everywhere(|cluster, client, other| {
+        client.say(cluster, "HELLO 3; CLIENT TRACKING ON NOLOOP; MGET a z");
+        assert_eq!(client.say(cluster, "SET a 1; GET a; MSET a 2 z 2"), "+OK | $1 1 | +OK");
+        assert_eq!(client.say(cluster, "EVAL redis.call('get','b')redis.call('incr','b') 0"), "_");
+        other.say(cluster, "SET a 3");
+        assert_eq!(client.hear(cluster), invalid("a"));
+        client.say(cluster, "CLIENT TRACKING OFF; CLIENT TRACKING ON BCAST NOLOOP");
+        assert_eq!(client.say(cluster, "SET c 1"), "+OK");
+        other.say(cluster, "SET c 2");
+        assert_eq!(client.hear(cluster), invalid("c"));
+    });
+}
+
+#[test]
+fn flushing_an_empty_database_invalidates_all_caches() {
+    everywhere(|cluster, client, other| {
+        client.say(cluster, "HELLO 3; CLIENT TRACKING ON");
+        other.say(cluster, "FLUSHALL");
+        assert_eq!(client.hear(cluster), ">2 $10 invalidate _");
+    });
+}

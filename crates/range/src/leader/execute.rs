@@ -14,7 +14,7 @@ use dstore_kv::{Change, Changes, Meter, Outcome, View, ViewError};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Position};
-use dstore_wire::{Batch, Command, Done, Now, Refused, Watched, Work, planted};
+use dstore_wire::{Batch, Command, Done, Now, Refused, Told, Watched, Work, planted};
 
 use super::Leader;
 use super::blocked::{Found, goes_on_waiting, has_nothing, shares};
@@ -168,7 +168,7 @@ impl Leader {
                     },
                     Tried::Done(done, has_changed) => {
                         if !has_changed && has_flushed(&item.work, &done) {
-                            replica.state_mut().tracking().add_all();
+                            scheduler.tell(Told::FlushedNothing);
                         }
                         run.is_unrecorded |= has_changed;
                         run.done.push(done);

@@ -89,6 +89,7 @@ impl Leader {
         if let Action::Validate(part) | Action::Prepare(part) = &action {
             executor.note_used(now, &part.locks.reads.keys);
         }
+        let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
         let send = match action {
             _ if term > self.proposals.term().0 => Response::Now(Verdict::NotLeader(())),
             Action::Probe(()) | Action::Prepare(_) if self.may_be_forgotten(from, id, &action, replica)? => {
@@ -101,7 +102,6 @@ impl Leader {
                 Response::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
             }
             Action::Finish(commits) => {
-                let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
                 self.proposals.set_writer(Some(writer));
                 let response = self.finish(now, id, commits, replica, executor)?;
                 self.proposals.set_writer(None);
@@ -117,7 +117,12 @@ impl Leader {
             }
             _ if term < self.proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => self.validate(now, id, &part, replica)?,
-            Action::Prepare(part) => self.prepare(now, id, Part { feed_version: 0, ..*part }, replica, executor)?,
+            Action::Prepare(part) => {
+                self.proposals.set_writer(Some(writer));
+                let response = self.prepare(now, id, Part { feed_version: 0, ..*part }, replica, executor)?;
+                self.proposals.set_writer(None);
+                response
+            }
             Action::Stage(portion) => self.stage(now, id, &portion, replica, executor)?,
             Action::KeepTurn(keys) => self.keep_turn(now, subject, &keys),
             Action::Followers(()) => Response::Now(Verdict::Followers(followers(replica))),

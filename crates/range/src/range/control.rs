@@ -10,9 +10,11 @@ use dstore_raft::{
 use dstore_resp::CommandSpec;
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::{Install, SpanSum, Spans};
-use dstore_storage::{Engine, EngineError, LogIndex, PowerHistogram, RangeId, Reader, Term, WriteOp};
+use dstore_storage::{Engine, EngineError, LogIndex, Position, PowerHistogram, RangeId, Reader, Term, WriteOp};
 use dstore_transaction::PreparedPart;
 use dstore_wire::Now;
+use dstore_wire::Origin;
+use dstore_wire::Told;
 use dstore_wire::messages::Sum;
 use dstore_wire::overview::KeyFigure;
 
@@ -321,6 +323,20 @@ impl<E: Engine> Range<E> {
     pub fn refuses(&self, spec: &CommandSpec, library: &Range<E>) -> Option<String> {
         let for_disks = || self.executor.settings().state.growth.as_ref()?.refusal(spec);
         library.executor.settings().state.refusal(spec).or_else(for_disks)
+    }
+
+    /// Passes on who has written the entries that were proposed since the last call.
+    #[inline]
+    pub(super) fn tell_writers(&mut self) {
+        let (last, Some(leader)) = (self.replica.state().last(), &self.leader) else { return };
+        while let Some((index, writers)) = self.replica.state_mut().tracking().poll_writers(last) {
+            self.scheduler.tell(Told::Proposed(Position { index, term: leader.proposals().term() }, writers));
+        }
+    }
+
+    /// The leader tells which connections of this node change keys in an entry.
+    pub fn hear_writers(&mut self, entry: Position, writers: impl Iterator<Item = (Bytes, Origin)>) {
+        self.replica.state_mut().tracking().hear_writers(entry, writers.collect());
     }
 
     /// Turns reports of changed keys on or off: [`Told::Changed`](dstore_wire::Told::Changed).

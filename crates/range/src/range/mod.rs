@@ -144,6 +144,7 @@ impl<E: Engine> Range<E> {
             leader.wake_blocked(now, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
             leader.proposals_mut().seal_or_keep(seals, &mut self.replica);
         }
+        self.tell_writers();
         let mut has_more = self.pump(now)?;
         let pumped = self.replica.raft().last();
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;

@@ -325,7 +325,7 @@ impl<E: Engine> StateMachine<E> {
             let ops = || self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
             let divided = self.division.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
             let entries = self.logged.iter().take(if self.tracking.is_on() { run.entries } else { 0 });
-            let touched: Vec<_> = entries.map(|logged| self.tracking.of(logged.position.index, &logged.ops)).collect();
+            let touched: Vec<_> = entries.map(|logged| self.tracking.of(logged.position, &logged.ops)).collect();
             let grown_bytes = if size.is_some() && !run.removes_ranges { self.growth_of(&run)? } else { 0 };
             match self.apply_run(&run, besides, overlay.as_deref_mut()) {
                 Ok(()) => {}

@@ -1,12 +1,17 @@
 //! [`Tracking`]: the keys that applied entries change, for clients that cache keys; and who changes them, for those that do not
 //! want to be told of their own changes (`CLIENT TRACKING ... NOLOOP`).
+//!
+//! Entries do not name their writers. The leader tells them to their nodes; if that is lost or late, a client hears of its own change.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_storage::layout::key;
-use dstore_storage::{LogIndex, WriteOp};
+use dstore_storage::{LogIndex, Position, Term, WriteOp};
 use dstore_wire::{Origin, Touched};
+
+/// Maximum number of entries whose writers a follower keeps.
+const HEARD_MAX: usize = 64;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -15,6 +20,10 @@ pub(crate) struct Tracking {
     touched: Option<Touched>,
     /// Who has changed a key in an entry that is not applied yet; none if there are several, or it is unknown.
     writers: BTreeMap<(LogIndex, Bytes), Option<Origin>>,
+    /// The writers up to this entry were passed on.
+    told: LogIndex,
+    /// The writers that leaders have told.
+    heard: BTreeMap<(LogIndex, Term), BTreeMap<Bytes, Origin>>,
 }
 
 impl Tracking {
@@ -26,6 +35,7 @@ impl Tracking {
     /// The entries that are not applied yet are dropped, or will come from another leader.
     pub(crate) fn forget_writers(&mut self) {
         self.writers.clear();
+        self.told = LogIndex::ZERO;
     }
 
     /// Whether anybody wants to know.
@@ -44,14 +54,32 @@ impl Tracking {
         }
     }
 
+    /// The next entry up to `last` whose writers were not passed on yet, with these.
+    pub(crate) fn poll_writers(&mut self, last: LogIndex) -> Option<(LogIndex, Vec<(Bytes, Origin)>)> {
+        let untold = self.writers.range((self.told.next(), Bytes::new())..);
+        self.told = untold.clone().next().map(|((index, _), _)| *index).filter(|index| *index <= last)?;
+        let of_entry = untold.take_while(|((index, _), _)| *index == self.told);
+        Some((self.told, of_entry.filter_map(|((_, key), writer)| Some((key.clone(), (*writer)?))).collect()))
+    }
+
+    /// A leader tells the writers of an entry.
+    pub(crate) fn hear_writers(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
+        self.heard.insert((entry.index, entry.term), writers);
+        if self.heard.len() > HEARD_MAX {
+            self.heard.pop_last();
+        }
+    }
+
     /// The user keys that an entry changes, and who has changed them.
-    pub(crate) fn of(&self, index: LogIndex, ops: &[WriteOp]) -> Touched {
+    pub(crate) fn of(&self, Position { index, term }: Position, ops: &[WriteOp]) -> Touched {
         let mut touched = Touched::default();
         for op in ops {
             match op {
                 WriteOp::Put { key, .. } | WriteOp::Delete { key } if key::is_head(key) == Ok(true) => {
                     let writer = self.writers.get(&(index, key.clone())).copied().flatten();
-                    touched.keys.push((key.clone(), writer));
+                    touched
+                        .keys
+                        .push((key.clone(), writer.or_else(|| self.heard.get(&(index, term))?.get(key).copied())));
                 }
                 WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
                 WriteOp::DeleteRange { start, .. } => touched.all |= key::is_users(start),
@@ -62,12 +90,13 @@ impl Tracking {
 
     /// Everything up to this entry is applied.
     pub(crate) fn applied(&mut self, index: LogIndex) {
+        self.heard.retain(|(entry, _), _| *entry > index);
         if !self.writers.is_empty() {
             self.writers = self.writers.split_off(&(index.next(), Bytes::new()));
         }
     }
 
-    /// Clients of this node drop all keys that they cache: after a snapshot, or a FLUSHALL that found nothing to delete.
+    /// Clients of this node drop all keys that they cache, after a snapshot.
     pub(crate) fn add_all(&mut self) {
         self.add(Touched { all: true, ..Touched::default() });
     }
@@ -99,9 +128,16 @@ mod tests {
         tracking.tell_changes(true);
         let mut note = |connection, index| tracking.note(&op, LogIndex(index), &Some(origin(connection)));
         [(1, 1), (1, 1), (2, 2), (1, 3), (2, 3)].into_iter().for_each(|(connection, index)| note(connection, index));
-        let writer = |tracking: &Tracking, index| tracking.of(LogIndex(index), std::slice::from_ref(&op)).keys[0].1;
+        let writer = |tracking: &Tracking, index| {
+            tracking.of(Position { index: LogIndex(index), term: Term(1) }, std::slice::from_ref(&op)).keys[0].1
+        };
         assert_eq!([1, 2, 3, 4].map(|index| writer(&tracking, index)), [Some(origin(1)), Some(origin(2)), None, None]);
         tracking.applied(LogIndex(1));
         assert_eq!([1, 2].map(|index| writer(&tracking, index)), [None, Some(origin(2))]);
+
+        let heard = BTreeMap::from([(key::encode(0, b"k"), origin(3))]);
+        tracking.hear_writers(Position { index: LogIndex(5), term: Term(1) }, heard.clone());
+        tracking.hear_writers(Position { index: LogIndex(6), term: Term(2) }, heard);
+        assert_eq!([5, 6].map(|index| writer(&tracking, index)), [Some(origin(3)), None], "another leader's entry");
     }
 }

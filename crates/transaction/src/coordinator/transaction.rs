@@ -18,7 +18,7 @@ use dstore_resp::{CommandId, Group, Reply};
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Kind, key};
 use dstore_wire::messages::UNBLOCKED;
-use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Touched, Work};
+use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Work};
 
 use super::Context;
 use super::following::{Following, Next};
@@ -648,7 +648,7 @@ impl Transaction {
         let calls = draft.script_calls.map(|calls| Told::ScriptCalls(self.request.reply_to, calls));
         context.post.outputs.extend(draft.messages.into_iter().map(Told::Message).chain(calls).map(Output::Tell));
         if draft.flushes_nothing {
-            context.post.outputs.push_back(Output::Tell(Told::Changed(Touched { all: true, ..Touched::default() })));
+            context.post.outputs.push_back(Output::Tell(Told::FlushedNothing));
         }
         self.answer(Ok(draft.done), context);
     }
