@@ -86,6 +86,7 @@ fn of_scripts(id: CommandId) -> Option<Handler> {
         CommandId::ScriptHelp | CommandId::FunctionHelp => script::help_text,
         CommandId::ScriptKill | CommandId::FunctionKill => script::kill,
         CommandId::ScriptLoad => script::load_script,
+        CommandId::ScriptShow => script::show,
         CommandId::FCall | CommandId::FCallRo => library::fcall,
         CommandId::FunctionDelete => library::delete,
         CommandId::FunctionDump => library::dump,

@@ -39,13 +39,14 @@ pub struct Limits {
     /// Memory limit of one interpreter, including everything a script keeps in it. A command, reply or string built by
     /// a script may use at most as much again outside it.
     pub memory_bytes_max: usize,
-    /// `redis.REDIS_VERSION`, such as `7.2.4`.
+    /// `redis.REDIS_VERSION`, such as `8.8.0`.
     pub version: [u8; 3],
 }
 
 impl Default for Limits {
     fn default() -> Limits {
-        Limits { memory_bytes_max: 64 << 20, version: [7, 2, 4] }
+        let mut parts = dstore_resp::REDIS_VERSION.split('.').flat_map(str::parse);
+        Limits { memory_bytes_max: 64 << 20, version: std::array::from_fn(|_| parts.next().unwrap_or(0)) }
     }
 }
 

@@ -165,7 +165,7 @@ impl Unpacker<'_> {
             0xc3 => Value::Boolean(true),
             0xca => Value::Number(f64::from(f32::from_bits(self.unsigned(4)? as u32))),
             0xcb => Value::Number(f64::from_bits(self.unsigned(8)?)),
-            0xcc..=0xcf => Value::Number(self.unsigned(1 << (first - 0xcc))? as f64),
+            0xcc..=0xcf => Value::Number(self.unsigned(1 << (first - 0xcc))?.cast_signed() as f64),
             0xd0 => Value::Number(f64::from(self.unsigned(1)? as i8)),
             0xd1 => Value::Number(f64::from(self.unsigned(2)? as i16)),
             0xd2 => Value::Number(f64::from(self.unsigned(4)? as i32)),

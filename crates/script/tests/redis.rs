@@ -81,7 +81,7 @@ fn start_redis(scratch: &Scratch) -> Server {
 }
 
 fn interpreter() -> Interpreter {
-    Interpreter::new(Limits { version: [8, 8, 0], ..Limits::default() })
+    Interpreter::new(Limits::default())
 }
 
 const GIVEN: [Bytes; 3] = [Bytes::from_static(b"k1"), Bytes::from_static(b"k2"), Bytes::from_static(b"a1")];

@@ -159,6 +159,13 @@ pub(crate) fn exists(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     Ok(Reply::Array(known.collect::<Result<_, _>>()?))
 }
 
+/// `SCRIPT SHOW sha1`
+pub(crate) fn show(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let sha = String::from_utf8_lossy(&command.args[2]).to_ascii_lowercase();
+    let text = if store::knows(evaluation, &sha)? { store::text(evaluation, &sha)? } else { None };
+    text.map(Reply::Bulk).ok_or_else(|| Stop::error("NOSCRIPT No matching script."))
+}
+
 /// Validates `[ASYNC | SYNC]`, which has no effect here.
 fn check_flush(args: &[Bytes], wrong: &'static str) -> Result<(), Stop> {
     match args {

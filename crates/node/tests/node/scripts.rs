@@ -141,7 +141,7 @@ fn tracking_follows_what_a_script_reads() {
         (1..=3).for_each(|id| cluster.read(id));
         assert_eq!(client.hear(cluster), format!("$1 1 | {}", invalid("a")));
 
-        let too_many = "EVAL_RO for\ti=1,9\tdo\tredis.call('get',('a'):rep(5e4)..i)end 1 c";
+        let too_many = "EVAL_RO for\ti=1,40\tdo\tredis.call('get',('a'):rep(8e3)..i)end 1 c";
         assert_eq!(client.say(cluster, too_many), "_ | >2 $10 invalidate _");
     });
 }
@@ -167,5 +167,16 @@ fn flushing_an_empty_database_invalidates_all_caches() {
         client.say(cluster, "HELLO 3; CLIENT TRACKING ON");
         other.say(cluster, "FLUSHALL");
         assert_eq!(client.hear(cluster), ">2 $10 invalidate _");
+    });
+}
+
+#[test]
+fn a_loaded_script_is_shown_at_every_node() {
+    everywhere(|cluster, client, other| {
+        let show = client.say(cluster, "SCRIPT LOAD return").replace("$40", "SCRIPT SHOW");
+        assert_eq!(
+            other.say(cluster, &format!("{show}; SCRIPT FLUSH; {show}")),
+            "$6 return | +OK | -NOSCRIPT No matching script."
+        );
     });
 }

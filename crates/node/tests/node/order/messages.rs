@@ -58,7 +58,7 @@ fn a_tracking_client_hears_of_transactions_and_flushes() {
 }
 
 #[test]
-fn noloop_hides_the_changes_of_a_transaction_in_ranges_that_the_node_leads() {
+fn noloop_hides_the_changes_of_a_transaction_whichever_node_leads() {
     let cluster = &mut cluster();
     let ([(local_key, local), (remote_key, _)], _) = apart(cluster);
     let client = Client::at(local, cluster);
@@ -67,5 +67,5 @@ fn noloop_hides_the_changes_of_a_transaction_in_ranges_that_the_node_leads() {
     client.send(cluster, &format!("MSET {local_key} 1 {remote_key} 1"));
     cluster.pass(20);
     let told = cluster.take_replies(local).concat();
-    assert!(told.contains(remote_key) && !told.contains(local_key), "{told}");
+    assert_eq!(told, "+OK");
 }
