@@ -1,10 +1,10 @@
 //! Redis's own test suite, on a real Redis and on a node: which tests pass there and not here.
 //!
-//! `redis-suite SOURCE [UNIT ...]` takes the source of Redis and runs the units (those about data, unless some are named) against Debian's
-//! `redis-server` and against one node. Each unit has a new server, which the suite did not start itself. Tests that Redis does not pass
-//! like this do not count: they want to start servers, or ask for DEBUG, which Redis refuses unless it is told otherwise.
+//! `redis-suite SOURCE [UNIT ...]` takes the source of Redis and runs the units (those about data, unless some are named) against
+//! Redis 8.8 and against one node. Each unit has a new server, which the suite did not start itself. Tests that Redis does not pass
+//! like this do not count: they are outdated, want to start servers, or ask for DEBUG, which Redis refuses unless it is told otherwise.
 //!
-//! With `CHURN=1`, three nodes take the place of the one. Their ranges split and merge all the time, and the suite talks to a follower.
+//! With `FOLLOWER=1`, the suite talks to a follower of three nodes. With `CHURN=1`, their ranges also split and merge all the time.
 //!
 //! It prints every test that only Redis passes, with what the suite says of it, and closes with `redis-suite: N of M tests pass`. It fails
 //! below 97 of a hundred.
@@ -19,7 +19,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use dstore_testkit::cluster::Plan;
-use dstore_testkit::process::{Dstore, Server, run, start_redis};
+use dstore_testkit::process::{Dstore, Server, run, start_redis_like};
+use dstore_testkit::python::redis8_server;
 use dstore_testkit::ranges::Churn;
 use dstore_testkit::scratch::Scratch;
 
@@ -43,18 +44,19 @@ const HARNESS: [(&str, &str); 2] = [
     ("        r config set $param $val\n", "        catch {r config set $param $val}\n"),
 ];
 
-/// These fail on a node, and leave a transaction open or a client blocked, so that later tests would fail too. They are not run there, and
+/// These fail on a node, and leave a transaction open or a script running, so that later tests would fail too. They are not run there, and
 /// count as failed.
-const SPOILING: [&str; 5] = [
-    "SWAPDB awakes blocked client",
-    "SWAPDB is able to touch the watched keys that exist",
-    "SWAPDB is able to touch the watched keys that do not exist",
+const SPOILING: [&str; 6] = [
+    "Timedout read-only scripts can be killed by SCRIPT KILL",
+    "Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall",
+    "Timedout script does not cause a false dead client",
+    "Timedout script link is still usable after Lua returns",
     "exec with write commands and state change",
     "exec with read commands and stale replica state change",
 ];
 
-/// These expect scores with 17 digits. Later versions write as few as possible, and so does a node. They do not count.
-const OUTDATED: [&str; 4] = ["ZSCORE - listpack", "ZSCORE - skiplist", "ZMSCORE - listpack", "ZMSCORE - skiplist"];
+/// This waits for invalidations that later versions do not send.
+const OUTDATED: &str = "Tracking only occurs for scripts when a command calls a read-only command";
 
 /// Units that the suite runs only on servers of its own, because they leave users and passwords behind. Here the servers are new.
 const ABOUT_USERS: [&str; 3] = ["acl", "acl-v2", "auth"];
@@ -105,10 +107,10 @@ fn alone(server: Server) -> Running {
     (server.address(), Box::new(server))
 }
 
-fn churning() -> Running {
+fn follower(churns: bool) -> Running {
     let cluster = Plan::new("redis-suite-churn").start();
     let leader = cluster.leader();
-    let churn = Churn::start(&[cluster.address(leader)], cluster.scratch());
+    let churn = churns.then(|| Churn::start(&[cluster.address(leader)], cluster.scratch()));
     (cluster.address(cluster.others(leader)[0]), Box::new((churn, cluster)))
 }
 
@@ -154,7 +156,7 @@ impl Suite {
                 &patience_s.to_string(),
             ]);
             command.args(["--single", &format!("unit/{unit}")]);
-            for test in hung.keys().map(String::as_str).chain(skipped.iter().copied()) {
+            for test in hung.keys().map(String::as_str).chain(skipped.iter().copied()).chain([OUTDATED]) {
                 command.arg("--skiptest").arg(test);
             }
             let output = command.output().expect("the suite runs: it needs tclsh");
@@ -187,15 +189,15 @@ fn main() -> ExitCode {
         started.set(started.get() + 1);
         scratch.directory(&format!("server-{}", started.get()))
     };
-    let redis = || alone(start_redis(&scratch, &directory(), &["--save", ""]));
+    let program = redis8_server(concat!(env!("CARGO_MANIFEST_DIR"), "/requirements.txt").as_ref());
+    let redis = || alone(start_redis_like(&program, &scratch, &directory(), &["--save", ""]));
     let one = || Dstore::on(&directory()).start(&scratch).unwrap_or_else(|refused| panic!("{refused:?}"));
-    let churns = std::env::var("CHURN").is_ok_and(|value| value == "1");
-    let node = || if churns { churning() } else { alone(one()) };
-    let patience_s = if churns { PATIENCE_OF_CLUSTER_S } else { PATIENCE_S };
+    let [churns, follows] = ["CHURN", "FOLLOWER"].map(|name| std::env::var(name).is_ok_and(|value| value == "1"));
+    let node = || if churns || follows { follower(churns) } else { alone(one()) };
+    let patience_s = if churns || follows { PATIENCE_OF_CLUSTER_S } else { PATIENCE_S };
     let (mut all, mut passed) = (0, 0);
     for unit in units {
-        let (theirs, ours) =
-            (suite.run(&unit, &OUTDATED, PATIENCE_S, redis), suite.run(&unit, &SPOILING, patience_s, node));
+        let (theirs, ours) = (suite.run(&unit, &[], PATIENCE_S, redis), suite.run(&unit, &SPOILING, patience_s, node));
         let missed: Vec<&String> = theirs.passed.difference(&ours.passed).collect();
         println!("{unit}: {} of {} pass", theirs.passed.len() - missed.len(), theirs.passed.len());
         for test in &missed {
