@@ -72,6 +72,7 @@ fn fill(contender: &Contender, plan: &Plan) -> anyhow::Result<()> {
     contender.fill_keys(count("set").max(count("get")), VALUE_BYTES)?;
     contender.fill("zadd myzset", count("zadd"), |number| format!("{number} element:{number:012}"))?;
     contender.fill("hset myhash", count("hset"), |number| format!("element:{number:012} x"))?;
+    contender.fill("mset", count("eval"), |number| format!("counter:{number:012} 0"))?;
     contender.fill("lpush mylist", count("lrange") / 10, |_| "x".repeat(VALUE_BYTES))
 }
 
