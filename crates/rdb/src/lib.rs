@@ -31,6 +31,7 @@ mod listpack;
 mod lzf;
 mod payload;
 mod score;
+mod stream_payload;
 mod value;
 
 pub use error::{ModuleName, RdbError};
@@ -43,7 +44,8 @@ pub use listpack::edit::ListpackBuf;
 pub use listpack::{Entries, Entry, Listpack, ListpackError, Position, Text};
 pub use payload::{PayloadReader, dump_string, seal_payload};
 pub use score::ScoreText;
+pub use stream_payload::without_stream_extras;
 pub use value::{
-    Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry, StreamId, StreamNode, StreamNodeBuf, StreamPart,
-    ValueWriter,
+    Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry, StreamExtras, StreamId, StreamNode, StreamNodeBuf,
+    StreamPart, StreamProducer, ValueWriter,
 };

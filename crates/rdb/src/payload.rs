@@ -7,7 +7,7 @@
 use crate::codec::{Input, Stop, write_string};
 use crate::crc64;
 use crate::error::RdbError;
-use crate::value::{Element, Kind, ValueReader, is_known};
+use crate::value::{Element, Kind, StreamExtras, ValueReader, is_known};
 
 /// Version and checksum.
 pub(crate) const FOOTER_BYTES: usize = 10;
@@ -39,6 +39,16 @@ impl<'a> PayloadReader<'a> {
     /// What the value is.
     pub fn kind(&self) -> Kind {
         self.value.kind()
+    }
+
+    /// Collects the [`StreamExtras`] instead of passing over them. Together they may be as large as one string.
+    pub fn keep_stream_extras(&mut self) {
+        self.value.stream().into_iter().for_each(|stream| stream.keep_extras());
+    }
+
+    /// What was collected, after the last element. None if the type has no extras.
+    pub fn take_stream_extras(&mut self) -> Option<StreamExtras> {
+        self.value.stream()?.take_extras()
     }
 
     /// The next element; none behind the last one. As in Redis, what stands behind the value is not looked at.

@@ -5,7 +5,7 @@ use crate::codec::{Input, Stop};
 use crate::crc64;
 use crate::error::{ModuleName, RdbError};
 use crate::listpack::Entry;
-use crate::value::{Element, Kind, ModuleReader, VALKEY_VERSION_MIN, ValueReader, is_known};
+use crate::value::{Element, Kind, ModuleReader, StreamExtras, VALKEY_VERSION_MIN, ValueReader, is_known};
 
 /// What a file tells. A key is followed by the elements of its value, and those by [`Event::ValueEnd`].
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -133,6 +133,18 @@ impl FileReader {
     /// them; then only what follows is kept.
     pub fn value_bytes(&mut self) -> &mut Vec<u8> {
         self.value_bytes.get_or_insert_default()
+    }
+
+    /// Collects the [`StreamExtras`] of the current value instead of passing over them. Together they may be as large as one string.
+    pub fn keep_stream_extras(&mut self) {
+        if let State::Value(value) = &mut self.state {
+            value.stream().into_iter().for_each(|stream| stream.keep_extras());
+        }
+    }
+
+    /// What was collected, right after [`Event::ValueEnd`]. None if the type has no extras.
+    pub fn take_stream_extras(&mut self) -> Option<StreamExtras> {
+        if let State::Value(value) = &mut self.state { value.stream()?.take_extras() } else { None }
     }
 
     /// Gives it the next bytes of the file. Nothing is looked at before [`FileReader::next`].

@@ -6,6 +6,7 @@ use crate::crc64;
 use crate::error::RdbError;
 use crate::listpack::Entry;
 use crate::payload::{FOOTER_BYTES, PayloadReader};
+use crate::stream_payload::{WITH_EXTRAS, without_stream_extras};
 use crate::value::{Dialect, Element, Packing, Shape, ValueWriter};
 
 /// Writes a file, part by part. Its caller takes the bytes that have gathered whenever it likes.
@@ -31,6 +32,7 @@ pub struct FileWriter {
     /// Of what was taken.
     checksum: u64,
     value: Option<ValueWriter>,
+    has_stream_extras: bool,
 }
 
 impl FileWriter {
@@ -41,7 +43,12 @@ impl FileWriter {
             Dialect::Redis => b"REDIS0012",
             Dialect::Valkey => b"VALKEY080",
         };
-        FileWriter { dialect, packing, out: version.to_vec(), checksum: 0, value: None }
+        FileWriter { dialect, packing, out: version.to_vec(), checksum: 0, value: None, has_stream_extras: false }
+    }
+
+    /// Begins a file that needs Redis 8.8. In others, dumped streams stand [`without_stream_extras`].
+    pub fn for_redis_8_8(packing: Packing) -> FileWriter {
+        FileWriter { out: b"REDIS0014".to_vec(), has_stream_extras: true, ..FileWriter::new(Dialect::Redis, packing) }
     }
 
     /// Says something about the file. Redis reads `redis-ver`, `ctime` and some more, and passes over what it does not know.
@@ -118,10 +125,14 @@ impl FileWriter {
     ) -> Result<(), RdbError> {
         assert!(self.value.is_none(), "the value before is not over");
         PayloadReader::new(payload, usize::MAX)?;
+        let is_too_new = payload[0] == WITH_EXTRAS.0 && !self.has_stream_extras;
+        let plain = is_too_new.then(|| without_stream_extras(payload)).transpose()?;
+        let payload = plain.as_deref().unwrap_or(payload);
         let (value, footer) = payload.split_at(payload.len() - FOOTER_BYTES);
         let version = u16::from_le_bytes([footer[0], footer[1]]);
         let is_known = match self.dialect {
             Dialect::Common => version <= 11,
+            Dialect::Redis if self.has_stream_extras => version <= WITH_EXTRAS.1,
             Dialect::Redis => version <= 12,
             Dialect::Valkey => version <= 11 || version == 80,
         };

@@ -37,14 +37,17 @@ mod array;
 mod collection;
 mod node;
 mod stream;
+mod stream_extras;
 mod stream_node;
 mod write;
 
 use self::array::ArrayReader;
 use self::collection::CollectionReader;
-use self::stream::StreamReader;
+pub(crate) use self::stream::StreamReader;
 pub use self::stream::{StreamId, StreamPart};
+pub use self::stream_extras::{StreamExtras, StreamProducer};
 pub use self::stream_node::{Fields, StreamEntry, StreamNode, StreamNodeBuf};
+pub(crate) use self::write::write_stream_part;
 pub use self::write::{Dialect, Packing, Shape, ValueWriter};
 use crate::codec::{Input, Stop};
 use crate::error::{ModuleName, RdbError};
@@ -152,6 +155,11 @@ impl ValueReader {
     /// What the value is.
     pub(crate) fn kind(&self) -> Kind {
         self.kind
+    }
+
+    /// Its reader, if it is a stream.
+    pub(crate) fn stream(&mut self) -> Option<&mut StreamReader> {
+        if let State::Stream(reader) = &mut self.state { Some(reader) } else { None }
     }
 
     /// The next element from the front of `input`, which then begins behind it; none behind the last one.

@@ -18,8 +18,9 @@
 
 use std::fmt;
 
+use super::stream_extras::{StreamExtras, StreamProducer};
 use super::stream_node::StreamNode;
-use crate::codec::{Input, Stop};
+use crate::codec::{Input, Stop, Text};
 use crate::error::RdbError;
 use crate::listpack::Entry;
 use crate::listpack::edit::ListpackBuf;
@@ -121,9 +122,9 @@ enum Step {
     Consumers,
     Consumer,
     Owned,
-    /// Ids that were handed back, to be passed over.
+    /// Ids that were handed back.
     Returned,
-    /// What keeps a message from being added twice, to be passed over.
+    /// What keeps a message from being added twice.
     Producers,
     Producer,
     Message,
@@ -131,7 +132,7 @@ enum Step {
 }
 
 #[derive(Debug)]
-pub(super) struct StreamReader {
+pub(crate) struct StreamReader {
     /// Of the type.
     number: u8,
     step: Step,
@@ -144,16 +145,23 @@ pub(super) struct StreamReader {
     /// Entries that were there so far.
     entries: u64,
     first_id: Option<StreamId>,
+    /// The last entry that is there. Trimmed ones may be behind the last id.
+    last_entry: StreamId,
     /// The highest id of what has to ascend: entries, then pending ones.
     highest: Option<StreamId>,
     last_id: StreamId,
     scratch: Vec<u8>,
     /// A node that was written anew.
     anew: ListpackBuf,
+    /// If they are collected.
+    extras: Option<Box<StreamExtras>>,
+    /// Their size in memory.
+    extras_bytes: usize,
+    groups_read: usize,
 }
 
 impl StreamReader {
-    pub(super) fn new(number: u8) -> StreamReader {
+    pub(crate) fn new(number: u8) -> StreamReader {
         StreamReader {
             number,
             step: Step::Begin,
@@ -163,14 +171,43 @@ impl StreamReader {
             consumers: 0,
             entries: 0,
             first_id: None,
+            last_entry: StreamId::default(),
             highest: None,
             last_id: StreamId::default(),
             scratch: Vec::new(),
             anew: ListpackBuf::new(),
+            extras: None,
+            extras_bytes: 0,
+            groups_read: 0,
         }
     }
 
-    pub(super) fn poll<'a, 'i: 'a>(&'a mut self, input: &mut Input<'i>) -> Result<Option<StreamPart<'a>>, Stop> {
+    pub(crate) fn keep_extras(&mut self) {
+        self.extras = (self.number >= 26).then(Box::default);
+    }
+
+    pub(crate) fn take_extras(&mut self) -> Option<StreamExtras> {
+        self.extras.take().map(|extras| *extras)
+    }
+
+    /// Adds an item with this name to the extras, if they are collected.
+    fn collect(
+        &mut self,
+        input: &Input<'_>,
+        name: Text<'_>,
+        add: impl FnOnce(&mut StreamExtras, Vec<u8>),
+    ) -> Result<(), RdbError> {
+        let Some(extras) = &mut self.extras else { return Ok(()) };
+        let name = name.unpack(&mut self.scratch)?.text().to_vec();
+        self.extras_bytes += name.len() + size_of::<(Vec<u8>, StreamId)>();
+        if self.extras_bytes > input.string_bytes_max {
+            return Err(RdbError::TooLong(self.extras_bytes as u64));
+        }
+        add(extras, name);
+        Ok(())
+    }
+
+    pub(crate) fn poll<'a, 'i: 'a>(&'a mut self, input: &mut Input<'i>) -> Result<Option<StreamPart<'a>>, Stop> {
         while self.pass_over(input)? {}
         let mut ahead = *input;
         let part = match self.step {
@@ -223,11 +260,12 @@ impl StreamReader {
             }
             Step::Returned if self.ids == 0 => self.end_group(),
             Step::Returned => {
-                ahead.array::<16>()?;
+                let released = (self.groups_read, StreamId::from_bytes(ahead.array()?));
+                self.collect(&ahead, Text::Plain(b""), |extras, _| extras.released.push(released))?;
                 self.ids -= 1;
                 Step::Returned
             }
-            Step::Producers | Step::Producer | Step::Message => self.pass_over_producers(&mut ahead)?,
+            Step::Producers | Step::Producer | Step::Message => self.read_producers(&mut ahead)?,
             _ => return Ok(false),
         };
         *input = ahead;
@@ -236,28 +274,39 @@ impl StreamReader {
 
     fn end_group(&mut self) -> Step {
         self.groups -= 1;
+        self.groups_read += 1;
         Step::Group
     }
 
-    fn pass_over_producers(&mut self, input: &mut Input<'_>) -> Result<Step, Stop> {
+    fn read_producers(&mut self, input: &mut Input<'_>) -> Result<Step, Stop> {
         match self.step {
             Step::Producers => {
-                let (_duration, _entries) = (input.length()?, input.length()?);
+                let window = (input.length()?, input.length()?);
                 self.nodes = input.length()?;
+                self.extras.iter_mut().for_each(|extras| (extras.duration_s, extras.messages_max) = window);
             }
             Step::Message if self.ids > 0 => {
-                let (_name, _ms, _seq) = (input.string()?, input.length()?, input.length()?);
+                let (name, id) = (input.string()?, read_id(input)?);
+                self.collect(input, name, |extras, name| {
+                    if let Some(producer) = extras.producers.last_mut() {
+                        producer.messages.push((name, id));
+                    }
+                })?;
                 self.ids -= 1;
                 return Ok(Step::Message);
             }
             Step::Producer if self.nodes > 0 => {
-                input.string()?;
+                let name = input.string()?;
                 self.ids = input.length()?;
+                self.collect(input, name, |extras, name| {
+                    extras.producers.push(StreamProducer { name, messages: Vec::new() })
+                })?;
                 self.nodes -= 1;
                 return Ok(Step::Message);
             }
             Step::Producer => {
-                let (_added, _duplicates) = (input.length()?, input.length()?);
+                let counts = (input.length()?, input.length()?);
+                self.extras.iter_mut().for_each(|extras| (extras.added, extras.duplicates) = counts);
                 return Ok(Step::End);
             }
             _ => {}
@@ -292,6 +341,7 @@ impl StreamReader {
             if !is_deleted {
                 self.first_id.get_or_insert(entry.id);
                 self.entries += 1;
+                self.last_entry = entry.id;
             }
         }
         Ok(StreamPart::Node(node))
@@ -301,7 +351,7 @@ impl StreamReader {
         // What the nodes hold counts, not what is said of them.
         input.length()?;
         let last_id = read_id(input)?;
-        if self.highest > Some(last_id) {
+        if self.last_entry > last_id {
             return Err(RdbError::Malformed("a stream with entries behind its last id").into());
         }
         let first_id = self.first_id.unwrap_or_default();

@@ -372,7 +372,7 @@ fn push_item(nodes: &mut Vec<Node>, item: Entry<'_>) {
     nodes.push(Node::Packed(ListpackBuf::from_iter([item])));
 }
 
-fn write_stream_part(part: StreamPart<'_>, out: &mut Vec<u8>) {
+pub(crate) fn write_stream_part(part: StreamPart<'_>, out: &mut Vec<u8>) {
     match part {
         StreamPart::Node(node) => {
             write_string(out, node.first_id().to_bytes()[..].into());
