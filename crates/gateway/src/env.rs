@@ -174,6 +174,8 @@ pub struct ServerInfo {
     pub system_memory_bytes: u64,
     /// The password of the user `default`, until the cluster stores that user.
     pub password: Option<Bytes>,
+    /// Whether clients of other machines are kept out if CONFIG SET removes the password.
+    pub protected_mode: bool,
     /// Random and secret: passwords of ACL GENPASS are derived from it. Must differ at every start.
     pub secret: [u8; 32],
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use dstore_kv::{Limits, Shared, parse_bytes};
+use dstore_kv::{NumberForm, Shared, Tuning};
 use dstore_resp::parse_i64;
 use dstore_rpc::Identity;
 use dstore_wire::NodeLimits;
@@ -26,37 +26,24 @@ const CONSTANT: &[(&str, &str)] = &[
     ("tls-port", "0"),
     ("unixsocket", ""),
 ];
-/// Settings for OBJECT ENCODING and the node size of XTRIM: name, former name, default.
-const ENCODINGS: [(&str, &str, i64); 11] = [
-    ("hash-max-listpack-entries", "hash-max-ziplist-entries", 512),
-    ("hash-max-listpack-value", "hash-max-ziplist-value", 64),
-    ("list-max-listpack-size", "list-max-ziplist-size", -2),
-    ("set-max-intset-entries", "", 512),
-    ("set-max-listpack-entries", "", 128),
-    ("set-max-listpack-value", "", 64),
-    ("zset-max-listpack-entries", "zset-max-ziplist-entries", 128),
-    ("zset-max-listpack-value", "zset-max-ziplist-value", 64),
-    ("hll-sparse-max-bytes", "", 3000),
-    ("stream-node-max-entries", "", 100),
-    ("stream-node-max-bytes", "", 4096),
+/// Settings that tune what does not exist here. Any value's promise to clients is kept, so they are accepted: name, default, form.
+const IDLE: [(&str, i64, NumberForm); 3] = [
+    (BUSY_NAMES[0], 5000, COUNT),
+    ("list-compress-depth", 0, COUNT),
+    ("repl-backlog-size", 1 << 20, NumberForm::Size(0)),
 ];
-/// Settings that are accepted and have no effect, because what they tune does not exist here: name, former name, default.
-const IDLE: [(&str, &str, i64); 5] = [
-    ("busy-reply-threshold", "lua-time-limit", 5000),
-    ("client-query-buffer-limit", "", 1 << 30),
-    ("list-compress-depth", "", 0),
-    ("maxmemory-samples", "", 5),
-    ("repl-backlog-size", "", 1 << 20),
-];
-/// Settings that may be given with a unit, such as `10mb`.
-const SIZES: [&str; 4] =
-    ["client-query-buffer-limit", "hll-sparse-max-bytes", "repl-backlog-size", "stream-node-max-bytes"];
+/// The name of the first, and its former name.
+const BUSY_NAMES: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
+const COUNT: NumberForm = NumberForm::Integer(0, i64::MAX);
+const REQUEST_LIMIT: &str = "client-query-buffer-limit";
 
-/// The settings that can be changed.
+/// The settings that can be changed for one node.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Config {
-    /// Values in the order of [`ENCODINGS`].
-    encodings: [i64; ENCODINGS.len()],
+    /// Set while some node was too old for the cluster to store them.
+    tuning: Tuning,
+    /// A client with a longer request is closed. The limit from the node's start applies in any case.
+    pub(crate) request_bytes_max: Option<usize>,
     /// Commands that take longer, in microseconds, go to the slow log; none if negative.
     pub(crate) slow_log_slower_us: i64,
     pub(crate) slow_log_len_max: i64,
@@ -79,7 +66,8 @@ pub(crate) struct Config {
 impl Default for Config {
     fn default() -> Config {
         Config {
-            encodings: ENCODINGS.map(|(.., usual)| usual),
+            tuning: Tuning::default(),
+            request_bytes_max: None,
             slow_log_slower_us: 10_000,
             slow_log_len_max: 128,
             acl_log_len_max: 128,
@@ -87,7 +75,7 @@ impl Default for Config {
             idle_timeout_s: 0,
             latency_tracking: true,
             percentiles: vec![50.0, 99.0, 99.9],
-            idle: IDLE.map(|(.., usual)| usual),
+            idle: IDLE.map(|(_, usual, _)| usual),
             save: String::new(),
             tracked_keys_max: 1_000_000,
         }
@@ -95,37 +83,16 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Copies the settings that affect evaluation into `limits`.
-    fn apply(&self, limits: &mut Limits) {
-        let value = |name| self.encodings[ENCODINGS.iter().position(|row| row.0 == name).expect("it is in the table")];
-        let (count, size) = (|name| value(name).unsigned_abs(), |name| value(name).unsigned_abs() as usize);
-        limits.hash_max_listpack_entries = count("hash-max-listpack-entries");
-        limits.hash_max_listpack_value = size("hash-max-listpack-value");
-        limits.list_max_listpack_size = value("list-max-listpack-size");
-        limits.set_max_intset_entries = count("set-max-intset-entries");
-        limits.set_max_listpack_entries = count("set-max-listpack-entries");
-        limits.set_max_listpack_value = size("set-max-listpack-value");
-        limits.zset_max_listpack_entries = count("zset-max-listpack-entries");
-        limits.zset_max_listpack_value = size("zset-max-listpack-value");
-        limits.hll_sparse_max_bytes = size("hll-sparse-max-bytes");
-        limits.stream_node_max_entries = count("stream-node-max-entries");
-        limits.stream_node_max_bytes = size("stream-node-max-bytes");
-    }
-
-    fn numbers(&mut self) -> Vec<(&'static str, &mut i64, i64, i64)> {
-        let least = |name: &str| if name == "list-max-listpack-size" { i32::MIN.into() } else { 0 };
-        let encodings = ENCODINGS.iter().zip(&mut self.encodings);
-        let mut numbers: Vec<_> =
-            encodings.map(|((name, ..), value)| (*name, value, least(name), i64::from(i32::MAX))).collect();
-        numbers.extend([
-            ("acllog-max-len", &mut self.acl_log_len_max, 0, i64::MAX),
-            ("latency-monitor-threshold", &mut self.latency_threshold_ms, 0, i64::MAX),
-            ("slowlog-log-slower-than", &mut self.slow_log_slower_us, -1, i64::MAX),
-            ("slowlog-max-len", &mut self.slow_log_len_max, 0, i64::MAX),
-            ("tracking-table-max-keys", &mut self.tracked_keys_max, 0, i64::MAX),
-            ("timeout", &mut self.idle_timeout_s, 0, i32::MAX.into()),
-        ]);
-        numbers.extend(IDLE.iter().zip(&mut self.idle).map(|((name, ..), value)| (*name, value, 0, i64::MAX)));
+    fn numbers(&mut self) -> Vec<(&'static str, &mut i64, NumberForm)> {
+        let mut numbers = vec![
+            ("acllog-max-len", &mut self.acl_log_len_max, COUNT),
+            ("latency-monitor-threshold", &mut self.latency_threshold_ms, COUNT),
+            ("slowlog-log-slower-than", &mut self.slow_log_slower_us, NumberForm::Integer(-1, i64::MAX)),
+            ("slowlog-max-len", &mut self.slow_log_len_max, COUNT),
+            ("tracking-table-max-keys", &mut self.tracked_keys_max, COUNT),
+            ("timeout", &mut self.idle_timeout_s, NumberForm::Integer(0, i32::MAX.into())),
+        ];
+        numbers.extend(IDLE.iter().zip(&mut self.idle).map(|((name, _, form), value)| (*name, value, *form)));
         numbers
     }
 
@@ -133,9 +100,7 @@ impl Config {
     fn list(&self) -> Vec<(&'static str, String)> {
         let mut copy = self.clone();
         let mut list: Vec<_> = copy.numbers().into_iter().map(|(name, value, ..)| (name, value.to_string())).collect();
-        let tables = ENCODINGS.iter().zip(&self.encodings).chain(IDLE.iter().zip(&self.idle));
-        let former = tables.filter(|((_, former, _), _)| !former.is_empty());
-        list.extend(former.map(|((_, former, _), value)| (*former, value.to_string())));
+        list.push((BUSY_NAMES[1], self.idle[0].to_string()));
         let percentiles: Vec<String> = self.percentiles.iter().map(f64::to_string).collect();
         list.push(("save", self.save.clone()));
         list.push(("latency-tracking", if self.latency_tracking { "yes" } else { "no" }.to_owned()));
@@ -145,22 +110,19 @@ impl Config {
 
     /// Changes a setting. `None` if there is no such setting; an error if the value is invalid.
     pub(crate) fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), String>> {
-        let name = ENCODINGS.iter().chain(&IDLE).find(|(_, former, _)| *former == name).map_or(name, |(name, ..)| name);
-        if let Some((_, place, least, most)) = self.numbers().into_iter().find(|(known, ..)| *known == name) {
-            let size = || parse_bytes(value).filter(|_| SIZES.contains(&name))?.try_into().ok();
-            let number = match parse_i64(value).or_else(size) {
-                Some(number) if (least..=most).contains(&number) => Ok(number),
-                Some(_) => Err(format!("argument must be between {least} and {most} inclusive")),
-                None => Err("argument couldn't be parsed into an integer".to_owned()),
-            };
-            return Some(number.map(|number| *place = number));
+        let name = if name == BUSY_NAMES[1] { BUSY_NAMES[0] } else { name };
+        if let Some((_, place, form)) = self.numbers().into_iter().find(|(known, ..)| *known == name) {
+            return Some(form.parse(value).map(|number| *place = number));
         }
         let yes_or_no = || either(value, "yes", "no").map_err(|_| "argument must be 'yes' or 'no'".to_owned());
         match name {
             "latency-tracking" => Some(yes_or_no().map(|is_on| self.latency_tracking = is_on)),
             "save" => Some(save_points(value).map(|points| self.save = points)),
             "latency-tracking-info-percentiles" => Some(percentiles(value).map(|new| self.percentiles = new)),
-            _ => None,
+            REQUEST_LIMIT => {
+                Some(NumberForm::Size(1 << 20).parse(value).map(|bytes| self.request_bytes_max = Some(bytes as usize)))
+            }
+            _ => self.tuning.set(name, value),
         }
     }
 }
@@ -220,7 +182,7 @@ impl Settings {
     }
 
     pub(crate) fn set_config(&mut self, config: Config, out: &mut Outbox) {
-        config.apply(&mut self.limits.commands);
+        config.tuning.apply(&mut self.limits.commands);
         self.config = config;
         out.push(Output::Limits(Box::new(self.limits.commands.clone())));
     }
@@ -247,10 +209,32 @@ impl Settings {
         both.is_some_and(|(tls, local)| tls == local || (tls.ip().is_unspecified() && tls.port() == local.port()))
     }
 
+    /// Whether protected mode lets a client in: it is on this machine, or has had to show a certificate.
+    pub(crate) fn trusts(&self, remote: &str, local: &str) -> bool {
+        let has_tls = self.is_tls_port(local) || matches!(self.info.listeners[..], [("tls", _)]);
+        remote.parse::<SocketAddr>().is_ok_and(|remote| remote.ip().to_canonical().is_loopback())
+            || (has_tls && self.at_start("tls-auth-clients") == Some("yes"))
+    }
+
+    fn at_start(&self, name: &str) -> Option<&str> {
+        self.info.settings.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The limit that is in force.
+    fn request_bytes_max(&self) -> usize {
+        let at_start = self.at_start(REQUEST_LIMIT).and_then(|bytes| bytes.parse().ok());
+        let at_start: usize = at_start.unwrap_or(dstore_resp::Limits::default().request_bytes_max);
+        self.config.request_bytes_max.map_or(at_start, |set| set.min(at_start))
+    }
+
     /// The full output of CONFIG GET, ordered by name.
     pub(crate) fn list(&self, shared: &Shared, has_password: bool) -> Vec<(&'static str, String)> {
         let mut list = self.config.list();
         list.extend(shared.list());
+        list.extend(shared.tuning.list(&self.limits.commands));
+        list.push((REQUEST_LIMIT, self.request_bytes_max().to_string()));
+        let is_protected = shared.protected_mode.unwrap_or(self.info.protected_mode);
+        list.push(("protected-mode", if is_protected { "yes" } else { "no" }.to_owned()));
         list.push(("requirepass", if has_password { "(redacted)" } else { "" }.to_owned()));
         for (name, value) in
             self.info.settings.iter().cloned().chain(CONSTANT.iter().map(|(name, value)| (*name, (*value).to_owned())))

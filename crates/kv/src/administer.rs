@@ -1,4 +1,4 @@
-//! Commands that change what the whole cluster shares: KV.SETTING for CONFIG SET, KV.USER for ACL SETUSER and related commands.
+//! Commands that change what the whole cluster shares: KV.SETTING and KV.USER, for CONFIG SET, ACL SETUSER and related commands.
 
 use bytes::Bytes;
 use dstore_acl::{USERS_MAX, User, Users, is_name};
@@ -11,39 +11,54 @@ use crate::evaluation::{Command, Evaluation};
 use crate::events::Events;
 use crate::shared::Shared;
 use crate::stop::Stop;
+use crate::tuning::Tuning;
 use crate::users::{changes, read};
 
 /// The longest record of a user.
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET.
+/// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET, while a node lacks KV.USER CONFIG.
 pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     if !evaluation.context.state.features.has_streams {
         return Err(Stop::error(errors::NO_SETTINGS));
     }
-    let mut shared = Shared::default();
-    for pair in command.args[1..].chunks(2) {
-        let [name, value] = pair else { return Err(Stop::error(errors::SYNTAX)) };
-        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        match shared.set(&name, value) {
-            Some(Ok(())) => {}
-            Some(Err(why)) => return Err(Stop::Reply(Reply::error(format!("ERR {why}")))),
-            None => return Err(Stop::error("ERR this is no setting of the whole cluster")),
+    command.args[1..].chunks(2).try_for_each(|pair| put_setting(evaluation, pair))?;
+    Ok(Reply::OK)
+}
+
+fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), Stop> {
+    let [name, value] = pair else { return Err(Stop::error(errors::SYNTAX)) };
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+    let checked = Shared::default().set(&name, value);
+    checked.ok_or_else(|| Stop::error("ERR this is no setting of the whole cluster"))?.map_err(refuse)?;
+    let has_new_events = name == "notify-keyspace-events" && Events::needs_redis_8(value);
+    if !evaluation.context.state.features.has_redis_8 && (has_new_events || !Shared::NAMES.contains(&name.as_str())) {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
+    let key = key(Table::Settings, Tuning::name_of(&name).unwrap_or(&name).as_bytes());
+    evaluation.changes.push(Change::Sub { key, record: Some(Bytes::copy_from_slice(value)) });
+    Ok(())
+}
+
+/// Stores settings. The value of `requirepass` is a rule for the user `default`: a hash, or `nopass`.
+fn configure(evaluation: &mut Evaluation<'_>, password: &Bytes, pairs: &[Bytes]) -> Result<Reply, Stop> {
+    for pair in pairs.chunks(2) {
+        match pair {
+            [name, rule] if name == "requirepass" => {
+                set(evaluation, password, &"default".into(), &["resetpass".into(), rule.clone()])?;
+                if rule == "nopass" {
+                    let key = key(Table::Settings, Shared::REMOVED_PASSWORD.as_bytes());
+                    evaluation.changes.push(Change::Sub { key, record: Some("yes".into()) });
+                }
+            }
+            _ => put_setting(evaluation, pair)?,
         }
-        if name == "notify-keyspace-events"
-            && Events::needs_redis_8(value)
-            && !evaluation.context.state.features.has_redis_8
-        {
-            return Err(Stop::error(errors::NO_REDIS_8));
-        }
-        let key = key(Table::Settings, name.as_bytes());
-        evaluation.changes.push(Change::Sub { key, record: Some(Bytes::copy_from_slice(value)) });
     }
     Ok(Reply::OK)
 }
 
-/// `KV.USER SET password-hash name [rule ...]`, `KV.USER DEL name ...`, `KV.USER LOAD text`: returns the reply for the client, and how often
-/// users were changed.
+/// `KV.USER SET password-hash name [rule ...]`, `KV.USER DEL name ...`, `KV.USER LOAD text`, `KV.USER CONFIG password-hash name value ...`:
+/// returns the reply for the client, and how often users were changed. By that count a gateway learns when all nodes have the change.
 pub(crate) fn user(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     if !evaluation.context.state.features.has_users {
         return Err(Stop::error(errors::NO_USERS));
@@ -51,6 +66,7 @@ pub(crate) fn user(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let rest = &command.args[2..];
     let reply = match command.args[1].to_ascii_lowercase().as_slice() {
         b"set" if rest.len() >= 2 => set(evaluation, &rest[0], &rest[1], &rest[2..])?,
+        b"config" => configure(evaluation, &rest[0], &rest[1..])?,
         b"del" => delete(evaluation, rest)?,
         b"load" if rest.len() == 1 => load(evaluation, &rest[0])?,
         _ => return Err(Stop::error(errors::SYNTAX)),

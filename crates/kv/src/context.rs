@@ -7,6 +7,7 @@ use crate::change::Changes;
 use crate::cursors::CursorTable;
 use crate::events::Message;
 use crate::growth::Growth;
+pub use crate::limits::Limits;
 use crate::meter::Meter;
 use crate::shared::Shared;
 
@@ -56,78 +57,6 @@ pub enum Mode {
         /// The stamp of the last applied entry.
         applied: Stamp,
     },
-}
-
-/// Limits for a single command: what it may store, do and return.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Maximum key length. Keys are kept in memory several times: in indexes, filters and requests.
-    pub key_bytes_max: usize,
-    /// Maximum value length; values are copied into log entries. Redis calls this `proto-max-bulk-len`.
-    pub value_bytes_max: usize,
-    /// Maximum size of a reply, which must fit into memory. KEYS on a huge database reaches it.
-    pub reply_bytes_max: usize,
-    /// Maximum pattern length for KEYS and SCAN: matching takes up to (pattern length x key length) steps per key.
-    pub pattern_bytes_max: usize,
-    /// Maximum keys visited by KEYS and KV.RANGE.
-    pub walk_keys_max: u64,
-    /// Maximum keys visited by one SCAN, whatever its COUNT, so that it stays short.
-    pub scan_count_max: u64,
-    /// Number of databases. COPY and MOVE refuse others, as SELECT does.
-    pub databases: u8,
-    /// Memory that scripts may use, for each thread that runs them.
-    pub script_memory_bytes_max: usize,
-    /// Whether a script with slow commands leaves the loop sooner. Off in simulations, which must repeat exactly.
-    pub measures_scripts: bool,
-    /// OBJECT ENCODING reports a hash with more fields as `hashtable`. This and the following limits affect nothing else.
-    pub hash_max_listpack_entries: u64,
-    /// The same for a hash with a longer field or value.
-    pub hash_max_listpack_value: usize,
-    /// A list with up to this many elements is a `listpack`. Negative values mean up to 4, 8, 16, 32 or 64 KiB.
-    pub list_max_listpack_size: i64,
-    /// A set of up to this many integers is an `intset`.
-    pub set_max_intset_entries: u64,
-    /// Any other set with up to this many members is a `listpack`.
-    pub set_max_listpack_entries: u64,
-    /// Maximum member length of a set that is a `listpack`.
-    pub set_max_listpack_value: usize,
-    /// A sorted set with up to this many members is a `listpack`.
-    pub zset_max_listpack_entries: u64,
-    /// Maximum member length of a sorted set that is a `listpack`.
-    pub zset_max_listpack_value: usize,
-    /// A larger HyperLogLog uses the dense encoding.
-    pub hll_sparse_max_bytes: usize,
-    /// Maximum entries in a node of a stream; 0 for no limit. XTRIM with `~` removes whole nodes.
-    pub stream_node_max_entries: u64,
-    /// Maximum bytes in a node of a stream; 0 for no limit.
-    pub stream_node_max_bytes: usize,
-}
-
-impl Default for Limits {
-    fn default() -> Limits {
-        Limits {
-            key_bytes_max: 64 << 10,
-            value_bytes_max: 64 << 20,
-            reply_bytes_max: 256 << 20,
-            pattern_bytes_max: 1 << 10,
-            walk_keys_max: 10_000_000,
-            scan_count_max: 10_000,
-            databases: 16,
-            script_memory_bytes_max: 64 << 20,
-            measures_scripts: true,
-            hash_max_listpack_entries: 512,
-            hash_max_listpack_value: 64,
-            list_max_listpack_size: -2,
-            set_max_intset_entries: 512,
-            set_max_listpack_entries: 128,
-            set_max_listpack_value: 64,
-            zset_max_listpack_entries: 128,
-            zset_max_listpack_value: 64,
-            hll_sparse_max_bytes: 3000,
-            stream_node_max_entries: 100,
-            stream_node_max_bytes: 4096,
-        }
-    }
 }
 
 /// The state of a range that commands depend on, besides its data.

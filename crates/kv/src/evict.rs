@@ -31,9 +31,6 @@ const WINDOWS: u32 = 16;
 /// Keys in a window of the expiry index.
 const WINDOW_KEYS: usize = 32;
 
-/// A policy that looks at the use of keys evicts at most one of so many keys in a pool.
-const ONE_OF: usize = 5;
-
 /// Keys evicted per call. Bounds how long it blocks the loop.
 const KEYS_MAX: usize = 100;
 
@@ -95,7 +92,8 @@ struct Choice<'a> {
 impl Choice<'_> {
     fn remove(&mut self, evaluation: &mut Evaluation<'_>, mut wanted_bytes: u64) -> Result<(), Stop> {
         let pool = self.pool(evaluation)?;
-        let share = if self.policy.looks_at_use() { pool.len().div_ceil(ONE_OF) } else { pool.len() };
+        let one_of = evaluation.context.limits.maxmemory_samples;
+        let share = if self.policy.looks_at_use() { pool.len().div_ceil(one_of) } else { pool.len() };
         for drawn in &pool {
             if wanted_bytes == 0 || evaluation.changes.len() >= share.min(KEYS_MAX) {
                 break;

@@ -8,6 +8,7 @@ use dstore_storage::layout::library::{Table, key};
 use crate::error::ViewError;
 use crate::events::Events;
 use crate::policy::Policy;
+use crate::tuning::{Tuning, parse_bytes};
 use crate::users;
 use crate::view::View;
 
@@ -22,6 +23,12 @@ pub struct Shared {
     pub policy: Policy,
     /// `acl-pubsub-default`: whether new users may use all channels.
     pub all_channels: bool,
+    /// The settings that replace [`Limits`](crate::Limits).
+    pub tuning: Tuning,
+    /// `protected-mode`, if it was set.
+    pub protected_mode: Option<bool>,
+    /// Whether CONFIG SET has ever removed the password of `default`.
+    pub has_removed_password: bool,
     /// The users, except `default` as long as nobody has changed it.
     pub users: Arc<Users>,
     /// How often users were changed.
@@ -29,8 +36,11 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// The names of these settings in Redis.
+    /// The settings that nodes of all releases know, by their names in Redis.
     pub const NAMES: [&str; 4] = ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
+
+    /// The record of [`Shared::has_removed_password`].
+    pub(crate) const REMOVED_PASSWORD: &str = "removed-password";
 
     /// Reads the stored settings. `before` are those of the last time.
     ///
@@ -38,12 +48,13 @@ impl Shared {
     /// If the view fails.
     pub fn read(before: &Shared, view: &dyn View) -> Result<Shared, ViewError> {
         let mut shared = Shared::default();
-        for name in Shared::NAMES {
+        for name in Shared::NAMES.into_iter().chain(Tuning::names()).chain(["protected-mode"]) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
                 let _ = shared.set(name, &value);
             }
         }
+        shared.has_removed_password = view.get(&key(Table::Settings, Shared::REMOVED_PASSWORD.as_bytes()))?.is_some();
         shared.user_changes = users::changes(view)?;
         shared.users = match shared.user_changes == before.user_changes {
             true => before.users.clone(),
@@ -53,7 +64,11 @@ impl Shared {
     }
 
     /// Changes a setting. None if there is no such setting; an error if the value is invalid.
-    pub fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), &'static str>> {
+    pub fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), String>> {
+        self.tuning.set(name, value).or_else(|| Some(self.set_own(name, value)?.map_err(str::to_owned)))
+    }
+
+    fn set_own(&mut self, name: &str, value: &[u8]) -> Option<Result<(), &'static str>> {
         match name {
             "notify-keyspace-events" => Some(match Events::parse(value) {
                 Some(events) => {
@@ -86,11 +101,18 @@ impl Shared {
                 }
                 _ => Err("argument(s) must be one of the following: allchannels, resetchannels"),
             }),
+            "protected-mode" => Some(match value.to_ascii_lowercase().as_slice() {
+                word @ (b"yes" | b"no") => {
+                    self.protected_mode = Some(word == b"yes");
+                    Ok(())
+                }
+                _ => Err("argument must be 'yes' or 'no'"),
+            }),
             _ => None,
         }
     }
 
-    /// All settings with their values, for CONFIG GET.
+    /// The settings of [`Shared::NAMES`] with their values, for CONFIG GET.
     pub fn list(&self) -> [(&'static str, String); 4] {
         [
             ("notify-keyspace-events", self.events.text()),
@@ -99,21 +121,4 @@ impl Shared {
             ("acl-pubsub-default", if self.all_channels { "allchannels" } else { "resetchannels" }.to_owned()),
         ]
     }
-}
-
-/// Parses a size as Redis does: `100`, `100mb`, `1g`.
-pub fn parse_bytes(text: &[u8]) -> Option<u64> {
-    let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let number: u64 = std::str::from_utf8(&text[..digits]).ok()?.parse().ok()?;
-    let unit = match text[digits..].to_ascii_lowercase().as_slice() {
-        b"" | b"b" => 1,
-        b"k" => 1000,
-        b"kb" => 1 << 10,
-        b"m" => 1_000_000,
-        b"mb" => 1 << 20,
-        b"g" => 1_000_000_000,
-        b"gb" => 1 << 30,
-        _ => return None,
-    };
-    number.checked_mul(unit)
 }

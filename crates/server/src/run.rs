@@ -462,6 +462,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         is_behind_proxy: config.behind_proxy,
         system_memory_bytes: crate::memory::available().map_or(0, |available| available.bytes),
         password: config.requirepass.as_ref().map(|password| Bytes::from(password.reveal().to_owned())),
+        protected_mode: config.protected_mode,
         secret: random::bytes()?,
     })
 }

@@ -28,6 +28,19 @@ pub(crate) fn password_change(initial: Option<PasswordHash>, new: &[u8]) -> Comm
     kv_user([Bytes::from("SET"), hash_text(initial), Bytes::from("default"), Bytes::from("resetpass"), hash_rule(new)])
 }
 
+/// The command that stores settings of CONFIG SET, perhaps with `requirepass` among them.
+pub(crate) fn settings_change(initial: Option<PasswordHash>, settings: Vec<(String, Bytes)>) -> Command {
+    let pairs = settings.into_iter().flat_map(|(name, value)| {
+        let value = match name.as_str() {
+            "requirepass" if value.is_empty() => Bytes::from("nopass"),
+            "requirepass" => hash_rule(&value),
+            _ => value,
+        };
+        [name.into(), value]
+    });
+    kv_user([Bytes::from("CONFIG"), hash_text(initial)].into_iter().chain(pairs))
+}
+
 fn hash_text(hash: Option<PasswordHash>) -> Bytes {
     hash.map(PasswordHash::text).unwrap_or_default().into()
 }

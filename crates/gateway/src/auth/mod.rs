@@ -28,14 +28,18 @@ use self::acl_log::AclLog;
 pub(crate) use self::acl_log::Refusal;
 pub(crate) use self::audit::{audit, redacted, text_of};
 use self::backoff::Backoff;
-pub(crate) use self::change::{password_change, unpack_change, user_change};
+pub(crate) use self::change::{password_change, settings_change, unpack_change, user_change};
 pub use self::console::{Attempt, LogIn, Viewer};
 use crate::env::{Env, ServerInfo};
 use crate::output::Outbox;
 use crate::pubsub::{PubSub, TopicKind};
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::session::{Blocked, Session, Sessions};
-use crate::settings::Config;
+use crate::session::{Blocked, ClientAddress, Session, Sessions};
+use crate::settings::{Config, Settings};
+
+/// The answer to a client that protected mode keeps out.
+pub(crate) const DENIED: &str = "DENIED this node is in protected mode: the user `default` has no password, so only clients on the \
+    node's machine may connect. From there, send CONFIG SET requirepass PASSWORD, or let everybody in with CONFIG SET protected-mode no";
 
 /// See the [module](self).
 pub(crate) struct Auth {
@@ -52,6 +56,8 @@ pub(crate) struct Auth {
     peer_versions: BTreeMap<u64, u64>,
     /// Replies to changes of users, each with the version that must be in force first.
     unconfirmed: BTreeMap<SessionId, (Reply, u64)>,
+    /// Whether protected mode is in force: only trusted clients may connect.
+    is_protected: bool,
     backoff: Backoff,
     /// Sessions whose next password has had its backoff.
     delayed: BTreeSet<SessionId>,
@@ -73,6 +79,7 @@ impl Auth {
             grace_until,
             peer_versions: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
+            is_protected: false,
             backoff: Backoff::default(),
             delayed: BTreeSet::new(),
             log: AclLog::default(),
@@ -102,15 +109,19 @@ impl Auth {
     pub(crate) fn load(
         &mut self,
         env: Env<'_>,
-        info: &ServerInfo,
+        settings: &Settings,
         sessions: &mut Sessions,
         pubsub: &PubSub,
     ) -> Vec<SessionId> {
         let is_first = std::mem::replace(&mut self.version, env.node.user_changes()).is_none();
-        self.users = Users::clone(&env.node.shared().users);
+        let (shared, info) = (env.node.shared(), settings.info());
+        self.users = Users::clone(&shared.users);
         let stored = self.users.get(b"default").cloned();
         self.default = stored.clone().unwrap_or_else(|| Arc::new(User::default_user(self.initial_password)));
         self.users.insert(self.default.clone());
+        // ACL SETUSER with `nopass` alone is an operator's decision to let everybody in.
+        self.is_protected = self.default.is_open()
+            && shared.protected_mode.unwrap_or(info.protected_mode && shared.has_removed_password);
         let (default, mut expelled) = (&self.default, Vec::new());
         if is_first && info.password.as_ref().is_some_and(|password| !default.accepts(password)) {
             tracing::warn!(
@@ -118,6 +129,10 @@ impl Auth {
             );
         }
         for session in sessions.iter_mut() {
+            if (is_first || !session.is_authenticated()) && self.denies(&session.client.address, settings) {
+                expelled.push(session.id());
+                continue;
+            }
             if is_first {
                 // Until now, the password of this node counted.
                 session.set_user(default, default.is_open() || session.is_authenticated() && stored.is_none());
@@ -143,6 +158,11 @@ impl Auth {
             sessions.block(id, Blocked::UsersUnknown, env.now.mono);
         }
         expelled
+    }
+
+    /// Whether protected mode keeps a client out.
+    pub(crate) fn denies(&self, address: &ClientAddress, settings: &Settings) -> bool {
+        self.is_protected && !settings.trusts(&address.remote, &address.local)
     }
 
     /// Until when a request waits because the users are not known.

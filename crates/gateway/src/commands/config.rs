@@ -3,16 +3,16 @@
 //! `default`. All other settings are fixed at the node's start; setting one to its current value is not an error.
 
 use bytes::Bytes;
+use dstore_kv::Shared;
 use dstore_resp::{CommandId, CommandSpec, Reply, glob_matches_nocase};
 use dstore_wire::Command;
 
-use crate::auth::{Auth, password_change};
+use crate::auth::{Auth, password_change, settings_change};
 use crate::env::Env;
-use crate::output::Outbox;
 use crate::reply::{OrError, SYNTAX, fail, one_line};
-use crate::settings::Settings;
+use crate::settings::{Config, Settings};
 
-/// The error for an empty password: any client could otherwise open the node to everyone.
+/// The errors while some node runs an older release, which has no protected mode for a running node.
 const NO_EMPTY_PASSWORD: &str =
     "an empty password would let everybody in; if that is what you want, say ACL SETUSER default nopass";
 const ALONE: &str = "it cannot be set together with other settings of the whole cluster";
@@ -34,24 +34,22 @@ pub(crate) fn get(env: Env<'_>, settings: &Settings, auth: &Auth, patterns: &[By
     Reply::Map(found.map(|(name, value)| (Reply::bulk_static(name), Reply::Bulk(Bytes::from(value)))).collect())
 }
 
-/// CONFIG SET name value [name value ...]: refuses all if one is invalid. Returns the command that stores the shared settings in
-/// the range, or the password. If that fails, the settings of this node stay changed.
+/// CONFIG SET name value [name value ...]: refuses all if one is invalid. Returns this node's new settings, and the command that stores
+/// those of the cluster.
 pub(crate) fn set(
     env: Env<'_>,
-    settings: &mut Settings,
+    settings: &Settings,
     auth: &Auth,
     pairs: &[Bytes],
     in_block: bool,
-    out: &mut Outbox,
-) -> OrError<Option<Command>> {
+) -> OrError<(Config, Option<Command>)> {
     if pairs.len() % 2 == 1 {
         return fail(SYNTAX);
     }
     let mut shared = env.node.shared();
     let has_password = !auth.default_user().takes_any_password();
     let known = settings.list(&shared, has_password);
-    let mut args = vec![Bytes::from_static(CommandSpec::of(CommandId::KvSetting).full_name.as_bytes())];
-    let (mut config, mut password) = (settings.config().clone(), None);
+    let (mut config, mut stored) = (settings.config().clone(), Vec::new());
     let mut named: Vec<(String, &str)> = Vec::new();
     for pair in pairs.chunks_exact(2) {
         let name = one_line(&pair[0]).to_ascii_lowercase();
@@ -65,39 +63,45 @@ pub(crate) fn set(
         named.push((name, current));
     }
     for (pair, (name, current)) in pairs.chunks_exact(2).zip(named) {
-        match shared.set(&name, &pair[1]) {
-            Some(Ok(())) if in_block => return Err(failed(&name, NOT_IN_BLOCK)),
-            Some(Ok(())) => {
-                args.extend([Bytes::from(name), pair[1].clone()]);
-                continue;
-            }
-            Some(Err(why)) => return Err(failed(&name, why)),
-            None => {}
-        }
-        match config.set(&name, &pair[1]) {
-            Some(Ok(())) => {}
-            Some(Err(why)) => return Err(failed(&name, &why)),
-            None if name == "requirepass" && !pair[1].is_empty() => {
-                if in_block {
-                    return Err(failed(&name, NOT_IN_BLOCK));
-                }
-                password = Some(&pair[1]);
-            }
-            None if name == "requirepass" && has_password => return Err(failed(&name, NO_EMPTY_PASSWORD)),
-            None if current.as_bytes().eq_ignore_ascii_case(&pair[1]) => {}
-            None => return Err(failed(&name, &why_fixed(&name))),
+        let is_shared = !env.node.lacks_redis_8() || Shared::NAMES.contains(&name.as_str());
+        if let Some(checked) = shared.set(&name, &pair[1]).filter(|_| is_shared) {
+            checked.map_err(|why| failed(&name, &why))?;
+            stored.push((name, pair[1].clone()));
+        } else if let Some(checked) = config.set(&name, &pair[1]) {
+            checked.map_err(|why| failed(&name, &why))?;
+        } else if name == "requirepass" && (has_password || !pair[1].is_empty()) {
+            stored.push((name, pair[1].clone()));
+        } else if !current.as_bytes().eq_ignore_ascii_case(&pair[1]) {
+            return Err(failed(&name, &why_fixed(&name)));
         }
     }
-    if password.is_some() && args.len() > 1 {
-        return Err(failed("requirepass", ALONE));
+    let command = match stored.first() {
+        None => None,
+        Some(_) if !env.node.lacks_redis_8() => Some(settings_change(auth.initial_password(), stored)),
+        Some((name, _)) if in_block => return Err(failed(name, NOT_IN_BLOCK)),
+        Some(_) => Some(for_older_nodes(auth, stored)?),
+    };
+    Ok((config, command))
+}
+
+/// The command that stores settings while some node runs an older release.
+fn for_older_nodes(auth: &Auth, stored: Vec<(String, Bytes)>) -> OrError<Command> {
+    match stored.iter().find(|(name, _)| name == "requirepass") {
+        Some((name, password)) if password.is_empty() => Err(failed(name, NO_EMPTY_PASSWORD)),
+        Some((name, _)) if stored.len() > 1 => Err(failed(name, ALONE)),
+        Some((_, password)) => Ok(password_change(auth.initial_password(), password)),
+        None => {
+            let spec = CommandSpec::of(CommandId::KvSetting);
+            let pairs = stored.into_iter().flat_map(|(name, value)| [name.into(), value]);
+            Ok(Command {
+                spec,
+                args: std::iter::once(spec.full_name.into()).chain(pairs).collect(),
+                db: 0,
+                user: None,
+                caller: None,
+            })
+        }
     }
-    settings.set_config(config, out);
-    if let Some(password) = password {
-        return Ok(Some(password_change(auth.initial_password(), password)));
-    }
-    let is_shared = args.len() > 1;
-    let command = Command { spec: CommandSpec::of(CommandId::KvSetting), args, db: 0, user: None, caller: None };
-    Ok(is_shared.then_some(command))
 }
 
 /// Whether this node has the values that these arguments of KV.SETTING store.

@@ -304,14 +304,16 @@ impl Gateway {
 
     /// CONFIG SET. If the range must store something, the reply follows.
     fn set_config(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes], in_exec: bool) -> OrError<Option<Reply>> {
-        let stored = config::set(env, &mut self.settings, &self.auth, &args[2..], in_exec, &mut self.out)?;
+        let (config, stored) = config::set(env, &self.settings, &self.auth, &args[2..], in_exec)?;
+        self.settings.set_config(config, &mut self.out);
         let mut expects = Expects::Setting;
         if stored.as_ref().is_some_and(|stored| stored.spec.id == CommandId::KvUser) {
             expects = Expects::Users { what: text_of(args) };
         } else if let Some(session) = self.sessions.get(id) {
             audit(session, "changed", || text_of(args));
         }
-        let Some(stored) = stored else { return Ok(Some(Reply::OK)) };
+        // A transaction has stored them already.
+        let Some(stored) = stored.filter(|_| !in_exec) else { return Ok(Some(Reply::OK)) };
         self.submit(env, id, Work::One(stored), None, expects);
         Ok(None)
     }
@@ -345,6 +347,11 @@ impl Gateway {
             } else if let Some(change) = user_change(self.auth.initial_password(), spec, args) {
                 commands.push(change);
                 Step::Users { what: text_of(args) }
+            } else if spec.id == CommandId::ConfigSet
+                && let Ok((_, Some(change))) = config::set(env, &self.settings, &self.auth, &args[2..], true)
+            {
+                commands.push(change);
+                Step::Settings(command)
             } else {
                 if spec.id == CommandId::Select {
                     db = connection::database(&args[1]).unwrap_or(db);
@@ -395,6 +402,12 @@ impl Gateway {
                     let (reply, version) = self.users_changed(id, of_range.next().unwrap_or(Reply::Null), what);
                     changes = version.or(changes);
                     reply
+                }
+                Step::Settings(command) => {
+                    let (reply, version) =
+                        self.users_changed(id, of_range.next().unwrap_or(Reply::Null), text_of(&command.args));
+                    changes = version.or(changes);
+                    version.and_then(|_| self.set_config(env, id, &command.args, true).err()).unwrap_or(reply)
                 }
                 Step::Refused(refusal) => refusal,
             });

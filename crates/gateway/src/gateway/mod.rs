@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::Kind;
+use dstore_resp::{Kind, Reply};
 use dstore_rpc::Identity;
 use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants};
@@ -23,7 +23,7 @@ use dstore_wire::overview::Overview;
 use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, client_of};
 use prost::Message as _;
 
-use crate::auth::{Attempt, Auth, LogIn, Viewer};
+use crate::auth::{Attempt, Auth, DENIED, LogIn, Viewer};
 use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
 use crate::commands::leaders::Leaders;
@@ -109,7 +109,12 @@ impl Gateway {
     /// A client connected.
     pub fn connect(&mut self, now: Now, address: ClientAddress) -> SessionId {
         self.stats.count_connection();
-        self.sessions.open(now, address, self.auth.default_user(), &mut self.out)
+        let is_denied = self.auth.denies(&address, &self.settings);
+        let id = self.sessions.open(now, address, self.auth.default_user(), &mut self.out);
+        if is_denied {
+            self.refuse(id, Reply::error(DENIED));
+        }
+        id
     }
 
     /// A client disconnected. Its requests in flight are still executed.
@@ -378,7 +383,7 @@ impl Gateway {
     /// Takes in the users if they have changed, and tells the other nodes.
     fn load_users(&mut self, env: Env<'_>) {
         if env.node.user_changes().is_some_and(|version| Some(version) != self.auth.version()) {
-            let expelled = self.auth.load(env, self.settings.info(), &mut self.sessions, &self.pubsub);
+            let expelled = self.auth.load(env, &self.settings, &mut self.sessions, &self.pubsub);
             self.abort(expelled);
             self.pubsub.linked_nodes().for_each(|node| self.auth.send_version(node, &mut self.out));
         }

@@ -7,7 +7,7 @@ use dstore_acl::Denied;
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, Traits, resolve};
 use dstore_storage::RangeId;
-use dstore_wire::{Command, Item, Now, Request, SessionId, Work};
+use dstore_wire::{Command, Item, Now, Request, SessionId, Work, bytes_of};
 
 use super::Gateway;
 use crate::auth::{Refusal, may_be_guessing, redacted, script_user};
@@ -31,6 +31,9 @@ impl Gateway {
     pub fn handle_request(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
         let Some(session) = self.sessions.get_mut(id).filter(|session| !session.is_closing()) else { return };
         session.client.active_us = env.now.wall_us;
+        if self.settings.config().request_bytes_max.is_some_and(|bytes_max| bytes_of(&args) > bytes_max) {
+            return self.refuse(id, Reply::error("ERR Protocol error: the request exceeds client-query-buffer-limit"));
+        }
         if session.blocked().is_some() { session.hold(args, &mut self.out) } else { self.start(env, id, args) }
     }
 

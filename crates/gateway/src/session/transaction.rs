@@ -27,6 +27,8 @@ pub(crate) enum Step {
         /// The request, for the audit log.
         what: String,
     },
+    /// A CONFIG SET that stores settings on the range, and then changes those of this node.
+    Settings(Command),
     /// Does not run: the client has lost the right since it was queued.
     Refused(Reply),
 }

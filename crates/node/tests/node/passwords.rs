@@ -75,16 +75,23 @@ fn the_right_password_waits_only_where_wrong_ones_came_from() {
 }
 
 #[test]
-fn a_node_that_has_a_password_keeps_one() {
+fn a_node_whose_password_is_removed_admits_only_local_clients() {
     let mut driver = Driver::new();
     let client = driver.connect();
     let empty = || ["CONFIG", "SET", "requirepass", ""].map(|word| bytes::Bytes::from_static(word.as_bytes())).to_vec();
     driver.request_args(client, empty());
     assert_eq!(driver.replies(client), "+OK", "there is none, and none is wanted");
     assert_eq!(driver.settle(client, "CONFIG SET requirepass secret"), "+OK");
-    driver.request_args(client, empty());
-    let refusal = driver.replies(client);
-    assert!(refusal.starts_with("-ERR CONFIG SET failed") && refusal.contains("let everybody in"), "{refusal}");
-    let anonymous = driver.connect();
-    assert_eq!(driver.settle(anonymous, "GET k"), "-NOAUTH Authentication required.");
+    let early = driver.connect_from("10.0.0.1:1");
+    assert_eq!(driver.settle(client, "CONFIG SET requirepass "), "+OK");
+    assert_eq!(driver.closed, [early], "it has never given the password");
+    assert_eq!(driver.settle(client, "GET k"), "$-1");
+    let mut driver = driver.lose_power(1);
+    let local = driver.connect_from("[::ffff:127.0.0.1]:1");
+    assert_eq!(driver.settle(local, "GET k"), "$-1");
+    let remote = driver.connect_from("10.0.0.1:2");
+    assert!(driver.settle(remote, "GET k").starts_with("-DENIED") && driver.closed == [remote]);
+    assert_eq!(driver.settle(local, "CONFIG SET protected-mode no"), "+OK");
+    let remote = driver.connect_from("10.0.0.1:3");
+    assert_eq!(driver.settle(remote, "GET k"), "$-1");
 }

@@ -149,8 +149,8 @@ impl Executor {
     /// Reads the cluster's settings again if applied entries may have changed them.
     pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         if replica.state_mut().take_new_settings() && !replica.is_system() {
+            self.read_shared(replica)?;
             let state = &mut self.settings_mut().state;
-            state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
             // Followers hand out cursors too, with `follower_reads`.
             let applied = level::applied(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
@@ -163,14 +163,20 @@ impl Executor {
             .map(drop)
     }
 
+    fn read_shared(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
+        let Settings { limits, state, .. } = self.settings_mut();
+        state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
+        state.shared.tuning.apply(&mut limits.commands);
+        Ok(())
+    }
+
     /// Reads users and settings from the node's replica of the library, if those in use are older than `version`. False if that is too.
     /// Also takes in the size of the cluster.
     pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.library_version < version {
             let stored = replica.state().engine().get(&local::library_version_key(LIBRARY_RANGE))?;
             self.library_version = library_version(stored.as_deref());
-            let state = &mut self.settings_mut().state;
-            state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
+            self.read_shared(replica)?;
         }
         self.set_full_by_cluster();
         Ok(self.library_version >= version)

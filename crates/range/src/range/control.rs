@@ -351,9 +351,11 @@ impl<E: Engine> Range<E> {
         &self.executor.settings().state.shared
     }
 
-    /// Updates the limits of single commands.
+    /// Updates the limits of single commands. The settings of the cluster take precedence.
     pub fn set_command_limits(&mut self, limits: &Limits) {
-        self.executor.settings_mut().limits.commands = limits.clone();
+        let settings = self.executor.settings_mut();
+        settings.limits.commands = limits.clone();
+        settings.state.shared.tuning.apply(&mut settings.limits.commands);
         self.replica.withdraw_lease();
     }
 

@@ -85,6 +85,8 @@ pub struct Config {
     pub admin_listen: Option<SocketAddr>,
     /// The password for clients.
     pub requirepass: Option<Password>,
+    /// Whether clients of other machines need a password or a certificate.
+    pub protected_mode: bool,
     /// File for the audit log.
     pub audit_log: Option<PathBuf>,
 }
@@ -105,7 +107,8 @@ impl Settings {
         let usual = || tls_listen.is_none().then(|| SocketAddr::from(([127, 0, 0, 1], 6379)).into());
         let listen = self.listen.clone().or_else(usual).map(|listen| listen.look_up("listen")).transpose()?;
         let requirepass = self.password()?;
-        if requirepass.is_none() && self.protected_mode.unwrap_or(true) {
+        let protected_mode = self.protected_mode.unwrap_or(true);
+        if requirepass.is_none() && protected_mode {
             let of_tls = tls_listen.filter(|_| tls.as_ref().is_some_and(|tls| !tls.authenticates_clients()));
             listen.into_iter().chain(of_tls).try_for_each(check_exposure)?;
         }
@@ -155,6 +158,7 @@ impl Settings {
             admin_listen: self.admin_listen.map(|address| address.look_up("admin_listen")).transpose()?,
             audit_log: self.audit_log,
             requirepass,
+            protected_mode,
         };
         config.check()?;
         Ok(config)
