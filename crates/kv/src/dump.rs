@@ -70,9 +70,12 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         }
         layout::Kind::Stream => {
             let stream = Stream::open(evaluation, key)?;
-            let mut out = Payload::new(evaluation, Shape::new(Kind::Stream, stream.nodes()))?;
+            let mut out = Payload::new(evaluation, Shape::new(Kind::Stream, stream.dumped_nodes()?))?;
             stream.each_part(&mut |part| out.push(Element::Stream(part)))?;
-            out.finish()
+            match stream.extras(evaluation, &mut out.room)? {
+                Some(extras) => extras.add_to(&out.finish()).map_err(refuse)?,
+                None => out.finish(),
+            }
         }
     };
     evaluation.spend(payload.len())?;
@@ -274,7 +277,8 @@ fn put_stream(
     mut payload: PayloadReader<'_>,
     expires_at_ms: Option<u64>,
 ) -> Result<(), Stop> {
-    let mut stream = Restoring::new(slot, expires_at_ms);
+    let mut stream = Restoring::new(evaluation, slot, expires_at_ms);
+    payload.keep_stream_extras();
     while let Some(Element::Stream(part)) = payload.next().map_err(refuse)? {
         if let StreamPart::Node(node) = &part {
             evaluation.spend(node.as_listpack().as_bytes().len())?;
@@ -283,7 +287,7 @@ fn put_stream(
             return Err(Stop::error(BAD_FORMAT));
         }
     }
-    stream.end(evaluation)
+    if stream.end(evaluation, payload.take_stream_extras())? { Ok(()) } else { Err(Stop::error(BAD_FORMAT)) }
 }
 
 /// An empty collection is not a valid value.

@@ -46,7 +46,7 @@ pub(crate) fn of_command(command: Command<'_>, changes: &[Change], (stamp, ordin
         }
         return happened;
     }
-    if changed.is_empty() && command.spec.group == Group::Stream {
+    if changed.is_empty() && command.spec.full_name.starts_with("xgroup") {
         // Groups have records of their own.
         happened.extend(changes.iter().find_map(|change| of_group(command, change)));
     }
@@ -289,6 +289,7 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         CommandId::BZPopMin => "zpopmin",
         CommandId::BZPopMax => "zpopmax",
         CommandId::ZMPop | CommandId::BZMPop => where_from(args, ["zpopmin", "zpopmax"]),
+        CommandId::XDelEx | CommandId::XAckDel => "xdel",
         CommandId::XGroupCreate => "xgroup-create",
         CommandId::XGroupSetId => "xgroup-setid",
         CommandId::XGroupDestroy => "xgroup-destroy",
@@ -298,6 +299,8 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         | CommandId::PfDebug
         | CommandId::XReadGroup
         | CommandId::XAck
+        | CommandId::XCfgSet
+        | CommandId::XIdmpRecord
         | CommandId::XClaim
         | CommandId::XAutoClaim => {
             return None;

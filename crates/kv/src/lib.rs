@@ -122,6 +122,6 @@ pub use sweep::{Sweep, SweepPosition, next_deadline, sweep};
 pub use tuning::{NumberForm, Tuning, parse_bytes};
 pub use value::version_of;
 pub use view::{View, Visitor};
-pub use waiting::{Wait, last_ids_wanted, with_last_ids};
+pub use waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};
 
 pub use dstore_storage::Direction;

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply};
+use dstore_storage::layout::key;
 
+use crate::change::Change;
 use crate::evaluation::{Command, Evaluation};
 use crate::list::List;
 use crate::list::ends::End;
@@ -52,6 +54,24 @@ impl<'a> Wait<'a> {
         };
         Some(Wait { keys, timeout: parse_timeout(timeout).ok()? })
     }
+}
+
+/// How often a blocked XREADGROUP CLAIM is evaluated again, since pending entries become idle without a write. None for other requests.
+pub fn claim_interval(spec: &CommandSpec, args: &[Bytes]) -> Option<Duration> {
+    /// Redis looks every 100 ms while it has nothing else to do.
+    const INTERVALS_MS: (u64, u64) = (20, 100);
+    if spec.id != CommandId::XReadGroup {
+        return None;
+    }
+    let idle_ms = stream::read::Request::parse(spec.id, args).ok()?.claim_idle_ms?.cast_unsigned();
+    Some(Duration::from_millis((idle_ms / 10).clamp(INTERVALS_MS.0, INTERVALS_MS.1)))
+}
+
+/// The data key of the stream in which this change releases an entry for such a request.
+pub fn releasing_stream(change: &Change) -> Option<Bytes> {
+    let Change::Sub { key: data_key, record: Some(record) } = change else { return None };
+    let head = stream::groups::is_release(data_key, record).then(|| key::head(data_key))?;
+    Some(data_key.slice_ref(head.ok()?))
 }
 
 /// For an XREAD that blocks with `$`: the streams whose last ids must be looked up first. None otherwise.

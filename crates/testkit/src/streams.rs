@@ -13,7 +13,10 @@ use crate::requests::Random;
 pub const KEYS: [&str; 4] = ["x1", "x2", "x3", "string"];
 
 const NAMES: &str = "xadd xadd xadd xadd xadd xadd xlen xrange xrange xrevrange xdel xdel xtrim xread xread xreadgroup xreadgroup xreadgroup xreadgroup \
-    xgroup xgroup xgroup xack xack xack xclaim xclaim xautoclaim xpending xpending xinfo xinfo xsetid copy rename del restore";
+    xgroup xgroup xgroup xack xack xack xclaim xclaim xautoclaim xpending xpending xinfo xinfo xsetid copy rename del restore \
+    xadd xadd xadd xreadgroup xreadgroup xdelex xackdel xnack xnack xcfgset xidmprecord xidmprecord xclaim xgroup";
+
+const STRATEGIES: [&str; 6] = ["KEEPREF", "DELREF", "delref", "ACKED", "acked", "ACKED DELREF"];
 
 /// Milliseconds of the first ids, in the year 2100.
 pub const BEGIN_MS: u64 = 4_102_444_800_000;
@@ -25,9 +28,17 @@ const DAY_MS: i64 = 86_400_000;
 pub fn without_times(command: &[Bytes], answer: &Answer) -> Answer {
     match &command[0][..] {
         b"xpending" => by_days(answer, 2),
+        b"xreadgroup" => without_idle_times(answer),
         b"xinfo" => without_times_of_info(answer),
         _ => answer.clone(),
     }
+}
+
+/// Rounds the idle times of entries that were read with CLAIM.
+fn without_idle_times(answer: &Answer) -> Answer {
+    let Answer::Array(Some(streams)) = answer else { return answer.clone() };
+    let stream = |stream: &Answer| Answer::Array(Some(stream.array().iter().map(|part| by_days(part, 2)).collect()));
+    Answer::Array(Some(streams.iter().map(stream).collect()))
 }
 
 fn day(time: &Answer) -> Answer {
@@ -175,6 +186,7 @@ impl Streams {
         let threshold = if self.random.one_in(2) { ["MAXLEN", sign, &len] } else { ["minid", sign, &id] };
         args.extend(threshold.into_iter().filter(|word| !word.is_empty()).map(str::to_owned));
         self.maybe(args, &["LIMIT 5", "LIMIT 0", "LIMIT 100", "LIMIT -1", "MAXLEN 5", "LIMIT x"]);
+        self.maybe(args, &STRATEGIES);
     }
 
     /// The next request.
@@ -196,13 +208,14 @@ impl Streams {
                     _ => {}
                 }
             }
+            // Each ends a stream, and groups need time to gather pending entries.
+            "rename" | "del" if !self.random.one_in(5) => args = vec!["exists".to_owned(), self.key()],
             "copy" | "rename" => {
                 args.extend([self.key(), self.key()]);
                 if name == "copy" {
                     self.maybe(&mut args, &["REPLACE"]);
                 }
             }
-            "del" if !self.random.one_in(4) => args = vec!["exists".to_owned(), self.key()],
             // The caller adds a payload.
             "restore" => args.push(self.key()),
             _ => {
@@ -215,6 +228,10 @@ impl Streams {
 
     fn entry(&mut self, args: &mut Vec<String>) {
         self.maybe(args, &["NOMKSTREAM"]);
+        self.maybe(
+            args,
+            &["IDMP p 1", "IDMP p 2", "idmp p 3", "IDMP q 1", "IDMPAUTO p", "IDMPAUTO 7", "IDMP p 1 IDMPAUTO p"],
+        );
         if self.random.one_in(5) {
             self.trim(args);
         }
@@ -224,7 +241,7 @@ impl Streams {
             _ => "*".to_owned(),
         };
         args.push(id);
-        let fields = ["a 1", "a 2 b x", "a 7 b y", "b 1", "a", "long some-longer-text-in-this-one c -5"];
+        let fields = ["a 1", "a 2 b x", "a 7 b y", "b y a 7", "b 1", "a", "long some-longer-text-in-this-one c -5"];
         args.extend(self.random.pick(&fields).split(' ').map(str::to_owned));
         if self.random.one_in(30) {
             args.extend(["big".to_owned(), "y".repeat(self.random.below(1_500) as usize)]);
@@ -243,6 +260,8 @@ impl Streams {
                 self.maybe(args, &["COUNT 1", "COUNT 3", "count 0", "COUNT -1", "COUNT x", "COUNT"]);
             }
             "xdel" => args.extend(self.ids()),
+            "xdelex" | "xackdel" | "xnack" => self.with_counted_ids(name, args),
+            "xcfgset" | "xidmprecord" => self.of_producers(name, args),
             "xtrim" => self.trim(args),
             "xsetid" => {
                 args.push(self.id());
@@ -289,10 +308,38 @@ impl Streams {
         }
     }
 
+    fn with_counted_ids(&mut self, name: &str, args: &mut Vec<String>) {
+        let [key, group, id] = self.pending();
+        args[1] = key;
+        args.extend((name != "xdelex").then_some(group));
+        let modes: &[&str] = if name == "xnack" { &["SILENT", "FAIL", "fail", "FATAL", "x"] } else { &STRATEGIES };
+        args.extend(self.random.pick(modes).split(' ').map(str::to_owned));
+        let ids = [vec![id], self.ids()].concat();
+        let count = if self.random.one_in(10) { self.random.below(7) } else { ids.len() as u64 };
+        args.extend([vec!["IDS".to_owned(), count.to_string()], ids].concat());
+        self.maybe(args, &["FORCE", "FORCE", "RETRYCOUNT 3", "RETRYCOUNT -1", "RETRYCOUNT", "IDS", "IDS 1 5"]);
+    }
+
+    fn of_producers(&mut self, name: &str, args: &mut Vec<String>) {
+        if name == "xcfgset" {
+            self.maybe(args, &["IDMP-MAXSIZE 1", "IDMP-MAXSIZE 2", "idmp-maxsize 100", "IDMP-MAXSIZE 10001"]);
+            return self
+                .maybe(args, &["IDMP-DURATION 100", "IDMP-DURATION 9", "IDMP-DURATION 0", "IDMP-MAXSIZE x", "x"]);
+        }
+        // A message with an id of the past would expire at once.
+        let id = Some(self.id()).filter(|id| id.len() > 3).unwrap_or_default();
+        args.extend([
+            self.random.pick(&["p", "q", "p", ""]).to_owned(),
+            self.random.pick(&["1", "2", "4", ""]).to_owned(),
+            id,
+        ]);
+    }
+
     fn read(&mut self, name: &str, args: &mut Vec<String>) {
         if name == "xreadgroup" {
             args.extend(["GROUP".to_owned(), self.group(), self.consumer()]);
             self.maybe(args, &["NOACK"]);
+            self.maybe(args, &["CLAIM 0", "claim 0", "CLAIM 3600000", "CLAIM 3600000", "CLAIM -1"]);
         }
         self.maybe(args, &["COUNT 1", "COUNT 2", "COUNT 5", "COUNT 0", "COUNT -1"]);
         args.push("STREAMS".to_owned());
@@ -301,7 +348,7 @@ impl Streams {
         for _ in 0..count {
             let latest = if name == "xread" { "$" } else { ">" };
             let id = match self.random.below(8) {
-                0 => self.random.pick(&["$", ">", "x"]).to_owned(),
+                0 => self.random.pick(&["$", ">", "x", "+", "+"]).to_owned(),
                 1 => "0".to_owned(),
                 2 | 3 => self.id(),
                 _ if name == "xread" => self.id(),

@@ -56,6 +56,16 @@ pub(crate) enum Table {
     Boundaries = 10,
     /// The pages of a sorted set that the sweep has yet to delete: see [`detached`](crate::zset::detached).
     Detached = collection::DETACHED_TABLE,
+    /// The pending entries of a group, in the order in which they are claimed.
+    ClaimOrder = 20,
+    /// A stream's one record about idempotent XADD.
+    Idempotence = 21,
+    /// Its producers, by name.
+    Producers = 22,
+    /// The messages of each producer, by idempotent id.
+    Messages = 23,
+    /// The same, oldest first.
+    MessageQueue = 24,
 }
 
 /// See the [module](self).

@@ -4,8 +4,10 @@ use bytes::Bytes;
 use dstore_rdb::StreamId;
 use dstore_resp::Reply;
 
+use super::idempotence::id_of_content;
 use super::ids::{self, MAX, MIN, Wanted, next};
-use super::nodes::Keep;
+use super::references::Strategy;
+use super::trim::{Keep, Trim};
 use super::{Stream, count_of, id_of};
 use crate::context::Limits;
 use crate::errors;
@@ -25,6 +27,11 @@ struct Options {
     is_approximate: bool,
     limit: Option<u64>,
     must_be_there: bool,
+    strategy: Option<Strategy>,
+    /// IDMP and IDMPAUTO: the producer, and the idempotent id unless it follows from the content.
+    producer: Option<(Bytes, Option<Bytes>)>,
+    /// REPLAYED, for imports: another server has decided already. It has given an id, or left `*` for a duplicate.
+    is_replayed: bool,
     /// XADD: the index of the id argument.
     id_at: usize,
 }
@@ -45,6 +52,12 @@ impl Options {
                     at += 1;
                 }
                 b"NOMKSTREAM" if adds => options.must_be_there = true,
+                b"REPLAYED" if adds => options.is_replayed = true,
+                b"IDMPAUTO" if adds && more > 0 => at += options.parse_producer(&args[at + 1], None)?,
+                b"IDMP" if adds && more > 1 => at += options.parse_producer(&args[at + 1], Some(&args[at + 2]))?,
+                b"KEEPREF" | b"DELREF" | b"ACKED" if options.strategy.is_none() => {
+                    options.strategy = Strategy::named(option)
+                }
                 _ if adds => {
                     options.id_at = at;
                     break;
@@ -56,8 +69,26 @@ impl Options {
         // Report an invalid id before invalid options.
         if let Some(id) = args.get(options.id_at).filter(|id| &id[..] != b"*") {
             ids::parse_wanted(id)?;
+            if options.producer.is_some() && !options.is_replayed {
+                return Err(Stop::error("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"));
+            }
         }
         options.check(adds, limits)
+    }
+
+    /// Takes the arguments of IDMP or IDMPAUTO. Returns their number.
+    fn parse_producer(&mut self, name: &Bytes, message: Option<&Bytes>) -> Result<usize, Stop> {
+        let error = match message {
+            _ if self.producer.is_some() => "ERR syntax error, IDMP/IDMPAUTO specified multiple times",
+            None if name.is_empty() => "ERR syntax error, IDMPAUTO requires a non-empty producer ID",
+            Some(_) if name.is_empty() => "ERR syntax error, IDMP requires a non-empty producer ID",
+            Some(message) if message.is_empty() => "ERR syntax error, IDMP requires a non-empty idempotent ID",
+            _ => {
+                self.producer = Some((name.clone(), message.cloned()));
+                return Ok(1 + usize::from(message.is_some()));
+            }
+        };
+        Err(Stop::error(error))
     }
 
     /// Parses the arguments of MAXLEN or MINID. Returns the index of the last one.
@@ -99,11 +130,13 @@ impl Options {
     }
 
     fn trim(&self, stream: &mut Stream<'_>) -> Result<u64, Stop> {
-        self.keep.map_or(Ok(0), |keep| stream.trim(keep, !self.is_approximate, self.limit))
+        let (limit, strategy) = (self.limit.unwrap_or(u64::MAX), self.strategy.unwrap_or_default());
+        self.keep.map_or(Ok(0), |keep| Trim { keep, is_approximate: self.is_approximate, limit, strategy }.run(stream))
     }
 }
 
-/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT n]] * | id field value ...`
+/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMP producer id | IDMPAUTO producer]
+/// [MAXLEN | MINID [= | ~] threshold [LIMIT n]] * | id field value ...`
 pub(crate) fn xadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = Options::parse(command.args, true, evaluation.context.limits)?;
     let fields = command.args.get(options.id_at + 1..).unwrap_or_default();
@@ -119,12 +152,37 @@ pub(crate) fn xadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     if options.must_be_there && !stream.is_there() {
         return Ok(Reply::Null);
     }
-    let id = choose_id(stream.totals.last_id, wanted, evaluation.time_ms())?;
+    stream.set_up(evaluation)?;
+    let id = choose_id(stream.totals.last_id, wanted, evaluation.time_ms());
+    let id = if let Some((name, message)) = &options.producer {
+        stream.needs_redis_8()?;
+        let message = message.clone().unwrap_or_else(|| id_of_content(fields));
+        let mut producers = stream.producers(evaluation)?;
+        let records = stream.records_mut(evaluation);
+        let mut producer = producers.open(records, name)?;
+        let known = producer.find(records, &message)?;
+        if wanted.is_none() && (known.is_some() || options.is_replayed) {
+            producers.count_duplicate(records);
+            stream.store_records(evaluation)?;
+            return Ok(known.map_or(Reply::Null, id_of));
+        }
+        if known.is_some() {
+            // By the other server's clock it has expired.
+            producer.forget_through(records, &message)?;
+        }
+        let id = id?;
+        producers.remember(records, producer, &message, id)?;
+        id
+    } else {
+        id?
+    };
     if fields.iter().map(Bytes::len).sum::<usize>() > evaluation.context.limits.value_bytes_max {
         return Err(Stop::error("ERR Elements are too large to be stored"));
     }
     stream.add(evaluation, id, fields)?;
-    options.trim(&mut stream)?;
+    if options.trim(&mut stream)? > 0 {
+        ["xadd", "xtrim"].into_iter().for_each(|event| evaluation.tell(&stream.slot, b't', event, []));
+    }
     stream.store(evaluation)?;
     Ok(id_of(id))
 }
@@ -145,7 +203,7 @@ fn choose_id(last: StreamId, wanted: Option<Wanted>, now_ms: u64) -> Result<Stre
         .ok_or_else(|| Stop::error("ERR The ID specified in XADD is equal or smaller than the target stream top item"))
 }
 
-/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT n]`
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT n] [KEEPREF | DELREF | ACKED]`
 pub(crate) fn xtrim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = Options::parse(command.args, false, evaluation.context.limits)?;
     let Some(mut stream) = Stream::read(evaluation, &command.args[1])? else { return Ok(Reply::Integer(0)) };

@@ -57,16 +57,17 @@ impl<'a> Claim<'a> {
         self.group.deliver(self.stream.of_groups(), &mut self.consumer, id, was, delivered)
     }
 
-    fn is_idle(&self, pending: &Pending, idle_ms: i64) -> bool {
-        idle_ms <= 0 || self.now_ms.saturating_sub(pending.delivered_ms) >= idle_ms
-    }
-
     fn end(mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         self.group.put_consumer(self.stream.of_groups(), &self.consumer);
         self.group.put(self.stream.of_groups())?;
         self.stream.store_groups(evaluation);
         Ok(())
     }
+}
+
+/// A claim with JUSTID is no delivery.
+fn deliveries_after(pending: &Pending, id_alone: bool) -> u64 {
+    if id_alone { pending.deliveries } else { pending.next_deliveries() }
 }
 
 fn number(text: &[u8], error: &'static str) -> Result<i64, Stop> {
@@ -139,11 +140,11 @@ pub(crate) fn xclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
             continue;
         };
         let deliveries = match &pending {
-            Some(pending) if claim.is_idle(pending, idle_ms) => pending.deliveries,
-            None if options.forces => 1,
+            Some(pending) if pending.is_idle(claim.now_ms, idle_ms) => deliveries_after(pending, options.id_alone),
+            None if options.forces => 1 + u64::from(!options.id_alone),
             _ => continue,
         };
-        let deliveries = options.deliveries.unwrap_or(deliveries.saturating_add((!options.id_alone).into()));
+        let deliveries = options.deliveries.unwrap_or(deliveries);
         claim.take(id, pending.as_ref(), (options.delivered_ms.unwrap_or(claim.now_ms), deliveries))?;
         claimed.push(reply);
     }
@@ -183,7 +184,7 @@ pub(crate) fn xautoclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
             return Ok(ControlFlow::Break(()));
         }
         looked_at += 1;
-        let is_idle = claim.is_idle(&pending, idle_ms);
+        let is_idle = pending.is_idle(claim.now_ms, idle_ms);
         let reply = claim.show(id, id_alone || !is_idle, &mut room)?;
         if reply.is_none() || is_idle {
             found.push((id, pending, reply));
@@ -198,7 +199,7 @@ pub(crate) fn xautoclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
                 deleted.push(id_of(id));
             }
             Some(reply) => {
-                let deliveries = pending.deliveries.saturating_add((!id_alone).into());
+                let deliveries = deliveries_after(&pending, id_alone);
                 claim.take(id, Some(&pending), (claim.now_ms, deliveries))?;
                 claimed.push(reply);
             }

@@ -1,4 +1,4 @@
-//! XLEN, XRANGE, XDEL and XSETID.
+//! XLEN, XRANGE and XSETID.
 
 use std::ops::ControlFlow;
 
@@ -85,27 +85,6 @@ pub(super) fn reply_of(entry: &StreamEntry<'_>, room: &mut ReplyRoom<'_>) -> Res
     Ok(Reply::Array(vec![id_of(entry.id), Reply::Array(fields)]))
 }
 
-/// `XDEL key id [id ...]`
-pub(crate) fn xdel(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let Some(mut stream) = Stream::read(evaluation, &command.args[1])? else { return Ok(Reply::Integer(0)) };
-    let ids = command.args[2..].iter().map(|id| parse(id, 0)).collect::<Result<Vec<_>, _>>()?;
-    let (mut deleted, mut first_went) = (0, false);
-    for id in ids {
-        if stream.delete(id)? {
-            deleted += 1;
-            first_went |= id == stream.totals.first_id;
-        }
-    }
-    if deleted == 0 {
-        return Ok(Reply::Integer(0));
-    }
-    if first_went {
-        stream.totals.first_id = stream.edge(false)?.unwrap_or(MIN);
-    }
-    stream.store(evaluation)?;
-    Ok(count_of(deleted))
-}
-
 /// `XSETID key last-id [ENTRIESADDED n] [MAXDELETEDID id]`
 pub(crate) fn xsetid(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let last_id = parse(&command.args[2], 0)?;
@@ -139,6 +118,9 @@ pub(crate) fn xsetid(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     if stream.totals.entries > 0 && added.is_some_and(|added| added < stream.totals.entries) {
         let text = "ERR The entries_added specified in XSETID is smaller than the target stream length";
         return Err(Stop::error(text));
+    }
+    if last_id < stream.totals.last_id {
+        stream.purge_after(evaluation, last_id)?;
     }
     let totals = &mut stream.totals;
     totals.last_id = last_id;

@@ -8,7 +8,7 @@ use dstore_resp::{CommandId, Reply, help, wrong_subcommand};
 
 use super::commands::parse_count;
 use super::groups::{Group, Pending};
-use super::ids::{MIN, parse, parse_any, parse_end, parse_start};
+use super::ids::{MIN, parse, parse_all, parse_any, parse_end, parse_start};
 use super::{Stream, count_of, id_of};
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
@@ -83,14 +83,11 @@ pub(crate) fn xgroup_create(evaluation: &mut Evaluation<'_>, command: Command<'_
     if stream.group(&command.args[3])?.is_some() {
         return Err(Stop::error("BUSYGROUP Consumer Group name already exists"));
     }
-    let had_records = stream.has_records();
+    let read = read.map(|read| read.min(stream.totals.added));
+    stream.set_up(evaluation)?;
     let records = stream.records_mut(evaluation);
     Group::new(&command.args[3], evaluation.next_version(), last_id, read).put(records)?;
-    if had_records {
-        stream.store_groups(evaluation)
-    } else {
-        stream.store(evaluation)?
-    }
+    stream.store_records(evaluation)?;
     Ok(Reply::OK)
 }
 
@@ -105,7 +102,7 @@ pub(crate) fn xgroup_setid(evaluation: &mut Evaluation<'_>, command: Command<'_>
         b"$" => stream.totals.last_id,
         id => parse_any(id, 0)?,
     };
-    group.read = read;
+    group.read = read.map(|read| read.min(stream.totals.added));
     group.put(stream.of_groups())?;
     stream.store_groups(evaluation);
     Ok(Reply::OK)
@@ -153,21 +150,10 @@ pub(crate) fn xgroup_help(_: &mut Evaluation<'_>, _: Command<'_>) -> Result<Repl
 /// `XACK key group id [id ...]`
 pub(crate) fn xack(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let Some(mut stream) = Stream::read(evaluation, &command.args[1])? else { return Ok(Reply::Integer(0)) };
-    let Some(mut group) = stream.group(&command.args[2])? else { return Ok(Reply::Integer(0)) };
-    let ids = command.args[3..].iter().map(|id| parse(id, 0)).collect::<Result<Vec<_>, _>>()?;
-    let records = stream.of_groups();
-    let mut acknowledged = 0;
-    for id in ids {
-        if let Some(pending) = group.pending_at(records, id)? {
-            group.settle(records, id, &pending, None)?;
-            acknowledged += 1;
-        }
-    }
-    if acknowledged > 0 {
-        group.put(records)?;
-        stream.store_groups(evaluation);
-    }
-    Ok(count_of(acknowledged))
+    let Some(group) = stream.group(&command.args[2])? else { return Ok(Reply::Integer(0)) };
+    let acknowledged = group.acknowledge(stream.of_groups(), &parse_all(&command.args[3..])?)?;
+    stream.store_groups(evaluation);
+    Ok(count_of(acknowledged.len() as u64))
 }
 
 /// The pending entries that XPENDING lists.
@@ -235,10 +221,10 @@ fn list_pending(
         if found.len() as u64 == wanted.count {
             return Ok(ControlFlow::Break(()));
         }
-        let idle_ms = now_ms.saturating_sub(pending.delivered_ms);
-        if wanted.idle_ms == 0 || idle_ms >= wanted.idle_ms {
+        if pending.is_idle(now_ms, wanted.idle_ms) {
+            let idle_ms = if pending.is_released() { -1 } else { now_ms.saturating_sub(pending.delivered_ms).max(0) };
             room.take(pending.consumer_name.len())?;
-            let numbers = [Reply::Integer(idle_ms.max(0)), count_of(pending.deliveries)];
+            let numbers = [Reply::Integer(idle_ms), count_of(pending.deliveries)];
             found.push(Reply::Array([vec![id_of(id), Reply::Bulk(pending.consumer_name)], numbers.to_vec()].concat()));
         }
         Ok(ControlFlow::Continue(()))

@@ -2,10 +2,13 @@
 //!
 //! ```text
 //! table 6   name                         = number (u64) | last id | entries read (u64; all ones: unknown) | pending (u64) | first pending id | consumers (u64)
+//!                                          [| claim order]
 //! table 7   group (u64) | name           = number (u64) | seen, ms (i64) | active, ms (i64; -1: never) | pending (u64)
-//! table 8   group (u64) | id             = consumer (u64) | delivered, ms (i64) | deliveries (u64) | name of the consumer
+//! table 8   group (u64) | id             = consumer (u64; 0: released) | delivered, ms (i64) | deliveries (u64) [| turn (u64)] | name of the consumer
 //! table 9   consumer (u64) | id          = (empty)
 //! ```
+//!
+//! The parts in brackets are written once all nodes know the [`ClaimOrder`].
 //!
 //! Group and consumer numbers are versions and are never reused, so leftover records of a deleted group or consumer
 //! belong to no other. Entries are mostly acknowledged in order. A group stores its first pending id, so that searches
@@ -17,12 +20,22 @@ use bytes::Bytes;
 use dstore_rdb::StreamId;
 use dstore_storage::Direction;
 
+use super::claim_order::{ClaimOrder, Rank};
 use super::ids::{MAX, MIN};
+use super::tables::{encode, key, numbers, walk};
 use super::totals::Totals;
 use crate::collection::records;
 use crate::collection::records::{Records, Table};
 use crate::stop::Stop;
 use crate::value::Record;
+
+/// Set in the consumer's number of a pending entry that has a turn. Versions reach this bit in the year 2248.
+const HAS_TURN: u64 = 1 << 63;
+/// The consumer's number of a released entry.
+const NOBODY: u64 = 0;
+
+/// The highest count of deliveries.
+pub(super) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
 /// A consumer group.
 #[derive(Clone, Debug)]
@@ -40,6 +53,7 @@ pub(crate) struct Group {
     /// Whether that entry is no longer pending, so that the next one must be found.
     first_went: bool,
     pub(crate) consumers: u64,
+    order: Option<ClaimOrder>,
 }
 
 /// A consumer of a group.
@@ -65,54 +79,12 @@ pub(crate) struct Pending {
     pub(crate) delivered_ms: i64,
     /// Number of deliveries.
     pub(crate) deliveries: u64,
+    /// See [`ClaimOrder`].
+    turn: Option<u64>,
 }
 
 /// Called with each pending entry. Returns whether to continue, or fails the command.
 pub(crate) type VisitPending<'v> = dyn FnMut(StreamId, Pending) -> Result<ControlFlow<()>, Stop> + 'v;
-
-/// Called with each record of a table and the rest of its key.
-type VisitRecord<'v> = dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, Stop> + 'v;
-
-/// Reads the leading 8-byte numbers of a record. Returns them and the rest.
-fn numbers<const N: usize>(record: &[u8]) -> Option<([u64; N], &[u8])> {
-    let mut rest = record;
-    let mut numbers = [0; N];
-    for number in &mut numbers {
-        let (bytes, behind) = rest.split_first_chunk::<8>()?;
-        (*number, rest) = (u64::from_be_bytes(*bytes), behind);
-    }
-    Some((numbers, rest))
-}
-
-fn encode(numbers: &[u64], rest: &[u8]) -> Bytes {
-    let mut out = Vec::with_capacity(8 * numbers.len() + rest.len());
-    numbers.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
-    out.extend_from_slice(rest);
-    out.into()
-}
-
-fn key(owner: u64, rest: &[u8]) -> Vec<u8> {
-    [&owner.to_be_bytes()[..], rest].concat()
-}
-
-/// Visits a group's or consumer's records in a table between two places. Their keys are passed without the part up to the owner.
-fn walk(
-    records: &Records<'_>,
-    (table, owner): (Table, u64),
-    (from, to): (&[u8], Option<&[u8]>),
-    direction: Direction,
-    visit: &mut VisitRecord<'_>,
-) -> Result<(), Stop> {
-    let (low, high) = (key(owner, from), to.map(|to| key(owner, to)));
-    let behind = key(owner + 1, &[]);
-    let high = high.as_ref().map_or(Bound::Excluded(&behind[..]), |high| Bound::Included(&high[..]));
-    let mut ended = Ok(ControlFlow::Continue(()));
-    records.scan(table, (Bound::Included(&low[..]), high), direction, &mut |place, record| {
-        ended = visit(&place[8..], record);
-        if matches!(ended, Ok(ControlFlow::Continue(()))) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    ended.map(|_| ())
-}
 
 impl Consumer {
     fn decode(name: &[u8], record: &[u8]) -> Option<Consumer> {
@@ -128,11 +100,47 @@ pub(crate) fn is_new_consumer(data_key: &[u8], record: &[u8], first_version: u64
     records::is_of(data_key, Table::Consumers) && created()
 }
 
+/// Whether this record is an entry that XNACK has released.
+pub(crate) fn is_release(data_key: &[u8], record: &[u8]) -> bool {
+    record.starts_with(&(NOBODY | HAS_TURN).to_be_bytes()) && records::is_of(data_key, Table::Pending)
+}
+
 impl Pending {
     fn decode(record: &[u8]) -> Option<Pending> {
-        let ([consumer, delivered, deliveries], name) = numbers(record)?;
+        let ([consumer, delivered, deliveries], rest) = numbers(record)?;
+        let (turn, name) = match consumer & HAS_TURN {
+            0 => (None, rest),
+            _ => numbers(rest).map(|([turn], name)| (Some(turn), name))?,
+        };
         let (consumer_name, delivered_ms) = (Bytes::copy_from_slice(name), delivered.cast_signed());
-        Some(Pending { consumer, consumer_name, delivered_ms, deliveries })
+        Some(Pending { consumer: consumer & !HAS_TURN, consumer_name, delivered_ms, deliveries, turn })
+    }
+
+    fn encode(&self) -> Bytes {
+        let delivered = self.delivered_ms.cast_unsigned();
+        match self.turn {
+            Some(turn) => encode(&[self.consumer | HAS_TURN, delivered, self.deliveries, turn], &self.consumer_name),
+            None => encode(&[self.consumer, delivered, self.deliveries], &self.consumer_name),
+        }
+    }
+
+    fn rank(&self) -> Rank {
+        Rank::new((!self.is_released()).then_some(self.delivered_ms), self.turn.unwrap_or(0))
+    }
+
+    /// Whether XNACK has left it without a consumer.
+    pub(crate) fn is_released(&self) -> bool {
+        self.consumer == NOBODY
+    }
+
+    /// Whether it meets the minimum idle time of XPENDING, XCLAIM or XAUTOCLAIM.
+    pub(crate) fn is_idle(&self, now_ms: i64, idle_ms: i64) -> bool {
+        idle_ms <= 0 || self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= idle_ms
+    }
+
+    /// The number of deliveries after one more. The mark of XNACK FATAL stays.
+    pub(crate) fn next_deliveries(&self) -> u64 {
+        self.deliveries + u64::from(self.deliveries < DELIVERIES_MAX)
     }
 
     /// Whether it is pending for this consumer.
@@ -153,13 +161,12 @@ impl Group {
             first_pending: MIN,
             first_went: false,
             consumers: 0,
+            order: None,
         }
     }
 
     fn decode(name: &[u8], record: &[u8]) -> Option<Group> {
-        let ([number, ms, seq, read, pending, first_ms, first_seq, consumers], []) = numbers(record)? else {
-            return None;
-        };
+        let ([number, ms, seq, read, pending, first_ms, first_seq, consumers], order) = numbers(record)?;
         Some(Group {
             name: Bytes::copy_from_slice(name),
             number,
@@ -169,6 +176,7 @@ impl Group {
             first_pending: StreamId { ms: first_ms, seq: first_seq },
             first_went: false,
             consumers,
+            order: if order.is_empty() { None } else { Some(ClaimOrder::decode(order)?) },
         })
     }
 
@@ -209,20 +217,27 @@ impl Group {
         let (last, first) = (self.last_id, self.first_pending);
         let read = self.read.unwrap_or(u64::MAX);
         let numbers = [self.number, last.ms, last.seq, read, self.pending, first.ms, first.seq, self.consumers];
-        records.put(Table::Groups, &self.name, encode(&numbers, &[]));
+        records.put(
+            Table::Groups,
+            &self.name,
+            encode(&numbers, &self.order.as_ref().map(ClaimOrder::encode).unwrap_or_default()),
+        );
         Ok(())
     }
 
     /// Removes the group with all its consumers and pending entries.
-    pub(crate) fn remove(&self, records: &mut Records<'_>) -> Result<(), Stop> {
+    pub(crate) fn remove(mut self, records: &mut Records<'_>) -> Result<(), Stop> {
         let mut held = Vec::new();
         self.each_pending(records, (MIN, MAX), &mut |id, pending| {
-            held.push((pending.consumer, id));
+            held.push((pending.consumer, pending.rank(), id));
             Ok(ControlFlow::Continue(()))
         })?;
-        for (consumer, id) in held {
+        for (consumer, rank, id) in held {
             records.remove(Table::Pending, &key(self.number, &id.to_bytes()));
-            records.remove(Table::Held, &key(consumer, &id.to_bytes()));
+            self.leave_order(records, rank, id);
+            if consumer != NOBODY {
+                records.remove(Table::Held, &key(consumer, &id.to_bytes()));
+            }
         }
         for consumer in self.all_consumers(records)? {
             records.remove(Table::Consumers, &key(self.number, &consumer.name));
@@ -271,6 +286,11 @@ impl Group {
     /// Removes a consumer and its pending entries.
     pub(crate) fn remove_consumer(&mut self, records: &mut Records<'_>, consumer: &Consumer) -> Result<(), Stop> {
         for id in self.held_by(records, consumer, MIN, usize::MAX)? {
+            if self.has_claim_order()
+                && let Some(pending) = self.pending_at(records, id)?
+            {
+                self.leave_order(records, pending.rank(), id);
+            }
             records.remove(Table::Pending, &key(self.number, &id.to_bytes()));
             records.remove(Table::Held, &key(consumer.number, &id.to_bytes()));
         }
@@ -361,23 +381,117 @@ impl Group {
         was: Option<&Pending>,
         (delivered_ms, deliveries): (i64, u64),
     ) -> Result<(), Stop> {
-        match was {
-            Some(was) if was.is_at(consumer) => {}
-            was => {
-                match was {
-                    Some(was) => self.take_from_holder(records, id, was, None)?,
-                    None => {
-                        self.first_pending = if self.pending == 0 { id } else { self.first_pending.min(id) };
-                        self.pending += 1;
-                    }
-                }
-                consumer.pending += 1;
-                records.put(Table::Held, &key(consumer.number, &id.to_bytes()), Bytes::new());
+        if !was.is_some_and(|was| was.is_at(consumer)) {
+            was.map_or(Ok(()), |was| self.take_from_holder(records, id, was, None))?;
+            consumer.pending += 1;
+            records.put(Table::Held, &key(consumer.number, &id.to_bytes()), Bytes::new());
+        }
+        let (consumer, consumer_name) = (consumer.number, consumer.name.clone());
+        self.put_pending(records, id, was, Pending { consumer, consumer_name, delivered_ms, deliveries, turn: None });
+        Ok(())
+    }
+
+    /// Marks an entry as pending without a consumer. All nodes must know the [`ClaimOrder`].
+    pub(crate) fn release(
+        &mut self,
+        records: &mut Records<'_>,
+        id: StreamId,
+        was: Option<&Pending>,
+        deliveries: u64,
+    ) -> Result<(), Stop> {
+        self.count_turns();
+        was.map_or(Ok(()), |was| self.take_from_holder(records, id, was, None))?;
+        let pending =
+            Pending { consumer: NOBODY, consumer_name: Bytes::new(), delivered_ms: 0, deliveries, turn: None };
+        self.put_pending(records, id, was, pending);
+        Ok(())
+    }
+
+    /// Stores a pending entry with the next turn.
+    fn put_pending(&mut self, records: &mut Records<'_>, id: StreamId, was: Option<&Pending>, mut pending: Pending) {
+        if let Some(was) = was {
+            self.leave_order(records, was.rank(), id);
+        } else {
+            self.first_pending = if self.pending == 0 { id } else { self.first_pending.min(id) };
+            self.pending += 1;
+        }
+        if let Some(order) = &mut self.order {
+            pending.turn = Some(order.next_turn());
+            order.insert(records, self.number, pending.rank(), id);
+        }
+        records.put(Table::Pending, &key(self.number, &id.to_bytes()), pending.encode());
+    }
+
+    fn leave_order(&mut self, records: &mut Records<'_>, rank: Rank, id: StreamId) {
+        if let Some(order) = &mut self.order {
+            order.remove(records, self.number, rank, id);
+        }
+    }
+
+    /// Gives turns to further deliveries. All nodes must know the [`ClaimOrder`].
+    pub(super) fn count_turns(&mut self) {
+        self.order.get_or_insert_default();
+    }
+
+    pub(super) fn has_claim_order(&self) -> bool {
+        self.order.as_ref().is_some_and(ClaimOrder::is_built)
+    }
+
+    pub(super) fn build_claim_order(&mut self, records: &mut Records<'_>) -> Result<(), Stop> {
+        let ranks = self.ranks(records)?;
+        self.order.get_or_insert_default().build(records, self.number, ranks);
+        Ok(())
+    }
+
+    /// See [`ClaimOrder::each`]. The order must be built.
+    pub(super) fn each_claimable(
+        &mut self,
+        records: &Records<'_>,
+        until_ms: i64,
+        visit: &mut dyn FnMut(StreamId) -> Result<ControlFlow<()>, Stop>,
+    ) -> Result<(), Stop> {
+        self.order.as_mut().map_or(Ok(()), |order| order.each(records, self.number, until_ms, visit))
+    }
+
+    fn ranks(&self, records: &Records<'_>) -> Result<Vec<(Rank, StreamId)>, Stop> {
+        let mut ranks = Vec::new();
+        self.each_pending(records, (MIN, MAX), &mut |id, pending| {
+            ranks.push((pending.rank(), id));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(ranks)
+    }
+
+    /// Number of released entries.
+    pub(super) fn released(&self) -> u64 {
+        self.order.as_ref().map_or(0, ClaimOrder::released)
+    }
+
+    /// Those entries, in the order of their release.
+    pub(super) fn all_released(&self, records: &Records<'_>) -> Result<Vec<StreamId>, Stop> {
+        let mut ranks = if self.released() > 0 { self.ranks(records)? } else { Vec::new() };
+        ranks.sort_unstable();
+        Ok(ranks.into_iter().take(self.released() as usize).map(|(_, id)| id).collect())
+    }
+
+    /// No entry before this one is pending.
+    pub(super) fn pending_from(&self) -> StreamId {
+        if self.pending == 0 { MAX } else { self.first_pending }
+    }
+
+    /// Acknowledges entries, and stores the group. Returns the positions of the ids that were pending.
+    pub(crate) fn acknowledge(mut self, records: &mut Records<'_>, ids: &[StreamId]) -> Result<Vec<usize>, Stop> {
+        let mut positions = Vec::new();
+        for (at, id) in ids.iter().enumerate() {
+            if let Some(pending) = self.pending_at(records, *id)? {
+                self.settle(records, *id, &pending, None)?;
+                positions.push(at);
             }
         }
-        let record = encode(&[consumer.number, delivered_ms.cast_unsigned(), deliveries], &consumer.name);
-        records.put(Table::Pending, &key(self.number, &id.to_bytes()), record);
-        Ok(())
+        if !positions.is_empty() {
+            self.put(records)?;
+        }
+        Ok(positions)
     }
 
     /// Removes a pending entry. `at_hand` is a consumer whose record the caller stores later.
@@ -390,6 +504,7 @@ impl Group {
     ) -> Result<(), Stop> {
         records.remove(Table::Pending, &key(self.number, &id.to_bytes()));
         self.pending -= 1;
+        self.leave_order(records, was.rank(), id);
         self.first_went |= id == self.first_pending;
         self.take_from_holder(records, id, was, at_hand)
     }
@@ -401,6 +516,9 @@ impl Group {
         was: &Pending,
         at_hand: Option<&mut Consumer>,
     ) -> Result<(), Stop> {
+        if was.is_released() {
+            return Ok(());
+        }
         records.remove(Table::Held, &key(was.consumer, &id.to_bytes()));
         if let Some(holder) = at_hand.filter(|consumer| was.is_at(consumer)) {
             holder.pending -= 1;
@@ -425,8 +543,11 @@ impl Group {
 
     /// Number of entries that are not delivered yet, if known.
     pub(crate) fn lag(&self, totals: &Totals) -> Option<i64> {
-        if totals.added == 0 {
+        if totals.added == 0 || totals.entries == 0 {
             return Some(0);
+        }
+        if self.last_id.max(totals.deleted_id) < totals.first_id {
+            return Some(totals.entries.cast_signed());
         }
         let read = self.read.filter(|_| !totals.has_gap_from(self.last_id)).or_else(|| totals.read_up_to(self.last_id));
         read.map(|read| totals.added.wrapping_sub(read).cast_signed())

@@ -1,5 +1,6 @@
 //! The ids of entries: `ms-seq`, or only milliseconds.
 
+use bytes::Bytes;
 use dstore_rdb::{StreamId, parse_i64};
 
 use crate::stop::Stop;
@@ -61,6 +62,11 @@ pub(crate) fn parse_any(text: &[u8], seq: u64) -> Result<StreamId, Stop> {
         b"+" => Ok(MAX),
         _ => parse(text, seq),
     }
+}
+
+/// Parses a list of ids.
+pub(crate) fn parse_all(texts: &[Bytes]) -> Result<Vec<StreamId>, Stop> {
+    texts.iter().map(|text| parse(text, 0)).collect()
 }
 
 /// Parses the start of a range. `(` excludes the id itself.

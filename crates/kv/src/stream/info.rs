@@ -52,6 +52,8 @@ pub(crate) fn xinfo_stream(evaluation: &mut Evaluation<'_>, command: Command<'_>
         ("entries-added", count_of(totals.added)),
         ("recorded-first-entry-id", id_of(totals.first_id)),
     ];
+    let counts = stream.producers(evaluation)?.describe(stream.records.as_ref())?;
+    fields.extend(counts.map(|(name, count)| (name, count_of(count))));
     let groups = stream.all_groups()?;
     if let Some(count) = full {
         fields.push(("entries", Reply::Array(stream.entries((MIN, MAX), false, count, &mut room)?)));
@@ -85,6 +87,7 @@ fn describe_fully(stream: &Stream<'_>, group: &Group, count: u64, room: &mut Rep
         ("entries-read", maybe(group.read.map(u64::cast_signed))),
         ("lag", maybe(group.lag(&stream.totals))),
         ("pel-count", count_of(group.pending)),
+        ("nacked-count", count_of(group.released())),
         ("pending", Reply::Array(pending)),
         ("consumers", Reply::Array(consumers.collect::<Result<_, _>>()?)),
     ]))

@@ -12,20 +12,28 @@
 //!
 //! Nodes are the same as Redis's, entry for entry, since XTRIM with `~` removes whole nodes. An id has 16 bytes, and a node is named by its
 //! first id. The newest entries are stored in the head as a separate node, the *tail*, so XADD writes one record. A tail that becomes too
-//! long is moved to the record of the last node. A stream that fits into its tail has no other records, except for groups: see [`groups`].
+//! long is moved to the record of the last node. A stream that fits into its tail has no other records, except for [`groups`] and [`producers`].
 
 pub(crate) mod add;
+mod claim_order;
 pub(crate) mod claims;
 pub(crate) mod commands;
+pub(crate) mod delete;
 pub(crate) mod group_commands;
 pub(crate) mod groups;
+pub(crate) mod idempotence;
 pub(crate) mod ids;
 pub(crate) mod info;
 mod last;
 pub(crate) mod nodes;
 pub(crate) mod payload;
+mod producers;
 pub(crate) mod read;
+mod references;
+pub(crate) mod release;
+mod tables;
 mod totals;
+mod trim;
 
 use bytes::Bytes;
 use dstore_rdb::{StreamId, StreamNode, StreamNodeBuf};
@@ -34,9 +42,11 @@ use dstore_storage::layout::{Head, Kind};
 use self::groups::{Consumer, Group};
 use self::ids::MIN;
 use self::last::{Found, Last};
+use self::producers::{Producers, Window};
 use self::totals::Totals;
 use crate::collection::parts;
 use crate::collection::records::Records;
+use crate::errors;
 use crate::evaluation::{Evaluation, Slot};
 use crate::stop::Stop;
 use crate::value::Record;
@@ -56,6 +66,8 @@ pub(crate) struct Stream<'a> {
     pub(crate) expires_at_ms: Option<u64>,
     /// The version that it will get, if it was needed already.
     version: Option<u64>,
+    /// Whether all nodes know the records for the features of Redis 8.
+    has_redis_8: bool,
 }
 
 impl<'a> Stream<'a> {
@@ -68,7 +80,7 @@ impl<'a> Stream<'a> {
     /// The stream at a key, for changes; an empty one if there is none.
     pub(crate) fn open(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<Stream<'a>, Stop> {
         let slot = evaluation.open_as(Kind::Stream, key)?;
-        let Some(record) = slot.live() else { return Ok(Stream::new(slot)) };
+        let Some(record) = slot.live() else { return Ok(Stream::new(evaluation, slot)) };
         let (_, rest) = parts(&slot, record, evaluation)?;
         let generation = record.head.generation;
         let records = generation.map(|generation| Records::new(evaluation.view, slot.data_key(), generation));
@@ -76,15 +88,16 @@ impl<'a> Stream<'a> {
         let Some((totals, nodes, first_node, last)) = decode(&rest) else {
             return Err(Record::corrupt(slot.data_key()));
         };
-        let found = Found::default();
-        Ok(Stream { slot, totals, nodes, first_node, last, records, found, expires_at_ms, version: None })
+        let (found, has_redis_8) = (Found::default(), evaluation.context.state.features.has_redis_8);
+        Ok(Stream { slot, totals, nodes, first_node, last, records, found, expires_at_ms, version: None, has_redis_8 })
     }
 
     /// An empty stream that replaces the value in a slot.
-    pub(crate) fn new(slot: Slot) -> Stream<'a> {
+    pub(crate) fn new(evaluation: &Evaluation<'_>, slot: Slot) -> Stream<'a> {
+        let has_redis_8 = evaluation.context.state.features.has_redis_8;
         let (totals, found) = (Totals::default(), Found::default());
         let (last, records, expires_at_ms, version) = (None, None, None, None);
-        Stream { slot, totals, nodes: 0, first_node: MIN, last, records, found, expires_at_ms, version }
+        Stream { slot, totals, nodes: 0, first_node: MIN, last, records, found, expires_at_ms, version, has_redis_8 }
     }
 
     /// Whether the stream exists for clients already.
@@ -103,7 +116,9 @@ impl<'a> Stream<'a> {
 
     /// The group with this name.
     pub(crate) fn group(&self, name: &[u8]) -> Result<Option<Group>, Stop> {
-        self.records.as_ref().map_or(Ok(None), |records| Group::get(records, name))
+        let mut group = self.records.as_ref().map_or(Ok(None), |records| Group::get(records, name))?;
+        group.iter_mut().filter(|_| self.has_redis_8).for_each(Group::count_turns);
+        Ok(group)
     }
 
     /// All groups, ordered by name.
@@ -111,9 +126,27 @@ impl<'a> Stream<'a> {
         self.records.as_ref().map_or(Ok(Vec::new()), Group::all)
     }
 
-    /// Whether there are records besides the head.
-    fn has_records(&self) -> bool {
-        self.records.is_some()
+    fn needs_redis_8(&self) -> Result<(), Stop> {
+        if self.has_redis_8 { Ok(()) } else { Err(Stop::error(errors::NO_REDIS_8)) }
+    }
+
+    fn producers(&self, evaluation: &Evaluation<'_>) -> Result<Producers, Stop> {
+        Producers::read(self.records.as_ref(), evaluation.time_ms())
+    }
+
+    /// Prepares a stream that does not exist yet.
+    fn set_up(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+        if self.is_there() { Ok(()) } else { self.take_window_of_cluster(evaluation) }
+    }
+
+    /// A new stream keeps the window that the settings have at its creation.
+    fn take_window_of_cluster(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+        let limits = evaluation.context.limits;
+        let window = Window { duration_s: limits.stream_idmp_duration_s, messages_max: limits.stream_idmp_maxsize };
+        if window == Window::default() || !self.has_redis_8 {
+            return Ok(());
+        }
+        Producers::default().set_window(self.records_mut(evaluation), window)
     }
 
     /// The records of a stream with groups, for reading.
@@ -162,6 +195,15 @@ impl<'a> Stream<'a> {
         if let Some(records) = self.records {
             records.store(&mut evaluation.changes);
         }
+    }
+
+    /// The same, but if these are its first records, the head must name them and gets a new version.
+    fn store_records(self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+        if self.version.is_some() {
+            return self.store(evaluation);
+        }
+        self.store_groups(evaluation);
+        Ok(())
     }
 
     fn encode(&self) -> Vec<u8> {

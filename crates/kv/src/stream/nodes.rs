@@ -1,4 +1,4 @@
-//! The entries of a stream: lookup, insertion, deletion and trimming in its nodes.
+//! The entries of a stream: lookup, insertion and deletion in its nodes.
 
 use std::ops::{Bound, ControlFlow};
 
@@ -21,16 +21,7 @@ const TAIL_BYTES_MAX: usize = 512;
 pub(crate) type Visit<'v> = dyn FnMut(&StreamEntry<'_>) -> Result<ControlFlow<()>, Stop> + 'v;
 
 /// Called with the ids of a node in order. Returns whether to delete the entry, or stops.
-type Wanted<'w> = dyn FnMut(StreamId) -> ControlFlow<(), bool> + 'w;
-
-/// What XTRIM keeps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Keep {
-    /// This many entries.
-    Len(u64),
-    /// The entries from this id on.
-    From(StreamId),
-}
+pub(super) type Wanted<'w> = dyn FnMut(StreamId) -> ControlFlow<(), bool> + 'w;
 
 impl<'a> Stream<'a> {
     /// Number of nodes.
@@ -233,6 +224,11 @@ impl<'a> Stream<'a> {
         }
     }
 
+    /// Whether an entry exists.
+    pub(super) fn has(&self, id: StreamId) -> Result<bool, Stop> {
+        Ok(self.entry(id, |_| Ok(()))?.is_some())
+    }
+
     /// The id of the first or last entry.
     pub(crate) fn edge(&self, reverse: bool) -> Result<Option<StreamId>, Stop> {
         let mut found = None;
@@ -261,7 +257,12 @@ impl<'a> Stream<'a> {
     }
 
     /// Deletes entries of a node, from an id on. Returns the number deleted and the number left.
-    fn delete_in(&mut self, node: StreamId, from: StreamId, wanted: &mut Wanted<'_>) -> Result<(u64, u64), Stop> {
+    pub(super) fn delete_in(
+        &mut self,
+        node: StreamId,
+        from: StreamId,
+        wanted: &mut Wanted<'_>,
+    ) -> Result<(u64, u64), Stop> {
         *self.found.get_mut() = None;
         let last = self.last.as_ref().filter(|last| last.first_id() == node);
         let is_last = last.is_some();
@@ -289,7 +290,8 @@ impl<'a> Stream<'a> {
     }
 
     /// Removes a node with all its entries.
-    fn drop_node(&mut self, node: StreamId) -> Result<(), Stop> {
+    pub(super) fn drop_node(&mut self, node: StreamId) -> Result<(), Stop> {
+        *self.found.get_mut() = None;
         let last = self.last.as_ref().filter(|last| last.first_id() == node);
         let is_last = last.is_some();
         if last.is_none_or(Last::has_record)
@@ -314,54 +316,80 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    /// Removes the first entries: whole nodes, and with `exact` also a part of one; at most `limit` entries. Returns the number removed.
-    pub(crate) fn trim(&mut self, keep: Keep, exact: bool, limit: Option<u64>) -> Result<u64, Stop> {
-        let before = self.totals.entries;
-        while self.nodes > 0 {
-            let removed = before - self.totals.entries;
-            let excess = match keep {
-                Keep::Len(len) => self.totals.entries.saturating_sub(len),
-                Keep::From(_) => u64::MAX,
-            };
-            let node = self.first_node;
-            let last = self.last.as_ref().filter(|last| last.first_id() == node);
-            let record = if last.is_none_or(Last::has_record) { Some(self.node(node)?) } else { None };
-            let record = record.as_ref().map(|record| StreamNode::trusted(node, record));
-            let live = last.map_or_else(|| record.map_or(0, |record| record.counts().0), Last::live);
-            if excess == 0 || limit.is_some_and(|limit| removed + live > limit) {
-                break;
-            }
-            let goes = match keep {
-                Keep::Len(_) => live <= excess,
-                Keep::From(id) => {
-                    let last_id = last.and_then(|last| last.tail.as_node().last_id());
-                    last_id.or_else(|| record.and_then(StreamNode::last_id)).is_none_or(|last_id| last_id < id)
-                }
-            };
-            if goes {
-                self.totals.entries -= live;
-                self.drop_node(node)?;
-                continue;
-            }
-            if exact {
-                let mut left = excess;
-                self.delete_in(node, MIN, &mut |found| {
-                    if left == 0 || matches!(keep, Keep::From(id) if found >= id) {
-                        return ControlFlow::Break(());
-                    }
-                    left -= 1;
-                    ControlFlow::Continue(true)
-                })?;
-            }
-            break;
-        }
-        *self.found.get_mut() = None;
-        let removed = before - self.totals.entries;
-        if removed > 0 {
-            self.totals.first_id = self.edge(false)?.unwrap_or(MIN);
-        }
-        Ok(removed)
+    pub(super) fn first_node(&self) -> Option<StreamId> {
+        (self.nodes > 0).then_some(self.first_node)
     }
+
+    /// The first node with a higher id.
+    pub(super) fn node_after(&self, node: StreamId) -> Result<Option<StreamId>, Stop> {
+        let Some(last) = self.last.as_ref().map(Last::first_id).filter(|last| node < *last) else { return Ok(None) };
+        if node < self.first_node {
+            return Ok(Some(self.first_node));
+        }
+        let next = self.nearest((Bound::Excluded(node), Bound::Included(last)), Direction::Forward)?;
+        Ok(Some(next.map_or(last, |(first_id, _)| first_id)))
+    }
+
+    /// Calls `look` with the parts of a node: its record, its tail, or both.
+    pub(super) fn with_node<R>(&self, node: StreamId, look: impl FnOnce(&[StreamNode<'_>]) -> R) -> Result<R, Stop> {
+        Ok(match self.last.as_ref().filter(|last| last.first_id() == node) {
+            Some(last) if !last.has_record() => look(&[last.tail.as_node()]),
+            Some(last) => look(&[StreamNode::trusted(node, &self.node(node)?), last.tail.as_node()]),
+            None => look(&[StreamNode::trusted(node, &self.node(node)?)]),
+        })
+    }
+
+    /// Removes leading nodes in one scan, with at most `entries_max` entries and none from `end` on. It may leave one or two such nodes:
+    /// a node's entries are known to end before `end` only by the next record's key.
+    pub(super) fn drop_first_nodes(&mut self, end: StreamId, entries_max: u64) -> Result<(), Stop> {
+        let is_worth_it = self.nodes > 2 && self.first_node < end && entries_max > 0;
+        let Some(records) = self.records.as_mut().filter(|_| is_worth_it) else { return Ok(()) };
+        let (low, high) = (self.first_node.to_bytes(), end.to_bytes());
+        // Each node with the number of entries before it.
+        let (mut seen, mut entries) = (Vec::new(), 0);
+        records.scan(
+            Table::Nodes,
+            (Bound::Included(&low), Bound::Included(&high)),
+            Direction::Forward,
+            &mut |id, record| {
+                let id = id.try_into().map_or(MIN, StreamId::from_bytes);
+                seen.push((id, entries));
+                entries += StreamNode::trusted(id, record).counts().0;
+                if entries < entries_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            },
+        )?;
+        let Some((first_node, removed)) = seen.pop() else { return Ok(()) };
+        seen.iter().for_each(|(id, _)| records.remove(Table::Nodes, &id.to_bytes()));
+        *self.found.get_mut() = None;
+        (self.first_node, self.nodes) = (first_node, self.nodes - seen.len() as u64);
+        self.totals.entries -= removed;
+        Ok(())
+    }
+
+    /// Drops the marks of trimmed entries after an id, behind which no entry exists. New entries would not be in order with them.
+    pub(super) fn purge_after(&mut self, evaluation: &mut Evaluation<'a>, id: StreamId) -> Result<(), Stop> {
+        while let Some(node) = self.last.as_ref().map(Last::first_id) {
+            let purged = self.with_node(node, |parts| {
+                parts.iter().any(|part| part.last_id() > Some(id)).then(|| without_deleted(parts))
+            })?;
+            let Some(purged) = purged else { break };
+            self.drop_node(node)?;
+            if purged.as_node().counts().0 > 0 {
+                return self.add_node(evaluation, purged.as_node());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A node from its parts, without the marks of deleted entries.
+fn without_deleted(parts: &[StreamNode<'_>]) -> StreamNodeBuf {
+    let mut node = StreamNodeBuf::behind(parts[0]);
+    for entry in parts.iter().flat_map(|part| part.entries()) {
+        let fields: Vec<_> = entry.fields.map(|(name, value)| (name.text(), value.text())).collect();
+        node.push(entry.id, fields.iter().map(|(name, value)| (&name[..], &value[..])));
+    }
+    node
 }
 
 /// Visits the entries of a node between two ids. Returns whether to continue after the node.

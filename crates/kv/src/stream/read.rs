@@ -9,9 +9,9 @@ use dstore_resp::{CommandId, Reply};
 
 use super::commands::{parse_count, reply_of};
 use super::group_commands::said;
-use super::groups::Group;
+use super::groups::{Consumer, Group};
 use super::ids::{MAX, MIN, next, parse};
-use super::{Stream, id_of};
+use super::{Stream, count_of, id_of};
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
@@ -19,6 +19,9 @@ use crate::stop::Stop;
 
 /// The last-seen time of a waiting consumer is updated at most this often, not at every evaluation.
 const SEEN_AGAIN_MS: i64 = 1_000;
+
+/// Redis refuses a timeout whose end does not fit into 63 bits. Dates have 41.
+const TIMEOUT_MS_MAX: i64 = i64::MAX - (1 << 41);
 
 /// A request of XREAD or XREADGROUP.
 #[derive(Debug)]
@@ -34,6 +37,8 @@ pub(crate) struct Request<'a> {
     group: Option<(&'a Bytes, &'a Bytes)>,
     /// NOACK: delivered entries do not become pending.
     forgets: bool,
+    /// CLAIM: pending entries that are idle for so long come before new ones.
+    pub(crate) claim_idle_ms: Option<i64>,
 }
 
 /// Parses milliseconds; 0 means no limit.
@@ -41,8 +46,17 @@ fn parse_timeout(text: &[u8]) -> Result<Duration, Stop> {
     let ms = parse_i64(text).ok_or_else(|| Stop::error("ERR timeout is not an integer or out of range"))?;
     match u64::try_from(ms) {
         Err(_) => Err(Stop::error("ERR timeout is negative")),
+        Ok(_) if ms > TIMEOUT_MS_MAX => Err(Stop::error("ERR timeout is out of range")),
         Ok(0) => Ok(Duration::MAX),
         Ok(ms) => Ok(Duration::from_millis(ms)),
+    }
+}
+
+fn parse_idle(text: &[u8]) -> Result<i64, Stop> {
+    match parse_i64(text) {
+        Some(ms @ 0..) => Ok(ms),
+        Some(_) => Err(Stop::error("ERR min-idle-time must be a positive integer")),
+        None => Err(Stop::error("ERR min-idle-time is not an integer or out of range")),
     }
 }
 
@@ -50,7 +64,8 @@ impl<'a> Request<'a> {
     /// Parses the arguments of either command.
     pub(crate) fn parse(id: CommandId, args: &'a [Bytes]) -> Result<Request<'a>, Stop> {
         let is_group = id == CommandId::XReadGroup;
-        let mut request = Request { keys: &[], ids: &[], count: 0, block: None, group: None, forgets: false };
+        let mut request =
+            Request { keys: &[], ids: &[], count: 0, block: None, group: None, forgets: false, claim_idle_ms: None };
         let mut rest = &args[1..];
         while let Some((option, more)) = rest.split_first() {
             rest = more;
@@ -59,6 +74,8 @@ impl<'a> Request<'a> {
                 (b"COUNT", [count, more @ ..]) => (request.count, rest) = (parse_count(count)?, more),
                 (b"GROUP", [_, _, ..]) if !is_group => return Err(of_groups_alone("GROUP")),
                 (b"GROUP", [group, consumer, more @ ..]) => (request.group, rest) = (Some((group, consumer)), more),
+                (b"CLAIM", [_, ..]) if !is_group => return Err(of_groups_alone("CLAIM")),
+                (b"CLAIM", [idle, more @ ..]) => (request.claim_idle_ms, rest) = (Some(parse_idle(idle)?), more),
                 (b"NOACK", _) if !is_group => return Err(of_groups_alone("NOACK")),
                 (b"NOACK", _) => request.forgets = true,
                 (b"STREAMS", [_, ..]) => {
@@ -88,9 +105,16 @@ fn of_groups_alone(option: &str) -> Stop {
 }
 
 fn unbalanced(is_group: bool) -> Stop {
-    let (name, sign) = if is_group { ("xreadgroup", '>') } else { ("xread", '$') };
+    let (name, ids) = if is_group { ("xreadgroup", "ID or '>'") } else { ("xread", "ID, '+', or '$'") };
     Stop::Reply(Reply::error(format!(
-        "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{sign}' must be specified."
+        "ERR Unbalanced '{name}' list of streams: for each stream key an {ids} must be specified."
+    )))
+}
+
+fn meaningless(sign: char) -> Stop {
+    Stop::Reply(Reply::error(format!(
+        "ERR The {sign} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+         specifying a proper ID, or use the > ID to get new messages. The {sign} ID would just return an empty result set."
     )))
 }
 
@@ -105,21 +129,22 @@ pub(crate) fn xread(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let mut streams = Vec::with_capacity(request.keys.len());
     for (key, id) in request.keys.iter().zip(request.ids) {
         let stream = Stream::open(evaluation, key)?;
-        let behind = match &id[..] {
-            b"$" => stream.totals.last_id,
+        let from = match &id[..] {
+            b"$" => None,
+            b"+" => stream.edge(true)?,
             b">" => {
                 let text = "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> \
                     option.";
                 return Err(Stop::error(text));
             }
-            id => parse(id, 0)?,
+            id => next(parse(id, 0)?),
         };
-        streams.push((key, stream, behind));
+        streams.push((key, stream, from));
     }
     let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
-    for (key, stream, behind) in streams {
-        let Some(from) = next(behind).filter(|from| *from <= stream.totals.last_id) else { continue };
+    for (key, stream, from) in streams {
+        let Some(from) = from.filter(|from| *from <= stream.totals.last_id) else { continue };
         let entries = stream.entries((from, MAX), false, request.count, &mut room)?;
         if !entries.is_empty() {
             found.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
@@ -134,9 +159,9 @@ pub(crate) fn lastid(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     Ok(Reply::Array(ids.collect::<Result<_, Stop>>()?))
 }
 
-/// `XREADGROUP GROUP group consumer [COUNT n] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]`
+/// `XREADGROUP GROUP group consumer [COUNT n] [BLOCK ms] [CLAIM ms] [NOACK] STREAMS key [key ...] id [id ...]`
 pub(crate) fn xreadgroup(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let request = Request::parse(command.spec.id, command.args)?;
+    let mut request = Request::parse(command.spec.id, command.args)?;
     let Some((name, _)) = request.group else { return Err(Stop::error(errors::SYNTAX)) };
     // If a key is given twice, both parts of the request must see the same stream.
     let mut streams: Vec<(&Bytes, Stream<'_>)> = Vec::new();
@@ -152,12 +177,7 @@ pub(crate) fn xreadgroup(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
         }
         behind.push(match &id[..] {
             b">" => MAX,
-            b"$" => {
-                let text = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this \
-                    consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an \
-                    empty result set.";
-                return Err(Stop::error(text));
-            }
+            [sign @ (b'$' | b'+')] => return Err(meaningless(char::from(*sign))),
             id => parse(id, 0)?,
         });
     }
@@ -165,6 +185,8 @@ pub(crate) fn xreadgroup(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     let mut found = Vec::new();
     for (key, behind) in request.keys.iter().zip(behind) {
         let Some((_, stream)) = streams.iter_mut().find(|(known, _)| *known == key) else { continue };
+        // As in Redis, a read of history turns CLAIM off for the later streams too.
+        request.claim_idle_ms.take_if(|_| behind != MAX);
         if let Some(entries) = read_for(evaluation, &request, stream, behind, &mut room)? {
             found.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
         }
@@ -187,16 +209,17 @@ fn read_for<'a>(
     let known = group.consumer(stream.records()?, consumer_name)?;
     let seen_ms = known.map(|consumer| consumer.seen_ms);
     let mut consumer = stream.consumer(evaluation, &mut group, consumer_name)?;
+    let builds_order = request.claim_idle_ms.is_some() && !group.has_claim_order();
+    if builds_order {
+        stream.needs_redis_8()?;
+        group.build_claim_order(stream.of_groups())?;
+    }
     let entries = if behind == MAX {
-        let entries = read_new(stream, &mut group, request.count, room)?;
-        if !entries.is_empty() && !request.forgets {
-            consumer.active_ms = now_ms;
-            for (id, _) in &entries {
-                let was = group.pending_at(stream.records()?, *id)?;
-                group.deliver(stream.of_groups(), &mut consumer, *id, was.as_ref(), (now_ms, 1))?;
-            }
-        }
-        Some(entries.into_iter().map(|(_, reply)| reply).collect::<Vec<_>>()).filter(|entries| !entries.is_empty())
+        let mut delivery =
+            Delivery { request, stream, group: &mut group, consumer: &mut consumer, now_ms, entries: Vec::new() };
+        delivery.claim_idle(room)?;
+        delivery.read_new(room)?;
+        Some(delivery.entries).filter(|entries| !entries.is_empty())
     } else {
         let mut entries = Vec::new();
         let count = if request.count == 0 { usize::MAX } else { usize::try_from(request.count).unwrap_or(usize::MAX) };
@@ -204,7 +227,7 @@ fn read_for<'a>(
             let Some(pending) = group.pending_at(stream.records()?, id)? else { continue };
             let reply = stream.entry(id, |entry| reply_of(entry, room))?;
             if reply.is_some() {
-                let delivered = (now_ms, pending.deliveries.saturating_add(1));
+                let delivered = (now_ms, pending.next_deliveries());
                 group.deliver(stream.of_groups(), &mut consumer, id, Some(&pending), delivered)?;
             }
             entries.push(reply.unwrap_or_else(|| Reply::Array(vec![id_of(id), Reply::NullArray])));
@@ -212,7 +235,7 @@ fn read_for<'a>(
         Some(entries)
     };
     let waits = entries.is_none() && request.block.is_some();
-    if waits && seen_ms.is_some_and(|seen_ms| now_ms.saturating_sub(seen_ms) < SEEN_AGAIN_MS) {
+    if waits && !builds_order && seen_ms.is_some_and(|seen_ms| now_ms.saturating_sub(seen_ms) < SEEN_AGAIN_MS) {
         return Ok(None);
     }
     group.put_consumer(stream.of_groups(), &consumer);
@@ -220,19 +243,68 @@ fn read_for<'a>(
     Ok(entries)
 }
 
-/// Delivers the entries that are new to the group.
-fn read_new(
-    stream: &mut Stream<'_>,
-    group: &mut Group,
-    count: u64,
-    room: &mut ReplyRoom<'_>,
-) -> Result<Vec<(StreamId, Reply)>, Stop> {
-    let mut entries = Vec::new();
-    let Some(from) = next(group.last_id).filter(|from| *from <= stream.totals.last_id) else { return Ok(entries) };
-    stream.each(from, MAX, false, &mut |entry| {
-        entries.push((entry.id, reply_of(entry, room)?));
-        Ok(if entries.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
-    entries.iter().for_each(|(id, _)| group.advance(&stream.totals, *id));
-    Ok(entries)
+/// What a consumer gets from one stream for the id `>`.
+struct Delivery<'d, 'a> {
+    request: &'d Request<'d>,
+    stream: &'d mut Stream<'a>,
+    group: &'d mut Group,
+    consumer: &'d mut Consumer,
+    now_ms: i64,
+    entries: Vec<Reply>,
+}
+
+impl Delivery<'_, '_> {
+    /// How many more entries COUNT allows.
+    fn left(&self) -> u64 {
+        if self.request.count == 0 { u64::MAX } else { self.request.count - self.entries.len() as u64 }
+    }
+
+    /// With CLAIM, takes over idle pending entries. Deleted ones stay where they are.
+    fn claim_idle(&mut self, room: &mut ReplyRoom<'_>) -> Result<(), Stop> {
+        let Some(idle_ms) = self.request.claim_idle_ms else { return Ok(()) };
+        let (mut found, count, stream) = (Vec::new(), self.left(), &*self.stream);
+        self.group.each_claimable(stream.records()?, self.now_ms - idle_ms, &mut |id| {
+            found.extend(stream.entry(id, |entry| Ok((id, reply_of(entry, room)?)))?);
+            Ok(if found.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        for (id, reply) in found {
+            let records = self.stream.of_groups();
+            let Some(was) = self.group.pending_at(records, id)? else { continue };
+            self.group.deliver(records, self.consumer, id, Some(&was), (self.now_ms, was.next_deliveries()))?;
+            self.consumer.active_ms = self.now_ms;
+            self.push(reply, self.now_ms.saturating_sub(was.delivered_ms), was.deliveries);
+        }
+        Ok(())
+    }
+
+    /// Delivers the entries that are new to the group.
+    fn read_new(&mut self, room: &mut ReplyRoom<'_>) -> Result<(), Stop> {
+        let (mut found, count, totals) = (Vec::new(), self.left(), self.stream.totals);
+        let Some(from) = next(self.group.last_id).filter(|from| *from <= totals.last_id && count > 0) else {
+            return Ok(());
+        };
+        self.stream.each(from, MAX, false, &mut |entry| {
+            found.push((entry.id, reply_of(entry, room)?));
+            Ok(if found.len() as u64 == count { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        for (id, reply) in found {
+            self.group.advance(&totals, id);
+            if !self.request.forgets {
+                let records = self.stream.of_groups();
+                let was = self.group.pending_at(records, id)?;
+                self.group.deliver(records, self.consumer, id, was.as_ref(), (self.now_ms, 1))?;
+                self.consumer.active_ms = self.now_ms;
+            }
+            self.push(reply, 0, 0);
+        }
+        Ok(())
+    }
+
+    /// With CLAIM, an entry also tells its idle time and its earlier deliveries.
+    fn push(&mut self, mut entry: Reply, idle_ms: i64, deliveries: u64) {
+        if let (Reply::Array(parts), Some(_)) = (&mut entry, self.request.claim_idle_ms) {
+            parts.extend([Reply::Integer(idle_ms), count_of(deliveries)]);
+        }
+        self.entries.push(entry);
+    }
 }

@@ -1,4 +1,4 @@
-//! The same random requests about streams to us and to a real Valkey: the answers must be the same, but for times.
+//! The same random requests about streams to us and to Redis 8.8: the answers must be the same, but for times.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -31,6 +31,13 @@ impl Pair {
         !last.contains("\"41") && !last.contains("\"18446744073709551615")
     }
 
+    /// Whether an XADD fails after Redis has created its producer, which XINFO then counts for a moment.
+    fn leaves_empty_producer(&mut self, request: &[Bytes]) -> bool {
+        request[0] == "xadd"
+            && request.iter().any(|arg| arg.to_ascii_uppercase().starts_with(b"IDMP"))
+            && format!("{:?}", self.ours.run(&["kv.lastid".into(), request[1].clone()])).contains(&u64::MAX.to_string())
+    }
+
     /// Each side restores what the other has dumped.
     fn exchange(&mut self, key: &Bytes) {
         let (theirs, ours) = self.both(&[Bytes::from_static(b"dump"), key.clone()]);
@@ -43,11 +50,20 @@ impl Pair {
         let taken = self.theirs.pipeline(&[&restore(ours)]).remove(0);
         assert_eq!(taken, Answer::Line("+OK".into()), "our payload of {key:?} is taken there");
         assert_eq!(answer_of(&self.ours.run(&restore(theirs)), ProtocolVersion::Resp2), taken, "and theirs here");
+        self.compare_key(&String::from_utf8_lossy(key), "an exchange of payloads");
+        // A payload lacks the order of deliveries within a millisecond, and the two sides have other milliseconds.
+        self.both(&restore(ours));
+    }
+
+    fn compare_key(&mut self, key: &str, after: &str) {
+        let question = words(&format!("xinfo stream {key} full count 0"));
+        let (theirs, ours) = self.both(&question);
+        assert_eq!(without_times(&question, &theirs), without_times(&question, &ours), "{key} after {after}");
     }
 }
 
 fn compare(span_ms: u64, node_entries: u64, seed: u64, requests: u64) {
-    let server = RedisServer::start_valkey();
+    let server = RedisServer::start().unwrap();
     let mut pair = Pair { theirs: server.connect(), ours: Store::new(1_000_000) };
     pair.ours.limits.stream_node_max_entries = node_entries;
     pair.theirs.pipeline(&[&words(&format!("config set stream-node-max-entries {node_entries}"))]);
@@ -64,7 +80,7 @@ fn compare(span_ms: u64, node_entries: u64, seed: u64, requests: u64) {
         let described = format!("request {number} of KV_SEED={seed}, {span_ms} ms: {request:?}");
         if request[0] == "restore" {
             pair.exchange(&request[1]);
-        } else {
+        } else if !pair.leaves_empty_producer(&request) {
             let (theirs, ours) = pair.both(&request);
             assert_eq!(without_times(&request, &theirs), without_times(&request, &ours), "{described}");
             generator.note(&request, &theirs);
@@ -75,23 +91,65 @@ fn compare(span_ms: u64, node_entries: u64, seed: u64, requests: u64) {
         }
         if number % 50 == 0 {
             pair.ours.data.check(false);
-            for key in KEYS {
-                let question = words(&format!("xinfo stream {key} full count 0"));
-                let (theirs, ours) = pair.both(&question);
-                let settled = [theirs, ours].map(|answer| without_times(&question, &answer));
-                assert_eq!(settled[0], settled[1], "{key} after {described}");
-            }
+            KEYS.iter().for_each(|key| pair.compare_key(key, &described));
         }
     }
-    assert!(given.len() > 18 && given.values().all(|count| *count >= requests / 1_000), "{given:?}");
+    assert!(given.len() > 23 && given.values().all(|count| *count >= requests / 1_000), "{given:?}");
 }
 
 #[test]
-fn answers_about_short_streams_are_those_of_valkey() {
+fn answers_about_short_streams_are_those_of_redis() {
     compare(20, 10, setting("KV_SEED", 1), setting("KV_DIFFERENTIAL", REQUESTS));
 }
 
 #[test]
-fn answers_about_long_streams_are_those_of_valkey() {
+fn answers_about_long_streams_are_those_of_redis() {
     compare(400, 100, setting("KV_SEED", 1), setting("KV_DIFFERENTIAL", REQUESTS));
+}
+
+#[test]
+fn trimming_many_nodes_removes_what_redis_removes() {
+    let server = RedisServer::start().unwrap();
+    let mut pair = Pair { theirs: server.connect(), ours: Store::new(1_000_000) };
+    pair.ours.limits.stream_node_max_entries = 3;
+    pair.theirs.pipeline(&[&words("config set stream-node-max-entries 3")]);
+    let mut random = Random(setting("KV_SEED", 1));
+    (1..=40).for_each(|ms| _ = pair.both(&words(&format!("xadd full {ms} a 1"))));
+    for _ in 0..setting("KV_DIFFERENTIAL", REQUESTS) / 100 {
+        let mut lines = vec!["copy full x replace".to_owned()];
+        for group in ["g", "h"] {
+            let [read, one, other, deleted] = [(); 4].map(|()| random.below(44));
+            lines.push(format!("xgroup create x {group} {}", 15 + read));
+            lines.push(format!("xclaim x {group} c 0 {one} {other} FORCE"));
+            lines.push(format!("xdel x {deleted}"));
+        }
+        for _ in 0..2 {
+            let (keep, strategy) = (random.pick(&["MAXLEN", "MINID"]), random.pick(&["KEEPREF", "DELREF", "ACKED"]));
+            let threshold = random.pick(&["#", "~ #", "~ # LIMIT 14"]).replace('#', &random.below(44).to_string());
+            lines.push(format!("xtrim x {keep} {threshold} {strategy}"));
+        }
+        for line in &lines {
+            let (theirs, ours) = pair.both(&words(line));
+            assert_eq!(theirs, ours, "{line} of {lines:?}");
+        }
+        pair.compare_key("x", &lines.join("; "));
+    }
+}
+
+#[test]
+fn valkey_takes_a_payload_without_its_extras() {
+    let server = RedisServer::start_valkey();
+    let mut pair = Pair { theirs: server.connect(), ours: Store::new(1_000_000) };
+    (0..3).for_each(|message| _ = pair.ours.run(&words(&format!("xadd x IDMP p {message} * a 1"))));
+    // The second group has a consumer with the empty name already.
+    for (group, consumer) in [("g", "c"), ("h", "")] {
+        pair.ours.run(&words(&format!("xgroup create x {group} 0")));
+        pair.ours.run(&words(&format!("xreadgroup GROUP {group} {consumer} STREAMS x >")));
+        pair.ours.run(&words(&format!("xnack x {group} FAIL IDS 1 1000000-1")));
+    }
+    let dumped = answer_of(&pair.ours.run(&words("dump x")), ProtocolVersion::Resp2);
+    let plain = dstore_rdb::without_stream_extras(dumped.bulk()).unwrap();
+    let restore = [words("restore x 0"), vec![plain.into()]].concat();
+    let answers = pair.theirs.pipeline(&[&restore, &words("xpending x g - + 9 "), &words("xpending x h - + 9 ")]);
+    assert_eq!((answers[1].array().len(), answers[2].array().len()), (1, 3), "{answers:?}");
 }

@@ -255,9 +255,9 @@ fn show_reply(reply: &Reply) -> String {
         Reply::Error(text) => format!("(error) {}", text.escape_ascii()).replace("\\'", "'"),
         Reply::Integer(value) => format!("(integer) {value}"),
         Reply::Bulk(bytes) => quote(bytes),
-        Reply::Null => "(nil)".to_owned(),
+        Reply::Null | Reply::NullArray => "(nil)".to_owned(),
         Reply::Array(replies) => format!("[{}]", replies.iter().map(show_reply).collect::<Vec<_>>().join(", ")),
-        Reply::Map(pairs) => {
+        Reply::Map(pairs) | Reply::Named(pairs) => {
             let pair = |(key, value): &(Reply, Reply)| format!("{}: {}", show_reply(key), show_reply(value));
             format!("{{{}}}", pairs.iter().map(pair).collect::<Vec<_>>().join(", "))
         }

@@ -267,3 +267,59 @@ fn streams_are_not_written_while_a_node_does_not_know_them() {
     }
     run(&mut store, "hset hash field value");
 }
+
+#[test]
+fn a_trim_costs_nodes_and_a_few_scans() {
+    let mut store = stream(5_000);
+    run(&mut store, "xgroup CREATE x g $");
+    for line in ["MAXLEN 3750", "MINID 1-2500", "MAXLEN 1250 ACKED", "MINID 1-4990 DELREF"] {
+        let (reads, writes, scans) = cost(&mut store, &format!("xtrim x {line}"));
+        assert!(reads < 30 && writes < 16 && scans.len() < 6, "{line}: {reads}, {writes}, {}", scans.len());
+    }
+}
+
+#[test]
+fn a_claim_reads_only_what_it_takes_and_its_index_goes_with_the_group() {
+    let mut store = stream(500);
+    let records = store.data.0.len();
+    run(&mut store, "xgroup CREATE x g 0");
+    run(&mut store, "xreadgroup GROUP g c STREAMS x >");
+    let claim = "xreadgroup GROUP g d CLAIM 500 COUNT 1 STREAMS x >";
+    assert_eq!(run(&mut store, claim), "NullArray");
+    assert!(cost(&mut store, claim).0 < 8);
+    run(&mut store, "xnack x g FAIL IDS 2 1-400 1-300");
+    assert!(cost(&mut store, claim).0 < 12);
+    run(&mut store, "xgroup DELCONSUMER x g d");
+    run(&mut store, "xgroup DESTROY x g");
+    assert_eq!(store.data.0.len(), records);
+}
+
+#[test]
+fn producers_that_have_ended_leave_no_records() {
+    let mut store = Store::new(1_000);
+    for producer in 0..1_000 {
+        store.now_ms += 10_000;
+        store.run(&words(&format!("xadd x IDMP {producer} message MAXLEN 0 * a 1")));
+        assert!(store.data.0.len() < 150, "{} records", store.data.0.len());
+    }
+}
+
+#[test]
+fn groups_keep_their_old_records_until_all_nodes_know_the_new() {
+    let mut store = stream(2);
+    store.state.features.has_redis_8 = false;
+    run(&mut store, "xgroup CREATE x g 0");
+    run(&mut store, "xreadgroup GROUP g c STREAMS x >");
+    let lengths: Vec<usize> = store.data.0.values().map(Bytes::len).collect();
+    assert!(lengths.ends_with(&[64, 32, 25, 25, 0, 0]), "{lengths:?}");
+    let new = [
+        "xadd x IDMP p 1 * a 1",
+        "xcfgset x IDMP-MAXSIZE 1",
+        "xnack x g FAIL IDS 1 1-2",
+        "xreadgroup GROUP g d CLAIM 0 STREAMS x >",
+    ];
+    new.iter().for_each(|line| assert!(run(&mut store, line).starts_with("Error"), "{line}"));
+    store.state.features.has_redis_8 = true;
+    let [.., claimed] = new.map(|line| run(&mut store, line));
+    assert!(claimed.find("1-2").unwrap() < claimed.find("1-1").unwrap(), "{claimed}");
+}

@@ -26,6 +26,7 @@ mod placement;
 mod range_operations;
 mod recovery;
 mod scripts;
+mod settings;
 mod sweeps;
 mod thread_reads;
 mod transactions;

@@ -195,3 +195,35 @@ fn whoever_waits_keeps_his_place_when_another_node_leads() {
     let expected = [(others[0], 1), (others[1], 2), (others[0], 3)];
     assert_eq!(found, expected.map(|(node, element)| (node, format!("*2 $1 q $1 {element}"))));
 }
+
+#[test]
+fn a_consumer_whose_stream_expires_gets_an_error() {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    driver.settle(client, "XGROUP CREATE x g $ MKSTREAM");
+    driver.settle(client, "PEXPIRE x 50");
+    let consumer = waiting(&mut driver, "XREADGROUP GROUP g c BLOCK 0 STREAMS x >");
+    let reader = waiting(&mut driver, "XREAD BLOCK 0 STREAMS x +");
+    driver.pass(200);
+    driver.sync_all();
+    assert!(driver.replies(consumer).starts_with("-NOGROUP"));
+    driver.settle(client, "XADD x 1 f v");
+    assert_eq!(driver.replies(reader), "*1 *2 $1 x *1 *2 $3 1-0 *2 $1 f $1 v");
+}
+
+#[test]
+fn a_blocked_claim_gets_what_becomes_idle_or_is_released() {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    for line in ["XADD x 1 f v", "XGROUP CREATE x g 0", "XREADGROUP GROUP g c STREAMS x >"] {
+        driver.settle(client, line);
+    }
+    let [first, second] = [(); 2].map(|()| waiting(&mut driver, "XREADGROUP GROUP g d BLOCK 0 CLAIM 300 STREAMS x >"));
+    for expected in ["", "", "*1 *2 $1 x *1 *4 $3 1-0 *2 $1 f $1 v :300 :1"] {
+        driver.pass(100);
+        driver.sync_all();
+        assert_eq!([driver.replies(first), driver.replies(second)], [expected, ""]);
+    }
+    driver.settle(client, "XNACK x g FAIL IDS 1 1");
+    assert!(driver.replies(second).ends_with(" :2"));
+}

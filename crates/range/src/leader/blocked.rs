@@ -19,9 +19,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
+use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::Change;
+use dstore_kv::{Change, claim_interval, releasing_stream};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::layout::key;
@@ -43,6 +44,10 @@ pub(super) struct BlockedClients {
     keys: BTreeMap<Bytes, BTreeSet<Place>>,
     /// Of the clients that have one.
     deadlines: BTreeSet<(Time, Place)>,
+    /// The clients of XREADGROUP CLAIM, by their [`claim_interval`]. One timer serves them all.
+    claimers: BTreeSet<(Duration, Token)>,
+    /// When their keys were last marked as ready.
+    claimed_at: Time,
     /// Keys that clients wait for and that were written since, each once.
     ready: VecDeque<Bytes>,
     is_ready: BTreeSet<Bytes>,
@@ -60,6 +65,7 @@ struct Client {
     deadline: Time,
     keys: Vec<Bytes>,
     is_of_group: bool,
+    claim_interval: Option<Duration>,
     /// The reply after a timeout.
     nothing: Reply,
     /// What it found at its last evaluation, and the number of changes until then.
@@ -99,7 +105,8 @@ impl BlockedClients {
                     of_groups.filter_map(|client| client.keys.first()).filter(is_meant).cloned().collect();
                 keys.iter().for_each(|key| self.signal(key));
             }
-            Change::Sub { .. } => {}
+            Change::Sub { .. } if self.claimers.is_empty() => {}
+            Change::Sub { .. } => releasing_stream(change).iter().for_each(|key| self.signal(key)),
         }
     }
 
@@ -115,7 +122,33 @@ impl BlockedClients {
 
     /// The earliest deadline of a waiting client.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.deadlines.first().map(|(end, _)| *end)
+        self.deadlines.first().map(|(end, _)| *end).into_iter().chain(self.next_claim()).min()
+    }
+
+    fn next_claim(&self) -> Option<Time> {
+        self.claimers.first().map(|(interval, _)| self.claimed_at + *interval)
+    }
+
+    /// Has a client that is in line evaluated again at least at this interval.
+    pub(super) fn set_claim_interval(&mut self, now: Time, token: Token, interval: Option<Duration>) {
+        let Some((client, interval)) = self.clients.get_mut(&token).zip(interval) else { return };
+        if self.claimers.is_empty() {
+            self.claimed_at = now;
+        }
+        client.claim_interval = Some(interval);
+        self.claimers.insert((interval, token));
+    }
+
+    /// Marks the keys of such clients as ready, if it is time. Not while others are ready: the last in a long line would starve.
+    pub(super) fn signal_claimers(&mut self, now: Time) {
+        if self.next_claim().is_none_or(|next| now < next) {
+            return;
+        }
+        self.claimed_at = now;
+        if !self.has_ready_keys() {
+            let keys = self.claimers.iter().filter_map(|(_, token)| self.clients[token].keys.first());
+            keys.cloned().collect::<BTreeSet<Bytes>>().iter().for_each(|key| self.signal(key));
+        }
     }
 
     pub(super) fn prefetches(&mut self) -> &mut Prefetches {
@@ -141,10 +174,15 @@ impl BlockedClients {
         mark!(ClientLinesUp);
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
         let (deadline, is_of_group) = (arrived + wait.timeout, command.spec.id == CommandId::XReadGroup);
+        let interval = claim_interval(command.spec, &command.args);
         // It replaces an earlier copy.
         scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
         let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
-        self.insert(token, Client { arrived, deadline, keys, is_of_group, nothing, found: None, remote: None });
+        self.insert(
+            token,
+            Client { arrived, deadline, keys, is_of_group, nothing, found: None, remote: None, claim_interval: None },
+        );
+        self.set_claim_interval(now, token, interval);
         None
     }
 
@@ -152,7 +190,10 @@ impl BlockedClients {
     pub(super) fn block_remote(&mut self, (arrived, token): Place, keys: Vec<Bytes>, subject: Subject, kind: u32) {
         let (found, remote) = (Some((self.changes, Found::NothingForItself)), Some((subject, kind)));
         let (deadline, is_of_group, nothing) = (Time::FAR_FUTURE, kind == 0, Reply::Null);
-        self.insert(token, Client { arrived, deadline, keys, is_of_group, nothing, found, remote });
+        self.insert(
+            token,
+            Client { arrived, deadline, keys, is_of_group, nothing, found, remote, claim_interval: None },
+        );
     }
 
     /// The wait of such a client, the kind of key that it needs, and its keys.
@@ -192,6 +233,9 @@ impl BlockedClients {
                     self.keys.remove(key);
                 }
             }
+        }
+        if let Some(interval) = client.claim_interval {
+            self.claimers.remove(&(interval, token));
         }
         self.deadlines.remove(&(client.deadline, place));
         Some(client)

@@ -295,6 +295,7 @@ impl Leader {
                 self.sweeper.hurry(now.mono);
             }
         }
+        self.blocked.signal_claimers(now.mono);
         let until = if planted!(replica, EndWaitsEarly) { Time::FAR_FUTURE } else { now.mono };
         while let Some(token) = self.blocked.timed_out(until) {
             self.unblock(now, token, None, replica, scheduler);

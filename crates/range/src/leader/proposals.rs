@@ -56,9 +56,10 @@ pub(crate) struct Proposals {
     effects: Vec<WriteOp>,
     /// The connection whose command is being evaluated.
     writer: Option<Origin>,
-    /// The watched prefixes, and those with new changes; see [`Feeds::add`].
+    /// The watched prefixes; see [`Feeds::add`].
     feeds: Feeds,
-    fed_prefixes: Vec<Bytes>,
+    /// Those with new changes, and swept keys: clients may wait for them.
+    to_signal: Vec<Bytes>,
     /// Keys changed since [`Proposals::track_changes`].
     changed: Option<KeySet>,
     /// If the key space is cut: what the range owns in log order, and what it has changed lately.
@@ -121,7 +122,7 @@ impl Proposals {
             effects: Vec::new(),
             writer: None,
             feeds: Feeds::default(),
-            fed_prefixes: Vec::new(),
+            to_signal: Vec::new(),
             changed: None,
             shard: None,
             last_version: 0,
@@ -349,6 +350,10 @@ impl Proposals {
         let (versions, bytes) = self.feed(&mut effects, 0, replica.id());
         let fits = bytes <= self.entry_bytes_max;
         if fits {
+            // A consumer that is blocked on an expired stream must get its error.
+            let removed =
+                effects.iter().filter_map(|op| if let WriteOp::Delete { key } = op { Some(key) } else { None });
+            self.to_signal.extend(removed.cloned());
             self.add(effects.into_iter(), versions, replica).messages.extend(messages);
         }
         Ok(fits)
@@ -379,7 +384,7 @@ impl Proposals {
                 None if self.shard.is_some() => FeedVersions::starting_at(first).add(&self.feeds, range, effects),
                 None => self.feeds.add(effects, first),
             };
-            self.fed_prefixes.extend(prefixes);
+            self.to_signal.extend(prefixes);
             versions += more;
         }
         (versions, effects.iter().map(entry::encoded_len).sum())
@@ -430,11 +435,11 @@ impl Proposals {
         Ok(())
     }
 
-    /// Marks the watched prefixes with new changes as ready for their blocked clients.
+    /// Marks the watched prefixes with new changes, and swept keys, as ready for their blocked clients.
     #[inline]
     pub(super) fn signal_feeds(&mut self, blocked: &mut BlockedClients) {
-        if !self.fed_prefixes.is_empty() {
-            self.fed_prefixes.drain(..).for_each(|prefix| blocked.signal(&prefix));
+        if !self.to_signal.is_empty() {
+            self.to_signal.drain(..).for_each(|prefix| blocked.signal(&prefix));
         }
     }
 

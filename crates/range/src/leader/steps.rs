@@ -542,6 +542,8 @@ impl Leader {
         let arrived = Time::from_nanos(now.mono.as_nanos().saturating_sub(wait.waited_us.saturating_mul(1000)));
         let token = scheduler.next_token();
         self.blocked.block_remote((arrived, token), wait.keys, subject, wait.kind);
+        let interval = wait.claim_interval_ms.map(|ms| Duration::from_millis(ms.max(1).into()));
+        self.blocked.set_claim_interval(now.mono, token, interval);
         self.holds.set(now.mono, subject, HoldState::Blocked(token));
         Response::Nothing
     }

@@ -429,11 +429,19 @@ impl Transaction {
             _ if command.spec.id == CommandId::XRead => Kind::Stream as u32,
             _ => 0,
         };
+        let claim_interval_ms =
+            dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
         let waited_us = context.now.since(self.item().arrived).as_micros() as u64;
         for (party, (locks, part)) in parties.iter().zip(draft.parts.values_mut()) {
             let keys =
                 names.iter().map(|name| key::encode(command.db, name)).filter(|key| locks.reads.has(key)).collect();
-            let wait = Wait { part: Part { changes: Vec::new(), ..std::mem::take(part) }, keys, kind, waited_us };
+            let wait = Wait {
+                part: Part { changes: Vec::new(), ..std::mem::take(part) },
+                keys,
+                kind,
+                waited_us,
+                claim_interval_ms,
+            };
             self.holding.ask(*party, Action::Wait(wait.into()), &mut context.post);
         }
         (self.phase, self.blocking.has_found_nothing) = (Phase::Blocked, true);

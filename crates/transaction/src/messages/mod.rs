@@ -313,6 +313,9 @@ pub struct Wait {
     /// How long it has waited. This keeps its place among the blocked clients.
     #[prost(uint64, tag = "4")]
     pub waited_us: u64,
+    /// For XREADGROUP CLAIM: it gets a turn after this time, also without a write.
+    #[prost(uint32, optional, tag = "5")]
+    pub claim_interval_ms: Option<u32>,
 }
 
 /// A blocked KV.WATCH.

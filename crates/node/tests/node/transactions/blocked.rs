@@ -159,3 +159,31 @@ fn all_readers_of_two_streams_get_a_new_entry() {
     run(cluster, 1, "XADD z 2-1 f new");
     assert_eq!(replies(cluster, 3, 3), ["*1 *2 $1 z *1 *2 $3 2-1 *2 $1 f $3 new"; 3]);
 }
+
+#[test]
+fn a_consumer_of_two_streams_notices_idle_entries_and_expiry() {
+    let cluster = &mut cut_cluster();
+    run(
+        cluster,
+        1,
+        "XGROUP CREATE a g $ MKSTREAM; XADD z 1-1 f v; XGROUP CREATE z g 0; XREADGROUP GROUP g c STREAMS z >",
+    );
+    begin(cluster, 3, "XREADGROUP GROUP g d BLOCK 0 CLAIM 1000 STREAMS a z > >");
+    cluster.pass(10);
+    assert_eq!(cluster.take_replies(3), [""; 0]);
+    assert!(replies(cluster, 3, 1)[0].starts_with("*1 *2 $1 z *1 *4 $3 1-1"));
+    run(cluster, 1, "PEXPIRE z 500");
+    begin(cluster, 3, "XREADGROUP GROUP g d BLOCK 0 STREAMS a z > >");
+    assert!(replies(cluster, 3, 1)[0].starts_with("-NOGROUP"));
+}
+
+#[test]
+fn a_setting_holds_for_the_streams_of_all_ranges() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 3, "CONFIG SET stream-node-max-entries 1");
+    run(cluster, 2, "XADD a 1 f v; XADD a 2 f v; XADD z 1 f v; XADD z 2 f v");
+    for key in ["a", "z"] {
+        begin(cluster, 1, &format!("XTRIM {key} MAXLEN ~ 1"));
+        assert_eq!(replies(cluster, 1, 1), [":1"]);
+    }
+}
