@@ -21,12 +21,14 @@ fn large_values_are_copied_compared_and_repaired_in_pieces() {
     Client::connect(pair.redis.address(), PATIENCE).unwrap().call(&[b"EVAL", FILL.as_bytes(), b"0"]).unwrap();
     pair.source(
         "SETRANGE string 1048575 x; EXPIRE string 3600; EXPIRE list 3600; HEXPIRE hash 3600 FIELDS 2 7 250; XGROUP CREATE stream g 0; \
-         XREADGROUP GROUP g c COUNT 40 STREAMS stream >; XDEL stream 2-1; XNACK stream g FAIL IDS 1 3-1",
+         XREADGROUP GROUP g c COUNT 40 STREAMS stream >; XDEL stream 2-1; XNACK stream g FAIL IDS 1 3-1; XCFGSET stream IDMP-MAXSIZE 7",
     );
     // A refused DUMP is also what a value gets that is too large for one reply.
     pair.node("ACL SETUSER default -dump");
     let import = pair.follow();
     assert!(!import.output.contains("repaired"), "{}", import.output);
+    let info = pair.node("XINFO STREAM stream FULL COUNT 1");
+    ["nacked-count 1", "idmp-maxsize 7"].iter().for_each(|field| assert_has(&info, field));
     pair.node(
         "LSET list 299 x; SPOP set; ZPOPMAX zset; HPERSIST hash FIELDS 1 250; XACK stream g 39-1; SETRANGE string 9 x",
     );
@@ -35,6 +37,22 @@ fn large_values_are_copied_compared_and_repaired_in_pieces() {
     let output = import.switch();
     assert_eq!(output.matches("repaired").count(), 6, "{output}");
     pair.compare();
+}
+
+#[test]
+fn the_stream_commands_of_redis_8_are_followed_without_repairs() {
+    let pair = Pair::new("streams", &[], &[]);
+    pair.source("XADD x 1 f v; XADD x 2 f v; XADD x 3 f v; XADD x 4 f v; XCFGSET x IDMP-DURATION 3600; XADD x IDMPAUTO p * f early");
+    let import = pair.follow();
+    let again = "XADD x IDMPAUTO p * f early; XADD x IDMP p m MAXLEN ~ 99 LIMIT 5 * f v; XADD x IDMPAUTO p * f late";
+    pair.source(&format!(
+        "{again}; {again}; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XNACK x g SILENT IDS 2 4 3; \
+         XREADGROUP GROUP g d CLAIM 60000 COUNT 1 STREAMS x >; XACKDEL x g ACKED IDS 1 1; XDELEX x DELREF IDS 1 2"
+    ));
+    let expected = pair.source(&format!("{again}; XPENDING x g"));
+    let output = import.switch();
+    assert!(!output.contains("repaired") && !output.contains("refused"), "{output}");
+    assert_eq!(pair.node(&format!("{again}; XPENDING x g")), expected);
 }
 
 #[test]

@@ -107,7 +107,7 @@ impl Digest {
                 self.add_any(Kind::Stream, (self.group, id.to_bytes(), deliveries))
             }
             StreamPart::Consumers(_) => {}
-            // In the cluster, the empty name stands for no consumer.
+            // XPENDING shows the empty name for no consumer too.
             StreamPart::Consumer { name, .. } => self.consumer = (!name.is(b"")).then(|| hash(&*name.text())),
             StreamPart::Owned(id) => {
                 if let Some(consumer) = self.consumer {

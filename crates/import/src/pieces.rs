@@ -4,7 +4,9 @@ use std::path::Path;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use dstore_rdb::{Dialect, Element, Kind, Packing, ScoreText, Shape, StreamId, StreamPart, ValueWriter, seal_payload};
+use dstore_rdb::{
+    Dialect, Element, Kind, Packing, ScoreText, Shape, StreamExtras, StreamId, StreamPart, ValueWriter, seal_payload,
+};
 
 use crate::command::{Command, Key};
 use crate::records::Records;
@@ -68,11 +70,14 @@ impl Pieces {
     }
 
     /// Passes on the remaining commands.
-    pub(crate) fn finish(self, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub(crate) fn finish(self, extras: Option<StreamExtras>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
         sink(self.open)?;
         let Some(Stream { entries, writer, mut groups, .. }) = self.stream else { return Ok(()) };
         let version = writer.finish(&mut groups);
         seal_payload(&mut groups, version);
+        if let Some(extras) = extras {
+            groups = extras.add_to(&groups)?;
+        }
         sink(self.key.command("RESTORE", &[b"0", &groups]))?;
         entries.read()?.try_for_each(|command| sink(command?))
     }
@@ -140,7 +145,7 @@ mod tests {
         let mut pieces =
             Pieces::new(&Key { database: 0, name: "k".into() }, kind, &std::env::temp_dir(), 1 << 20).unwrap();
         elements.iter().for_each(|element| pieces.add(*element, &mut sink).unwrap());
-        pieces.finish(&mut sink).unwrap();
+        pieces.finish(None, &mut sink).unwrap();
         commands
     }
 

@@ -69,7 +69,7 @@ fn rewrite(args: &mut Vec<Bytes>, deadlines: &Deadlines) -> Option<()> {
             let fields_at = move_fields_last(args, if name == b"HSETEX" { 2 } else { 1 })?;
             rewrite_option(&mut args[2..fields_at], of_field)
         }
-        b"XNACK" => claim_for(args).map(|claim| *args = claim),
+        b"XADD" | b"XTRIM" => rewrite_stream_options(args),
         _ => None,
     }
 }
@@ -109,21 +109,24 @@ fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
     Some(at + options)
 }
 
-/// `XNACK key group mode IDS n id ... [RETRYCOUNT n] [FORCE]` as a claim by the consumer with the empty name.
-fn claim_for(args: &[Bytes]) -> Option<Vec<Bytes>> {
-    let [_, key, group, mode, word, count, rest @ ..] = args else { return None };
-    let options = rest.get(number::<usize>(count)?..).filter(|_| is_any(word, &["IDS"]))?;
-    let has = |name| options.iter().any(|option| is_any(option, &[name]));
-    let mut claim = vec!["XCLAIM".into(), key.clone(), group.clone(), Bytes::new(), "0".into()];
-    claim.extend(rest.iter().cloned().chain(["TIME", "0", "JUSTID"].map(Bytes::from)));
-    match &mode.to_ascii_uppercase()[..] {
-        _ if has("RETRYCOUNT") => {}
-        b"FAIL" if !has("FORCE") => {}
-        b"FATAL" => claim.extend(["RETRYCOUNT".into(), i64::MAX.to_string().into()]),
-        // The new count of deliveries depends on the old one in a way that no claim can say.
-        _ => return None,
+/// A source sends two forms that it refuses from clients: LIMIT without `~`, which means nothing, and an idempotent XADD with an id.
+fn rewrite_stream_options(args: &mut Vec<Bytes>) -> Option<()> {
+    let mut at = 2;
+    loop {
+        at += match &args.get(at)?.to_ascii_uppercase()[..] {
+            b"MAXLEN" | b"MINID" => 2 + usize::from(is_any(args.get(at + 1)?, &["=", "~"])),
+            b"NOMKSTREAM" | b"KEEPREF" | b"DELREF" | b"ACKED" => 1,
+            b"LIMIT" if at + 1 < args.len() => {
+                args.drain(at..at + 2);
+                0
+            }
+            word @ (b"IDMP" | b"IDMPAUTO") => {
+                args.insert(at, "REPLAYED".into());
+                if word == b"IDMP" { 4 } else { 3 }
+            }
+            _ => return Some(()),
+        };
     }
-    Some(claim)
 }
 
 #[cfg(test)]
@@ -169,7 +172,12 @@ mod tests {
             ("HPEXPIREAT fields 5 fields 1 f gt", "HPEXPIREAT fields +5 gt fields 1 f"),
             ("hsetex k fields 1 px 1 PXAT 5", "hsetex k PXAT +5 fields 1 px 1"),
             ("HSETEX k KEEPTTL FIELDS 1 px 1", "HSETEX k KEEPTTL FIELDS 1 px 1"),
-            ("xnack k g fail ids 1 1-1", "XCLAIM k g  0 1-1 TIME 0 JUSTID"),
+            ("xtrim k maxlen = 5 limit 9 acked", "xtrim k maxlen = 5 acked"),
+            (
+                "xadd k idmp limit idmp minid = 5 limit 9 7-0 limit 1",
+                "xadd k REPLAYED idmp limit idmp minid = 5 7-0 limit 1",
+            ),
+            ("xadd k nomkstream idmpauto p * idmp 1", "xadd k nomkstream REPLAYED idmpauto p * idmp 1"),
         ] {
             let mut args = command(line).args;
             // No cut command panics.

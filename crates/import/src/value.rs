@@ -61,7 +61,8 @@ impl Value<'_> {
         }
         let deadline = self.deadline_ms.map(|ms| self.deadlines.of_key(ms).to_string());
         if large.is_some() {
-            self.take_pieces(large, reader, applier)?.1.finish(&mut |command| applier.put(command))?;
+            let (mut elements, pieces) = self.take_pieces(large, reader, applier)?;
+            pieces.finish(elements.take_stream_extras(), &mut |command| applier.put(command))?;
         } else if !is_set {
             let mut payload = std::mem::take(reader.value_bytes());
             seal_payload(&mut payload, self.version);
@@ -107,12 +108,13 @@ impl Value<'_> {
                 elements.feed(&bytes);
                 (elements, pieces)
             }
-            (None, bytes) => (
-                FileReader::of_value(self.version, &bytes, limit)?,
-                Pieces::new(self.key, self.kind, self.directory, limit)?,
-            ),
+            (None, bytes) => {
+                let mut elements = FileReader::of_value(self.version, &bytes, limit)?;
+                elements.keep_stream_extras();
+                (elements, Pieces::new(self.key, self.kind, self.directory, limit)?)
+            }
         };
-        while let Some(Event::Element(mut element)) = elements.next()? {
+        while let Some(Event::Element(mut element)) = next(&mut elements)? {
             if let Element::Field { deadline_ms: Some(ms), .. } = &mut element {
                 *ms = self.deadlines.of_field(ms.cast_signed()).cast_unsigned();
             }
