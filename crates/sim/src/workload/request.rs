@@ -89,6 +89,10 @@ pub(super) fn range(start: &str, end: &str, walk: Walk) -> Vec<u8> {
 fn of_collection(op: &MicroOp, values: Values) -> Option<Vec<u8>> {
     let name = key_name(op.key());
     Some(match op {
+        // Not for all: idempotence would hide a command that is executed twice.
+        MicroOp::Append { token, .. } if values.streams && token.is_multiple_of(4) => {
+            encode(&["XADD", &name, "IDMPAUTO", "producer", "*", "t", &values.piece(*token)])
+        }
         MicroOp::Append { token, .. } if values.streams => encode(&["XADD", &name, "*", "t", &values.piece(*token)]),
         MicroOp::Read { .. } if values.streams => encode(&["XRANGE", &name, "-", "+"]),
         MicroOp::Tail { count, .. } if values.streams => {
