@@ -248,12 +248,20 @@ pub struct Order {
     /// The range.
     #[prost(uint64, tag = "1")]
     pub range: u64,
-    /// The voter that should lead it; 0 to find a cut instead.
+    /// None if this release does not know it.
+    #[prost(oneof = "Directive", tags = "2, 4")]
+    pub directive: Option<Directive>,
+}
+
+/// What an [`Order`] asks for.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Oneof)]
+pub enum Directive {
+    /// Hand over to this voter.
     #[prost(fixed64, tag = "2")]
-    pub successor: u64,
-    /// See [`Reason`]. A cut for `Load` halves the requests, any other the bytes.
-    #[prost(enumeration = "Reason", tag = "3")]
-    pub reason: i32,
+    HandOver(u64),
+    /// Find a cut that halves the requests if true, else the bytes.
+    #[prost(bool, tag = "4")]
+    FindCut(bool),
 }
 
 /// A node that a range is assigned to tells its leader that it has an empty replica, and room. Only then is it added.

@@ -10,7 +10,7 @@ use dstore_storage::layout::system;
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::{Descriptor, NodeRecord};
-use dstore_wire::placement::{Assignment, ORDER, Order, Policy, REPLICAS_MAX, Reason};
+use dstore_wire::placement::{Assignment, Directive, ORDER, Order, Policy, REPLICAS_MAX, Reason};
 use dstore_wire::plan::ReshapeKind;
 
 use super::health::Space;
@@ -159,13 +159,14 @@ impl Controller {
         for step in dstore_placement::plan(&cluster) {
             match step {
                 Step::Assign(range, assignment) => assign(now, RangeId(range), assignment, ranges),
-                Step::Lead(range, successor, reason) => {
+                Step::Lead(range, successor, _) => {
                     self.steering.ordered_at.insert(range, now.mono);
-                    self.order(now, Order { range, successor, reason: reason.into() }, ranges, out);
+                    self.order(now, Order { range, directive: Some(Directive::HandOver(successor)) }, ranges, out);
                 }
                 Step::Split(range, reason) => {
                     if !plans::begin_planned(now, ReshapeKind::Split, RangeId(range), ranges) {
-                        self.order(now, Order { range, successor: 0, reason: reason.into() }, ranges, out);
+                        let directive = Some(Directive::FindCut(reason == Reason::Load));
+                        self.order(now, Order { range, directive }, ranges, out);
                     }
                 }
                 Step::Merge(range) => _ = plans::begin_planned(now, ReshapeKind::Merge, RangeId(range), ranges),
@@ -184,10 +185,14 @@ impl Controller {
     /// Carries out the planner's word to the leader of a range.
     pub(crate) fn handle_order(&mut self, now: Now, order: Order, ranges: &mut Ranges<impl Engine>) {
         let range = RangeId(order.range);
-        if order.successor != 0 {
-            self.health.hand_over(now, range, NodeId(order.successor), self.membership.registry(), ranges);
-        } else if let Some(leader) = ranges.served_mut(range) {
-            leader.find_cut(now, order.reason() == Reason::Load);
+        match order.directive {
+            Some(Directive::HandOver(to)) => {
+                self.health.hand_over(now, range, NodeId(to), self.membership.registry(), ranges)
+            }
+            Some(Directive::FindCut(is_by_load)) => {
+                ranges.served_mut(range).into_iter().for_each(|leader| leader.find_cut(now, is_by_load))
+            }
+            None => {}
         }
     }
 }
