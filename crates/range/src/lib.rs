@@ -70,7 +70,7 @@ pub use replica::applied::Applied;
 pub use replica::boundary::{ops as boundary_ops, retirement};
 pub use replica::commits::Uncommitted;
 pub use replica::date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
-pub use replica::departure::{departed_at, departure};
+pub use replica::departure::{Marker, departed_at};
 pub use replica::log::{check_log_continues, entry_id, position};
 pub use replica::retention::FLUSHES_MAX;
 pub use replica::start::RangeParts;

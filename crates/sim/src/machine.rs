@@ -581,7 +581,7 @@ impl Machine {
     /// The entry as of which it has dropped its replica of a range, if it has the marker of that.
     pub fn dropped_at(&self, range: RangeId) -> Option<LogIndex> {
         let marker = self.record(&local::retired_key(range))?;
-        Some(LogIndex(u64::from_be_bytes(marker.get(8..)?.try_into().ok()?)))
+        Some(dstore_node::Marker::decode(&marker).departed_at()?.index)
     }
 
     /// Has its node write what the engine lacks, since an idle node keeps that in memory.

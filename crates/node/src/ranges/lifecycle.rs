@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
-    LIBRARY_RANGE, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, departed_at, retirement, stored_shape,
+    LIBRARY_RANGE, Marker, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, departed_at, retirement, stored_shape,
 };
 use dstore_storage::layout::{local, tag};
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, WriteOp};
@@ -104,12 +104,11 @@ impl<E: Engine> Ranges<E> {
             |old: &Shape| shapes.iter().any(|(_, new)| new.overlaps(old) && new.generation > old.generation);
         self.lifecycle.doomed = shapes.iter().filter(|(_, shape)| is_replaced(shape)).map(|(id, _)| *id).collect();
         for id in ids {
-            if departed_at(&engine, id)?.is_some() {
-                log.status(id).into_iter().for_each(|_| self.retire_dropped(id));
-            } else if engine.get(&local::retired_key(id))?.is_some() {
-                self.lifecycle.retired.insert(id, 0);
-            } else if !self.lifecycle.unborn.contains_key(&id) && !self.lifecycle.doomed.contains(&id) {
-                self.add(now, id, &[], None)?;
+            match Marker::read(&engine, id)? {
+                Some(Marker::Departed(_)) => log.status(id).into_iter().for_each(|_| self.retire_dropped(id)),
+                Some(Marker::Absorbed(_)) => _ = self.lifecycle.retired.insert(id, 0),
+                None if self.lifecycle.unborn.contains_key(&id) || self.lifecycle.doomed.contains(&id) => {}
+                None => self.add(now, id, &[], None)?,
             }
         }
         for id in metadata::ranges_with_records(&engine)? {
@@ -144,9 +143,12 @@ impl<E: Engine> Ranges<E> {
         {
             return Ok(false);
         }
-        let may_begin = match departed_at(self.engine(), id)? {
-            Some(_) => self.is_assigned(id) || self.atlas.get(id).is_some_and(|it| it.news.has(self.me().0)),
-            None => self.engine().get(&local::retired_key(id))?.is_none(),
+        let may_begin = match Marker::read(self.engine(), id)? {
+            Some(Marker::Departed(_)) => {
+                self.is_assigned(id) || self.atlas.get(id).is_some_and(|it| it.news.has(self.me().0))
+            }
+            Some(Marker::Absorbed(_)) => false,
+            None => true,
         };
         Ok(may_begin && !self.is_covered(id))
     }
@@ -231,9 +233,8 @@ impl<E: Engine> Ranges<E> {
 
     /// The last entry that matters of a range that was merged away, if this node still has its log.
     pub(crate) fn retired_log_end(&self, id: RangeId) -> Option<LogIndex> {
-        let marker =
-            self.engine().get(&local::retired_key(id)).ok()?.filter(|_| self.lifecycle.retired.contains_key(&id));
-        local::decode_count(&marker?).map(LogIndex)
+        let Marker::Absorbed(seal) = Marker::read(self.engine(), id).ok()?? else { return None };
+        seal.filter(|_| self.is_retired(id))
     }
 
     /// Whether a split, a merge or a snapshot waits for the engine, or for another replica.

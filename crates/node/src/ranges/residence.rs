@@ -6,7 +6,7 @@
 //! ```
 
 use dstore_raft::{EntryId, NodeId};
-use dstore_range::{DataSize, LIBRARY_RANGE, NodeError, Range, SYSTEM_RANGE, Shape, departed_at, departure, spans_of};
+use dstore_range::{DataSize, LIBRARY_RANGE, Marker, NodeError, Range, SYSTEM_RANGE, Shape, departed_at, spans_of};
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, EngineError, RangeId, Term, WriteOp};
 use dstore_wire::placement::Vacancy;
@@ -125,7 +125,7 @@ impl<E: Engine> Ranges<E> {
             let spans = spans.iter().filter(|span| !(planted!(self, KeepDroppedKeys) && key::is_users(&span.start)));
             ops.extend(spans.map(|span| WriteOp::DeleteRange { start: span.start.clone(), end: span.end.clone() }));
         }
-        ops.push(departure(id, departed_at(self.engine(), id)?.map_or(entry, |before| before.max(entry))));
+        ops.push(Marker::Departed(departed_at(self.engine(), id)?.map_or(entry, |before| before.max(entry))).put(id));
         match self.engine().write(&ops) {
             Err(EngineError::Busy(_)) => return Ok(()),
             written => written?,

@@ -9,6 +9,7 @@ use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Direction, EngineError, LogIndex, RangeId, Reader, WriteOp};
 
 use super::applied::Applied;
+use super::departure::Marker;
 use super::log::position;
 use crate::format::shape::{Phase, Shape};
 
@@ -50,8 +51,7 @@ pub fn retirement(range: RangeId, seal: Option<LogIndex>, data: &dyn Reader) -> 
         let keys = keys_in(std::mem::replace(&mut start, skipped.end)..skipped.start, data)?;
         ops.extend(keys.into_iter().map(|key| WriteOp::Delete { key }));
     }
-    let value = seal.map(|seal| local::encode_count(seal.0)).unwrap_or_default();
-    ops.push(WriteOp::Put { key: local::retired_key(range), value });
+    ops.push(Marker::Absorbed(seal).put(range));
     Ok(ops)
 }
 

@@ -1,28 +1,64 @@
-//! The marker of a replica that was dropped because its range has moved to other nodes.
+//! [`Marker`]: what is left of a replica that was removed.
 //!
-//! The node may get the range again, under the same id. It has forgotten its votes and its log by then. So until a snapshot replaces
-//! the marker, it takes no part in elections, and ignores everything from before its removal.
+//! A node may get a range again that has moved away, under the same id. It has forgotten its votes and its log by then. So until a
+//! snapshot replaces the marker, it takes no part in elections, and ignores everything from before its removal.
 
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, LogIndex, RangeId, Reader, Term, WriteOp};
 
-/// The operation that stores the marker. `entry` is committed, and its members lack this node.
-pub fn departure(range: RangeId, entry: EntryId) -> WriteOp {
-    let value = Bytes::from([entry.term.0, entry.index.0].map(u64::to_be_bytes).concat());
-    WriteOp::Put { key: local::retired_key(range), value }
+/// Why a replica was removed. The length of the record tells the variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marker {
+    /// Another range has its keys. With the entry that it has applied last, if that is known to be its seal.
+    Absorbed(Option<LogIndex>),
+    /// Its range is on other nodes. This entry is committed, and its members lack this node.
+    Departed(EntryId),
 }
 
-/// The entry in a range's marker, if it has one.
+impl Marker {
+    /// The marker of a range, if it has one.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read.
+    pub fn read(data: &dyn Reader, range: RangeId) -> Result<Option<Marker>, EngineError> {
+        Ok(data.get(&local::retired_key(range))?.as_deref().map(Marker::decode))
+    }
+
+    /// Decodes its record.
+    pub fn decode(stored: &[u8]) -> Marker {
+        match stored.as_chunks() {
+            (&[term, index], []) => {
+                Marker::Departed(EntryId::new(Term(u64::from_be_bytes(term)), LogIndex(u64::from_be_bytes(index))))
+            }
+            _ => Marker::Absorbed(local::decode_count(stored).map(LogIndex)),
+        }
+    }
+
+    /// The operation that stores it.
+    pub fn put(self, range: RangeId) -> WriteOp {
+        let value = match self {
+            Marker::Absorbed(seal) => seal.map(|seal| local::encode_count(seal.0)).unwrap_or_default(),
+            Marker::Departed(entry) => Bytes::from([entry.term.0, entry.index.0].map(u64::to_be_bytes).concat()),
+        };
+        WriteOp::Put { key: local::retired_key(range), value }
+    }
+
+    /// The entry of [`Marker::Departed`].
+    pub fn departed_at(self) -> Option<EntryId> {
+        if let Marker::Departed(entry) = self { Some(entry) } else { None }
+    }
+}
+
+/// The entry in a range's marker, if the range has moved away.
 ///
 /// # Errors
 ///
 /// The data cannot be read.
 pub fn departed_at(data: &dyn Reader, range: RangeId) -> Result<Option<EntryId>, EngineError> {
-    let stored = data.get(&local::retired_key(range))?.unwrap_or_default();
-    let (&[term, index], []) = stored.as_chunks() else { return Ok(None) };
-    Ok(Some(EntryId::new(Term(u64::from_be_bytes(term)), LogIndex(u64::from_be_bytes(index)))))
+    Ok(Marker::read(data, range)?.and_then(Marker::departed_at))
 }
 
 /// Whether a replica with this marker must ignore a message.
