@@ -16,6 +16,19 @@ use crate::metadata;
 /// Leftover records of one span that are deleted in a second.
 const LEFTOVERS_MAX: usize = 10_000;
 
+/// Whether the engine may have records that belong to no replica. After a start it may.
+#[derive(Debug, Default)]
+pub(super) struct Leftovers {
+    are_gone: bool,
+}
+
+impl Leftovers {
+    /// Has the next round look for them.
+    pub(super) fn expect(&mut self) {
+        self.are_gone = false;
+    }
+}
+
 impl<E: Engine> Ranges<E> {
     /// Runs once a second.
     pub(crate) fn remove_leftovers(&mut self) -> Result<(), NodeError> {
@@ -23,10 +36,10 @@ impl<E: Engine> Ranges<E> {
         for id in Vec::from_iter(gone.map(Range::id)) {
             self.drop_replica(id, EntryId::default())?;
         }
-        if self.has_pending_change() || !self.is_cut() || !std::mem::take(&mut self.has_leftovers) {
+        if self.has_pending_change() || !self.is_cut() || self.leftovers.are_gone {
             return Ok(());
         }
-        self.has_leftovers = !planted!(self, KeepDroppedKeys) && self.delete_uncovered_keys()?;
+        self.leftovers.are_gone = planted!(self, KeepDroppedKeys) || !self.delete_uncovered_keys()?;
         let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
         // A snapshot has skipped the first split, which would have moved the feeds of the only range.
         let is_uncut = |replica: &Range<E>| replica.has_data() && replica.shape().is_none();
@@ -37,7 +50,7 @@ impl<E: Engine> Ranges<E> {
             if self.has_log(id) && !self.is_retired(id) {
                 continue;
             } else if annexes.contains(&id) {
-                self.has_leftovers = true;
+                self.leftovers.expect();
             } else if self.is_gone(id) && !self.has_log(id) {
                 // The marker is the last of them.
                 self.delete_portion(local::span(id))?;
@@ -83,7 +96,7 @@ impl<E: Engine> Ranges<E> {
         let delete = |key: &[u8], _: &[u8]| Some(WriteOp::Delete { key: Bytes::copy_from_slice(key) });
         let ops = metadata::scan(self.engine(), span, LEFTOVERS_MAX, delete)?;
         if !ops.is_empty() {
-            self.has_leftovers = true;
+            self.leftovers.expect();
             write(self.engine(), ops)?;
         }
         Ok(())

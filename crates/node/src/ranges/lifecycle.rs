@@ -113,7 +113,8 @@ impl<E: Engine> Ranges<E> {
         }
         for id in metadata::ranges_with_records(&engine)? {
             if departed_at(&engine, id)?.is_some() {
-                (self.lifecycle.newest_dropped, self.is_cut) = (id.0, true);
+                self.lifecycle.newest_dropped = id.0;
+                self.residence.note_cut(true);
             }
         }
         Ok(())
@@ -139,13 +140,13 @@ impl<E: Engine> Ranges<E> {
         if self.described().start_of(id).is_none()
             || self.all.len() >= REPLICAS_MAX
             || self.has_log(id)
-            || self.jobs.contains_key(&id)
+            || self.residence.has_jobs(id)
         {
             return Ok(false);
         }
         let may_begin = match Marker::read(self.engine(), id)? {
             Some(Marker::Departed(_)) => {
-                self.is_assigned(id) || self.atlas.get(id).is_some_and(|it| it.news.has(self.me().0))
+                self.is_assigned(id) || self.atlas().get(id).is_some_and(|it| it.news.has(self.me().0))
             }
             Some(Marker::Absorbed(_)) => false,
             None => true,
@@ -210,10 +211,12 @@ impl<E: Engine> Ranges<E> {
 
     /// Takes in this node's copy of the system range.
     pub(crate) fn set_described(&mut self, described: Described) {
-        self.atlas.forget(|sighting| described.is_gone(RangeId(sighting.news.range)));
+        self.atlas_mut().forget(|sighting| described.is_gone(RangeId(sighting.news.range)));
         self.reshaped.extend(self.all.keys().filter(|id| described.is_gone(**id)));
-        self.is_cut |= described.ranges.len() > 1;
-        self.has_leftovers |= described.horizon() != self.described().horizon();
+        self.residence.note_cut(described.ranges.len() > 1);
+        if described.horizon() != self.described().horizon() {
+            self.leftovers.expect();
+        }
         self.lifecycle.described = described;
     }
 
@@ -411,7 +414,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn expect_install(&mut self, id: RangeId, shape: Option<Shape>) {
         if id != SYSTEM_RANGE {
             self.lifecycle.incoming.insert(id, shape);
-            self.has_leftovers = true;
+            self.leftovers.expect();
         }
     }
 
@@ -443,7 +446,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn handle_durable(&mut self, now: Now, id: RangeId, ticket: u64) {
         if ticket == u64::MAX {
             self.lifecycle.retired.remove(&id);
-            self.has_leftovers = true;
+            self.leftovers.expect();
         } else if let Some(replica) = self.get_mut(id) {
             replica.handle_durable(now.mono, ticket);
         }

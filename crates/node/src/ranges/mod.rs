@@ -18,8 +18,9 @@ use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
 use dstore_wire::{NodeLimits, Now};
 
+use self::leftovers::Leftovers;
 use self::lifecycle::Lifecycle;
-use crate::atlas::Atlas;
+use self::residence::Residence;
 use crate::group_commit::GroupCommit;
 use crate::metadata::USER_RANGE;
 
@@ -44,14 +45,8 @@ pub(crate) struct Ranges<E> {
     group_commit: GroupCommit,
     resources: Resources<E>,
     lifecycle: Lifecycle,
-    atlas: Atlas,
-    is_cut: bool,
-    /// The size of the ranges that have no data here.
-    remote_size: DataSize,
-    /// Whether the engine may have records that belong to no replica.
-    has_leftovers: bool,
-    /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
-    jobs: BTreeMap<RangeId, usize>,
+    residence: Residence,
+    leftovers: Leftovers,
     /// Replicas that were reshaped, created or removed in this turn.
     reshaped: Vec<RangeId>,
     /// Whether clients need to know which keys change, to invalidate their caches.
@@ -155,11 +150,8 @@ impl<E: Engine> Ranges<E> {
             group_commit: GroupCommit::new(limits.group_commit_max),
             resources,
             lifecycle: Lifecycle::default(),
-            atlas: Atlas::default(),
-            is_cut: false,
-            remote_size: DataSize::default(),
-            has_leftovers: true,
-            jobs: BTreeMap::new(),
+            residence: Residence::default(),
+            leftovers: Leftovers::default(),
             reshaped: Vec::new(),
             reports_changes: false,
             next_write_back: now.mono,
@@ -184,7 +176,7 @@ impl<E: Engine> Ranges<E> {
         let seed = seed.wrapping_add(id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let parts = RangeParts { range: id, me: identity.node, founders, span, engine, log, limits, pool, seed };
         let mut range = Range::open(parts, now)?;
-        self.is_cut |= range.shape().is_some();
+        self.residence.note_cut(range.shape().is_some());
         range.tell_changes(self.reports_changes);
         #[cfg(feature = "planted")]
         self.planted.into_iter().for_each(|bug| range.plant(bug));
@@ -285,7 +277,7 @@ impl<E: Engine> Ranges<E> {
 
     /// The range with scripts, functions, users and settings.
     pub(crate) fn library(&self) -> Option<&Range<E>> {
-        if self.is_cut
+        if self.is_cut()
             && let Some(library) = self.get(LIBRARY_RANGE)
         {
             return Some(library);
@@ -395,7 +387,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether a range has work in this turn.
     pub(crate) fn is_any_touched(&self) -> bool {
-        !self.touched.is_empty() || self.atlas.has_changed() || !self.reshaped.is_empty()
+        !self.touched.is_empty() || self.atlas().has_changed() || !self.reshaped.is_empty()
     }
 
     /// Ends the turn of each range with new input since the last call. Returns these ranges in order, then those that were reshaped
@@ -424,32 +416,10 @@ impl<E: Engine> Ranges<E> {
         if self.has_pending_change() {
             self.reshape(now)?;
         }
-        if self.atlas.has_changed() || !self.reshaped.is_empty() {
+        if self.atlas().has_changed() || !self.reshaped.is_empty() {
             self.take_changed(&mut visited);
         }
         Ok(visited)
-    }
-
-    #[cold]
-    fn take_changed(&mut self, changed: &mut Vec<RangeId>) {
-        changed.extend(self.reshaped.drain(..).chain(self.atlas.take_changed()));
-        self.is_cut |= changed.iter().any(|id| self.shape(*id).is_some());
-        if self.is_cut {
-            self.count_remote_size();
-        }
-    }
-
-    /// A job of a range goes to another thread.
-    pub(crate) fn begin_job(&mut self, id: RangeId) {
-        *self.jobs.entry(id).or_default() += 1;
-    }
-
-    /// It has ended. Returns the replica for its result.
-    pub(crate) fn end_job(&mut self, id: RangeId) -> Option<&mut Range<E>> {
-        if let Some(running @ 2..) = self.jobs.remove(&id) {
-            self.jobs.insert(id, running - 1);
-        }
-        self.get_mut(id)
     }
 
     /// Whether all open entries are sealed in this turn. If so, their ranges are visited.

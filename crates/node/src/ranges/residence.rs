@@ -5,6 +5,8 @@
 //!  assigned ──> empty ──Vacancy──> learner ──snapshot──> voter ──news without this node──> marker ──flush──> log deleted
 //! ```
 
+use std::collections::BTreeMap;
+
 use dstore_raft::{EntryId, NodeId};
 use dstore_range::{DataSize, LIBRARY_RANGE, Marker, NodeError, Range, SYSTEM_RANGE, Shape, departed_at, spans_of};
 use dstore_storage::layout::key;
@@ -16,26 +18,48 @@ use super::Ranges;
 use crate::atlas::{Atlas, Sighting};
 use crate::metadata::USER_RANGE;
 
+/// What a node keeps because ranges come and go.
+#[derive(Debug, Default)]
+pub(super) struct Residence {
+    atlas: Atlas,
+    is_cut: bool,
+    /// The size of the ranges that have no data here.
+    remote_size: DataSize,
+    /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
+    jobs: BTreeMap<RangeId, usize>,
+}
+
+impl Residence {
+    /// Takes in a sign of whether the key space is cut. Once it is, it stays so.
+    pub(super) fn note_cut(&mut self, is_cut: bool) {
+        self.is_cut |= is_cut;
+    }
+
+    pub(super) fn has_jobs(&self, id: RangeId) -> bool {
+        self.jobs.contains_key(&id)
+    }
+}
+
 impl<E: Engine> Ranges<E> {
     pub(crate) fn atlas(&self) -> &Atlas {
-        &self.atlas
+        &self.residence.atlas
     }
 
     /// Changes take effect at the end of the turn.
     pub(crate) fn atlas_mut(&mut self) -> &mut Atlas {
-        &mut self.atlas
+        &mut self.residence.atlas
     }
 
     /// Whether the key space is cut, as far as this node knows.
     #[inline]
     pub(crate) fn is_cut(&self) -> bool {
-        self.is_cut
+        self.residence.is_cut
     }
 
     /// Whether every node holds a range.
     #[inline]
     pub(crate) fn is_everywhere(&self, id: RangeId) -> bool {
-        id == SYSTEM_RANGE || id == LIBRARY_RANGE || (id == USER_RANGE && !self.is_cut)
+        id == SYSTEM_RANGE || id == LIBRARY_RANGE || (id == USER_RANGE && !self.residence.is_cut)
     }
 
     /// A range's replica, if that is expected to follow its leader closely. Any other may be empty, or lag for ever.
@@ -56,7 +80,7 @@ impl<E: Engine> Ranges<E> {
             || replica.leads()
             || (replica.has_data()
                 && !replica.is_being_replaced()
-                && self.atlas.get(id).map_or_else(|| !self.is_gone(id), votes))
+                && self.residence.atlas.get(id).map_or_else(|| !self.is_gone(id), votes))
     }
 
     /// A range's leader and its term, if known.
@@ -64,6 +88,7 @@ impl<E: Engine> Ranges<E> {
         match self.local(id) {
             Some(replica) => replica.leader(),
             None => self
+                .residence
                 .atlas
                 .get(id)
                 .filter(|it| it.is_current && it.leader != self.me())
@@ -78,7 +103,7 @@ impl<E: Engine> Ranges<E> {
     /// The newest known shape that a range has applied.
     pub(crate) fn shape(&self, id: RangeId) -> Option<&Shape> {
         let applied = self.get(id).map_or(0, |replica| replica.applied().position.index.0);
-        match self.atlas.get(id).filter(|sighting| sighting.news.index > applied) {
+        match self.residence.atlas.get(id).filter(|sighting| sighting.news.index > applied) {
             Some(sighting) => sighting.shape.as_ref(),
             None => self.get(id)?.shape(),
         }
@@ -91,7 +116,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Acts on the news of a range that lacks this node: drops an old replica, or offers an empty one to the leader.
     pub(crate) fn follow_news(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, Vacancy)>, NodeError> {
-        let Some(sighting) = self.atlas.get(id).filter(|it| it.shape.is_some() && id != LIBRARY_RANGE) else {
+        let Some(sighting) = self.residence.atlas.get(id).filter(|it| it.shape.is_some() && id != LIBRARY_RANGE) else {
             return Ok(None);
         };
         let (leader, entry) = (sighting.leader, sighting.entry());
@@ -138,10 +163,33 @@ impl<E: Engine> Ranges<E> {
         Ok(())
     }
 
+    /// Adds the ranges that were reshaped or have news.
+    #[cold]
+    pub(super) fn take_changed(&mut self, changed: &mut Vec<RangeId>) {
+        changed.extend(self.reshaped.drain(..).chain(self.residence.atlas.take_changed()));
+        self.residence.is_cut |= changed.iter().any(|id| self.shape(*id).is_some());
+        if self.residence.is_cut {
+            self.count_remote_size();
+        }
+    }
+
+    /// A job of a range goes to another thread.
+    pub(crate) fn begin_job(&mut self, id: RangeId) {
+        *self.residence.jobs.entry(id).or_default() += 1;
+    }
+
+    /// It has ended. Returns the replica for its result.
+    pub(crate) fn end_job(&mut self, id: RangeId) -> Option<&mut Range<E>> {
+        if let Some(running @ 2..) = self.residence.jobs.remove(&id) {
+            self.residence.jobs.insert(id, running - 1);
+        }
+        self.get_mut(id)
+    }
+
     /// Adds the ranges without data here to the size of the cluster.
-    pub(super) fn count_remote_size(&mut self) {
+    fn count_remote_size(&mut self) {
         let mut size = DataSize::default();
-        for sighting in self.atlas.iter() {
+        for sighting in self.residence.atlas.iter() {
             // A parent that has yet to split here counts the keys of its child.
             let id = RangeId(sighting.news.range);
             let is_unborn = self.described().running().is_some_and(|plan| plan.right == id.0) && self.is_covered(id);
@@ -149,7 +197,7 @@ impl<E: Engine> Ranges<E> {
                 size.replace(DataSize::default(), sighting.size());
             }
         }
-        let before = std::mem::replace(&mut self.remote_size, size);
+        let before = std::mem::replace(&mut self.residence.remote_size, size);
         self.update_size(before, size);
     }
 }
