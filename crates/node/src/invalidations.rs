@@ -25,7 +25,7 @@ const SUBSCRIBED_FOR: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 /// The leader of a remote range and its term, if known.
-pub(crate) type Source = Option<(u64, Term)>;
+pub(crate) type Reporter = Option<(u64, Term)>;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ pub(crate) struct Invalidations {
     is_wanted: bool,
     is_subscribed: bool,
     /// The ranges without a local replica.
-    sources: BTreeMap<RangeId, Source>,
+    sources: BTreeMap<RangeId, Reporter>,
     /// Each peer's start, and the number of its last message.
     received: BTreeMap<NodeId, (u64, u64)>,
     subscribers: BTreeMap<NodeId, Subscriber>,
@@ -73,7 +73,7 @@ impl Invalidations {
     }
 
     /// Sets where a range's changes come from; none if it is local or gone. True if that is new, and clients must drop their caches.
-    pub(crate) fn set_source(&mut self, range: RangeId, source: Option<Source>) -> bool {
+    pub(crate) fn set_source(&mut self, range: RangeId, source: Option<Reporter>) -> bool {
         let before = match source {
             Some(source) => self.sources.insert(range, source),
             None => self.sources.remove(&range),

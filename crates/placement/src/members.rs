@@ -131,7 +131,7 @@ fn withdraw(round: &Round<'_>, at: usize, role: usize, members: &mut Members) ->
 /// Replaces the members that cannot stay, and corrects their number. None if nothing can change now.
 fn replace(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Option<(Vec<usize>, Reason)> {
     let (range, before, is_paused) = (round.range(at), &members[goal.role], round.cluster.policy.is_paused);
-    let is_fixed = is_paused || range.is_operators();
+    let is_fixed = is_paused || range.is_pinned;
     let fault = |node: usize| match round.node(node) {
         node if node.is_leaving => Some(Reason::Drain),
         node if node.is_dead && !is_paused => Some(Reason::Repair),

@@ -102,7 +102,7 @@ fn mergeable(round: &Round<'_>) -> impl Iterator<Item = usize> {
     let is_idle = move |at: usize| {
         let range = round.range(at);
         let is_quiet = range.load < IDLE_LOAD && range.is_measured() && range.state.reshaped_ms >= MERGE_AFTER_MS;
-        is_quiet && round.is_healthy(at) && !range.is_operators()
+        is_quiet && round.is_healthy(at) && !range.is_pinned
     };
     (1..round.core()).filter(move |at| {
         let (left, right) = (round.range(at - 1).state, round.range(*at).state);

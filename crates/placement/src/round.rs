@@ -34,9 +34,7 @@ pub(crate) const MOVES_MAX: usize = 2;
 const FREE_BYTES_MIN: u64 = 64 << 20;
 /// An optional move counts as so much larger. That keeps its target above the default `free_bytes_floor`.
 const SPARE_BYTES_MIN: u64 = 128 << 20;
-/// Balance leaves an operator's assignment alone for so long.
-const OPERATOR_PIN_MS: u64 = 600_000;
-/// The same for a range that was moved for a merge, and for its neighbours.
+/// For so long, balance leaves a range alone that was moved for a merge, and its neighbours.
 pub(crate) const MERGE_PIN_MS: u64 = 60_000;
 
 /// A node, and what is assigned to it.
@@ -110,6 +108,8 @@ pub(crate) struct Range<'a> {
     /// What they cost the average voter. It does not depend on which one leads.
     pub(crate) heat: u64,
     pub(crate) is_moving: bool,
+    /// See [`Assignment::is_pinned`].
+    pub(crate) is_pinned: bool,
     pub(crate) has_step: bool,
     /// The time since it was assigned.
     pub(crate) assigned_ms: u64,
@@ -122,10 +122,6 @@ impl Range<'_> {
 
     pub(crate) fn has_reason(&self, reason: Reason) -> bool {
         self.state.assignment.as_ref().is_some_and(|assignment| assignment.reason == reason as i32)
-    }
-
-    pub(crate) fn is_operators(&self) -> bool {
-        self.has_reason(Reason::Operator) && self.assigned_ms < OPERATOR_PIN_MS
     }
 
     pub(crate) fn awaits_merge(&self) -> bool {
@@ -261,7 +257,7 @@ impl<'a> Round<'a> {
         let range = &self.ranges[at];
         range.leader.is_some_and(|leader| self.nodes[leader].sends < MOVES_MAX)
             && self.is_healthy(at)
-            && !range.is_operators()
+            && !range.is_pinned
             && !self.ranges[at.saturating_sub(1)..].iter().take(at.min(1) + 2).any(Range::awaits_merge)
     }
 
@@ -351,7 +347,7 @@ impl<'a> Round<'a> {
 }
 
 fn nodes_of(cluster: &Cluster) -> Vec<Node> {
-    let is_far = |state: &NodeState| state.place.contains(&cluster.policy.far_place);
+    let is_far = |state: &NodeState| cluster.policy.is_far(&state.place);
     // Some node must vote.
     let has_near = cluster.nodes.values().any(|state| !is_far(state) && !state.is_leaving);
     let node = |(id, state): (&u64, &NodeState)| Node {
@@ -387,6 +383,7 @@ fn range_of<'a>(
         load: state.reads + WRITE_COST * state.writes,
         heat: (state.reads + 2 * WRITE_COST * state.writes) / voters.len().max(1) as u64,
         is_moving: *voters != state.voters || (!is_core && *learners != state.learners),
+        is_pinned: state.assignment.as_ref().is_some_and(|assignment| assignment.is_pinned(cluster.now_ms)),
         has_step: false,
         // A date far ahead is from a wrong clock, and must not pin the range until then.
         assigned_ms: cluster.now_ms.abs_diff(since_ms),

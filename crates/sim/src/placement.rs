@@ -58,7 +58,7 @@ impl Catalog {
 
     /// Whether a node may vote.
     pub(crate) fn is_near(&self, machine: &Machine) -> bool {
-        self.policy.as_ref().is_none_or(|policy| !machine.place.contains(&policy.far_place))
+        self.policy.as_ref().is_none_or(|policy| !policy.is_far(&machine.place))
     }
 
     /// Describes a difference between the descriptors and the ranges of the cluster.

@@ -21,6 +21,9 @@ pub const LABELS_MAX: usize = 8;
 /// The most voting copies of a range, and the most far ones.
 pub const REPLICAS_MAX: u32 = 15;
 
+/// See [`Assignment::is_pinned`].
+const PINNED_MS: u64 = 600_000;
+
 /// Whether a text is a label: `name=value`, each of 1 to 63 letters, digits, and `-._/`.
 pub fn is_label(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte);
@@ -61,6 +64,11 @@ pub struct Policy {
 }
 
 impl Policy {
+    /// Whether a node with these labels holds only copies without a vote.
+    pub fn is_far(&self, place: &[String]) -> bool {
+        place.contains(&self.far_place)
+    }
+
     /// Why no cluster can follow it, if so.
     pub fn objection(&self) -> Option<String> {
         let is_place = |place: &String| place.is_empty() || is_label(place);
@@ -142,6 +150,12 @@ pub struct Assignment {
 }
 
 impl Assignment {
+    /// Whether balance must leave it alone at this date, because an operator has made it lately.
+    pub fn is_pinned(&self, now_ms: u64) -> bool {
+        // A date far ahead is from a wrong clock, and must not pin the range until then.
+        self.reason() == Reason::Operator && now_ms.abs_diff(self.since_ms) < PINNED_MS
+    }
+
     /// Whether a node should have a replica.
     pub fn has(&self, node: u64) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)

@@ -210,7 +210,10 @@ impl Snapshots {
         stream: StreamId,
         body: &Bytes,
     ) {
-        self.receiver.resume(rpc, now, from, stream, body);
+        match self.receiver.opened_with(from, body) {
+            Some(incoming) => incoming.resume(rpc, now, stream),
+            None => rpc.stream_reset(now, stream, refusal(Code::Cancelled, "the start of the snapshot is gone")),
+        }
     }
 
     /// Begins to replace the data of a range with a snapshot.

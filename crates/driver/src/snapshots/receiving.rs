@@ -30,7 +30,7 @@ pub(super) struct Receiver {
 }
 
 /// A snapshot being received.
-struct Incoming {
+pub(super) struct Incoming {
     offer: Offer,
     /// The space that it has asked for.
     room_bytes: u64,
@@ -102,26 +102,9 @@ impl Receiver {
         })
     }
 
-    /// Continues a transfer on a new stream. The opening names term and number of a snapshot, so it fits no other.
-    pub(super) fn resume(
-        &mut self,
-        rpc: &mut Rpc<impl Host>,
-        now: Instant,
-        from: NodeId,
-        stream: StreamId,
-        body: &Bytes,
-    ) {
-        let is_same = |incoming: &&mut Incoming| incoming.offer.from == from && incoming.offer.body == body;
-        let Some(incoming) = self.transfers.values_mut().find(is_same) else {
-            return rpc.stream_reset(now, stream, refusal(Code::Cancelled, "the start of the snapshot is gone"));
-        };
-        // The sender may be the first to notice a break.
-        if let Ok(older) = incoming.stream {
-            rpc.stream_reset(now, older, refusal(Code::Cancelled, "the snapshot continues on another stream"));
-        }
-        incoming.set_stream(Ok(stream));
-        // After a failure, the stream ends or the sender gives up.
-        let _ = rpc.stream_send(now, stream, Bytes::copy_from_slice(&incoming.offset.to_le_bytes()));
+    /// The transfer with this opening. That names term and number of a snapshot, so it fits no other.
+    pub(super) fn opened_with(&mut self, from: NodeId, body: &Bytes) -> Option<&mut Incoming> {
+        self.transfers.values_mut().find(|incoming| incoming.offer.from == from && incoming.offer.body == body)
     }
 
     /// Ignores the streams of others.
@@ -228,6 +211,17 @@ impl Receiver {
 }
 
 impl Incoming {
+    /// Continues on a new stream.
+    pub(super) fn resume(&mut self, rpc: &mut Rpc<impl Host>, now: Instant, stream: StreamId) {
+        // The sender may be the first to notice a break.
+        if let Ok(older) = self.stream {
+            rpc.stream_reset(now, older, refusal(Code::Cancelled, "the snapshot continues on another stream"));
+        }
+        self.set_stream(Ok(stream));
+        // After a failure, the stream ends or the sender gives up.
+        let _ = rpc.stream_send(now, stream, Bytes::copy_from_slice(&self.offset.to_le_bytes()));
+    }
+
     fn set_stream(&mut self, stream: Result<StreamId, Instant>) {
         (self.stream, self.pieces, self.is_ended) = (stream, Vec::new(), false);
     }

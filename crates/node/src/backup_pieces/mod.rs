@@ -33,20 +33,20 @@ pub(crate) enum Asker {
 pub struct BackupRead {
     /// Boxed to keep the outputs of a node small.
     pub(crate) asker: Box<Asker>,
-    pub(crate) source: Source,
+    pub(crate) source: PieceSource,
 }
 
-pub(crate) enum Source {
+pub(crate) enum PieceSource {
     Data(Export),
     /// The entries behind the first index, up to the last one.
     Log(Arc<dyn Log>, RangeId, Range<LogIndex>),
 }
 
-impl std::fmt::Debug for Source {
+impl std::fmt::Debug for PieceSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Source::Data(export) => export.fmt(f),
-            Source::Log(_, range, entries) => write!(f, "entries {entries:?} of range {range}"),
+            PieceSource::Data(export) => export.fmt(f),
+            PieceSource::Log(_, range, entries) => write!(f, "entries {entries:?} of range {range}"),
         }
     }
 }
@@ -67,11 +67,11 @@ impl BackupRead {
     pub fn run(self) -> BackupDone {
         let asker = *self.asker;
         match self.source {
-            Source::Data(mut export) => {
+            PieceSource::Data(mut export) => {
                 let piece = export.next_chunk().map_err(NodeError::from);
                 BackupDone { asker, export: Some(export), piece }
             }
-            Source::Log(log, range, entries) => {
+            PieceSource::Log(log, range, entries) => {
                 let piece = read_log(&*log, range, entries).map(Some).map_err(NodeError::Log);
                 BackupDone { asker, export: None, piece }
             }

@@ -22,19 +22,19 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The data of a range at one entry.
 #[derive(Debug)]
-pub(crate) struct Frozen {
+pub(crate) struct FrozenRange {
     range: RangeId,
     applied: Applied,
     /// None while another thread reads from it, and behind its last chunk.
     export: Option<Export>,
 }
 
-impl Frozen {
+impl FrozenRange {
     /// Freezes the applied state of a replica; none if the engine does not have that.
-    pub(crate) fn of<E: Engine>(ranges: &Ranges<E>, range: RangeId) -> Option<Frozen> {
+    pub(crate) fn of<E: Engine>(ranges: &Ranges<E>, range: RangeId) -> Option<FrozenRange> {
         let replica = ranges.get(range).filter(|replica| !replica.is_being_replaced())?;
         let export = Export::begin(ranges.engine(), 0, backup_spans_of(range, Some(replica.shape()?)));
-        Some(Frozen { range, applied: replica.applied(), export: Some(export) })
+        Some(FrozenRange { range, applied: replica.applied(), export: Some(export) })
     }
 }
 
@@ -47,7 +47,7 @@ pub(super) struct FrozenRanges {
 
 #[derive(Debug, Default)]
 struct Backup {
-    ranges: BTreeMap<RangeId, Vec<Frozen>>,
+    ranges: BTreeMap<RangeId, Vec<FrozenRange>>,
     renewed: Time,
 }
 
@@ -62,7 +62,7 @@ impl FrozenRanges {
     }
 
     /// Keeps ranges if their backup is open.
-    pub(super) fn keep(&mut self, backup: (u64, u64), frozen: impl IntoIterator<Item = Frozen>) {
+    pub(super) fn keep(&mut self, backup: (u64, u64), frozen: impl IntoIterator<Item = FrozenRange>) {
         let Some(backup) = self.backups.get_mut(&backup) else { return };
         for frozen in frozen {
             let drafts = backup.ranges.entry(frozen.range).or_default();
@@ -71,7 +71,7 @@ impl FrozenRanges {
         }
     }
 
-    fn get(&mut self, wanted: &Wanted) -> Option<&mut Frozen> {
+    fn get(&mut self, wanted: &Wanted) -> Option<&mut FrozenRange> {
         let frozen = self.backups.get_mut(&(wanted.node, wanted.connection))?.ranges.get_mut(&RangeId(wanted.range));
         frozen?.iter_mut().find(|frozen| frozen.applied.position.index.0 == wanted.index)
     }
@@ -112,7 +112,7 @@ mod tests {
         let at = |seconds| Time::default() + Duration::from_secs(seconds);
         let frozen = |index| {
             let applied = Applied { position: Position::new(index, 1), ..Applied::default() };
-            [Frozen { range: RangeId(3), applied, export: None }]
+            [FrozenRange { range: RangeId(3), applied, export: None }]
         };
         let mut all = FrozenRanges::default();
         all.renew(at(0), 7, &[1, 2, 3, 4, 5]);

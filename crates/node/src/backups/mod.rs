@@ -21,12 +21,12 @@ use dstore_storage::{Engine, LogError, LogIndex, RangeId};
 use dstore_wire::SessionId;
 use prost::Message as _;
 
-pub(crate) use self::frozen::Frozen;
+pub(crate) use self::frozen::FrozenRange;
 use self::frozen::FrozenRanges;
 use self::open::OpenBackups;
 use self::searches::{GONE, Searches, numbers};
 use crate::backup_pieces::messages::{INTEREST, Interest, Kind, PIECE, Piece, Wanted};
-use crate::backup_pieces::{Asker, BackupDone, BackupRead, Source};
+use crate::backup_pieces::{Asker, BackupDone, BackupRead, PieceSource};
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
@@ -85,7 +85,7 @@ impl Backups {
                 return Ok(self.ask(session.client(), ranges, out));
             }
             BackupStep::Next => match self.open.next(session) {
-                Some(export) => return read(Source::Data(export)),
+                Some(export) => return read(PieceSource::Data(export)),
                 None => Reply::error(NOT_BEGUN),
             },
             BackupStep::Log(range, after) => match ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
@@ -97,7 +97,7 @@ impl Backups {
                 Some(replica) if replica.applied().position.index <= after => Reply::Null,
                 Some(replica) => {
                     let entries = after..replica.applied().position.index;
-                    return read(Source::Log(ranges.resources().log.clone(), range, entries));
+                    return read(PieceSource::Log(ranges.resources().log.clone(), range, entries));
                 }
             },
             BackupStep::Entries(range, after) => {
@@ -197,12 +197,12 @@ impl Backups {
                 }
                 None
             }
-            Kind::Chunk => self.frozen.take(&wanted).map(Source::Data),
+            Kind::Chunk => self.frozen.take(&wanted).map(PieceSource::Data),
             Kind::Entries if range == SYSTEM_RANGE => None,
             Kind::Entries => {
                 piece.is_behind = ranges.local(range).is_some_and(|replica| replica.has_data());
                 let last = committed_in_log(range, ranges).filter(|last| after < *last);
-                last.map(|last| Source::Log(ranges.resources().log.clone(), range, after..last))
+                last.map(|last| PieceSource::Log(ranges.resources().log.clone(), range, after..last))
             }
         };
         let Some(source) = source else { return self.deliver(asker, piece, ranges, out) };
@@ -255,12 +255,12 @@ impl Backups {
         self.keep(
             ranges.me().0,
             connection,
-            ranges.user_ranges().filter_map(|replica| Frozen::of(ranges, replica.id())),
+            ranges.user_ranges().filter_map(|replica| FrozenRange::of(ranges, replica.id())),
         );
     }
 
     /// Keeps ranges that were frozen for the point of a node's connection, if that has opened a backup.
-    pub(crate) fn keep(&mut self, node: u64, connection: u64, frozen: impl IntoIterator<Item = Frozen>) {
+    pub(crate) fn keep(&mut self, node: u64, connection: u64, frozen: impl IntoIterator<Item = FrozenRange>) {
         self.frozen.keep((node, connection), frozen);
     }
 

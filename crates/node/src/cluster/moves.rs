@@ -31,7 +31,7 @@ impl Controller {
             } else {
                 why
             });
-        } else if self.registry().members().all(|record| record.place.contains(&new.far_place)) {
+        } else if self.registry().members().all(|record| new.is_far(&record.place)) {
             return refuse(format!("all nodes are in {}, so none could vote", new.far_place));
         }
         served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::policy_key(), &new));
@@ -63,8 +63,7 @@ impl Controller {
             (true, true) => return refuse(format!("node {to:016x} has a replica of range {range} already")),
             (true, false) if !ranges.described().is_reshaping(range) => {
                 self.check_target(now, to, bytes_left)?;
-                let is_far =
-                    self.registry().get(to).is_some_and(|record| record.place.contains(&policy(ranges).far_place));
+                let is_far = self.registry().get(to).is_some_and(|record| policy(ranges).is_far(&record.place));
                 if is_far != assignment.learners.contains(&from) {
                     return refuse("a copy cannot move into or out of far_place");
                 }

@@ -132,9 +132,8 @@ impl Placement {
     ) -> Result<(), NodeError> {
         let plan = ranges.described().running().cloned();
         let Some(goal) = ranges.get(range).map(|replica| self.goal(replica, ranges)) else { return Ok(()) };
-        let is_far = |record: &&NodeRecord| {
-            ranges.described().policy.as_ref().is_some_and(|it| record.place.contains(&it.far_place))
-        };
+        let is_far =
+            |record: &&NodeRecord| ranges.described().policy.as_ref().is_some_and(|it| it.is_far(&record.place));
         let mut target = Target {
             goal,
             far: records.iter().filter(is_far).map(|record| NodeId(record.node)).collect(),

@@ -40,7 +40,7 @@ use dstore_wire::{
 
 use crate::NodeError;
 use crate::answers::Answers;
-use crate::backups::{Backups, Frozen};
+use crate::backups::{Backups, FrozenRange};
 use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
 use crate::directory::Directory;
@@ -308,7 +308,7 @@ impl<E: Engine> Node<E> {
                 }
                 ForGateway::Point(connection) => self.backups.freeze(connection, &self.ranges),
                 ForGateway::PointOf { node, connection, range } => {
-                    self.backups.keep(node, connection, Frozen::of(&self.ranges, range))
+                    self.backups.keep(node, connection, FrozenRange::of(&self.ranges, range))
                 }
                 ForGateway::Told(told) => self.tell(now, COORDINATOR, told),
             }

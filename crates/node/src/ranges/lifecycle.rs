@@ -19,7 +19,7 @@ use dstore_range::{
     LIBRARY_RANGE, Marker, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, departed_at, retirement, stored_shape,
 };
 use dstore_storage::layout::{local, tag};
-use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, WriteOp};
+use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
 use dstore_wire::{Now, planted};
 
 use super::Ranges;
@@ -297,7 +297,7 @@ impl<E: Engine> Ranges<E> {
             if planted!(self, AbsorbBeforeSeal) && self.all.contains_key(&right) {
                 return self.merge(id, right);
             }
-            let Some(replica) = self.all.get_mut(&right).map(|place| &mut place.range) else { return Ok(false) };
+            let Some(replica) = self.all.get_mut(&right).map(|resident| &mut resident.range) else { return Ok(false) };
             if replica.applied().position.index < seal.index {
                 if replica.learn_commit(seal) {
                     mark!(SealLearned);
@@ -314,7 +314,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn split(&mut self, now: Now, parent: RangeId, child: RangeId) -> Result<bool, NodeError> {
-        if !self.all.get_mut(&parent).map_or(Ok(false), |place| place.range.cross_boundary())? {
+        if !self.all.get_mut(&parent).map_or(Ok(false), |resident| resident.range.cross_boundary())? {
             return Ok(false);
         }
         mark!(ChildCreated);
@@ -325,9 +325,9 @@ impl<E: Engine> Ranges<E> {
         self.remove(child);
         self.lifecycle.unborn.remove(&child);
         self.add(now, child, &[], None)?;
-        let mut place = self.all.remove(&child).expect("it was added");
-        place.range.succeed(now.mono, &self.all[&parent].range);
-        self.all.insert(child, place);
+        let mut resident = self.all.remove(&child).expect("it was added");
+        resident.range.succeed(now.mono, &self.all[&parent].range);
+        self.all.insert(child, resident);
         for (id, message) in std::mem::take(&mut self.lifecycle.early) {
             self.handle_message(now, id, message)?;
         }
@@ -337,12 +337,12 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn merge(&mut self, left: RangeId, right: RangeId) -> Result<bool, NodeError> {
-        let mut place = self.all.remove(&left).expect("it is at a boundary");
-        let has_crossed = place.range.cross_boundary()?;
+        let mut resident = self.all.remove(&left).expect("it is at a boundary");
+        let has_crossed = resident.range.cross_boundary()?;
         if has_crossed {
-            place.range.absorb(&self.all[&right].range);
+            resident.range.absorb(&self.all[&right].range);
         }
-        self.all.insert(left, place);
+        self.all.insert(left, resident);
         if has_crossed {
             mark!(RangeAbsorbed);
             self.lifecycle.merges += 1;

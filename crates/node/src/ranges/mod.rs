@@ -34,7 +34,7 @@ const SLACK_PER_RANGE: Duration = Duration::from_micros(100);
 /// See the [module](self).
 pub(crate) struct Ranges<E> {
     /// Boxed, so that a search among many reads few pages.
-    all: BTreeMap<RangeId, Box<Place<E>>>,
+    all: BTreeMap<RangeId, Box<Resident<E>>>,
     /// Ranges that were given input since they were last visited.
     touched: Vec<RangeId>,
     /// Ranges that have work in the next turn even without new input.
@@ -79,11 +79,11 @@ struct Summary {
 
 impl Summary {
     /// Takes in the state of a range after it was called.
-    fn update<E: Engine>(&mut self, id: RangeId, place: &mut Place<E>) {
-        let range = &place.range;
+    fn update<E: Engine>(&mut self, id: RangeId, resident: &mut Resident<E>) {
+        let range = &resident.range;
         let load = Load::of(range);
-        if load != place.load {
-            self.load.replace(std::mem::replace(&mut place.load, load), load);
+        if load != resident.load {
+            self.load.replace(std::mem::replace(&mut resident.load, load), load);
         }
         if range.is_behind() {
             self.behind.insert(id);
@@ -91,16 +91,16 @@ impl Summary {
             self.behind.remove(&id);
         }
         let deadline = range.deadline();
-        if deadline != place.deadline {
-            self.deadlines.remove(&(place.deadline, id));
+        if deadline != resident.deadline {
+            self.deadlines.remove(&(resident.deadline, id));
             self.deadlines.insert((deadline, id));
-            place.deadline = deadline;
+            resident.deadline = deadline;
         }
     }
 }
 
 /// A range with its last known load and deadline.
-struct Place<E> {
+struct Resident<E> {
     range: Range<E>,
     is_touched: bool,
     deadline: Time,
@@ -182,7 +182,7 @@ impl<E: Engine> Ranges<E> {
         self.planted.into_iter().for_each(|bug| range.plant(bug));
         self.all.insert(
             id,
-            Box::new(Place {
+            Box::new(Resident {
                 range,
                 is_touched: true,
                 deadline: Time::default(),
@@ -197,7 +197,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Takes a replica out of all tables.
     fn remove(&mut self, id: RangeId) -> Option<Range<E>> {
-        let Place { range, deadline, load, size, .. } = *self.all.remove(&id)?;
+        let Resident { range, deadline, load, size, .. } = *self.all.remove(&id)?;
         self.summary.deadlines.remove(&(deadline, id));
         self.summary.load.replace(load, Load::default());
         self.summary.behind.remove(&id);
@@ -218,7 +218,7 @@ impl<E: Engine> Ranges<E> {
         id: RangeId,
         call: impl FnOnce(&mut Range<E>) -> Result<bool, NodeError>,
     ) -> Result<(), NodeError> {
-        if self.all.get_mut(&id).map_or(Ok(false), |place| call(&mut place.range))? {
+        if self.all.get_mut(&id).map_or(Ok(false), |resident| call(&mut resident.range))? {
             self.get_mut(id);
         }
         Ok(())
@@ -237,16 +237,16 @@ impl<E: Engine> Ranges<E> {
     }
 
     pub(crate) fn get(&self, id: RangeId) -> Option<&Range<E>> {
-        self.all.get(&id).map(|place| &place.range)
+        self.all.get(&id).map(|resident| &resident.range)
     }
 
     /// A range to give input to: it is visited at the end of the turn.
     pub(crate) fn get_mut(&mut self, id: RangeId) -> Option<&mut Range<E>> {
-        let place = self.all.get_mut(&id)?;
-        if !std::mem::replace(&mut place.is_touched, true) {
+        let resident = self.all.get_mut(&id)?;
+        if !std::mem::replace(&mut resident.is_touched, true) {
             self.touched.push(id);
         }
-        Some(&mut place.range)
+        Some(&mut resident.range)
     }
 
     /// A range to write to, if it is served here.
@@ -267,12 +267,12 @@ impl<E: Engine> Ranges<E> {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Range<E>> + Clone {
-        self.all.values().map(|place| &place.range)
+        self.all.values().map(|resident| &resident.range)
     }
 
     /// All ranges, for calls that give them no work: they are not visited for it.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Range<E>> {
-        self.all.values_mut().map(|place| &mut place.range)
+        self.all.values_mut().map(|resident| &mut resident.range)
     }
 
     /// The range with scripts, functions, users and settings.
@@ -345,12 +345,12 @@ impl<E: Engine> Ranges<E> {
 
     /// A range's next output. After its last one, the range's load and deadline are taken in.
     pub(crate) fn poll_output(&mut self, id: RangeId) -> Option<Output> {
-        let Some(place) = self.all.get_mut(&id) else { return self.poll_last_output(id) };
-        let output = place.range.poll_output();
+        let Some(resident) = self.all.get_mut(&id) else { return self.poll_last_output(id) };
+        let output = resident.range.poll_output();
         if output.is_none() {
-            self.summary.update(id, place);
-            if let Some(size) = place.range.stored_size() {
-                let before = std::mem::replace(&mut place.size, size);
+            self.summary.update(id, resident);
+            if let Some(size) = resident.range.stored_size() {
+                let before = std::mem::replace(&mut resident.size, size);
                 if before != size || id == LIBRARY_RANGE {
                     self.update_size(before, size);
                 }
@@ -397,18 +397,18 @@ impl<E: Engine> Ranges<E> {
         let mut visited = std::mem::take(&mut self.touched);
         visited.sort_unstable();
         for id in &visited {
-            let Some(place) = self.all.get_mut(id) else { continue };
-            let has_more = place.range.end_turn(now, seals)?;
+            let Some(resident) = self.all.get_mut(id) else { continue };
+            let has_more = resident.range.end_turn(now, seals)?;
             // An entry that was opened after the decision needs another one.
-            let is_undecided = self.group_commit.deadline().is_none() && place.range.uncommitted().open_entries > 0;
-            place.is_touched = has_more || is_undecided;
-            if place.is_touched {
+            let is_undecided = self.group_commit.deadline().is_none() && resident.range.uncommitted().open_entries > 0;
+            resident.is_touched = has_more || is_undecided;
+            if resident.is_touched {
                 self.touched.push(*id);
             }
-            if place.range.waits_for_turn() {
+            if resident.range.waits_for_turn() {
                 self.put_off.insert(*id);
             }
-            if place.range.boundary().is_some() {
+            if resident.range.boundary().is_some() {
                 self.lifecycle.at_boundary.insert(*id);
             }
         }
@@ -429,7 +429,7 @@ impl<E: Engine> Ranges<E> {
         self.writing.dedup();
         let mut sum = Uncommitted::default();
         self.writing.retain(|id| {
-            let load = self.all.get(id).map(|place| place.range.uncommitted()).unwrap_or_default();
+            let load = self.all.get(id).map(|resident| resident.range.uncommitted()).unwrap_or_default();
             sum += load;
             load != Uncommitted::default()
         });
@@ -494,7 +494,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn catch_up(&mut self) -> Result<(), NodeError> {
         for id in Vec::from_iter(self.summary.behind.iter().copied()) {
             self.get_mut(id).map_or(Ok(()), Range::apply)?;
-            self.all.entry(id).and_modify(|place| self.summary.update(id, place));
+            self.all.entry(id).and_modify(|resident| self.summary.update(id, resident));
         }
         Ok(())
     }

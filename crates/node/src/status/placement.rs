@@ -16,9 +16,6 @@ use crate::ranges::Ranges;
 /// A connected node seems to be down when it has sent no news for so many election timeouts.
 const SILENT_TIMEOUTS: u64 = 4;
 
-/// For so long the planner leaves a range alone that was moved by hand.
-const PINNED_MS: u64 = 600_000;
-
 /// None until sharding is allowed. A range at rest has the reason `Operator` only while it is pinned.
 pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Option<PlacementOverview>, NodeError> {
     let NodeView { ranges, cluster, .. } = *node;
@@ -39,11 +36,10 @@ pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Op
             silent_ms,
         }
     };
-    let may_vote =
-        survey.nodes.values().filter(|state| !state.is_leaving && !state.place.contains(&survey.policy.far_place));
+    let may_vote = survey.nodes.values().filter(|state| !state.is_leaving && !survey.policy.is_far(&state.place));
     let mut all = placed_ranges(ranges)?;
     for assignment in all.iter_mut().filter(|it| it.destination().is_none()).flat_map(|it| &mut it.assignment) {
-        if assignment.reason() == Reason::Operator && now.wall_ms().abs_diff(assignment.since_ms) >= PINNED_MS {
+        if assignment.reason() == Reason::Operator && !assignment.is_pinned(now.wall_ms()) {
             assignment.set_reason(Reason::default());
         }
     }

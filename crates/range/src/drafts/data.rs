@@ -13,7 +13,7 @@ use dstore_transaction::Drafted;
 use dstore_transaction::messages::fetch::Scan;
 
 use super::evaluate::Sources;
-use super::source::{Place, Source};
+use super::source::{Location, Source};
 use crate::eval::misses::Misses;
 use crate::job::Evaluated;
 
@@ -46,7 +46,7 @@ impl<'a> AllData<'a> {
 
     /// The draft needs the applied state of a source.
     pub(super) fn need_state(&self, source: &'a Source) {
-        if !matches!(source.place(), Place::Local(..) | Place::Fetched(_)) {
+        if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
             _ = self.miss(source, |_| ());
         }
     }
@@ -60,10 +60,12 @@ impl<'a> AllData<'a> {
     /// What became of the evaluation over this view, which has cost `spent`.
     pub(super) fn judge(&self, drafted: Result<Drafted, ViewError>, spent: u64) -> Result<Evaluated, ViewError> {
         let misses = self.misses.take();
-        let has_fetched = || self.sources.all.iter().any(|source| matches!(source.place(), Place::Fetched(_)));
+        let has_fetched = || self.sources.all.iter().any(|source| matches!(source.location(), Location::Fetched(_)));
         Ok(match (drafted, self.lacking.get()) {
             (Err(error @ (ViewError::Unreadable(_) | ViewError::NotInMemory)), _) => return Err(error),
-            (_, Some(source)) if matches!(source.place(), Place::Unknown) => Evaluated::Drafted(Drafted::Unavailable),
+            (_, Some(source)) if matches!(source.location(), Location::Unknown) => {
+                Evaluated::Drafted(Drafted::Unavailable)
+            }
             (_, Some(source)) => {
                 mark!(FetchFailed);
                 Evaluated::Drafted(Drafted::Unreachable(source.range()))
@@ -82,7 +84,7 @@ impl<'a> AllData<'a> {
     /// Notes a miss. Fails if the evaluation should not go on.
     fn miss(&self, source: &'a Source, note: impl FnOnce(&mut Misses)) -> Result<(), ViewError> {
         let mut misses = self.misses.borrow_mut();
-        if matches!(source.place(), Place::Unreachable | Place::Unknown) {
+        if matches!(source.location(), Location::Unreachable | Location::Unknown) {
             self.lacking.update(|first| first.or(misses.is_empty().then_some(source)));
         } else if !misses.is_full() {
             misses.add_range(source.range(), source.span());
@@ -151,16 +153,16 @@ impl SourceData<'_, '_> {
     fn scan_known(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<bool, ViewError> {
         let is_backward = direction == Direction::Backward;
         let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));
-        let (rest, continues) = match self.source.place() {
-            Place::Local(..) => return self.all.local.scan(span, direction, visit).map(|()| true),
+        let (rest, continues) = match self.source.location() {
+            Location::Local(..) => return self.all.local.scan(span, direction, visit).map(|()| true),
             _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
-            Place::Fetched(excerpt) => match excerpt.scan(span.clone(), direction, visit) {
+            Location::Fetched(excerpt) => match excerpt.scan(span.clone(), direction, visit) {
                 ControlFlow::Continue(rest) if !rest.is_empty() => {
                     (rest.clone(), excerpt.span_at(if is_backward { rest.end } else { rest.start }).is_some())
                 }
                 ControlFlow::Continue(_) | ControlFlow::Break(()) => return Ok(true),
             },
-            Place::Unfetched | Place::Unreachable | Place::Unknown => (span.clone(), false),
+            Location::Unfetched | Location::Unreachable | Location::Unknown => (span.clone(), false),
         };
         let ([start, end], leaps) = ([rest.start, rest.end].map(Bytes::copy_from_slice), !is_of_one_key());
         let scan = Scan { start, end, is_backward, leaps, bytes: 0 };
@@ -170,10 +172,10 @@ impl SourceData<'_, '_> {
 
 impl View for SourceData<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        let known = match self.source.place() {
-            Place::Local(..) => return self.all.local.get(key),
-            Place::Fetched(excerpt) => excerpt.get(key),
-            Place::Unfetched | Place::Unreachable | Place::Unknown => None,
+        let known = match self.source.location() {
+            Location::Local(..) => return self.all.local.get(key),
+            Location::Fetched(excerpt) => excerpt.get(key),
+            Location::Unfetched | Location::Unreachable | Location::Unknown => None,
         };
         if known.is_none() && !self.all.is_new(key) {
             self.all.miss(self.source, |misses| misses.add_key(self.source.range(), key))?;

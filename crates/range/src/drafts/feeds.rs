@@ -15,7 +15,7 @@ use dstore_wire::Work;
 
 use super::data::{AllData, SourceData};
 use super::evaluate::Sources;
-use super::source::{Place, Source};
+use super::source::{Location, Source};
 use crate::format::feeds::{LocalFeeds, covers, span_of};
 
 /// The merge reads so many changes of a range at a time, or fewer with so many bytes.
@@ -123,7 +123,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         let mut all = BTreeMap::new();
         // They only count for limits, which is no reason to need all ranges.
         for source in
-            self.sources.iter().filter(|source| !matches!(source.place(), Place::Unreachable | Place::Unknown))
+            self.sources.iter().filter(|source| !matches!(source.location(), Location::Unreachable | Location::Unknown))
         {
             let feeds = LocalFeeds { view: &self.data.of(source), range: source.range() };
             feeds.scan(span.clone(), Direction::Forward, &mut |key, record| {

@@ -30,7 +30,7 @@ use dstore_wire::{Batch, CLAIM_INTERVAL, COORDINATOR, Claim, Done, NodeLimits, N
 use self::data::AllData;
 use self::evaluate::Sources;
 pub use self::remote::fetches::DraftOutput;
-use self::remote::fetches::{Fetches, Round};
+use self::remote::fetches::{Fetches, RoundEnd};
 pub use self::remote::pages::{Pages, Served};
 use crate::error::NodeError;
 use crate::eval::refusals::FETCHES_TOO_MUCH;
@@ -48,7 +48,7 @@ use crate::replica::validator::STAMP_MAX;
 const LONG_MAX: usize = 3;
 
 /// The node's engine at one moment.
-type Frozen = Arc<dyn Reader + Send + Sync>;
+type FrozenEngine = Arc<dyn Reader + Send + Sync>;
 
 /// A request, through all its evaluations.
 struct Task {
@@ -63,7 +63,7 @@ struct Long {
     /// The memory for its reply.
     claim: Claim,
     /// All its evaluations see the same local data.
-    frozen: Option<(Sources, Frozen)>,
+    frozen: Option<(Sources, FrozenEngine)>,
     _slot: Arc<()>,
 }
 
@@ -73,7 +73,7 @@ enum Begun {
     /// It is for another thread. A long draft has a new moment when its data was frozen just now.
     Elsewhere {
         sources: Sources,
-        data: Frozen,
+        data: FrozenEngine,
         is_new_moment: bool,
     },
 }
@@ -194,12 +194,12 @@ impl Drafts {
             let (task, evaluated) = if let Some((connection, round)) = self.fetches.poll_round() {
                 let task = self.fetching.remove(&connection).expect("its round ends with it");
                 match round {
-                    Round::Done => {
+                    RoundEnd::Done => {
                         self.new.push_back(task);
                         continue;
                     }
-                    Round::TooMuch if task.long.is_none() => (task, Evaluated::TooMuch),
-                    Round::TooMuch => (task, Evaluated::Drafted(evaluate::refusal(FETCHES_TOO_MUCH))),
+                    RoundEnd::TooMuch if task.long.is_none() => (task, Evaluated::TooMuch),
+                    RoundEnd::TooMuch => (task, Evaluated::Drafted(evaluate::refusal(FETCHES_TOO_MUCH))),
                 }
             } else if let Some(mut task) = self.next() {
                 match self.evaluate(now, &mut task, ranges.clone(), coordinator)? {
@@ -325,7 +325,7 @@ impl Drafts {
     }
 
     /// Evaluates a task on another thread.
-    fn job(&mut self, mut task: Task, sources: Sources, local: Frozen) -> Reading {
+    fn job(&mut self, mut task: Task, sources: Sources, local: FrozenEngine) -> Reading {
         mark!(DraftElsewhere);
         let (batch, running) = (task.request.batch.clone(), Arc::new(()));
         let (wanted, claim) = (Arc::downgrade(&running), task.long.as_ref().map(|long| long.claim.clone()));
@@ -376,7 +376,7 @@ impl Drafts {
     }
 }
 
-fn freeze(engine: &impl Engine, batch: &Batch) -> Frozen {
+fn freeze(engine: &impl Engine, batch: &Batch) -> FrozenEngine {
     let walks = batch.items[0].work.commands().iter().any(|command| command.spec.walks());
     engine.freeze(if walks { Caching::Pass } else { Caching::Keep }).into()
 }

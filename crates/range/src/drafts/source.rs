@@ -21,12 +21,12 @@ pub(crate) struct Source {
     range: RangeId,
     /// Empty for a local replica, whose ownership has it.
     span: Range<Bytes>,
-    place: Place,
+    location: Location,
 }
 
 /// Where the records are.
 #[derive(Clone, Debug)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     Local(Arc<Ownership>, Applied),
     /// On other nodes.
     Unfetched,
@@ -40,15 +40,15 @@ pub(crate) enum Place {
 
 impl Source {
     pub(super) fn local(range: RangeId, ownership: Arc<Ownership>, applied: Applied) -> Source {
-        Source { range, span: Range::default(), place: Place::Local(ownership, applied) }
+        Source { range, span: Range::default(), location: Location::Local(ownership, applied) }
     }
 
     pub(super) fn remote(range: RangeId, span: Range<Bytes>) -> Source {
-        Source { range, span, place: Place::Unfetched }
+        Source { range, span, location: Location::Unfetched }
     }
 
     fn unknown(span: Range<Bytes>) -> Source {
-        Source { range: COORDINATOR, span, place: Place::Unknown }
+        Source { range: COORDINATOR, span, location: Location::Unknown }
     }
 
     pub(super) fn range(&self) -> RangeId {
@@ -56,24 +56,24 @@ impl Source {
     }
 
     pub(super) fn span(&self) -> &Range<Bytes> {
-        if let Place::Local(ownership, _) = &self.place { ownership.span() } else { &self.span }
+        if let Location::Local(ownership, _) = &self.location { ownership.span() } else { &self.span }
     }
 
-    pub(super) fn place(&self) -> &Place {
-        &self.place
+    pub(super) fn location(&self) -> &Location {
+        &self.location
     }
 
     /// Takes the result of the fetches so far.
-    pub(super) fn set_place(&mut self, place: Place) {
-        self.place = place;
+    pub(super) fn set_location(&mut self, location: Location) {
+        self.location = location;
     }
 
     pub(super) fn is_local(&self) -> bool {
-        matches!(self.place, Place::Local(..))
+        matches!(self.location, Location::Local(..))
     }
 
     pub(super) fn is_unfetched(&self) -> bool {
-        matches!(self.place, Place::Unfetched)
+        matches!(self.location, Location::Unfetched)
     }
 
     /// Its applied state; zeros while that is not known.
@@ -85,19 +85,19 @@ impl Source {
     /// The same for a draft that follows the feed of a data prefix.
     #[inline]
     pub(super) fn state_for(&self, feed: Option<&Bytes>) -> State {
-        match &self.place {
-            Place::Local(ownership, applied) => state_of(ownership, *applied, feed),
-            Place::Fetched(excerpt) => excerpt.state(),
-            Place::Unfetched | Place::Unreachable | Place::Unknown => State::default(),
+        match &self.location {
+            Location::Local(ownership, applied) => state_of(ownership, *applied, feed),
+            Location::Fetched(excerpt) => excerpt.state(),
+            Location::Unfetched | Location::Unreachable | Location::Unknown => State::default(),
         }
     }
 
     /// The keys that prepared parts are known to write.
     pub(super) fn locked(&self) -> Option<&KeyBag> {
-        match &self.place {
-            Place::Local(ownership, _) => Some(ownership.locked()),
-            Place::Fetched(excerpt) => Some(excerpt.locked()),
-            Place::Unfetched | Place::Unreachable | Place::Unknown => None,
+        match &self.location {
+            Location::Local(ownership, _) => Some(ownership.locked()),
+            Location::Fetched(excerpt) => Some(excerpt.locked()),
+            Location::Unfetched | Location::Unreachable | Location::Unknown => None,
         }
     }
 }

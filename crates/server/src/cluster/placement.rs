@@ -246,9 +246,8 @@ fn is_crowded(range: &PlacedRange, overview: &PlacementOverview) -> bool {
     let (voters, others): (Vec<_>, Vec<_>) = labelled.partition(|node| range.voters.contains(&node.node));
     let beside = |node: &PlacedNode| voters.iter().filter(|voter| voter.place.first() == node.place.first()).count();
     let most = voters.iter().copied().map(beside).max().unwrap_or(0);
-    let may_vote = |node: &PlacedNode| {
-        node.silent_ms.is_none() && node.share_bytes > 0 && !node.place.contains(&overview.policy.far_place)
-    };
+    let may_vote =
+        |node: &PlacedNode| node.silent_ms.is_none() && node.share_bytes > 0 && !overview.policy.is_far(&node.place);
     range.destination().is_none() && others.iter().any(|node| may_vote(node) && beside(node) + 1 < most)
 }
 

@@ -10,7 +10,7 @@ use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Scan, State};
 use dstore_wire::planted;
 
 use super::excerpt::Excerpt;
-use crate::drafts::source::Place;
+use crate::drafts::source::Location;
 use crate::eval::misses::{Wanted, record_bytes};
 use crate::replica::validator::STAMP_MAX;
 
@@ -69,9 +69,9 @@ impl Fetcher {
     }
 
     /// What it has for a draft that assumes this span.
-    pub(super) fn place(&self, span: &Range<Bytes>) -> Place {
+    pub(super) fn location(&self, span: &Range<Bytes>) -> Location {
         let is_usable = self.phase == Phase::Idle && (&span.start, &span.end) == (&self.fetch.start, &self.fetch.end);
-        self.excerpt.clone().filter(|_| is_usable).map_or(Place::Unreachable, Place::Fetched)
+        self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
     }
 
     pub(super) fn want(&mut self, wanted: Wanted) {

@@ -47,7 +47,7 @@ pub enum DraftOutput {
 
 /// How a round has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Round {
+pub(crate) enum RoundEnd {
     /// Each range has answered, or is given up.
     Done,
     /// The draft exceeds its limit.
@@ -84,7 +84,7 @@ pub(crate) struct Fetches {
     limits: NodeLimits,
     replies: ReplyBudget,
     outputs: VecDeque<DraftOutput>,
-    ended: VecDeque<(u64, Round)>,
+    ended: VecDeque<(u64, RoundEnd)>,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -114,7 +114,7 @@ impl Fetches {
         let fetching = self.all.get(&request.connection);
         for source in sources.iter_mut().filter(|source| source.is_unfetched()) {
             if let Some(fetcher) = fetching.and_then(|fetching| fetching.ranges.get(&source.range())) {
-                source.set_place(fetcher.place(source.span()));
+                source.set_location(fetcher.location(source.span()));
             }
         }
         if is_keys(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
@@ -183,7 +183,7 @@ impl Fetches {
         let fits = if fetching.is_long { bytes <= bytes_max } else { is_short };
         if !fits || !fetching.ranges.values().any(Fetcher::is_busy) {
             fetching.is_waiting = false;
-            self.ended.push_back((connection, if fits { Round::Done } else { Round::TooMuch }));
+            self.ended.push_back((connection, if fits { RoundEnd::Done } else { RoundEnd::TooMuch }));
         } else if bytes <= bytes_max / LARGE_SHARE || *self.large.get_or_insert(connection) == connection {
             for fetcher in fetching.ranges.values_mut() {
                 self.outputs.extend(fetcher.poll(page_bytes).map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
@@ -244,7 +244,7 @@ impl Fetches {
 
     /// The next connection whose round has ended.
     #[inline]
-    pub(crate) fn poll_round(&mut self) -> Option<(u64, Round)> {
+    pub(crate) fn poll_round(&mut self) -> Option<(u64, RoundEnd)> {
         self.ended.pop_front()
     }
 }

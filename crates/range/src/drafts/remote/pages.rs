@@ -47,7 +47,7 @@ pub enum Served {
 }
 
 /// The node's engine at one moment.
-struct Frozen {
+struct PinnedView {
     data: Box<dyn Reader + Send + Sync>,
     /// The applied index of each range that it led.
     applied: BTreeMap<RangeId, u64>,
@@ -57,7 +57,7 @@ struct Frozen {
 /// One range in it.
 #[derive(Clone)]
 struct Pinned {
-    frozen: Arc<Frozen>,
+    frozen: Arc<PinnedView>,
     ownership: Arc<Ownership>,
     state: State,
 }
@@ -84,7 +84,7 @@ pub struct Pages {
     /// Each with the time of its last use.
     pins: BTreeMap<(Id, u64), (Pinned, Time)>,
     expires_at: Time,
-    latest: Weak<Frozen>,
+    latest: Weak<PinnedView>,
     views: Arc<()>,
 }
 
@@ -222,7 +222,7 @@ impl Pages {
                 let walks = fetch.scans.iter().any(|scan| scan.leaps);
                 let data = engine.freeze(if walks { Caching::Pass } else { Caching::Keep });
                 let applied = led.map(|range| (range.id(), range.applied().position.index.0)).collect();
-                Arc::new(Frozen { data, applied, _counted: self.views.clone() })
+                Arc::new(PinnedView { data, applied, _counted: self.views.clone() })
             }
         };
         self.latest = Arc::downgrade(&frozen);
