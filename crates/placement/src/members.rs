@@ -9,6 +9,11 @@ use crate::round::{LEARNER, MOVES_MAX, Members, ROLES, Round, VOTER};
 /// A move is withdrawn once its target is silent for so long. A restart takes less, and the move then goes on.
 const WITHDRAW_AFTER_MS: u64 = 10_000;
 
+/// A move may take so long, and the time for its bytes.
+const MOVE_MS_MIN: u64 = 600_000;
+/// These count at this rate, or at a tenth of the policy's if that is less: moves share it.
+const SLOW_BYTES_PER_SECOND: u64 = 256 << 10;
+
 /// What the policy demands of the members in one role.
 #[derive(Clone, Copy)]
 struct Goal {
@@ -107,14 +112,24 @@ fn revise(round: &mut Round<'_>, at: usize, goals: &[Goal], is_steady: bool) {
     }
 }
 
-/// Takes back the moves whose targets have failed.
+/// Whether a range has moved for too long under one leader. Its target may be heard here, and yet be out of that leader's reach.
+fn is_overdue(round: &Round<'_>, at: usize) -> bool {
+    let range = round.range(at);
+    let rate = match round.cluster.policy.move_bytes_per_second {
+        0 => SLOW_BYTES_PER_SECOND,
+        allowed => (allowed / 10).clamp(1, SLOW_BYTES_PER_SECOND),
+    };
+    range.is_moving && range.assigned_ms.min(range.state.led_ms) >= MOVE_MS_MIN + range.state.bytes / rate * 1000
+}
+
+/// Takes back the moves whose targets have failed, or that are overdue.
 fn withdraw(round: &Round<'_>, at: usize, role: usize, members: &mut Members) -> Option<Reason> {
     let range = round.range(at);
     let present = [&range.state.voters, &range.state.learners][role];
     let is_active = !round.cluster.policy.is_paused || range.has_reason(Reason::Drain);
     let has_failed = |node: &usize| {
         let node = round.node(*node);
-        let is_unfit = node.is_dead || node.is_full || node.silent_ms >= WITHDRAW_AFTER_MS;
+        let is_unfit = node.is_dead || node.is_full || node.silent_ms >= WITHDRAW_AFTER_MS || is_overdue(round, at);
         !present.contains(&node.id) && (node.is_leaving || (is_active && is_unfit))
     };
     let nodes = &members[role];
@@ -139,7 +154,8 @@ fn replace(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Optio
         _ => None,
     };
     let (mut nodes, mut faulty): (Vec<usize>, Vec<usize>) = before.iter().partition(|node| fault(**node).is_none());
-    let count = if is_fixed { goal.count.clamp(nodes.len(), before.len()) } else { goal.count };
+    let count = if is_fixed { goal.count.max(nodes.len()) } else { goal.count };
+    let count = if is_paused { count.min(before.len()) } else { count };
     let is_urgent = faulty.iter().any(|node| !round.node(*node).stays());
     let mut waits = false;
     while nodes.len() < count && !waits {
@@ -181,7 +197,7 @@ fn spread(round: &Round<'_>, at: usize, goal: Goal, members: &Members) -> Option
     moves.min().filter(|(after, ..)| *after < penalty).map(|(.., nodes)| (nodes, Reason::Place))
 }
 
-/// The node to add to `chosen`: in the best place, then with a copy, then with the least data.
+/// The node to add to `chosen`: in the best place, then with a copy, then with the least data. The target of an overdue move comes last.
 fn target(
     round: &Round<'_>,
     at: usize,
@@ -203,9 +219,10 @@ fn target(
         let has_copy = range.has_copy(node);
         let is_ready =
             node.is_up() && (has_copy || (node.receives < moves_max && node.has_room_now(range.state.bytes)));
-        (round.places.penalty_after(chosen, None, Some(index)), !is_ready, !has_copy, node.weight, index)
+        let has_failed = range.members[role].contains(&index) && is_overdue(round, at);
+        (has_failed, round.places.penalty_after(chosen, None, Some(index)), !is_ready, !has_copy, node.weight, index)
     });
-    ranked.min().map_or(Target::None, |(_, waits, .., node)| if waits { Target::Later } else { Target::Ready(node) })
+    ranked.min().map_or(Target::None, |(_, _, waits, .., node)| if waits { Target::Later } else { Target::Ready(node) })
 }
 
 /// The member that a range with too many gives up.

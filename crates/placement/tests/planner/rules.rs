@@ -131,3 +131,32 @@ fn all_founders_keep_their_votes_unless_only_fewer_survive_the_loss_of_a_zone() 
         assert_eq!(world.cluster.core.voters, Vec::from_iter(1..=after));
     }
 }
+
+#[test]
+fn a_range_that_was_moved_by_hand_gets_more_copies_at_once_and_loses_none() {
+    for (replicas, after) in [(5, 5), (1, 3)] {
+        let mut world = small(5);
+        let assignment = world.cluster.ranges[0].assignment.as_mut().unwrap();
+        (assignment.reason, assignment.since_ms) = (Reason::Operator as i32, world.cluster.now_ms);
+        world.cluster.policy.replicas = replicas;
+        assert_eq!(voters_after(&mut world, 5).len(), after);
+    }
+}
+
+#[test]
+fn an_overdue_move_is_withdrawn_and_an_overdue_drain_tries_another_node_if_there_is_one() {
+    for (nodes, is_drain, after) in [(5, false, [1, 2, 3]), (5, true, [1, 2, 5]), (4, true, [1, 2, 4])] {
+        let mut world = small(nodes);
+        world.node(3).is_leaving = is_drain;
+        let cluster = &mut world.cluster;
+        cluster.ranges[0].learners = vec![4];
+        let assignment = cluster.ranges[0].assignment.as_mut().unwrap();
+        (assignment.voters, assignment.since_ms) = (vec![1, 2, 4], cluster.now_ms - 639_999);
+        assert_eq!(plan(cluster), []);
+        cluster.now_ms += 1;
+        let steps = plan(cluster);
+        assert!(matches!(&steps[..], [Step::Assign(2, new)] if new.voters == after), "{steps:?}");
+        cluster.ranges[0].led_ms = 1000;
+        assert_eq!(plan(cluster), [], "a new leader begins again");
+    }
+}
