@@ -1,9 +1,10 @@
 //! [`Host`]: the process that a node runs in.
 
 use std::cell::{Cell, OnceCell};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_range::NodeError;
+use dstore_range::{NodeError, Scratch};
 use dstore_storage::PowerHistogram;
 use dstore_wire::Now;
 
@@ -17,6 +18,9 @@ pub trait Host {
 
     /// The cluster's secrets, for a node that was invited.
     fn secrets(&self) -> Vec<Bytes>;
+
+    /// Where long transactions keep the records of other nodes.
+    fn scratch(&self) -> Arc<dyn Scratch>;
 }
 
 /// Size of a node's log.

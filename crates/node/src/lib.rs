@@ -64,9 +64,9 @@ pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer};
 pub use dstore_range::{
-    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, Marker, NodeError,
-    Phase, ReadDone, Reading, SYSTEM_RANGE, Seal, Shape, decode_level, departed_at, is_prepared, library_span,
-    spans_of, stored_shape, stored_span,
+    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, Marker,
+    MemoryScratch, NodeError, Phase, ReadDone, Reading, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, decode_level,
+    departed_at, is_prepared, library_span, spans_of, stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;

@@ -1,11 +1,12 @@
 //! [`Transactions`]: connects this node's coordinator with the leaders of ranges, here and on other nodes, and with its drafts.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{DraftOutput, Drafts, Pages, Range, ReadDone, SYSTEM_RANGE, Served};
+use dstore_range::{DraftOutput, Drafts, Pages, Range, ReadDone, SYSTEM_RANGE, Scratch, Served};
 use dstore_storage::{Engine, RangeId, Term};
 use dstore_transaction::messages::fetch::{Fetch, Page};
 use dstore_transaction::messages::{Answer, Envelope, Step, Subject, Verdict};
@@ -51,10 +52,13 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub(crate) fn new(Resources { identity, limits, pool, seed, .. }: &Resources<impl Engine>) -> Transactions {
+    pub(crate) fn new(
+        Resources { identity, limits, pool, seed, .. }: &Resources<impl Engine>,
+        scratch: Arc<dyn Scratch>,
+    ) -> Transactions {
         let (me, incarnation) = (identity.node.0, identity.incarnation.0);
         let (coordinator, pages) = (Coordinator::new(me, incarnation, limits), Pages::new(pool.clone(), limits));
-        let drafts = Drafts::new(me, incarnation, limits, pool.clone(), !seed);
+        let drafts = Drafts::new(me, incarnation, limits, pool.clone(), scratch, !seed);
         let (envelopes, answers, unsent) = Default::default();
         Transactions { coordinator, drafts, pages, me, has_cuts: false, envelopes, answers, unsent }
     }

@@ -41,6 +41,8 @@ pub(crate) enum Read {
     Draft(Box<(Evaluated, Cursors)>),
     /// The answer to a fetch.
     Page(Box<Page>),
+    /// Fetched records were written to a scratch file, or that has failed.
+    Spilled,
     /// The answer of a prefetch.
     Prefetched(Box<Prefetched>),
     /// The result of a long write.

@@ -48,6 +48,7 @@ mod pool;
 mod range;
 mod replica;
 mod scheduler;
+mod scratch;
 
 pub use drafts::{DraftOutput, Drafts, Pages, Served};
 pub use error::{HandOverError, NodeError};
@@ -74,3 +75,4 @@ pub use replica::departure::{Marker, departed_at};
 pub use replica::log::{check_log_continues, entry_id, position};
 pub use replica::retention::FLUSHES_MAX;
 pub use replica::start::RangeParts;
+pub use scratch::{MemoryScratch, Scratch, ScratchFile};

@@ -21,6 +21,7 @@ dstore_raft::list_marks! {
     ReadWaitsForLock => "a read waits for a prepared transaction",
     PreparedInherited => "a new leader finds a prepared transaction",
     DraftFetches => "a draft needs records of a range that its node lacks",
+    DraftSpills => "a long draft moves fetched records to a scratch file",
     FetchWaits => "a leader has not applied what a fetch must see",
     FetchFailed => "a draft fails because a leader does not answer its fetch",
     StatePinned => "a leader keeps a state for the later fetches of a draft",

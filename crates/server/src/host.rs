@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_node::{Host, LogUse, Usage};
+use dstore_node::{Host, LogUse, Scratch, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
+use crate::scratch::DiskScratch;
 use crate::{memory, secrets};
 
 /// This process.
@@ -15,12 +16,13 @@ pub struct Process {
     log: Arc<dyn Log>,
     segment_bytes: u64,
     secrets: Secrets,
+    scratch: DiskScratch,
 }
 
 impl Process {
     /// Creates it for a log whose files have `segment_bytes`.
-    pub fn new(log: Arc<dyn Log>, segment_bytes: u64, secrets: Secrets) -> Process {
-        Process { ticks_per_second: rustix::param::clock_ticks_per_second(), log, segment_bytes, secrets }
+    pub fn new(log: Arc<dyn Log>, segment_bytes: u64, secrets: Secrets, scratch: DiskScratch) -> Process {
+        Process { ticks_per_second: rustix::param::clock_ticks_per_second(), log, segment_bytes, secrets, scratch }
     }
 
     fn read(&self) -> Option<Usage> {
@@ -43,6 +45,10 @@ impl Host for Process {
         LogUse { bytes: stats.segments * self.segment_bytes, entries: stats.entries, sync_us: stats.sync_us }
     }
 
+    fn scratch(&self) -> Arc<dyn Scratch> {
+        Arc::new(self.scratch.clone())
+    }
+
     fn secrets(&self) -> Vec<Bytes> {
         secrets::to_tell(&self.secrets.get())
     }
@@ -55,7 +61,7 @@ mod tests {
     #[test]
     fn a_process_knows_its_memory() {
         let log = Arc::new(dstore_storage::MemoryLog::new());
-        let usage = Process::new(log, 0, secrets::draw().unwrap()).read().unwrap();
+        let usage = Process::new(log, 0, secrets::draw().unwrap(), DiskScratch::new(".".into(), 0)).read().unwrap();
         assert!(usage.resident_bytes > 64 << 10, "{usage:?}");
     }
 }

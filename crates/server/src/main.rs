@@ -46,6 +46,7 @@ mod removed;
 mod restart;
 mod restore;
 mod run;
+mod scratch;
 mod secret_text;
 mod secrets;
 mod space;

@@ -40,6 +40,7 @@ use crate::random;
 use crate::realtime;
 use crate::reclaim::Reclaimer;
 use crate::restart::Phases;
+use crate::scratch::DiskScratch;
 use crate::secrets;
 use crate::space::{self, Watch, Watcher};
 use crate::tls::Certificates;
@@ -301,7 +302,12 @@ fn open_node(
         pass: founded.pass.clone(),
         limits: NodeLimits { free_bytes_floor: config.space.floor_of(disk_bytes), ..node_limits(config, &*log) },
         facts: facts(config, dir, founded)?,
-        host: Box::new(Process::new(log.clone(), config.log_segment_bytes as u64, founded.secrets.clone())),
+        host: Box::new(Process::new(
+            log.clone(),
+            config.log_segment_bytes as u64,
+            founded.secrets.clone(),
+            DiskScratch::new(config.data_dir.clone(), config.space.floor_of(disk_bytes)),
+        )),
         seed: random::nonzero_u64()?,
         cache_seed: random::nonzero_u64()?,
         log,

@@ -20,6 +20,8 @@ pub struct NodeLimits {
     pub entry_bytes_max: usize,
     /// Maximum bytes that one read may read on the loop. A larger read runs on another thread.
     pub portion_bytes_max: u64,
+    /// Memory for the records that a long draft has fetched; at most a quarter of the largest reply counts. More go to the disk.
+    pub fetched_bytes_max: usize,
     /// The same for a command or MULTI that writes: no other client is served meanwhile. A larger one runs on another
     /// thread.
     pub read_bytes_max: u64,
@@ -88,6 +90,7 @@ impl Default for NodeLimits {
             multi_bytes_max: 256 << 20,
             entry_bytes_max: 68 << 20,
             portion_bytes_max: 1 << 20,
+            fetched_bytes_max: 64 << 20,
             read_bytes_max: 8 << 20,
             staged_records_max: 4_000,
             inflight_bytes_max: 64 << 20,

@@ -151,7 +151,7 @@ impl<E: Engine> Node<E> {
         let spans = [(Bytes::new(), USER_RANGE)].into();
         Ok(Node {
             cluster: Controller::open(membership, voters, &ranges, &mut outputs)?,
-            transactions: Transactions::new(ranges.resources()),
+            transactions: Transactions::new(ranges.resources(), parts.host.scratch()),
             answers: Answers::new(identity, &limits, replies.clone()),
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,

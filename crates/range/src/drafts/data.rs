@@ -13,6 +13,7 @@ use dstore_transaction::Drafted;
 use dstore_transaction::messages::fetch::Scan;
 
 use super::evaluate::Sources;
+use super::remote::excerpt::Gap;
 use super::source::{Location, Source};
 use crate::eval::misses::Misses;
 use crate::job::Evaluated;
@@ -153,19 +154,14 @@ impl SourceData<'_, '_> {
     fn scan_known(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<bool, ViewError> {
         let is_backward = direction == Direction::Backward;
         let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));
-        let (rest, continues) = match self.source.location() {
+        let gap = match self.source.location() {
             Location::Local(..) => return self.all.local.scan(span, direction, visit).map(|()| true),
             _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
-            Location::Fetched(excerpt) => match excerpt.scan(span.clone(), direction, visit) {
-                ControlFlow::Continue(rest) if !rest.is_empty() => {
-                    (rest.clone(), excerpt.span_at(if is_backward { rest.end } else { rest.start }).is_some())
-                }
-                ControlFlow::Continue(_) | ControlFlow::Break(()) => return Ok(true),
-            },
-            Location::Unfetched | Location::Unreachable | Location::Unknown => (span.clone(), false),
+            Location::Fetched(excerpt) => excerpt.scan(span.clone(), direction, visit)?,
+            Location::Unfetched | Location::Unreachable | Location::Unknown => Some(Gap::new(span.clone(), false)),
         };
-        let ([start, end], leaps) = ([rest.start, rest.end].map(Bytes::copy_from_slice), !is_of_one_key());
-        let scan = Scan { start, end, is_backward, leaps, bytes: 0 };
+        let Some(Gap { span: Range { start, end }, continues }) = gap else { return Ok(true) };
+        let scan = Scan { start, end, is_backward, leaps: !is_of_one_key(), bytes: 0 };
         self.all.miss(self.source, |misses| misses.add_scan(self.source.range(), scan, continues)).map(|()| false)
     }
 }
@@ -174,7 +170,7 @@ impl View for SourceData<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let known = match self.source.location() {
             Location::Local(..) => return self.all.local.get(key),
-            Location::Fetched(excerpt) => excerpt.get(key),
+            Location::Fetched(excerpt) => excerpt.get(key)?,
             Location::Unfetched | Location::Unreachable | Location::Unknown => None,
         };
         if known.is_none() && !self.all.is_new(key) {

@@ -43,6 +43,7 @@ use crate::leader::long_writes::work_max;
 use crate::pool::NodePool;
 use crate::range::Range;
 use crate::replica::validator::STAMP_MAX;
+use crate::scratch::Scratch;
 
 /// Long drafts at a time. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
@@ -114,9 +115,16 @@ impl Task {
 
 impl Drafts {
     /// Creates the one for a start of a node. The seed must differ at every start.
-    pub fn new(node: u64, incarnation: u64, limits: &NodeLimits, pool: NodePool, seed: u64) -> Drafts {
+    pub fn new(
+        node: u64,
+        incarnation: u64,
+        limits: &NodeLimits,
+        pool: NodePool,
+        scratch: Arc<dyn Scratch>,
+        seed: u64,
+    ) -> Drafts {
         let (new, throttled, long, fetching, jobs, slots, last_token, passed) = Default::default();
-        let fetches = Fetches::new(Id { node, incarnation, number: 0 }, limits, pool.replies.clone());
+        let fetches = Fetches::new(Id { node, incarnation, number: 0 }, limits, pool.replies.clone(), scratch);
         let cursors = Cursors::new(seed);
         Drafts { pool, cursors, new, throttled, long, fetching, fetches, jobs, slots, last_token, passed }
     }
@@ -365,6 +373,10 @@ impl Drafts {
         done: ReadDone,
         coordinator: &Coordinator,
     ) -> Result<Option<(u64, Drafted)>, NodeError> {
+        if let Ok(Read::Spilled) = done.result {
+            self.fetches.handle_spilled(done.token);
+            return Ok(None);
+        }
         let (Read::Draft(result), Some((task, _))) = (done.result?, self.jobs.remove(&done.token)) else {
             return Ok(None);
         };

@@ -10,7 +10,7 @@ pub(crate) const READS_TOO_MUCH: &str = "a command or transaction that writes ma
 
 /// For work whose records of remote ranges do not fit into memory.
 pub(crate) const FETCHES_TOO_MUCH: &str =
-    "a command or transaction over several ranges may not read so much from other nodes";
+    "the disk of this node has no room for what the command or transaction reads from other nodes";
 
 /// For a script that does not end.
 pub(crate) const RUNS_TOO_LONG: &str = "the script runs too long";

@@ -305,7 +305,7 @@ impl<E: Engine> Range<E> {
             }
             Read::Tally(tally) => replica.state_mut().division().into_iter().for_each(|own| own.counted(token, &tally)),
             Read::Cut(cut) => self.found_cut(now, token, cut),
-            Read::Draft(_) | Read::Page(_) => unreachable!("drafts belong to no range"),
+            Read::Draft(_) | Read::Page(_) | Read::Spilled => unreachable!("drafts belong to no range"),
             Read::Elsewhere | Read::Nothing | Read::Prefetched(_) | Read::Written(_) | Read::Size(_) => {
                 if let Some(leader) = leader {
                     leader.handle_read(now, token, read, replica, executor, scheduler)?;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::Limits;
 use dstore_node::{
-    ClientAddress, Host, LogUse, Member, Node, NodeLimits, NodeParts, Now, Output, Reading, ServerInfo, SessionId,
-    Usage,
+    ClientAddress, Host, LogUse, Member, MemoryScratch, Node, NodeLimits, NodeParts, Now, Output, Reading, Scratch,
+    ServerInfo, SessionId, Usage,
 };
 use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply, encode};
@@ -26,6 +26,10 @@ impl Host for Nowhere {
 
     fn log(&self) -> LogUse {
         LogUse::default()
+    }
+
+    fn scratch(&self) -> Arc<dyn Scratch> {
+        Arc::new(MemoryScratch { file_bytes_max: 80 << 20 })
     }
 
     fn secrets(&self) -> Vec<Bytes> {

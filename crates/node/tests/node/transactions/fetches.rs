@@ -13,9 +13,9 @@ scenarios! {
     a_feed_has_the_changes_of_a_child_whose_news_is_late: FetchPastSpan;
 }
 
-/// Pages have 4 KiB.
+/// Pages have 4 KiB, and a long draft spills after five.
 fn with_small_pages() -> Cluster {
-    cut_cluster_with(NodeLimits { portion_bytes_max: 16 << 10, ..limits() })
+    cut_cluster_with(NodeLimits { portion_bytes_max: 16 << 10, fetched_bytes_max: 20 << 10, ..limits() })
 }
 
 /// Repeats a text, with a number in place of `#`.
@@ -258,13 +258,14 @@ fn a_range_that_only_a_wrong_guess_needs_may_be_down() {
 }
 
 #[test]
-fn work_that_fetches_too_much_is_refused() {
-    let cluster = &mut cut_cluster();
+fn work_may_fetch_more_than_fits_into_memory_but_not_more_than_fits_on_the_disk() {
+    let cluster = &mut cut_cluster_with(NodeLimits { fetched_bytes_max: 1 << 20, ..limits() });
     run(cluster, 1, &format!("SET a {}", "x".repeat(3_000_000)));
-    (0..24).for_each(|number| assert_eq!(run(cluster, 1, &format!("COPY a a{number}")), ":1"));
-    let script = |last| format!("EVAL for\ti=0,{last}\tdo\tredis.call('get','a'..i)end 2 a z");
-    assert!(run(cluster, 3, &script(23)).contains("may not read so much from other nodes"));
-    assert_eq!(run(cluster, 3, &script(8)), "$-1");
+    (0..32).for_each(|number| assert_eq!(run(cluster, 1, &format!("COPY a a{number}")), ":1"));
+    let script =
+        |last| format!("EVAL local\ts=0\tfor\ti=0,{last}\tdo\ts=s+redis.call('bitcount','a'..i)end\treturn(s) 2 a z");
+    assert!(run(cluster, 3, &script(31)).contains("the disk of this node has no room"));
+    assert_eq!(run(cluster, 3, &script(8)), ":108000000");
 }
 
 #[test]

@@ -1,26 +1,51 @@
 //! [`Excerpt`]: the records that a draft has fetched from one applied state of a range.
+//!
+//! The latest are in memory, and a long draft may have [spilled](super::spill) earlier ones. All layers are of the same state, so any that knows
+//! an answer can give it.
 
-use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{Direction, Visitor};
+use dstore_kv::{Direction, ViewError, Visitor};
 use dstore_transaction::messages::fetch::{Page, State};
 use dstore_transaction::{KeyBag, KeySet};
 
-use crate::eval::misses::record_bytes;
+use super::layer::Layer;
+use super::spill::SpilledLayer;
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Excerpt {
     state: State,
-    /// None for a record that is known to be absent.
-    records: BTreeMap<Bytes, Option<Bytes>>,
-    /// Start and end of the spans whose records are all known. No two touch.
-    known: BTreeMap<Bytes, Bytes>,
+    latest: Layer,
+    spilled: Vec<Arc<SpilledLayer>>,
     locked: KeyBag,
-    bytes: u64,
+}
+
+/// The rest of a scan, from the first record that is not known.
+pub(crate) struct Gap {
+    pub(crate) span: Range<Bytes>,
+    /// Whether an earlier scan has ended there.
+    pub(crate) continues: bool,
+}
+
+impl Gap {
+    pub(crate) fn new(span: Range<&[u8]>, continues: bool) -> Gap {
+        Gap { span: Bytes::copy_from_slice(span.start)..Bytes::copy_from_slice(span.end), continues }
+    }
+
+    /// Where the scan goes on.
+    fn edge(&self, direction: Direction) -> &Bytes {
+        if direction == Direction::Forward { &self.span.start } else { &self.span.end }
+    }
+
+    /// Scans a layer. None if the scan has ended.
+    fn after(layer: &Layer, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Option<Gap> {
+        let ControlFlow::Continue(rest) = layer.scan(span, direction, visit) else { return None };
+        let gap = (!rest.is_empty()).then(|| Gap::new(rest, false))?;
+        Some(Gap { continues: layer.span_at(gap.edge(direction)).is_some(), ..gap })
+    }
 }
 
 impl Excerpt {
@@ -33,9 +58,9 @@ impl Excerpt {
         &self.locked
     }
 
-    /// An upper bound for its memory.
+    /// An upper bound for the memory of the latest records.
     pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+        self.latest.bytes()
     }
 
     /// Takes in the answer to a fetch of these keys.
@@ -45,62 +70,56 @@ impl Excerpt {
             if value.is_locked {
                 locked.add(key);
             }
-            self.insert(key, value.record.as_ref());
+            self.latest.insert(key, value.record.as_ref());
         }
-        page.records.as_chunks::<2>().0.iter().for_each(|[key, value]| self.insert(key, Some(value)));
+        page.records.as_chunks::<2>().0.iter().for_each(|[key, value]| self.latest.insert(key, Some(value)));
         for [start, end] in page.bounds.as_chunks::<2>().0.iter().filter(|[start, end]| start < end) {
-            self.add_span(start.clone(), end.clone());
+            self.latest.add_span(start.clone(), end.clone());
         }
         self.locked.add(&locked);
         self.state = state;
     }
 
-    fn insert(&mut self, key: &Bytes, value: Option<&Bytes>) {
-        self.bytes += record_bytes(key, value.map_or(&[], |value| value));
-        self.records.insert(key.clone(), value.cloned());
+    /// Takes the latest records. They must come back by [`Excerpt::add_spilled`] before the next evaluation.
+    pub(super) fn take_latest(&mut self) -> Layer {
+        std::mem::take(&mut self.latest)
     }
 
-    fn add_span(&mut self, mut start: Bytes, mut end: Bytes) {
-        self.bytes += record_bytes(&start, &end);
-        while let Some((from, to)) = self.span_from(&end).filter(|(_, to)| **to >= start) {
-            let from = from.clone();
-            end = end.max(to.clone());
-            self.known.remove(&from);
-            start = start.min(from);
-        }
-        self.known.insert(start, end);
-    }
-
-    /// The last known span that starts at this key or before it.
-    fn span_from(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
-        self.known.range::<[u8], _>((Unbounded, Included(key))).next_back()
-    }
-
-    /// The known span that has this key or ends at it.
-    pub(crate) fn span_at(&self, key: &[u8]) -> Option<Range<&[u8]>> {
-        self.span_from(key).map(|(start, end)| &start[..]..&end[..]).filter(|span| key <= span.end)
+    pub(super) fn add_spilled(&mut self, layer: Arc<SpilledLayer>) {
+        self.spilled.push(layer);
     }
 
     /// None if it is not known whether there is such a record.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.records.get(key).cloned().or_else(|| self.span_at(key).filter(|span| key < span.end).map(|_| None))
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
+        let spilled = || self.spilled.iter().find_map(|layer| layer.get(key).transpose());
+        self.latest.get(key).map(Ok).or_else(spilled).transpose()
     }
 
-    /// Scans as far as the records are known. Unless the visitor breaks, returns the rest of the span, which may be empty.
-    pub(crate) fn scan<'a>(
-        &'a self,
-        Range { start, end }: Range<&'a [u8]>,
+    /// Scans as far as the records are known. Returns the rest of the span, if the visitor wants more.
+    pub(crate) fn scan(
+        &self,
+        span: Range<&[u8]>,
         direction: Direction,
         visit: &mut Visitor<'_>,
-    ) -> ControlFlow<(), Range<&'a [u8]>> {
-        let within = |start: &[u8], end: &[u8]| self.records.range::<[u8], _>((Included(start), Excluded(end)));
-        let visit = |(key, value): (&Bytes, &Option<Bytes>)| value.iter().try_for_each(|value| visit(key, value));
-        if direction == Direction::Forward {
-            let edge = self.span_at(start).map_or(start, |known| known.end.min(end));
-            within(start, edge).try_for_each(visit).map_continue(|()| edge..end)
-        } else {
-            let edge = self.span_at(end).map_or(end, |known| known.start.max(start));
-            within(edge, end).rev().try_for_each(visit).map_continue(|()| start..edge)
+    ) -> Result<Option<Gap>, ViewError> {
+        let Some(mut gap) = Gap::after(&self.latest, span, direction, visit) else { return Ok(None) };
+        // The layers take turns, the latest last, until all are stuck at the same key.
+        let (mut at, mut stuck) = (0, 1);
+        while stuck <= self.spilled.len() {
+            let block =
+                self.spilled.get(at).map(|layer| layer.block_to_scan(gap.edge(direction), direction)).transpose()?;
+            if let Some(layer) = block.as_ref().map_or(Some(&self.latest), Option::as_deref) {
+                let Some(rest) = Gap::after(layer, &gap.span.start[..]..&gap.span.end[..], direction, visit) else {
+                    return Ok(None);
+                };
+                if rest.span != gap.span {
+                    (gap, stuck) = (rest, 0);
+                    continue;
+                }
+                gap.continues |= rest.continues;
+            }
+            (at, stuck) = ((at + 1) % (self.spilled.len() + 1), stuck + 1);
         }
+        Ok(Some(gap))
     }
 }

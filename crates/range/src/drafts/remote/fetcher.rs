@@ -68,6 +68,10 @@ impl Fetcher {
         self.excerpt.as_ref().map_or(0, |excerpt| excerpt.bytes())
     }
 
+    pub(super) fn excerpt_mut(&mut self) -> Option<&mut Excerpt> {
+        self.excerpt.as_mut().map(Arc::make_mut)
+    }
+
     /// What it has for a draft that assumes this span.
     pub(super) fn location(&self, span: &Range<Bytes>) -> Location {
         let is_usable = self.phase == Phase::Idle && (&span.start, &span.end) == (&self.fetch.start, &self.fetch.end);

@@ -1,6 +1,7 @@
 //! [`Fetches`]: the rounds of fetches of this node's drafts, and the limits of their memory.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,9 +16,11 @@ use dstore_wire::{Batch, COORDINATOR, Charge, Command, Item, NodeLimits, ReplyBu
 
 use super::fetcher::{Fetcher, SILENT_TICKS_MAX};
 use super::page_bytes;
+use super::spill::{Spill, SpilledLayer};
 use crate::drafts::source::Source;
 use crate::eval::misses::Misses;
 use crate::job::{Read, Reading};
+use crate::scratch::Scratch;
 
 /// A draft with more rounds is long. Then its time and its local data stand still, so that each round gets further than the last.
 const SHORT_ROUNDS_MAX: u32 = 24;
@@ -28,11 +31,14 @@ const SHORT_PAGES_MAX: u64 = 4;
 /// After so many rounds, a draft fetches the neighbours of its last miss.
 const NARROW_ROUNDS_MAX: u32 = 5;
 
-/// A long draft may fetch twice the largest reply, and at least so much.
-const LONG_BYTES_MIN: u64 = 64 << 20;
+/// Scans that continue may read so far ahead, or as far as all rounds before.
+const FAR_BYTES: u64 = 256 << 20;
 
-/// One draft at a time may have more than this part of that.
-const LARGE_SHARE: u64 = 8;
+/// Other scans read ahead at most so far, and less eagerly once the draft has fetched so much.
+const NEAR_BYTES_MAX: u64 = 64 << 20;
+
+/// What a job has spilled of each range. It is empty until the job has succeeded.
+type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 
 /// An action for the node.
 #[derive(Debug)]
@@ -50,7 +56,7 @@ pub enum DraftOutput {
 pub(crate) enum RoundEnd {
     /// Each range has answered, or is given up.
     Done,
-    /// The draft exceeds its limit.
+    /// A short draft exceeds its limit, or a long one has no room on the disk.
     TooMuch,
 }
 
@@ -65,11 +71,36 @@ struct Fetching {
     cost: u64,
     /// The excerpts of a short draft count as replies.
     charge: Option<Charge>,
+    /// Those of a long one go to the disk when they exceed its memory.
+    spill: Option<Spill>,
+    spilled_bytes: u64,
+    /// While a job writes them, no fetch is sent and the round does not end.
+    spilling: Option<SpillResult>,
 }
 
 impl Fetching {
     fn bytes(&self) -> u64 {
         self.ranges.values().map(Fetcher::bytes).sum()
+    }
+
+    /// The job that moves the records in memory to the disk.
+    fn begin_spill(&mut self, scratch: Arc<dyn Scratch>) -> Reading {
+        mark!(DraftSpills);
+        self.spilled_bytes += self.bytes();
+        let filled = self.ranges.iter_mut().filter(|(_, fetcher)| fetcher.bytes() > 0);
+        let layers =
+            Vec::from_iter(filled.filter_map(|(range, fetcher)| Some((*range, fetcher.excerpt_mut()?.take_latest()))));
+        let (spill, result) =
+            (self.spill.get_or_insert_default().clone(), self.spilling.insert(Arc::default()).clone());
+        Reading::new(COORDINATOR, self.id.number, move || {
+            let written =
+                layers.into_iter().map(|(range, layer)| Ok((range, Arc::new(spill.write(layer, &*scratch)?))));
+            match written.collect::<std::io::Result<_>>() {
+                Ok(layers) => _ = result.set(layers),
+                Err(error) => tracing::warn!("a transaction cannot keep what it has read from other nodes: {error}"),
+            }
+            Ok(Read::Spilled)
+        })
     }
 }
 
@@ -77,8 +108,7 @@ impl Fetching {
 pub(crate) struct Fetches {
     /// By connection.
     all: BTreeMap<u64, Fetching>,
-    /// See [`LARGE_SHARE`].
-    large: Option<u64>,
+    scratch: Arc<dyn Scratch>,
     last_id: Id,
     ticks_at: Time,
     limits: NodeLimits,
@@ -90,10 +120,10 @@ pub(crate) struct Fetches {
 }
 
 impl Fetches {
-    pub(crate) fn new(last_id: Id, limits: &NodeLimits, replies: ReplyBudget) -> Fetches {
+    pub(crate) fn new(last_id: Id, limits: &NodeLimits, replies: ReplyBudget, scratch: Arc<dyn Scratch>) -> Fetches {
         Fetches {
             all: BTreeMap::new(),
-            large: None,
+            scratch,
             last_id,
             ticks_at: Time::default(),
             limits: limits.clone(),
@@ -103,10 +133,6 @@ impl Fetches {
             #[cfg(feature = "planted")]
             planted: None,
         }
-    }
-
-    fn bytes_max(&self) -> u64 {
-        (self.limits.commands.reply_bytes_max as u64).saturating_mul(2).max(LONG_BYTES_MIN)
     }
 
     /// Gives the sources of a draft what it has fetched. Returns how many further ranges a scan should ask when it misses.
@@ -128,16 +154,16 @@ impl Fetches {
         coordinator: &Coordinator,
     ) {
         mark!(DraftFetches);
-        let (connection, bytes_max) = (request.connection, self.bytes_max());
+        let connection = request.connection;
         let fetching = self.all.entry(connection).or_insert_with(|| {
             self.last_id.number += 1;
             Fetching { id: self.last_id, is_long, ..Fetching::default() }
         });
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
         // Each round fetches a share of what its evaluation has cost. So the excerpts grow geometrically, and their limit bounds the work.
-        let (bytes, large) = (fetching.bytes(), bytes_max / LARGE_SHARE);
-        let far = spent.min(bytes_max.saturating_sub(bytes) / 2);
-        let near = (spent / if bytes < large { 4 } else { 32 }).min(far).min(large);
+        let bytes = fetching.bytes() + fetching.spilled_bytes;
+        let far = spent.min(bytes.max(FAR_BYTES));
+        let near = (spent / if bytes < NEAR_BYTES_MAX { 4 } else { 32 }).min(NEAR_BYTES_MAX);
         let (near, far) = if is_keys(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
         let widens = fetching.rounds > NARROW_ROUNDS_MAX;
         for (range, wanted) in misses.read_ahead(near, far, widens) {
@@ -170,21 +196,42 @@ impl Fetches {
         }
     }
 
+    /// The job has ended that spills for the draft with this number.
+    pub(crate) fn handle_spilled(&mut self, number: u64) {
+        let Some((&connection, fetching)) = self.all.iter_mut().find(|(_, it)| it.id.number == number) else { return };
+        let result = fetching.spilling.take().unwrap_or_default();
+        let Some(layers) = result.get() else {
+            fetching.is_waiting = false;
+            return self.ended.push_back((connection, RoundEnd::TooMuch));
+        };
+        for (range, layer) in layers {
+            if let Some(excerpt) = fetching.ranges.get_mut(range).and_then(Fetcher::excerpt_mut) {
+                excerpt.add_spilled(layer.clone());
+            }
+        }
+        self.advance(connection);
+    }
+
     /// Sends the fetches that are due, or ends the round.
     fn advance(&mut self, connection: u64) {
-        let (bytes_max, page_bytes) = (self.bytes_max(), page_bytes(&self.limits));
-        let Some(fetching) = self.all.get_mut(&connection).filter(|fetching| fetching.is_waiting) else { return };
+        let bytes_max = self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64;
+        let page_bytes = page_bytes(&self.limits);
+        let Some(fetching) = self.all.get_mut(&connection).filter(|it| it.is_waiting && it.spilling.is_none()) else {
+            return;
+        };
         let bytes = fetching.bytes();
         let is_short = fetching.rounds <= SHORT_ROUNDS_MAX
             && fetching.cost <= SHORT_PAGES_MAX * page_bytes
             && self.replies.admits(|| bytes as usize);
         let is_charged = !fetching.is_long && !self.replies.is_small(bytes as usize);
         fetching.charge = is_charged.then(|| self.replies.charge(bytes as usize));
-        let fits = if fetching.is_long { bytes <= bytes_max } else { is_short };
-        if !fits || !fetching.ranges.values().any(Fetcher::is_busy) {
+        let fits = fetching.is_long || is_short;
+        if fetching.is_long && bytes > bytes_max {
+            self.outputs.push_back(DraftOutput::Read(fetching.begin_spill(self.scratch.clone())));
+        } else if !fits || !fetching.ranges.values().any(Fetcher::is_busy) {
             fetching.is_waiting = false;
             self.ended.push_back((connection, if fits { RoundEnd::Done } else { RoundEnd::TooMuch }));
-        } else if bytes <= bytes_max / LARGE_SHARE || *self.large.get_or_insert(connection) == connection {
+        } else {
             for fetcher in fetching.ranges.values_mut() {
                 self.outputs.extend(fetcher.poll(page_bytes).map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
             }
@@ -200,12 +247,11 @@ impl Fetches {
     pub(crate) fn end(&mut self, connection: u64) {
         let Some(fetching) = self.all.remove(&connection) else { return };
         self.ended.retain(|(ended, _)| *ended != connection);
-        self.large.take_if(|large| *large == connection);
         for fetcher in fetching.ranges.values() {
             self.outputs.extend(fetcher.pin(false).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
         }
-        // Freeing millions of records would stall the loop.
-        if fetching.bytes() > SHORT_PAGES_MAX * page_bytes(&self.limits) {
+        // Freeing millions of records, or a file, would stall the loop.
+        if fetching.spill.is_some() || fetching.bytes() > SHORT_PAGES_MAX * page_bytes(&self.limits) {
             self.outputs.push_back(DraftOutput::Read(Reading::new(COORDINATOR, 0, move || {
                 drop(fetching);
                 Ok(Read::Nothing)

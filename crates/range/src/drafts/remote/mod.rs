@@ -11,8 +11,10 @@
 pub(super) mod excerpt;
 mod fetcher;
 pub(super) mod fetches;
+mod layer;
 mod page_reader;
 pub(super) mod pages;
+mod spill;
 
 use dstore_wire::NodeLimits;
 
