@@ -3,6 +3,8 @@
 //! # Rules
 //! - After a timeout, a node first asks whether it *would* be elected (pre-vote, dissertation section 9.6). This
 //!   changes no term, so a node that returns from a partition, or was removed, disturbs no other.
+//! - Of two nodes that ask each other at once, one gives up: that with the shorter log, else with the higher id. Otherwise both would
+//!   stand and split the vote, which is likely if a driver fires the timers of many groups together.
 //! - A vote request is sent only after term, own vote and *log* are durable. The log matters because a candidate could
 //!   crash, restart with a shorter log, start another election in the same term, and win with votes given to the longer log.
 //! - A vote is sent, and the candidate's own vote is counted, only when it is durable.
@@ -240,6 +242,9 @@ impl<S: LogStorage> Raft<S> {
         if granted {
             // The answer refers to the term that would be entered.
             self.out.now.push(Message { from: self.id, to: from, term, body: Body::PreVoteReply { granted } });
+            if self.role == Role::PreCandidate && (last > self.log.last() || from < self.id) {
+                self.become_follower(self.hard.term, None);
+            }
         } else {
             self.send_bound_to_term(from, Body::PreVoteReply { granted });
         }

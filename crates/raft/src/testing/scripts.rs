@@ -606,6 +606,7 @@ scripts!(
     split_vote,
     pre_vote,
     check_quorum,
+    crossed_pre_votes,
     restart_grace,
     lost_connection,
     figure_7,
