@@ -118,6 +118,11 @@ pub(crate) struct Scheduler {
 }
 
 impl Scheduler {
+    /// Whether no batch waits.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waiting.iter().all(BTreeMap::is_empty)
+    }
+
     pub(crate) fn next_token(&mut self) -> Token {
         self.last_token += 1;
         self.last_token

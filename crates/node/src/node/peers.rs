@@ -8,7 +8,7 @@ use dstore_raft::Body;
 use dstore_range::SYSTEM_RANGE;
 use dstore_rpc::{Code, Execution, Identity, NodeId, RequestId, Status};
 use dstore_storage::snapshot::Install;
-use dstore_storage::{Engine, LogIndex, RangeId};
+use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_transaction::messages::Envelope;
 use dstore_wire::channels::CLIENTS;
 use dstore_wire::large_answer::{DISCARD, FETCH};
@@ -44,11 +44,11 @@ impl<E: Engine> Node<E> {
         match method {
             number if number == messages::RAFT.number => return self.handle_raft(now, from, body),
             number if number == messages::RETAIN.number => {
-                if let Ok(retain) = messages::Retain::decode(body)
-                    && let Some(replica) = self.ranges.get_mut(RangeId(retain.range))
-                    && replica.leader().is_some_and(|(leader, term)| leader.0 == from.0 && term.0 == retain.term)
-                {
-                    replica.note_unneeded(now.mono, LogIndex(retain.index));
+                if let Ok(messages::Retain { range, term, index }) = messages::Retain::decode(body) {
+                    self.ranges.touch_if(RangeId(range), |replica| {
+                        Ok(replica.leader() == Some((from, Term(term)))
+                            && replica.note_unneeded(now.mono, LogIndex(index)))
+                    })?;
                 }
             }
             number if number == messages::ANNOUNCE.number => {
@@ -130,7 +130,20 @@ impl<E: Engine> Node<E> {
                 return Ok(());
             }
         }
-        self.ranges.handle_message(now, range, message)
+        let is_heartbeat = matches!(message.body, Body::Heartbeat { .. } | Body::HeartbeatReply { .. });
+        if !is_heartbeat || self.ranges.is_everywhere(range) || !self.ranges.is_untouched(range) {
+            return self.ranges.handle_message(now, range, message);
+        }
+        // An idle range gets no turn for this. A follower still has one at the deadline that the heartbeat has postponed.
+        self.ranges.touch_if(range, |replica| {
+            replica.handle_message(now, message);
+            let Some(answers) = replica.messages_if_idle() else { return Ok(true) };
+            for answer in answers {
+                let (to, body) = (answer.to, RaftBody::of(range, answer).encode_to_vec().into());
+                self.outputs.push_back(Output::Send { to, method: messages::RAFT.number, body });
+            }
+            Ok(false)
+        })
     }
 
     /// A gateway names the slow batches that it waits for. The answer names those that are in progress.

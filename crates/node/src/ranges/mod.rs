@@ -385,6 +385,11 @@ impl<E: Engine> Ranges<E> {
         self.touched.clone()
     }
 
+    /// Whether this node has a replica of a range, and that has had no input since its last turn.
+    pub(crate) fn is_untouched(&self, id: RangeId) -> bool {
+        self.all.get(&id).is_some_and(|resident| !resident.is_touched)
+    }
+
     /// Whether a range has work in this turn.
     pub(crate) fn is_any_touched(&self) -> bool {
         !self.touched.is_empty() || self.atlas().has_changed() || !self.reshaped.is_empty()

@@ -168,6 +168,11 @@ impl<S: LogStorage> Raft<S> {
         self.log.last()
     }
 
+    /// Its index. This never asks the storage.
+    pub fn last_index(&self) -> LogIndex {
+        self.log.last_index()
+    }
+
     /// The configuration in force: the last one in the log, committed or not.
     pub fn configuration(&self) -> &Configuration {
         self.configurations.current()

@@ -1,6 +1,8 @@
 //! The actions for the driver, and its reports.
 
 use super::Raft;
+use crate::message::Message;
+use crate::progress::{Progress, ProgressState};
 use crate::ready::{Leadership, Persist, Ready, Role};
 use crate::storage::LogStorage;
 use crate::types::{LogIndex, Time};
@@ -45,10 +47,32 @@ impl<S: LogStorage> Raft<S> {
         Some(Ready { leadership, messages, persist, committed, reads, reads_dropped, snapshots_wanted })
     }
 
+    /// A shortcut for a driver of many groups: the messages to send now, if everything is applied and [`Raft::ready`] would do
+    /// nothing else. That is so after the heartbeats of an idle group.
+    pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
+        let last = self.log.last_index();
+        let needs_nothing = |peer: &Progress| match peer.state {
+            ProgressState::Replicate => peer.matched == last && peer.commit_sent >= last && !peer.nudge,
+            ProgressState::Probe { waiting } => waiting && !peer.nudge,
+            ProgressState::SnapshotWanted | ProgressState::SnapshotSent { .. } => false,
+        };
+        let is_idle = self.log.applied() == last
+            && self.out.leadership == Leadership { term: self.hard.term, role: self.role, leader: self.leader }
+            && self.reads.len() == 0
+            && self.transfer.is_none()
+            && !self.retiring
+            && !self.has_more_than_messages()
+            && self.peers.iter().all(needs_nothing);
+        is_idle.then(|| self.out.now.drain(..))
+    }
+
     /// Whether there may be output; cheap, since idle groups are asked often.
     fn has_output(&self) -> bool {
-        !self.out.now.is_empty()
-            || !self.out.after.is_empty()
+        !self.out.now.is_empty() || self.has_more_than_messages()
+    }
+
+    fn has_more_than_messages(&self) -> bool {
+        !self.out.after.is_empty()
             || !self.out.snapshots_wanted.is_empty()
             || self.hard != self.hard_handed
             || self.log.has_unhanded()

@@ -168,7 +168,7 @@ impl Proposals {
     /// The writes that are not committed yet.
     pub(crate) fn uncommitted(&self, replica: &Replica<impl Engine>) -> Uncommitted {
         let (open_writers, sealed_writers) = self.results.counts();
-        let sealed_entries = (replica.raft().last().index.0 - replica.raft().commit().0) as usize;
+        let sealed_entries = (replica.raft().last_index().0 - replica.raft().commit().0) as usize;
         Uncommitted {
             open_entries: self.has_open().into(),
             patient_entries: 0,

@@ -75,7 +75,7 @@ impl<E: Engine> Range<E> {
 
     /// The index of the last entry of the log.
     pub fn last_index(&self) -> LogIndex {
-        self.replica.raft().last().index
+        self.replica.raft().last_index()
     }
 
     /// The members before and after, if they have changed since the last call.
@@ -86,6 +86,13 @@ impl<E: Engine> Range<E> {
     /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
     pub fn handle_message(&mut self, now: Now, message: Message) {
         self.replica.handle_message(now, message);
+    }
+
+    /// After a heartbeat or its answer: the messages to send, if that is all. The range then needs no turn.
+    pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
+        // A leader has timers for what waits.
+        let is_idle = self.serving().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
+        if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
     }
 
     /// The writes up to `ticket` are durable.
@@ -215,9 +222,9 @@ impl<E: Engine> Range<E> {
         self.replica.handle_flushed(now, persisted, is_archived);
     }
 
-    /// The leader reports that no member needs the log up to `index`.
-    pub fn note_unneeded(&mut self, now: Time, index: LogIndex) {
-        self.replica.note_unneeded(now, index);
+    /// The leader reports that no member needs the log up to `index`. True if the log is cut.
+    pub fn note_unneeded(&mut self, now: Time, index: LogIndex) -> bool {
+        self.replica.note_unneeded(now, index)
     }
 
     /// How far the data is applied.

@@ -146,7 +146,7 @@ impl<E: Engine> Range<E> {
         }
         self.tell_writers();
         let mut has_more = self.pump(now)?;
-        let pumped = self.replica.raft().last();
+        let pumped = self.replica.raft().last_index();
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         executor.refresh_settings(replica)?;
         long_reads.start(now, leader.as_deref().map(Leader::absent), replica, executor, scheduler);
@@ -163,7 +163,7 @@ impl<E: Engine> Range<E> {
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
         has_more |= replica.state().has_unlocked() && !scheduler.waiting(Reason::Lock).is_empty();
         // A long write may have sealed an entry, which must be written and sent in this turn.
-        has_more |= replica.raft().last() != pumped;
+        has_more |= replica.raft().last_index() != pumped;
         self.publish_lease(now)?;
         Ok(has_more)
     }

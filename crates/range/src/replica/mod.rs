@@ -121,7 +121,7 @@ impl<E: Engine> Replica<E> {
         if raft.configuration().voters() == [me] {
             raft.campaign(now.mono);
         }
-        let state = StateMachine::new(range, engine.clone(), applied, raft.last().index)?;
+        let state = StateMachine::new(range, engine.clone(), applied, raft.last_index())?;
         Ok(Replica {
             validator: Validator::new(range),
             state,
@@ -313,7 +313,7 @@ impl<E: Engine> Replica<E> {
 
     /// On the leader: gives the state machine the next configuration entry that consensus has appended by itself. Returns its index.
     pub(crate) fn adopt_own_entry(&mut self) -> Option<LogIndex> {
-        let index = Some(self.state.last().next()).filter(|index| *index <= self.raft.last().index)?;
+        let index = Some(self.state.last().next()).filter(|index| *index <= self.raft.last_index())?;
         let (term, members) = (self.raft.term_at(index)?, self.raft.configuration_at(index)?.encode());
         self.state.append_own(Position { index, term }, Some(members));
         Some(index)
@@ -323,7 +323,7 @@ impl<E: Engine> Replica<E> {
     pub(crate) fn begin_pump(&mut self, now: Now) {
         if self.raft.role() == Role::Leader {
             self.commits.note_committed(now.mono, self.raft.commit());
-            self.commits.note_proposed(now.mono, self.raft.last().index);
+            self.commits.note_proposed(now.mono, self.raft.last_index());
         } else {
             self.commits.forget();
         }
@@ -410,18 +410,19 @@ impl<E: Engine> Replica<E> {
         self.cut(now);
     }
 
-    /// The leader reports that no member needs the log up to `index`.
-    pub(crate) fn note_unneeded(&mut self, now: Time, index: LogIndex) {
+    /// The leader reports that no member needs the log up to `index`. True if the log is cut.
+    pub(crate) fn note_unneeded(&mut self, now: Time, index: LogIndex) -> bool {
         self.retention.note_unneeded(index);
-        self.cut(now);
+        self.cut(now)
     }
 
-    /// Cuts the part of the log that is no longer needed.
-    fn cut(&mut self, now: Time) {
+    /// Cuts the part of the log that is no longer needed. False if there is none.
+    fn cut(&mut self, now: Time) -> bool {
         let durable = self.raft.durable_index();
         let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted() };
         let index = persisted.min(durable).min(self.retention.released());
-        if index.0 > self.raft.status().base.index.0 {
+        let is_due = index > LogIndex::ZERO && index > self.raft.status().base.index;
+        if is_due {
             mark!(LogCut);
             if self.raft.status().peers.iter().any(|peer| peer.matched.0 < index.0) {
                 mark!(LogCutPastFollower);
@@ -429,6 +430,7 @@ impl<E: Engine> Replica<E> {
             let ops = vec![LogOp::TruncatePrefix { range: self.id(), index }];
             self.writes.submit(now, (None, Vec::new()), ops, &mut self.outputs);
         }
+        is_due
     }
 
     /// Whether the checksum of frozen data is being computed.
