@@ -5,6 +5,9 @@
 //! answered mostly write again at once, so one half is served while the other is synced. Each of the two waits ends after the maximum delay;
 //! a slow disk or network thus has several entries in flight. Large entries never wait, nor does a node's only writer.
 //!
+//! With several ranges, a node's entries compete with those of other leaders. If commits queue, more entries would only lengthen the queues.
+//! So the maximum delay grows by the time that recent commits have queued.
+//!
 //! An entry that only ends transactions waits for the next writer, up to the maximum delay: no client waits for it, and it would delay the next one.
 //!
 //! The group may never come, for example if one program awaits the replies on all its connections. After such waits the node backs off, so that
@@ -24,6 +27,9 @@ const GROUP_SLACK: usize = 3;
 /// A node serves about so many writers within the maximum delay. More take longer to come back, so the delay grows in proportion.
 const WRITERS_PER_DELAY: usize = 128;
 
+/// Queueing adds at most so many times the maximum delay.
+const QUEUEING_DELAYS_MAX: u32 = 10;
+
 /// A turn reads no more requests, so that clients get replies early and timers stay on time.
 pub(crate) const TURN_REQUESTS_MAX: usize = 256;
 
@@ -40,6 +46,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(crate) struct GroupCommit {
     delay_max: Duration,
+    queueing: Duration,
     /// The most writers that recently waited for a commit at the same time.
     writers: usize,
     is_committing: bool,
@@ -55,6 +62,11 @@ pub(crate) struct GroupCommit {
 impl GroupCommit {
     pub(crate) fn new(delay_max: Duration) -> GroupCommit {
         GroupCommit { delay_max, ..GroupCommit::default() }
+    }
+
+    /// Recent commits have taken so much longer than they can.
+    pub(crate) fn set_queueing(&mut self, queueing: Duration) {
+        self.queueing = queueing.min(self.delay_max * QUEUEING_DELAYS_MAX);
     }
 
     /// Whether to seal the open entries now. `load` is the sum over all ranges. Ask in every turn, and at the [deadline](Self::deadline).
@@ -98,7 +110,7 @@ impl GroupCommit {
     }
 
     fn delay(&self) -> Duration {
-        self.delay_max * self.writers.max(WRITERS_PER_DELAY) as u32 / WRITERS_PER_DELAY as u32
+        self.delay_max * self.writers.max(WRITERS_PER_DELAY) as u32 / WRITERS_PER_DELAY as u32 + self.queueing
     }
 
     fn group(&self) -> usize {
@@ -151,6 +163,17 @@ mod tests {
         assert!(policy.should_seal(at(12), load(5, 1)));
         assert_eq!(policy.deadline(), None);
         assert!(policy.should_seal(at(12), Uncommitted { open_bytes: GROUP_BYTES_MAX, ..load(1, 6) }));
+    }
+
+    #[test]
+    fn entries_wait_longer_while_commits_queue_but_a_single_writer_does_not() {
+        for (queueing_ms, deadline_ms) in [(5, 17), (1000, 32)] {
+            let (mut policy, at) = (GroupCommit::new(DELAY), Time::from_millis);
+            policy.set_queueing(Duration::from_millis(queueing_ms));
+            assert!(policy.should_seal(at(10), load(1, 0)) && !policy.should_seal(at(13), load(1, 1)));
+            assert_eq!(policy.deadline(), Some(at(deadline_ms)));
+            assert!(policy.should_seal(at(14), load(1, 0)));
+        }
     }
 
     #[test]

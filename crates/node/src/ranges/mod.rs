@@ -438,6 +438,11 @@ impl<E: Engine> Ranges<E> {
             sum += load;
             load != Uncommitted::default()
         });
+        if sum.open_entries > 0 && self.is_cut() {
+            // The least, so that a range with a slow follower delays no other.
+            let queueing = self.writing.iter().filter_map(|id| self.get(*id)).map(Range::queueing).min();
+            self.group_commit.set_queueing(queueing.unwrap_or_default());
+        }
         let seals = self.group_commit.should_seal(now, sum);
         if seals {
             for at in 0..self.writing.len() {

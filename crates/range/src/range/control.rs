@@ -489,6 +489,11 @@ impl<E: Engine> Range<E> {
         &self.replica.commits().took_us
     }
 
+    /// How much longer its recent commits have taken than its fastest.
+    pub fn queueing(&self) -> std::time::Duration {
+        self.replica.commits().queueing()
+    }
+
     /// The applied size that the range stores; none if the key space is not cut.
     #[inline]
     pub fn stored_size(&self) -> Option<DataSize> {

@@ -1,9 +1,16 @@
 //! [`Commits`]: when the leader's entries were proposed, and how long they take until their commit.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use dstore_raft::{LogIndex, Time};
 use dstore_storage::PowerHistogram;
+
+/// The smoothed time of a commit follows each sample by one part in so many.
+const SMOOTHING: u32 = 8;
+
+/// The same for the least time, upwards: the followers may be further away now.
+const LEAST_SMOOTHING: u32 = 4096;
 
 /// The writes that a leader has not committed yet. From these its node decides when to seal. A *writer* is a batch or a vote that waits for an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +47,9 @@ pub(crate) struct Commits {
     waiting: VecDeque<(LogIndex, Time)>,
     /// The last entry that was proposed.
     last: LogIndex,
+    /// The least time from proposal to commit, and the smoothed time above it.
+    least: Option<Duration>,
+    queueing: Duration,
     /// Microseconds from proposal to commit.
     pub(crate) took_us: PowerHistogram,
 }
@@ -56,8 +66,17 @@ impl Commits {
     /// Everything up to `commit` is committed.
     pub(crate) fn note_committed(&mut self, now: Time, commit: LogIndex) {
         while let Some((_, since)) = self.waiting.pop_front_if(|(last, _)| *last <= commit) {
-            self.took_us.record(u64::try_from(now.since(since).as_micros()).unwrap_or(u64::MAX));
+            let took = now.since(since);
+            let least = self.least.map_or(took, |least| took.min(least + took / LEAST_SMOOTHING));
+            (self.least, self.queueing) =
+                (Some(least), self.queueing - self.queueing / SMOOTHING + (took - least) / SMOOTHING);
+            self.took_us.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
         }
+    }
+
+    /// How long recent entries have waited for busy nodes or disks. Distance does not count.
+    pub(crate) fn queueing(&self) -> Duration {
+        self.queueing
     }
 
     /// When the oldest entry that is not committed was proposed.
@@ -75,6 +94,18 @@ impl Commits {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn commits_that_are_always_slow_do_not_queue() {
+        let mut commits = Commits::default();
+        for (took_ms, queueing_ms) in [(60, 0), (70, 9), (60, 0)] {
+            for _ in 0..40 {
+                commits.note_proposed(Time::default(), commits.last.next());
+                commits.note_committed(Time::from_millis(took_ms), commits.last);
+            }
+            assert_eq!(commits.queueing().as_millis(), queueing_ms);
+        }
+    }
 
     #[test]
     fn each_turn_with_entries_counts_once_when_all_of_them_are_committed() {
