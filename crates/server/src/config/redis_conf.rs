@@ -24,7 +24,8 @@ const TYPICAL: &str = "bind port dir save appendonly maxmemory maxmemory-policy 
 
 /// Settings that keep their names, and are set in the running cluster.
 const BY_CONFIG_SET: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default timeout slowlog-log-slower-than \
-    slowlog-max-len latency-monitor-threshold acllog-max-len";
+    slowlog-max-len latency-monitor-threshold acllog-max-len maxmemory-samples stream-node-max-entries stream-node-max-bytes \
+    stream-idmp-duration stream-idmp-maxsize";
 
 /// Directives, and what takes their place.
 const ADVICE: [(&str, &str); 10] = [
@@ -69,6 +70,7 @@ impl RedisConf {
     pub fn read(path: &Path) -> anyhow::Result<RedisConf> {
         let mut conf = RedisConf::default();
         conf.include(path, 0)?;
+        ensure!(!conf.directives.is_empty(), "{} has no directives", path.display());
         ensure!(
             conf.take("sentinel").is_none(),
             "{} configures a Sentinel, and none is needed: every node answers its commands",
@@ -204,6 +206,10 @@ impl RedisConf {
         if let Some(clients) = self.take_number("maxclients")? {
             self.set("clients_max", clients);
         }
+        // Redis counts its main thread.
+        if let Some(threads @ 2..) = self.take_number("io-threads")? {
+            self.set("io_threads", (threads - 1).min(64));
+        }
         if let Some(text) = self.take("proto-max-bulk-len") {
             let ByteSize(bytes) = text.parse().map_err(|why| anyhow!("proto-max-bulk-len: {why}"))?;
             let size = ByteSize(bytes.clamp(1 << 20, 512 << 20));
@@ -299,6 +305,7 @@ mod tests {
             ),
             ("port 0\ntls-port 1\ntls-key-file \"a b\"", r#"tls_listen = "127.0.0.1:1"; tls_key_file = "a b""#),
             ("port 0\nloglevel warning\nmaxclients 9", r#"log_level = "warn"; clients_max = 9"#),
+            ("port 0\nio-threads 4", "io_threads = 3"),
             ("port 0\nproto-max-bulk-len 1gb", r#"value_bytes_max = "512MiB"; request_bytes_max = "512MiB""#),
         ] {
             let conf = convert(text).unwrap();
@@ -316,8 +323,12 @@ mod tests {
         for part in ["KV.LOADUSERS", "rename-command: NOT", "CONFIG SET maxmemory '1gb'", "#   hz masterauth\n"] {
             assert!(toml.contains(part) && !toml.contains("hunter"), "{toml}");
         }
-        for (text, cause) in [("include redis.conf", "itself"), ("sentinel x y", "Sentinel"), ("\nport = 1", "line 2")]
-        {
+        for (text, cause) in [
+            ("", "no directives"),
+            ("include redis.conf", "itself"),
+            ("sentinel x y", "Sentinel"),
+            ("\nport = 1", "line 2"),
+        ] {
             assert!(convert(text).err().unwrap().to_string().contains(cause), "{text}");
         }
     }
