@@ -123,9 +123,9 @@ fn an_import_that_was_never_ready_still_repairs() {
 
 #[test]
 fn a_continued_import_remembers_refusals() {
-    let pair = Pair::new("remembered", &[], &[]);
+    let pair = Pair::new("remembered", &["--databases", "32"], &[]);
     let import = pair.follow();
-    pair.source("SWAPDB 1 2");
+    pair.source("SWAPDB 1 20");
     pair.wait_applied();
     // The refusal is stored before the next transaction.
     pair.wait_applied();

@@ -65,7 +65,7 @@ impl Applier {
         let mut client = target.connect_within(FIRST_PATIENCE)?;
         // What follows may delete all keys there.
         if !client.call_text(&["INFO", "server"])?.contains("dstore_version:") {
-            bail!("{} is no node of dstore: give the cluster's nodes with --to", target.addresses.join(","));
+            bail!("{} is no node of dstore: give the cluster's nodes with --connect", target.addresses.join(","));
         }
         let limit = Connection::to_cluster(target).setting("proto-max-bulk-len")?;
         Ok(Applier {
@@ -234,6 +234,13 @@ fn attempt(client: &mut Client, commands: &[Command], next: &str) -> anyhow::Res
     let (mut positions, mut database) = (Vec::new(), 0);
     client.put(&["MULTI"]);
     for (at, command) in commands.iter().enumerate() {
+        if command.is(&["SWAPDB"]) {
+            // The mark would move to another database, and stay there.
+            client.put(&["SELECT", "0"]);
+            client.put(&["DEL", MARK]);
+            positions.extend([None, None]);
+            database = 0;
+        }
         if command.database != database {
             database = command.database;
             client.put(&["SELECT", &database.to_string()]);

@@ -17,6 +17,8 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
         Err("it is about the server, and not copied".to_owned())
     } else if applier.keeps_keys() && command.is(&["FLUSHALL", "FLUSHDB"]) {
         Err("it would delete the keys that --existing keep keeps".to_owned())
+    } else if applier.keeps_keys() && command.is(&["SWAPDB"]) {
+        Err("it would move the keys that --existing keep keeps".to_owned())
     } else {
         // A malformed command stays as it is, and the cluster refuses it.
         rewrite(&mut command.args, deadlines);
