@@ -5,6 +5,7 @@
 
 mod deadlines;
 mod files;
+mod round_trip;
 mod sources;
 mod switch;
 
@@ -151,12 +152,16 @@ impl Pair {
         self.scratch.path().join("source").join(name).display().to_string()
     }
 
-    /// Compares both sides with a program that shares no code with the import.
     fn compare(&self) -> String {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("import/compare_exactly.py");
-        let ports = [self.redis.port(), self.cluster.address(0).port().to_string()];
-        run(Command::new(interpreter(&requirements())).arg(script).args(ports), b"")
+        compare_exactly(self.redis.address(), self.cluster.address(0))
     }
+}
+
+/// Compares two servers with a program that shares no code with the import.
+fn compare_exactly(one: SocketAddr, other: SocketAddr) -> String {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("import/compare_exactly.py");
+    let ports = [one, other].map(|address| address.port().to_string());
+    run(Command::new(interpreter(&requirements())).arg(script).args(ports), b"")
 }
 
 fn start_redis8(scratch: &Scratch, name: &str, flags: &[&str]) -> Server {

@@ -7,6 +7,7 @@
 //! [part] of them.
 
 mod merge;
+mod moment;
 mod part;
 
 use std::fs;
@@ -20,7 +21,7 @@ use clap::Args;
 use dstore_backup::{Manifest, Place, Point, RangeBackup, Route, Store, StoreError, Use, in_parallel};
 use dstore_node::offline::{NewRange, begin_restored, begin_system};
 use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level, ranges_in};
-use dstore_storage::date::{parse_time, time};
+use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Engine, EngineError, RangeId, WriteOp};
@@ -39,6 +40,10 @@ use crate::progress::Line;
 
 #[derive(Args)]
 pub struct Restore {
+    /// Directory or s3://BUCKET/PREFIX with backups
+    #[arg(value_name = "PLACE")]
+    place: Place,
+
     #[command(flatten)]
     source: Source,
 
@@ -55,24 +60,16 @@ pub struct Restore {
     part: Option<Part>,
 }
 
-/// What to restore.
+/// Which state of the backups to restore.
 #[derive(Args)]
 pub struct Source {
-    /// Directory or s3://BUCKET/PREFIX with backups
-    #[arg(value_name = "PLACE")]
-    place: Place,
-
     /// Restore exactly this backup: its name, or the beginning of it, for the newest of these [default: everything that is archived]
     #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
     at: Option<String>,
 
-    /// Restore what was written until this time, in UTC. It must be archived: see `dstore backup --follow`
-    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = date)]
+    /// Restore what was written until this time, in UTC unless it has an offset. It must be archived: see `dstore backup --follow`
+    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::parse)]
     to: Option<u64>,
-}
-
-fn date(text: &str) -> Result<u64, String> {
-    parse_time(text).ok_or_else(|| "this is no time such as 2026-12-23 16:29:04".to_owned())
 }
 
 /// Why records could not be restored.
@@ -203,7 +200,7 @@ impl Restore {
     }
 
     fn restore_all(&self, path: &Path) -> anyhow::Result<()> {
-        let (store, choice) = self.source.open()?;
+        let (store, choice) = self.source.open(&self.place)?;
         let Choice { name, manifest, .. } = &choice;
         let (node, plan) = plan_alone("")?;
         let identity = Identity { node, membership: Membership::Member(plan.clone()) };
@@ -228,27 +225,27 @@ impl Restore {
     }
 
     fn print_parts(&self, count: u16) -> anyhow::Result<()> {
-        let (_, choice) = self.source.open()?;
+        let (_, choice) = self.source.open(&self.place)?;
         let parts = Part::all(count, (&choice.name, &choice.manifest), choice.point())?;
         say(&format!(
             "To restore the state of {} UTC, run one of these commands on each machine:\n",
             time(choice.point_state_ms())
         ));
         for part in parts {
-            say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.source.place));
+            say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
         Ok(())
     }
 
     fn restore_part(&self, path: &Path, part: &Part) -> anyhow::Result<()> {
-        let (store, (name, point_ms)) = (Store::open(&self.source.place, Use::Reads)?, part.state());
+        let (store, (name, point_ms)) = (Store::open(&self.place, Use::Reads)?, part.state());
         let choice = Choice::new(&store, name.to_owned(), store.manifest(name)?, point_ms)?;
         let (all, node) = (part.ranges(&choice.manifest)?, part.node());
         ensure!(
             choice.point().map(|point| point.at_ms) == point_ms,
             "the time of this part is not archived in {}",
-            self.source.place
+            self.place
         );
         let own = Vec::from_iter(all.iter().filter(|range| range.node == node.0).cloned());
         let cluster = part.cluster(&choice.manifest, choice.point());
@@ -276,7 +273,7 @@ impl Restore {
              It is node {} of the new cluster {cluster}. Start it {how}:\n  \
              dstore start --data-dir {} --peer-listen HOST:PORT --cluster-secret-file FILE {flag} ...\n\
              When all parts have joined:\n  \
-             dstore cluster placement --resume --peer HOST:PORT --cluster-secret-file FILE\n",
+             dstore cluster placement --resume --connect HOST:PORT\n",
             time(restored.state_ms),
             HumanCount(keys),
             node_text(node),
@@ -331,16 +328,15 @@ impl Source {
     /// # Errors
     ///
     /// There is none, or its manifest is damaged.
-    pub fn open(&self) -> anyhow::Result<(Store, Choice)> {
-        let store = Store::open(&self.place, Use::Reads)?;
-        let choice = self.choose(&store)?;
+    pub fn open(&self, place: &Place) -> anyhow::Result<(Store, Choice)> {
+        let store = Store::open(place, Use::Reads)?;
+        let choice = self.choose(&store, place)?;
         Ok((store, choice))
     }
 
-    fn choose(&self, store: &Store) -> anyhow::Result<Choice> {
+    fn choose(&self, store: &Store, shown: &Place) -> anyhow::Result<Choice> {
         let mut names = store.names()?;
         names.reverse();
-        let shown = &self.place;
         if let Some(until_ms) = self.to {
             let mut resumes_ms = None;
             for name in names {

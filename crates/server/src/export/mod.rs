@@ -1,0 +1,148 @@
+//! `dstore export`: writes a running cluster, or a backup, as an `.rdb` file for Redis or Valkey.
+//!
+//! A cluster is first backed up into a scratch directory beside the file, so all keys are of one moment. The backup is restored into an
+//! engine there, from which the file is [written](mod@write).
+
+mod write;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, ValueEnum};
+use dstore_backup::Place;
+use dstore_storage::date::time;
+use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
+use indicatif::HumanCount;
+
+use self::write::{Format, Written, write};
+use crate::backup::{back_up, in_background};
+use crate::cluster::access::ConnectArgs;
+use crate::cluster::link::Link;
+use crate::config::ByteSize;
+use crate::console::say;
+use crate::progress::Line;
+use crate::restore::{Restored, Source};
+
+#[derive(Args)]
+#[command(
+    override_usage = "dstore export [OPTIONS] <FILE.rdb>\n       dstore export [OPTIONS] <PLACE> <FILE.rdb>",
+    mut_arg("at", |at| at.requires("file")),
+    mut_arg("to", |to| to.requires("file"))
+)]
+pub struct Export {
+    /// The file to write from the running cluster; or a directory or s3://BUCKET/PREFIX with backups
+    #[arg(value_name = "FILE.rdb|PLACE")]
+    first: Place,
+
+    /// The file to write from these backups
+    #[arg(value_name = "FILE.rdb", conflicts_with = "connect")]
+    file: Option<PathBuf>,
+
+    /// Who will load it
+    #[arg(long = "for", value_enum, ignore_case = true, default_value_t = Loader::Redis)]
+    loader: Loader,
+
+    #[command(flatten)]
+    connect: ConnectArgs,
+
+    /// Bytes of data to read from the cluster per second; 0 for no limit
+    #[arg(long, value_name = "SIZE", default_value = "64MiB")]
+    rate: ByteSize,
+
+    #[command(flatten)]
+    source: Source,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Loader {
+    /// The oldest Redis that has a form for all the data; if that is 7.2, Valkey too
+    Redis,
+    /// Valkey from 9.0 on
+    Valkey,
+    /// Redis from 7.4 on
+    #[value(name = "redis-7.4")]
+    Redis74,
+    /// Redis and Valkey from 7.2 on; hashes with expiring fields are left out
+    #[value(name = "redis-7.2")]
+    Redis72,
+}
+
+impl Export {
+    /// Writes the file.
+    ///
+    /// # Errors
+    ///
+    /// The cluster refuses, the backup is damaged, or the file cannot be written.
+    pub fn run(self) -> anyhow::Result<ExitCode> {
+        let (backups, file) = match (&self.first, &self.file) {
+            (place, Some(file)) => (Some(place), file),
+            (Place::Directory(file), None) if !file.is_dir() => (None, file),
+            (place, None) => bail!("name the file to write: dstore export {place} FILE.rdb"),
+        };
+        ensure!(file != Path::new("-"), "an export cannot go to standard output: name a file");
+        ensure!(!file.exists(), "{} exists already", file.display());
+        let (scratch, shown) = (file.with_extension("rdb.scratch"), || format!("cannot write {}", file.display()));
+        file.parent().map_or(Ok(()), fs::create_dir_all).with_context(shown)?;
+        match fs::create_dir(&scratch) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                bail!("{} is left from an interrupted export: remove it", scratch.display())
+            }
+            created => created.with_context(shown)?,
+        }
+        let exported = self.export(backups, &scratch, file);
+        let removed = fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()));
+        exported.and_then(|code| removed.map(|()| code))
+    }
+
+    fn export(&self, backups: Option<&Place>, scratch: &Path, file: &Path) -> anyhow::Result<ExitCode> {
+        let own = Place::Directory(scratch.join("backup"));
+        if backups.is_none() {
+            let target = self.connect.target()?;
+            // A backup would try a wrong address for a minute.
+            Link::connect(target.clone())?.ask(&[b"PING"], false)?;
+            back_up(&own, &in_background(target, self.rate))?;
+        }
+        let (store, choice) = self.source.open(backups.unwrap_or(&own))?;
+        let (engine, mut line) = (RocksEngine::open(&scratch.join("data"), &RocksOptions::default())?, Line::new());
+        let Restored { last, state_ms, .. } = choice.restore(&store, &engine, &mut line)?;
+        let format = match self.loader {
+            Loader::Redis => None,
+            Loader::Valkey => Some(Format::Valkey),
+            Loader::Redis74 => Some(Format::Redis74),
+            Loader::Redis72 => Some(Format::Common),
+        };
+        let (partial, shown) = (scratch.join("partial"), || format!("cannot write {}", file.display()));
+        let written = write((&engine, last), format, &partial, &mut line).with_context(shown)?;
+        drop(line);
+        fs::rename(&partial, file).with_context(shown)?;
+        let origin = if backups.is_some() { &choice.name } else { "the cluster" };
+        say(&format!(
+            "{} of {origin}: {} keys, as of {} UTC\n",
+            file.display(),
+            HumanCount(written.keys),
+            time(state_ms)
+        ));
+        Ok(report(&written))
+    }
+}
+
+fn report(written: &Written) -> ExitCode {
+    say(match written.format {
+        Format::Common => "Redis and Valkey load it from 7.2 on\n",
+        Format::Redis74 => "Redis loads it from 7.4 on. Valkey needs --for valkey\n",
+        Format::Redis88 => "Redis loads it from 8.8 on. An older one needs --for redis-7.4, and Valkey --for valkey\n",
+        Format::Valkey => "Valkey loads it from 9.0 on\n",
+    });
+    for (listing, what) in [
+        (&written.reduced, "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK"),
+        (&written.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
+    ] {
+        if listing.count > 0 {
+            say(&format!("{} {what}\n  {}\n", listing.count, listing.lines.join("\n  ")));
+        }
+    }
+    if written.left_out.count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,232 @@
+//! Writes restored records as an `.rdb` file. Each key is evaluated as by DUMP, whose payload is what such a file has for the key.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use dstore_import::Listing;
+use dstore_kv::{Context, Cursors, Direction, Limits, Meter, Mode, View, ViewError, Visitor, evaluate};
+use dstore_node::DATABASES;
+use dstore_rdb::{Dialect, FileWriter, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, rewrite_hash};
+use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::layout::library::{self, Table};
+use dstore_storage::layout::{Head, Stamp, key};
+use dstore_storage::{RangeId, Reader};
+use dstore_storage_rocksdb::RocksEngine;
+use indicatif::HumanCount;
+
+use crate::progress::Line;
+
+/// Bytes of the file that gather before they are written.
+const PIECE_BYTES: usize = 1 << 20;
+/// Keys without a form in the file that are listed.
+const LISTED_MAX: usize = 20;
+/// The type of a stream with state that only Redis 8.8 knows.
+const STREAM_OF_8_8: u8 = 27;
+
+/// Who can load a file. Those of Redis are in the order of their age.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Format {
+    Common,
+    Redis74,
+    Redis88,
+    Valkey,
+}
+
+impl Format {
+    /// The oldest format of Redis that holds all of a value.
+    fn needed_for(payload: &[u8]) -> Format {
+        match payload.first() {
+            Some(&STREAM_OF_8_8) => Format::Redis88,
+            _ if has_field_deadlines(payload) => Format::Redis74,
+            _ => Format::Common,
+        }
+    }
+
+    fn writer(self) -> FileWriter {
+        match self {
+            Format::Common => FileWriter::new(Dialect::Common, Packing::default()),
+            Format::Redis74 => FileWriter::new(Dialect::Redis, Packing::default()),
+            Format::Redis88 => FileWriter::for_redis_8_8(Packing::default()),
+            Format::Valkey => FileWriter::new(Dialect::Valkey, Packing::default()),
+        }
+    }
+}
+
+/// What a file has.
+pub(super) struct Written {
+    pub(super) format: Format,
+    pub(super) keys: u64,
+    /// Keys that have no form in it.
+    pub(super) left_out: Listing,
+    /// Streams that are written in an older form.
+    pub(super) reduced: Listing,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("a value needs a newer format")]
+struct Needs(Format);
+
+/// Writes the data as of its last stamp. Without a `chosen` format, it takes the oldest that holds everything. A file begins with its
+/// version, so it begins again, twice at most, when a value needs a newer one.
+pub(super) fn write(
+    (engine, last): (&RocksEngine, Stamp),
+    chosen: Option<Format>,
+    path: &Path,
+    line: &mut Line,
+) -> anyhow::Result<Written> {
+    let mut format = chosen.unwrap_or(Format::Common);
+    loop {
+        let written = Written { format, keys: 0, left_out: Listing::default(), reduced: Listing::default() };
+        let writing =
+            Writing { engine, rdb: format.writer(), file: File::create(path)?, may_upgrade: chosen.is_none(), written };
+        match writing.write_all(last, line) {
+            Ok(written) => return Ok(written),
+            Err(error) => format = error.downcast::<Needs>()?.0,
+        }
+    }
+}
+
+fn list(listing: &mut Listing, key: &[u8]) {
+    listing.count += 1;
+    if listing.lines.len() < LISTED_MAX {
+        listing.lines.push(key.escape_ascii().to_string());
+    }
+}
+
+struct Writing<'a> {
+    engine: &'a RocksEngine,
+    rdb: FileWriter,
+    file: File,
+    may_upgrade: bool,
+    written: Written,
+}
+
+impl Writing<'_> {
+    fn write_all(mut self, last: Stamp, line: &mut Line) -> anyhow::Result<Written> {
+        self.write_functions()?;
+        for db in 0..DATABASES {
+            self.write_database(db, last, line)?;
+        }
+        self.rdb.end();
+        self.flush()?;
+        self.file.sync_all()?;
+        Ok(self.written)
+    }
+
+    fn flush(&mut self) -> anyhow::Result<()> {
+        Ok(self.file.write_all(&self.rdb.take())?)
+    }
+
+    fn write_functions(&mut self) -> anyhow::Result<()> {
+        let span = library::span(Table::Libraries);
+        let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
+        while let Some((_, hash)) = cursor.entry() {
+            let text = self.engine.get(&library::key(Table::Texts, hash))?;
+            self.rdb.functions(&text.context("the text of a library is missing")?[..]);
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+
+    fn write_database(&mut self, db: u8, last: Stamp, line: &mut Line) -> anyhow::Result<()> {
+        let span = key::db_span(db);
+        let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
+        let mut is_first = true;
+        while let Some((data_key, record)) = cursor.entry() {
+            if key::is_head(data_key)? {
+                if std::mem::take(&mut is_first) {
+                    self.rdb.database(db.into());
+                }
+                let name = Bytes::from(key::decode(data_key)?.key);
+                self.write_key(db, &name, Head::decode(record)?.expires_at_ms, last)?;
+                line.show(|_| format!("{} keys are written", HumanCount(self.written.keys)));
+            }
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+
+    fn write_key(&mut self, db: u8, name: &Bytes, deadline_ms: Option<u64>, last: Stamp) -> anyhow::Result<()> {
+        let spec = CommandSpec::of(CommandId::Dump);
+        let limits = Limits { reply_bytes_max: usize::MAX, ..Limits::default() };
+        let context = Context {
+            db,
+            mode: Mode::Read { applied: last },
+            now_ms: last.ms(),
+            limits: &limits,
+            state: &dstore_kv::RangeState::default(),
+            cursors: &mut Cursors::new(0),
+            meter: &Meter::new(u64::MAX),
+            user: None,
+            spare: Vec::new(),
+        };
+        let outcome = evaluate(spec, &[Bytes::from_static(b"DUMP"), name.clone()], &Data(self.engine), context)?;
+        let payload = match outcome.reply {
+            Reply::Bulk(payload) => payload,
+            Reply::Null => return Ok(()), // it had expired
+            other => bail!("key {} cannot be written: {other:?}", name.escape_ascii()),
+        };
+        let deadline_ms = deadline_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX));
+        if let Some(payload) = self.adapt(name, payload)? {
+            self.rdb.dumped(&name[..], deadline_ms, &payload)?;
+            self.written.keys += 1;
+        }
+        if self.rdb.pending() >= PIECE_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    /// The payload for this file's format, if that has a form for it.
+    fn adapt(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
+        let hash =
+            |dialect, ms_max: u64| Ok(Some(rewrite_hash(&payload, dialect, usize::MAX, &|ms| ms.min(ms_max))?.into()));
+        match (Format::needed_for(&payload), self.written.format) {
+            (needed, format) if self.may_upgrade && needed > format => Err(Needs(needed).into()),
+            (Format::Redis74, Format::Common) => {
+                list(&mut self.written.left_out, name);
+                Ok(None)
+            }
+            (Format::Redis74, Format::Valkey) => hash(Dialect::Valkey, u64::MAX),
+            (Format::Redis74, _) => hash(Dialect::Redis, REDIS_FIELD_DEADLINE_MS_MAX),
+            (Format::Redis88, format) if format != Format::Redis88 => {
+                list(&mut self.written.reduced, name);
+                Ok(Some(payload))
+            }
+            _ => Ok(Some(payload)),
+        }
+    }
+}
+
+/// The restored records, for evaluation.
+struct Data<'a>(&'a RocksEngine);
+
+fn unreadable(error: dstore_storage::EngineError) -> ViewError {
+    ViewError::Unreadable(Box::new(error))
+}
+
+impl View for Data<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        self.0.get(key).map_err(unreadable)
+    }
+
+    fn scan(
+        &self,
+        span: std::ops::Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        let mut cursor = self.0.scan(span, direction).map_err(unreadable)?;
+        while let Some((key, value)) = cursor.entry() {
+            if visit(key, value).is_break() {
+                break;
+            }
+            cursor.advance().map_err(unreadable)?;
+        }
+        Ok(())
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        dstore_kv::key_count(self, RangeId(1), db)
+    }
+}

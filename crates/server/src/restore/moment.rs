@@ -1,0 +1,70 @@
+//! Reads the time of `--to`, as people type it or copy it from a log. A wrong guess would restore the wrong state, so it makes none.
+
+use dstore_storage::date::{parse_time, time};
+
+const NO_TIME: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
+
+/// Milliseconds since the Unix epoch. The time is in UTC unless it has an offset.
+pub(super) fn parse(text: &str) -> Result<u64, String> {
+    let text = text.to_ascii_uppercase().replace("UTC", "").replace("GMT", "");
+    // The rest of a log line may follow.
+    let text = text.split_once("Z ").map_or(&*text, |(time, _)| time);
+    let clock_at = text.find(':').unwrap_or(text.len());
+    let (text, offset_ms) = match text[clock_at..].find(['+', '-']).map(|at| text.split_at(clock_at + at)) {
+        Some((text, offset)) => (text, offset_ms(offset).ok_or(NO_TIME)?),
+        None => (text, 0),
+    };
+    if let Some(word) = text.split(|c: char| !c.is_alphabetic()).find(|word| word.len() > 1) {
+        return Err(format!(
+            "{word} is not understood: write 2026-12-23 16:29:04 for UTC, or add an offset such as +01:00"
+        ));
+    }
+    let parts = text.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());
+    let mut parts: Vec<String> = parts.map(str::to_owned).collect();
+    if let Some(fraction) = parts.get_mut(6) {
+        *fraction = format!("{fraction:0<3.3}");
+    }
+    let ms = parse_time(&parts.join(" ")).filter(|_| !text.contains('+')).ok_or(NO_TIME)?;
+    if time(ms)[8..10].parse::<u64>() != parts[2].parse() {
+        return Err(format!("that month has no day {}", parts[2]));
+    }
+    Ok(ms.checked_add_signed(-offset_ms).ok_or(NO_TIME)?)
+}
+
+/// Reads `+01`, `+0100` or `-01:30`. The name of the zone may follow.
+fn offset_ms(text: &str) -> Option<i64> {
+    let digits = text[1..].trim_end_matches(|c: char| !c.is_ascii_digit()).replace(':', "");
+    let number = i64::from(digits.parse::<u16>().ok()?);
+    let (hours, minutes) = if digits.len() <= 2 { (number, 0) } else { (number / 100, number % 100) };
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    (hours <= 14 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_of_logs_lists_and_other_zones_are_read() {
+        for (text, expected) in [
+            ("2026-12-23T16:29:04.123456Z", "16:29:04.123"),
+            ("2026-12-23T16:29:04.000456Z  INFO range 1: leads", "16:29:04.000"),
+            ("2026-12-23 16:29:04.123 UTC", "16:29:04.123"),
+            ("2026-12-23T16-09-04.123Z", "16:09:04.123"),
+            ("2026/12/23 16:29:04,5", "16:29:04.500"),
+            ("2026-12-23 16:29+02:00", "14:29:00.000"),
+            ("2026-12-23 16:29:04 +0100 CET", "15:29:04.000"),
+            ("2026-12-22T23:29:04-03:30", "02:59:04.000"),
+            ("2026-12-23", "00:00:00.000"),
+        ] {
+            assert_eq!(parse(text).map(time), Ok(format!("2026-12-23 {expected}")), "{text}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_guessed() {
+        for text in ["", "2026-12-23 4:29 PM", "2026-12-23 16:29 CET", "01/02/2026", "2026-02-30", "2026-12-23 16+01"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+}

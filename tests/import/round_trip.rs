@@ -1,0 +1,69 @@
+//! From Redis 8.8 into a cluster, and by `dstore export` back to Redis and on to Valkey.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use dstore_testkit::client::{Client, Reply};
+use dstore_testkit::process::{PATIENCE, Server, dstore_program, run_to_end, start_redis_like};
+use dstore_testkit::python::{redis8_server, valkey_server};
+use dstore_testkit::ranges::split;
+
+use super::{Pair, assert_has, call, compare_exactly, requirements};
+
+/// Exports the running cluster into a new directory. Returns the output.
+fn export(pair: &Pair, directory: &str, flags: &[&str], code: i32) -> String {
+    let directory = pair.scratch.directory(directory);
+    let mut command = Command::new(dstore_program());
+    command.current_dir(&directory).args(["export", "dump.rdb", "--connect", &pair.cluster.address(0).to_string()]);
+    let output = run_to_end(command.args(flags), b"");
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert_eq!(directory.read_dir().unwrap().count(), 1, "only the file is left");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Starts a server on an export.
+fn load(program: fn(&Path) -> PathBuf, pair: &Pair, directory: &str) -> Server {
+    start_redis_like(&program(&requirements()), &pair.scratch, &pair.scratch.path().join(directory), &["--save", ""])
+}
+
+#[test]
+fn what_the_commands_of_redis_8_write_comes_back_equal() {
+    let pair = Pair::new("round-trip", &["--appendonly", "yes", "--appendfsync", "always"], &[]);
+    split(pair.cluster.address(0), "m2");
+    let import = pair.follow();
+    pair.source(&include_str!("redis8.txt").trim().replace('\n', ";"));
+    let output = import.switch();
+    assert!(!output.contains("refused") && !output.contains("repaired"), "{output}");
+    pair.source("CLIENT UNPAUSE");
+    assert_has(&export(&pair, "redis", &[], 0), "from 8.8 on");
+    let redis = load(redis8_server, &pair, "redis");
+    compare_exactly(pair.redis.address(), redis.address());
+    let again = "DBSIZE; SELECT 1; DBSIZE; XADD once IDMP producer first * f v; XADD once IDMPAUTO automatic * f w";
+    assert_eq!(call(redis.address(), again), pair.source(again));
+
+    assert_has(&export(&pair, "valkey", &["--for", "valkey"], 0), "2 streams lose");
+    compare_exactly(pair.redis.address(), load(valkey_server, &pair, "valkey").address());
+
+    pair.import(&[&pair.file("appendonlydir"), "--existing", "delete"]).ends_with(Some(0));
+    pair.compare();
+}
+
+#[test]
+fn a_file_has_the_oldest_version_that_holds_all_data() {
+    let pair = Pair::new("versions", &[], &[]);
+    pair.node("SET a 1 EX 3600; RPUSH l a; SADD s a; ZADD z 1 a; XADD x 1-1 f v; HSET h f 1 g 2 kept 3");
+    assert_has(&export(&pair, "both", &[], 0), "Redis and Valkey load it");
+    for server in [load(redis8_server, &pair, "both"), load(valkey_server, &pair, "both")] {
+        compare_exactly(pair.cluster.address(0), server.address());
+    }
+    pair.node("HEXPIRE h 3600 FIELDS 1 f; HEXPIRE h 7200 FIELDS 1 g");
+    assert_has(&export(&pair, "fields", &[], 0), "from 7.4 on");
+    compare_exactly(pair.cluster.address(0), load(redis8_server, &pair, "fields").address());
+    assert_has(&export(&pair, "old", &["--for", "redis-7.2"], 1), "1 keys are NOT in the file");
+
+    let send = |address, args: &[&[u8]]| Client::connect(address, PATIENCE).unwrap().call(args).unwrap();
+    let Reply::Bulk(payload) = send(pair.cluster.address(0), &[b"DUMP", b"h"]) else { panic!("no payload") };
+    send(pair.redis.address(), &[b"RESTORE", b"h", b"0", &payload]);
+    let deadlines = "HPEXPIRETIME h FIELDS 3 f g kept";
+    assert_eq!(pair.source(deadlines), pair.node(deadlines));
+}
