@@ -10,6 +10,7 @@ mod clients;
 mod cluster;
 mod collections;
 mod compatibility;
+mod connect;
 mod damage;
 mod debian;
 mod debug;
