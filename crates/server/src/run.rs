@@ -448,7 +448,8 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
             ("client-query-buffer-limit", bytes(config.request_bytes_max)),
             ("databases", "16".to_owned()),
             ("dir", dir.path().display().to_string()),
-            ("io-threads", config.io_threads.max(1).to_string()),
+            // Redis counts its main thread.
+            ("io-threads", (config.io_threads + 1).to_string()),
             ("maxclients", config.clients_max.to_string()),
             ("maxmemory-clients", bytes(config.clients_bytes_max())),
             ("memory-bytes-max", bytes(config.memory_bytes_max)),
