@@ -43,6 +43,8 @@ def depends_on_chance(request: Request) -> bool:
             or any(word == "by" and "*" not in by for word, by in pairwise(words))
             and "store" not in words
         )
+    if "bypolygon" in words and "any" in words:
+        return True
     # Ranges by name are defined only among equal scores, and the order of places only among different ones.
     source = "".join(words[name.endswith("store") :][:1])
     if re.fullmatch("z.*lex.*", name) or "bylex" in words:
@@ -61,6 +63,9 @@ def differs_on_purpose(request: Request) -> bool:
     if name.endswith("scan"):
         # Empty and negative cursors are valid, as in Redis 7.0.
         return any(word == "" or word.startswith("-") for word in words[:2])
+    if name == "set" and "get" in words:
+        # Redis answers twice if the digest is malformed.
+        return any(word in ("ifdeq", "ifdne") and len(digest) != 16 for word, digest in pairwise(words))
     if name == "lset":
         # Redis cuts the index to 32 bits.
         return any(is_between(word.lstrip("-"), 2**31, 2**63) for word in words)
@@ -86,7 +91,9 @@ def unsigned_zeros(reply: Reply) -> Reply:
 
 
 def with_short_numbers(reply: Reply) -> Reply:
-    text = repr(float(reply.text)) if re.fullmatch(r"-?\d[\d.]+(e[+-]\d+)?|-?\de[+-]\d+", reply.text) else reply.text
+    text = (
+        f"{float(reply.text):.11g}" if re.fullmatch(r"-?\d[\d.]+(e[+-]\d+)?|-?\de[+-]\d+", reply.text) else reply.text
+    )
     return Reply(reply.kind, text, tuple(map(with_short_numbers, reply.items)))
 
 

@@ -9,11 +9,12 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, closing
+from functools import partial
 from itertools import zip_longest
 from random import Random
 
 from connection import PATIENCE_S, Connection, Reply, Request
-from differences import LEFT_OUT, agree, depends_on_chance, differs_on_purpose
+from differences import LEFT_OUT, agree, depends_on_chance, differs_on_purpose, unordered, with_short_numbers
 from grammar import FUTURE, KEYS, Grammar
 
 EPISODE_REQUESTS = 500
@@ -106,9 +107,13 @@ class Episode(ExitStack):
     def check(self, request: Request, theirs: Reply, ours: Reply) -> None:
         if self.options.verbose:
             print(request, theirs)
-        # Errors have Redis's words.
-        if self.options.valkey and theirs.kind == ours.kind == "-":
-            return
+        if self.options.valkey:
+            # Errors, coordinates and the figures of streams are written as in Redis. Places have an order only on request.
+            if theirs.kind == ours.kind == "-" or request[0] == "xinfo":
+                return
+            theirs, ours = with_short_numbers(theirs), with_short_numbers(ours)
+            if "BYPOLYGON" in request and not {"ASC", "DESC"} & {*request}:
+                theirs, ours = unordered(theirs), unordered(ours)
         if not agree(request[4:] if request[0] == "eval" else request, theirs, ours):
             raise Difference(request, theirs, ours)
 
@@ -182,8 +187,7 @@ class Episode(ExitStack):
 
         for side, waiter in enumerate(waiters):
             waiter.send([request])
-            while not shows(side, f"cmd={request[0]}"):
-                pass
+            assert eventually(partial(shows, side, f"cmd={request[0]}")), f"{request} does not start"
         if not shows(0, "flags=b"):
             return
         # Nothing tells when the request has reached the leader, and `$` depends on that.

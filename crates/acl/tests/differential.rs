@@ -145,7 +145,7 @@ fn users_have_the_rights_that_redis_gives_them() {
             let [theirs, copy] = ["u", "v"].map(|name| words(&["ACL", "DRYRUN", name], &request));
             let theirs = ask(&mut redis, &[theirs, copy]);
             let ours = read(&dry_run(user.name(), Some(&user), &request));
-            let same = theirs.iter().all(|theirs| *theirs == ours);
+            let same = theirs[0] == ours && shown(&theirs[1]).replace("User v", "User u") == shown(&ours);
             if !same {
                 let what = format!("{request:?} for {line:?}: {}, in Redis {}", shown(&ours), shown(&theirs[0]));
                 differing.insert(request[0].clone(), what);

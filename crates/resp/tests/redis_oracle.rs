@@ -78,6 +78,10 @@ fn comparable(reply: Reply) -> Reply {
         Reply::Map(pairs) => {
             let keep = |key: &str| !["summary", "complexity", "history"].contains(&key) && exists_on_both_sides(key);
             let mut pairs: Vec<_> = pairs.into_iter().filter(|(key, _)| keep(&text(key))).collect();
+            if pairs.first().is_some_and(|(_, name)| text(name) == "numfields") {
+                // Valkey gives this number the index of a key specification by mistake.
+                pairs.retain(|(key, _)| text(key) != "key_spec_index");
+            }
             if pairs.iter().any(|(key, _)| text(key).contains('|')) {
                 pairs.sort_by_key(|(key, _)| text(key));
                 if pairs.len() > 1 {
@@ -295,7 +299,7 @@ fn replies_of_each_type_are_encoded_as_redis_encodes_them() {
         "CONFIG GET save",
         "COMMAND INFO set client",
         "COMMAND DOCS set client",
-        "LOLWUT",
+        "LOLWUT VERSION 1",
         "MEMORY DOCTOR",
         "DEBUG PROTOCOL string",
         "DEBUG PROTOCOL integer",

@@ -254,6 +254,8 @@ fn show_reply(reply: &Reply) -> String {
         Reply::Simple(text) => (*text).to_owned(),
         Reply::Error(text) => format!("(error) {}", text.escape_ascii()).replace("\\'", "'"),
         Reply::Integer(value) => format!("(integer) {value}"),
+        Reply::Double(value) => format!("(double) {value}"),
+        Reply::Decimal(text) => format!("(double) {}", text.escape_ascii()),
         Reply::Bulk(bytes) => quote(bytes),
         Reply::Null | Reply::NullArray => "(nil)".to_owned(),
         Reply::Array(replies) => format!("[{}]", replies.iter().map(show_reply).collect::<Vec<_>>().join(", ")),
