@@ -327,7 +327,8 @@ impl Streams {
                 .maybe(args, &["IDMP-DURATION 100", "IDMP-DURATION 9", "IDMP-DURATION 0", "IDMP-MAXSIZE x", "x"]);
         }
         // A message with an id of the past would expire at once.
-        let id = Some(self.id()).filter(|id| id.len() > 3).unwrap_or_default();
+        let latest = self.seen.back().cloned().filter(|_| !self.random.one_in(4));
+        let id = latest.or_else(|| Some(self.id())).filter(|id| id.len() > 3).unwrap_or_default();
         args.extend([
             self.random.pick(&["p", "q", "p", ""]).to_owned(),
             self.random.pick(&["1", "2", "4", ""]).to_owned(),
