@@ -34,8 +34,8 @@ const NARROW_ROUNDS_MAX: u32 = 5;
 /// Scans that continue may read so far ahead, or as far as all rounds before.
 const FAR_BYTES: u64 = 256 << 20;
 
-/// Other scans read ahead at most so far, and less eagerly once the draft has fetched so much.
-const NEAR_BYTES_MAX: u64 = 64 << 20;
+/// Other scans read ahead eagerly until the draft has fetched so much, or has filled its memory. Later, much of that would come twice.
+const EAGER_BYTES_MIN: u64 = 8 << 20;
 
 /// What a job has spilled of each range. It is empty until the job has succeeded.
 type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
@@ -135,6 +135,11 @@ impl Fetches {
         }
     }
 
+    /// The memory for the records of a long draft.
+    fn bytes_max(&self) -> u64 {
+        self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64
+    }
+
     /// Gives the sources of a draft what it has fetched. Returns how many further ranges a scan should ask when it misses.
     pub(crate) fn fill(&self, request: &DraftRequest, sources: &mut [Source]) -> usize {
         let fetching = self.all.get(&request.connection);
@@ -154,7 +159,7 @@ impl Fetches {
         coordinator: &Coordinator,
     ) {
         mark!(DraftFetches);
-        let connection = request.connection;
+        let (connection, eager) = (request.connection, self.bytes_max().max(EAGER_BYTES_MIN));
         let fetching = self.all.entry(connection).or_insert_with(|| {
             self.last_id.number += 1;
             Fetching { id: self.last_id, is_long, ..Fetching::default() }
@@ -163,7 +168,7 @@ impl Fetches {
         // Each round fetches a share of what its evaluation has cost. So the excerpts grow geometrically, and their limit bounds the work.
         let bytes = fetching.bytes() + fetching.spilled_bytes;
         let far = spent.min(bytes.max(FAR_BYTES));
-        let near = (spent / if bytes < NEAR_BYTES_MAX { 4 } else { 32 }).min(NEAR_BYTES_MAX);
+        let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);
         let (near, far) = if is_keys(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
         let widens = fetching.rounds > NARROW_ROUNDS_MAX;
         for (range, wanted) in misses.read_ahead(near, far, widens) {
@@ -214,8 +219,7 @@ impl Fetches {
 
     /// Sends the fetches that are due, or ends the round.
     fn advance(&mut self, connection: u64) {
-        let bytes_max = self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64;
-        let page_bytes = page_bytes(&self.limits);
+        let (bytes_max, page_bytes) = (self.bytes_max(), page_bytes(&self.limits));
         let Some(fetching) = self.all.get_mut(&connection).filter(|it| it.is_waiting && it.spilling.is_none()) else {
             return;
         };
