@@ -278,6 +278,14 @@ mod tests {
     }
 
     #[test]
+    fn a_requested_flush_does_not_keep_the_next_from_cutting_the_log() {
+        let mut log = NodeLog::new(Arc::new(MemoryLog::new()), 300, None);
+        log.request_flush();
+        assert!(log.poll_flush(Instant::now()));
+        assert_eq!([log.was_flush_regular(), log.was_flush_regular()], [false, true]);
+    }
+
+    #[test]
     fn what_is_to_be_replayed_is_what_the_log_has_beyond_the_data() {
         let replay = replay(Instant::now());
         assert_eq!(replay.bytes, 300);

@@ -263,3 +263,16 @@ fn a_long_election_timeout_does_not_make_nodes_look_dead() {
         relocate(&mut cluster, USER_RANGE, from, to);
     }
 }
+
+#[test]
+fn a_wrong_clock_at_the_only_voter_of_a_range_expires_no_key() {
+    let mut cluster = four_nodes();
+    assert_eq!(change(&mut cluster, PolicyChange { replicas: Some(1), ..PolicyChange::default() }), "");
+    resume(&mut cluster);
+    cluster.until("one copy is left", |cluster| holders(cluster, USER_RANGE).len() == 1);
+    let holder = holders(&cluster, USER_RANGE)[0];
+    assert_eq!(ask(&mut cluster, holder, "EXPIRE a 600"), ":1");
+    cluster.machine(holder).ahead = std::time::Duration::from_secs(3600);
+    cluster.pass(200);
+    assert_eq!(ask(&mut cluster, holder, "EXISTS a"), ":1");
+}
