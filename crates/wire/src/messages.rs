@@ -322,7 +322,7 @@ pub struct Administered {
     /// For a node that joined: the pass, by which members recognize each other. See `docs/internals/node.md`.
     #[prost(bytes = "bytes", tag = "7")]
     pub pass: bytes::Bytes,
-    /// The node being removed.
+    /// The node being removed; for a refused join, the member that has the address.
     #[prost(fixed64, tag = "8")]
     pub node: u64,
     /// For a comparison of replicas: all ranges.

@@ -183,6 +183,14 @@ fn join(
     let (registry, applied) = (membership.registry(), applied_record(node, ranges)?);
     let leader = served(SYSTEM_RANGE, ranges)?;
     validate_join(&record, cluster_level, registry)?;
+    let taken = registry.members().find(|known| known.peer_address == record.peer_address && known.node != node);
+    if let Some(NodeRecord { node: owner, peer_address, .. }) = taken {
+        let why = format!(
+            "{peer_address} is the address of node {owner:016x}: if that has lost its disk, remove it first (dstore cluster \
+             remove {owner:016x})"
+        );
+        return Ok(Administered { node: *owner, ..error(why, "") });
+    }
     // A node without a token knows the cluster's secret.
     if !token.is_empty() {
         invitations::redeem(now, from, wanted, leader)?;
@@ -204,7 +212,6 @@ fn join(
 
 fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -> Result<(), Failure> {
     let NodeRecord { node, peer_address, version, level, .. } = record;
-    let taken = registry.members().find(|known| known.peer_address == *peer_address && known.node != *node);
     if *level < cluster_level {
         refuse(format!("it runs version {version}, which does not know all that this cluster writes"))
     } else if !record.is_sound() || peer_address.is_empty() {
@@ -213,11 +220,6 @@ fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -
         refuse(format!("node {node:016x} was removed from this cluster: it needs a new data directory"))
     } else if registry.own().peer_address.is_empty() {
         refuse("this node has no address for peers: start it with --peer-listen and --cluster-secret-file")
-    } else if let Some(NodeRecord { node: owner, .. }) = taken {
-        refuse(format!(
-            "{peer_address} is the address of node {owner:016x}: if that has lost its disk, remove it first (dstore cluster \
-             remove {owner:016x})"
-        ))
     } else {
         Ok(())
     }
