@@ -5,6 +5,7 @@
 //! DIR/KEY           the node's private key, in hexadecimal digits
 //! DIR/INCARNATION   how many processes have used the directory, in decimal
 //! DIR/SECRET        the cluster's secret, if the node was invited and no other file was named for it
+//! DIR/ZONE          in a pod: its zone at the last start
 //! DIR/LOCK          locked while a process uses the directory
 //! DIR/log/          segment files of the log
 //! DIR/data/         RocksDB
@@ -20,9 +21,9 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use dstore_rpc::{Incarnation, KeyPair};
+use dstore_rpc::{Incarnation, KeyPair, NodeId};
 
-use crate::identity::{FORMAT, Identity, IdentityError};
+use crate::identity::{FORMAT, Identity, IdentityError, Membership};
 use crate::random;
 
 const IDENTITY: &str = "IDENTITY";
@@ -32,6 +33,8 @@ pub const KEY: &str = "KEY";
 const LOCK: &str = "LOCK";
 /// See the [module](self).
 pub const SECRET: &str = "SECRET";
+/// See the [module](self).
+pub const ZONE: &str = "ZONE";
 
 /// Files that an interrupted first start may leave, and that file systems create in their root.
 const NO_TRACES: &[&str] = &[LOCK, INCARNATION, "INCARNATION.new", "IDENTITY.new", KEY, "KEY.new", "lost+found"];
@@ -174,6 +177,30 @@ impl DataDir {
         let path = self.path.join(IDENTITY);
         write_beside(&self.path, IDENTITY, identity.encode()).map_err(|error| DataDirError::Io { path, error })?;
         self.identity = Some(identity);
+        self.make_rooms()
+    }
+
+    /// The node's id, which is drawn if there is none.
+    pub fn node_or_new(&mut self) -> anyhow::Result<NodeId> {
+        self.identity().map(|identity| identity.node).map_or_else(|| self.draw_node(), Ok)
+    }
+
+    /// Durably makes this the directory of a new node without a cluster.
+    pub fn draw_node(&mut self) -> anyhow::Result<NodeId> {
+        let node = NodeId(random::nonzero_u64()?);
+        self.set_identity(Identity { node, membership: Membership::New })?;
+        Ok(node)
+    }
+
+    /// Durably deletes the log and the data, before they are opened. The identity stays until it is set again.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be deleted.
+    pub fn delete_data(&mut self) -> Result<(), DataDirError> {
+        for room in [self.log_dir(), self.engine_dir()] {
+            fs::remove_dir_all(&room).map_err(|error| DataDirError::Io { path: room, error })?;
+        }
         self.make_rooms()
     }
 
@@ -416,8 +443,6 @@ fn sync_parent(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use dstore_rpc::NodeId;
-
     use super::*;
     use crate::identity::Membership;
 

@@ -183,12 +183,14 @@ impl Plan {
     }
 }
 
-fn cluster_of(text: &str) -> Result<ClusterId, IdentityError> {
+/// Parses a cluster's id.
+pub fn cluster_of(text: &str) -> Result<ClusterId, IdentityError> {
     let id = u128::from_str_radix(text, 16).ok().filter(|id| *id != 0 && text.len() == 32);
     id.map(ClusterId).ok_or_else(|| IdentityError::Damaged("cluster_id is no cluster's id".to_owned()))
 }
 
-fn node_of(text: &str) -> Result<NodeId, IdentityError> {
+/// Parses a node's id.
+pub fn node_of(text: &str) -> Result<NodeId, IdentityError> {
     let id = u64::from_str_radix(text, 16).ok().filter(|id| *id != 0 && text.len() == 16);
     id.map(NodeId).ok_or_else(|| IdentityError::Damaged(format!("`{text}` is no node's id")))
 }

@@ -32,6 +32,7 @@ mod import;
 mod integrity;
 mod io_threads;
 mod journal;
+mod kubernetes;
 mod machine;
 mod memory;
 mod non_member;

@@ -57,6 +57,12 @@ pub(crate) fn share() -> u64 {
     available().map_or(SHARE_OF_UNKNOWN, |available| share_of(available.bytes))
 }
 
+/// The same in a pod. Its limit is for the node alone, which takes half and leaves the rest to the page cache.
+pub(crate) fn share_in_pod() -> u64 {
+    let limit = available().filter(|available| available.is_limited);
+    limit.map_or_else(share, |limit| ((limit.bytes / 2) >> 20 << 20).max(SHARE_MIN))
+}
+
 fn share_of(available: u64) -> u64 {
     ((available / SHARE) >> 20 << 20).clamp(SHARE_MIN, SHARE_MAX)
 }

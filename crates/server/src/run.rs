@@ -34,6 +34,7 @@ use crate::huge_pages::HugePages;
 use crate::identity::node_text;
 use crate::integrity;
 use crate::io_threads;
+use crate::kubernetes::Pod;
 use crate::machine::Machine;
 use crate::memory;
 use crate::random;
@@ -67,12 +68,12 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         PLACES_BESIDE_CLIENTS + WATCHERS_MAX + config.io_threads * io_threads::DESCRIPTORS,
     )?;
     let huge_pages = HugePages::put_off();
-    let config = &Config { clients_max: shares.clients, ..config.clone() };
+    let config = &mut Config { clients_max: shares.clients, ..config.clone() };
     let dir = DataDir::open(&config.data_dir)?;
     listeners(config).into_iter().try_for_each(|(_, address)| check_port(address))?;
     let certificates = config.tls.as_ref().map(|tls| Certificates::open(&tls.files)).transpose()?;
     let watchers = open_admin(config, certificates.as_ref())?;
-    let (mut dir, founded) = founding::found(dir, &config.cluster)?;
+    let (pod, (mut dir, founded)) = become_member(dir, config)?;
     let Opened { engine, log, replay, node } = open(config, shares.tables, &dir, &founded)?;
     let (rpc, admission) = open_rpc(config, &founded, &*log)?;
 
@@ -102,7 +103,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let open = open_client_ports(&mut event_loop, config, certificates.as_ref())?;
     let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
     let watcher = watch_space(config, &dir, log.clone(), reclaimer, huge_pages, event_loop.mailbox())?;
-    stop_on_signal(event_loop.mailbox())?;
+    stop_on_signal(event_loop.mailbox(), pod)?;
     if let Some(path) = config.cluster.secret_file.clone().filter(|_| founded.peer_listen.is_some()) {
         secrets::follow(path, founded.secrets.clone())?;
     }
@@ -132,6 +133,14 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     audit::flush();
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Founds, joins or rejoins the cluster.
+fn become_member(dir: DataDir, config: &mut Config) -> anyhow::Result<(Option<Pod>, (DataDir, Founded))> {
+    match Pod::open(config)? {
+        Some(pod) => pod.found(dir, config).map(|member| (Some(pod), member)),
+        None => Ok((None, founding::found(dir, &config.cluster)?)),
+    }
 }
 
 /// Acknowledged data is already in the log; this flush only saves the next start the replay.
@@ -498,8 +507,12 @@ fn open_client_ports(
     Ok(open)
 }
 
-/// SIGINT and SIGTERM stop the node in an orderly way; a second signal stops it at once.
-fn stop_on_signal(mailbox: Mailbox<Mail>) -> anyhow::Result<()> {
+/// SIGINT and SIGTERM stop the node in an orderly way; a second signal stops it at once. A pod has its own rules.
+fn stop_on_signal(mailbox: Mailbox<Mail>, pod: Option<Pod>) -> anyhow::Result<()> {
+    if let Some(pod) = pod {
+        pod.serve(mailbox);
+        return Ok(());
+    }
     let mut signals = Signals::new([SIGINT, SIGTERM]).context("cannot handle signals")?;
     let wait = move || {
         let mut asked = false;

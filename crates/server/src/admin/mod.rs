@@ -34,6 +34,8 @@ use dstore_node::{Attempt, LogIn};
 use self::console::{Console, Step};
 use self::http::{BODY_BYTES_MAX, HEAD_BYTES_MAX, Refusal, Request, Response};
 pub use self::snapshot::Snapshot;
+#[cfg(test)]
+pub use self::snapshot::sample;
 
 /// Maximum number of monitoring connections. Beyond it the oldest is closed; its client can reconnect.
 pub const WATCHERS_MAX: usize = 64;

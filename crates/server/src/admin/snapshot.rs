@@ -139,6 +139,10 @@ pub struct RangeSnapshot {
     pub log_begin: u64,
     /// The ids of the members whose replicas were found to differ.
     pub replicas_differing: Vec<String>,
+    /// The ids of the members that vote.
+    pub voters: Vec<String>,
+    /// On the leader: those of them that have yet to catch up.
+    pub voters_behind: Vec<String>,
 }
 
 /// A node of the cluster, as this node knows it.
@@ -152,6 +156,8 @@ pub struct MemberSnapshot {
     pub client_address: String,
     /// Whether this node is connected to it; true for itself.
     pub connected: bool,
+    /// Whether it is being removed.
+    pub leaving: bool,
 }
 
 impl Snapshot {
@@ -250,6 +256,7 @@ fn member_of(driver: &DriverStatus, member: &MemberStatus) -> MemberSnapshot {
         peer_address: member.peer_address.clone(),
         client_address: member.client_address.clone(),
         connected: node == driver.identity.node || driver.connected.contains(&node),
+        leaving: member.is_leaving,
     }
 }
 
@@ -291,6 +298,8 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
 }
 
 fn range(range: &RangeStatus) -> RangeSnapshot {
+    let is_behind = |matched: u64| matched < range.begin.max(range.commit.saturating_sub(BEHIND_MAX)).max(1);
+    let behind = range.matched.iter().filter(|(node, matched)| range.voters.contains(node) && is_behind(*matched));
     RangeSnapshot {
         range: range.range.0,
         is_user: range.range != SYSTEM_RANGE,
@@ -307,12 +316,14 @@ fn range(range: &RangeStatus) -> RangeSnapshot {
         durable: range.durable,
         log_begin: range.begin,
         replicas_differing: range.suspects.iter().map(|node| node_text(NodeId(*node))).collect(),
+        voters: range.voters.iter().map(|node| node_text(NodeId(*node))).collect(),
+        voters_behind: behind.map(|(node, _)| node_text(NodeId(*node))).collect(),
     }
 }
 
 /// A healthy node.
 #[cfg(test)]
-pub(super) fn sample() -> Snapshot {
+pub fn sample() -> Snapshot {
     let range = |range, is_user| RangeSnapshot {
         range,
         is_user,
@@ -329,12 +340,15 @@ pub(super) fn sample() -> Snapshot {
         durable: 5000,
         log_begin: 10,
         replicas_differing: Vec::new(),
+        voters: (1..=3).map(|node| node_text(NodeId(node))).collect(),
+        voters_behind: Vec::new(),
     };
     let member = |node: u64| MemberSnapshot {
         node: format!("{node:016x}"),
         peer_address: format!("10.0.0.{node}:7379"),
         client_address: format!("10.0.0.{node}:6379"),
         connected: node != 3,
+        leaving: false,
     };
     let mut command_us = [PowerHistogram::default(); Kind::ALL.len()];
     [20, 90, 3_000, 40_000_000].into_iter().for_each(|us| command_us[Kind::Write as usize].record(us));

@@ -8,6 +8,7 @@ use anyhow::bail;
 use dstore_node::{LABELS_MAX, Policy, is_label};
 
 use super::peer::PeerAddress;
+use super::pod::PodConfig;
 use super::settings::{Reads, Settings, ms_in};
 use super::size::ByteSize;
 use crate::data_dir::SECRET;
@@ -30,6 +31,8 @@ pub struct ClusterConfig {
     pub join: Vec<PeerAddress>,
     /// The token of an invitation, by which the node joins while it has no secret.
     pub join_token: Option<JoinToken>,
+    /// Set if the node is a pod of a StatefulSet.
+    pub pod: Option<PodConfig>,
     /// The address for peers, if given; one of `peers` if those are given.
     pub peer_listen: Option<PeerAddress>,
     /// The file with the cluster's secret; required with `peers`, `join` or `peer_listen`.
@@ -109,6 +112,7 @@ impl ClusterConfig {
             peers,
             join,
             join_token: settings.join_token,
+            pod: PodConfig::resolve(settings)?,
             peer_listen,
             secret_file,
             request_timeout: ms_in("request_timeout_ms", settings.request_timeout_ms, 5000, 100, 600_000)?,

@@ -13,6 +13,7 @@ mod listen;
 mod password;
 mod peer;
 mod period;
+mod pod;
 mod redis_conf;
 mod settings;
 mod size;
@@ -30,6 +31,7 @@ pub use self::level::LogLevel;
 pub use self::password::Password;
 pub use self::peer::PeerAddress;
 pub use self::period::Period;
+pub use self::pod::PodConfig;
 pub use self::redis_conf::RedisConf;
 pub use self::settings::{AuthClients, Reads, Settings};
 use self::settings::{bytes_in, ms_in};
@@ -116,7 +118,8 @@ impl Settings {
             bail!("no data directory: give --data-dir DIR, or data_dir in the configuration file");
         };
         let value_bytes_max = bytes_in("value_bytes_max", self.value_bytes_max, 64 * MIB, MIB, 512 * MIB)?;
-        let memory_bytes_max = bytes_in("memory_bytes_max", self.memory_bytes_max, memory::share(), 16 * MIB, 1 << 46)?;
+        let share = if cluster.pod.is_some() { memory::share_in_pod() } else { memory::share() };
+        let memory_bytes_max = bytes_in("memory_bytes_max", self.memory_bytes_max, share, 16 * MIB, 1 << 46)?;
         let request_max = (256 * MIB).min(clients_bytes_max(memory_bytes_max, value_bytes_max) as u64 / 2);
         let config = Config {
             data_dir,

@@ -15,6 +15,16 @@ pub struct PeerAddress {
 }
 
 impl PeerAddress {
+    /// The name or address.
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// The same port of another host.
+    pub(super) fn with_host(&self, host: String) -> PeerAddress {
+        PeerAddress { host, port: self.port }
+    }
+
     /// The target for a connection.
     pub fn target(&self) -> Target {
         Target::Name(self.host.clone(), self.port)

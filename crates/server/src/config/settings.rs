@@ -126,6 +126,15 @@ pub struct Settings {
     #[arg(long, value_name = "TOKEN", help_heading = CLUSTER)]
     pub join_token: Option<JoinToken>,
 
+    /// Run as a pod of this StatefulSet: found or join its cluster, follow its number of replicas, and on SIGTERM wait until the
+    /// cluster can spare this node. The Helm chart sets it.
+    #[arg(long, value_name = "NAME", help_heading = CLUSTER)]
+    pub stateful_set: Option<String>,
+
+    /// The Kubernetes node that runs this pod. Its zone and its name become the place.
+    #[arg(long, value_name = "NAME", help_heading = CLUSTER)]
+    pub kubernetes_node: Option<String>,
+
     /// Address for other nodes, as they reach it; a new address if the node has moved. [default: where it was before;
     /// with peers, the only one of them whose address is this machine's]
     #[arg(long, value_name = "HOST:PORT", help_heading = CLUSTER)]
@@ -325,6 +334,8 @@ impl Settings {
             peers: self.peers.or(fallback.peers),
             join: self.join.or(fallback.join),
             join_token: self.join_token.or(fallback.join_token),
+            stateful_set: self.stateful_set.or(fallback.stateful_set),
+            kubernetes_node: self.kubernetes_node.or(fallback.kubernetes_node),
             peer_listen: self.peer_listen.or(fallback.peer_listen),
             cluster_secret_file: self.cluster_secret_file.or(fallback.cluster_secret_file),
             request_timeout_ms: self.request_timeout_ms.or(fallback.request_timeout_ms),

@@ -23,23 +23,27 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use dstore_node::{Administer, Administered, Join};
+use dstore_node::{Administer, Administered, Join, Remove};
 use dstore_rpc::{ClusterId, NodeId};
 
 use super::founded::{Founded, members};
-use super::place::{Place, local_address, read_secrets};
+use super::place::{Place, own_address, read_secrets};
+use super::report::Report;
 use crate::config::{ClusterConfig, PeerAddress};
 use crate::data_dir::DataDir;
 use crate::identity::{Founder, Identity, Membership, Plan, node_text};
 use crate::non_member::{NonMember, Silence};
+use crate::secrets;
 use crate::token::JoinToken;
-use crate::{random, secrets};
 
 /// Interval between repeated requests.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
-/// Delay before the first log line about what is missing, so that a quick join logs nothing.
-const FIRST_REPORT: Duration = Duration::from_secs(1);
+/// Pause before another member is asked. Members may name a leader that does not answer for a long time.
+const ASK_NEXT: Duration = Duration::from_millis(20);
+
+/// After so many answers without a result, the next contact is asked: this one may be cut off from the majority.
+const PENDING_MAX: usize = 10;
 
 /// Time after which every node that is connected knows of an invitation.
 const NEWS_TAKE: Duration = Duration::from_secs(5);
@@ -47,28 +51,25 @@ const NEWS_TAKE: Duration = Duration::from_secs(5);
 /// Maximum number of redirections before the first member is asked again.
 const HOPS_MAX: usize = 4;
 
-/// Joins the cluster of the members given in the settings.
+/// Joins the cluster of the members given in the settings; only the `expected` one, if that is given.
 ///
 /// # Errors
 ///
 /// A member refuses the node or cannot accept it; or the address for peers does not belong to this machine or is in use.
-pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
+pub fn join(
+    mut dir: DataDir,
+    config: &ClusterConfig,
+    expected: Option<ClusterId>,
+) -> anyhow::Result<(DataDir, Founded)> {
     let invitation = invitation(config);
     let secrets = match invitation {
         Some((token, _)) => token.secret().into(),
         None => read_secrets(config)?,
     };
     let own = config.peer_listen.as_ref().context("a node that joins has an address for its peers")?;
-    let listen = local_address(own)?;
+    let listen = own_address(own, config)?;
     TcpListener::bind(listen).map(drop).with_context(|| format!("cannot listen for peers on {listen}"))?;
-    let node = match dir.identity() {
-        Some(identity) => identity.node,
-        None => {
-            let node = NodeId(random::nonzero_u64()?);
-            dir.set_identity(Identity { node, membership: Membership::New })?;
-            node
-        }
-    };
+    let node = dir.node_or_new()?;
     let mut non_member = NonMember::of(secrets, node, dir.key().clone());
     let join = Join {
         node: node.0,
@@ -81,11 +82,7 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
     };
     let request = Administer { join: Some(join), ..Administer::default() };
     let mut way = Way::new(&config.join);
-    let expected = match dir.identity() {
-        Some(Identity { membership: Membership::Expected(cluster), .. }) => Some(*cluster),
-        _ => None,
-    };
-    let mut report = Report { last: String::new(), from: Instant::now() + FIRST_REPORT };
+    let mut report = Report::new("waiting to join");
     let begun = Instant::now();
     let (plan, pass, told) = loop {
         let peer = way.next();
@@ -95,8 +92,14 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
             Silence::OtherSecret => Silence::Refuses("it does not know the token yet".to_owned()),
             _ => silence,
         });
+        let answer = match answer {
+            Ok((_, refusal)) if refusal.node != 0 && config.pod.is_some() => {
+                remove_former(&mut non_member, &peer, refusal.node)
+            }
+            answer => answer,
+        };
         match way.judge(&peer, answer)? {
-            Step::Ask => {}
+            Step::Ask => std::thread::sleep(ASK_NEXT),
             Step::Wait(why) => {
                 report.say(why);
                 std::thread::sleep(ASK_AGAIN);
@@ -120,6 +123,18 @@ pub(super) fn join(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(
     Ok((dir, Founded { pass, ..founded }))
 }
 
+/// Has the member removed that had this pod's address: its volume is lost. The removal is never forced, so a refusal means to wait.
+fn remove_former(
+    non_member: &mut NonMember,
+    leader: &PeerAddress,
+    node: u64,
+) -> Result<(ClusterId, Administered), Silence> {
+    let request = Administer { remove: Some(Remove { node, ..Remove::default() }), ..Administer::default() };
+    let (cluster, Administered { done, error, .. }) = non_member.ask(leader, &request)?;
+    let done = format!("this pod was node {node:016x}: {done}{error}");
+    Ok((cluster, Administered { pending: true, done, ..Administered::default() }))
+}
+
 /// Asks a member. A node that is expected by one cluster first makes sure that it is that one: no other may hear of its ranges.
 fn ask(
     non_member: &mut NonMember,
@@ -133,7 +148,8 @@ fn ask(
     };
     match answer {
         Ok((cluster, _)) if cluster != expected => bail!(
-            "{peer} is a member of cluster {cluster}, but this node was restored or recovered for cluster {expected}"
+            "{peer} is a member of cluster {cluster}, but this node was restored or recovered for cluster {expected}, \
+             or is one of its pods"
         ),
         answer => Ok(answer),
     }
@@ -189,6 +205,8 @@ struct Way {
     /// The member that another one has named, or that is processing the request.
     hint: Option<PeerAddress>,
     hops: usize,
+    /// Number of answers without a result.
+    pending: usize,
     /// The last error of each contact.
     silent: Vec<Option<Silence>>,
     /// The cluster that knows of the node.
@@ -198,7 +216,7 @@ struct Way {
 impl Way {
     fn new(contacts: &[PeerAddress]) -> Way {
         let silent = vec![None; contacts.len()];
-        Way { contacts: contacts.to_vec(), at: 0, hint: None, hops: 0, silent, cluster: None }
+        Way { contacts: contacts.to_vec(), at: 0, hint: None, hops: 0, pending: 0, silent, cluster: None }
     }
 
     fn next(&mut self) -> PeerAddress {
@@ -225,7 +243,12 @@ impl Way {
         self.hops = 0;
         if answer.pending || !answer.peer_address.is_empty() {
             self.cluster = Some(cluster);
-            self.hint = Some(peer.clone());
+            self.pending += 1;
+            if self.pending.is_multiple_of(PENDING_MAX) {
+                self.at = (self.at + 1) % self.contacts.len();
+            } else {
+                self.hint = Some(peer.clone());
+            }
             return Ok(Step::Wait(format!("{peer} says: {}", if answer.pending { answer.done } else { answer.error })));
         }
         if !answer.error.is_empty() {
@@ -252,21 +275,6 @@ impl Way {
         let silent = self.contacts.iter().zip(&self.silent);
         let why: Vec<String> = silent.filter_map(|(peer, why)| Some(format!("{peer} {}", why.as_ref()?))).collect();
         Ok(Step::Wait(why.join("; ")))
-    }
-}
-
-/// Logs what the node waits for, each reason once.
-struct Report {
-    last: String,
-    from: Instant,
-}
-
-impl Report {
-    fn say(&mut self, why: String) {
-        if Instant::now() >= self.from && self.last != why {
-            tracing::info!("waiting to join: {why}");
-            self.last = why;
-        }
     }
 }
 
@@ -335,6 +343,16 @@ mod tests {
             (0..=HOPS_MAX).map(|hop| way.judge(&peer("a:1"), to(["b:1", "a:1"][hop % 2])).unwrap()).collect();
         assert_eq!(steps.iter().filter(|step| **step == Step::Ask).count(), HOPS_MAX);
         assert!(matches!(steps[HOPS_MAX], Step::Wait(_)));
+    }
+
+    #[test]
+    fn a_member_without_a_leader_is_not_asked_for_ever() {
+        let mut way = way();
+        for _ in 0..PENDING_MAX {
+            assert_eq!(way.next(), peer("a:1"));
+            way.judge(&peer("a:1"), Ok((CLUSTER, Administered { pending: true, ..Administered::default() }))).unwrap();
+        }
+        assert_eq!(way.next(), peer("b:1"));
     }
 
     #[test]

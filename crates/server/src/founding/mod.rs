@@ -42,6 +42,8 @@
 //!
 //! If either prepares several nodes, only the first becomes a member. The others are *expected*: they join, and only that cluster.
 //!
+//! The pods of a StatefulSet agree on their plan in another way, see `docs/internals/kubernetes.md`.
+//!
 //! [`agreement`] decides; [`meeting`] answers and [`asker`] polls over sockets; [`wire`] defines the messages.
 
 mod agreement;
@@ -50,6 +52,7 @@ mod founded;
 mod joining;
 mod meeting;
 mod place;
+mod report;
 mod wire;
 
 use std::path::Path;
@@ -60,7 +63,9 @@ use dstore_rpc::{ClusterId, NodeId};
 
 pub use self::founded::Founded;
 use self::founded::members;
-use self::place::{Place, local_address, own_place, read_secrets};
+pub use self::joining::join;
+use self::place::{Place, own_address, own_place, read_secrets};
+pub use self::report::Report;
 pub use self::wire::Founders;
 use crate::config::{ClusterConfig, PeerAddress};
 use crate::data_dir::DataDir;
@@ -92,7 +97,8 @@ pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, F
             "data directory {} has only some ranges of cluster {cluster}: start it with --join and the address of the first node",
             dir.path().display()
         ),
-        Some(Membership::New | Membership::Expected(_)) | None if !config.join.is_empty() => joining::join(dir, config),
+        Some(Membership::Expected(cluster)) => join(dir, config, Some(cluster)),
+        Some(Membership::New) | None if !config.join.is_empty() => join(dir, config, None),
         None if config.peers.is_empty() => found_alone(dir, config),
         _ if config.peers.is_empty() => bail!(
             "data directory {} belongs to a cluster that is still to be founded, or to be joined: start it with --peers or \
@@ -141,15 +147,8 @@ fn found_alone(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(Data
 fn found_together(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
     let secrets = read_secrets(config)?;
     let own = own_place(&config.peers, config.peer_listen.as_ref())?;
-    let listen = local_address(&config.peers[own])?;
-    let node = match dir.identity() {
-        Some(identity) => identity.node,
-        None => {
-            let node = NodeId(random::nonzero_u64()?);
-            dir.set_identity(Identity { node, membership: Membership::New })?;
-            node
-        }
-    };
+    let listen = own_address(&config.peers[own], config)?;
+    let node = dir.node_or_new()?;
     if let Some(Identity { membership: Membership::Planned(plan), .. }) = dir.identity() {
         check_plan(plan, node, own, config, dir.path())?;
     }

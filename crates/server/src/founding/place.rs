@@ -1,12 +1,17 @@
 //! [`Place`]: where other nodes reach this one, and the secret that they share.
 
 use std::net::{SocketAddr, TcpListener};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use dstore_rpc::Secrets;
 
+use super::report::Report;
 use crate::config::{ClusterConfig, PeerAddress};
 use crate::secrets;
+
+/// Interval between lookups of a name that the DNS does not have yet.
+const LOOK_UP_AGAIN: Duration = Duration::from_millis(500);
 
 /// A node's address and secret.
 #[derive(Debug)]
@@ -30,7 +35,7 @@ impl Place {
             None => before.parse()?,
         };
         let secrets = read_secrets(config)?;
-        let listen = local_address(&address)
+        let listen = own_address(&address, config)
             .with_context(|| "where does this node listen for its peers? say so with --peer-listen HOST:PORT")?;
         Ok(Place { address: address.to_string(), listen: Some(listen), secrets })
     }
@@ -48,7 +53,12 @@ pub(super) fn own_place(peers: &[PeerAddress], told: Option<&PeerAddress>) -> an
     if let Some(told) = told {
         return peers.iter().position(|peer| peer == told).context("peer_listen was checked to be among the peers");
     }
-    let local: Vec<usize> = (0..peers.len()).filter(|place| local_address(&peers[*place]).is_ok()).collect();
+    let local = wait_for_names(|| {
+        let found = Vec::from_iter(peers.iter().map(local_address));
+        let local = Vec::from_iter((0..peers.len()).filter(|place| matches!(found[*place], Ok(Some(_)))));
+        // A name that is missing may be this node's.
+        found.into_iter().find_map(Result::err).filter(|_| local.is_empty()).map_or(Ok(local), Err)
+    });
     match local[..] {
         [own] => Ok(own),
         [] => {
@@ -61,11 +71,30 @@ pub(super) fn own_place(peers: &[PeerAddress], told: Option<&PeerAddress>) -> an
     }
 }
 
-/// The local socket address for a peer address. Does not check whether the port is free.
-pub(super) fn local_address(peer: &PeerAddress) -> anyhow::Result<SocketAddr> {
+/// The local socket address for this node's peer address. Waits until the DNS has the name. Does not check whether the port is free.
+pub(super) fn own_address(own: &PeerAddress, config: &ClusterConfig) -> anyhow::Result<SocketAddr> {
+    let found = wait_for_names(|| match local_address(own)? {
+        None if config.pod.is_some() => bail!("{own} still has the address of an earlier pod"),
+        found => Ok(found),
+    });
+    found.with_context(|| format!("{own} is not an address of this machine"))
+}
+
+/// None if the peer is on another machine.
+fn local_address(peer: &PeerAddress) -> anyhow::Result<Option<SocketAddr>> {
     let addresses = peer.look_up().with_context(|| format!("cannot look up {peer}"))?;
-    let is_local = |address: &SocketAddr| TcpListener::bind((address.ip(), 0)).is_ok();
-    addresses.into_iter().find(is_local).with_context(|| format!("{peer} is not an address of this machine"))
+    Ok(addresses.into_iter().find(|address| TcpListener::bind((address.ip(), 0)).is_ok()))
+}
+
+fn wait_for_names<T>(look_up: impl Fn() -> anyhow::Result<T>) -> T {
+    let mut report = Report::new("waiting for the DNS");
+    loop {
+        match look_up() {
+            Ok(found) => return found,
+            Err(why) => report.say(format!("{why:#}")),
+        }
+        std::thread::sleep(LOOK_UP_AGAIN);
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 pub mod client;
 mod files;
 pub mod issue;
-mod provider;
+pub mod provider;
 mod validity;
 mod watch;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, ring};
 
 /// The cryptography for servers and clients.
-pub(super) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     use ring::cipher_suite::*;
     #[expect(deprecated, reason = "it has no post-quantum key exchange; providers that do take minutes to compile")]
     let provider = ring::default_provider();
