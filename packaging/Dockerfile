@@ -10,10 +10,12 @@ FROM debian:bookworm-slim
 RUN apt-get update \
  && apt-get install -y --no-install-recommends ca-certificates libstdc++6 \
  && rm -rf /var/lib/apt/lists/* \
- && useradd --system --uid 999 --home-dir /nonexistent --shell /usr/sbin/nologin dstore \
+ && groupadd --system --gid 999 dstore \
+ && useradd --system --uid 999 --gid 999 --home-dir /nonexistent --shell /usr/sbin/nologin dstore \
  && install -d -o dstore -g dstore -m 0700 /data /secrets
 COPY --from=build /src/target/release/dstore /usr/bin/dstore
-USER dstore
+# By number, so that Kubernetes can tell that it is not root.
+USER 999:999
 VOLUME /data
 # Clients, other nodes, monitoring.
 EXPOSE 6379 7379 9379

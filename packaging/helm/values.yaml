@@ -1,0 +1,89 @@
+# Number of nodes. A change grows the cluster, or drains and shrinks it. 0 stops all nodes and keeps their data.
+replicas: 3
+# Copies of each range in a new cluster. Later: dstore cluster placement --replicas.
+copies: 3
+
+image:
+  repository: dstore
+  # The chart's appVersion if empty.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+auth:
+  # Drawn at the first install if empty.
+  password: ""
+  # A Secret with the keys `password` and `cluster-secret`. Required with `helm template` and Argo CD, which would draw new ones each time.
+  existingSecret: ""
+
+tls:
+  # A Secret with `tls.crt`, `tls.key` and `ca.crt`. With it, the port for clients speaks only TLS.
+  existingSecret: ""
+  # A Secret with a client's `tls.crt` and `tls.key`, for backups and tools. With it, all clients need certificates.
+  clientSecret: ""
+
+# A node takes half of the memory limit, and starts threads according to the processor limit.
+resources:
+  requests: { cpu: 500m, memory: 2Gi }
+  limits: { cpu: "2", memory: 2Gi }
+
+persistence:
+  size: 10Gi
+  # The default class if empty.
+  storageClass: ""
+
+# Further settings of the configuration file, such as `log_level: debug`.
+settings: {}
+
+zones:
+  # Make each pod's zone its place. This needs a ClusterRole that reads Kubernetes nodes.
+  enabled: true
+  # DoNotSchedule insists on an even spread over zones and machines.
+  whenUnsatisfiable: ScheduleAnyway
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+backup:
+  # In cron's form, such as "17 3 * * *". No backups if empty.
+  schedule: ""
+  keep: 14
+  # Either s3://BUCKET/PREFIX, or the name of a PersistentVolumeClaim.
+  bucket: ""
+  existingClaim: ""
+  # A Secret with variables for the bucket, such as AWS_ACCESS_KEY_ID; or a service account that has a role there.
+  envSecret: ""
+  serviceAccountName: ""
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }
+
+monitoring:
+  # These two need the Prometheus Operator, which may select them by `labels`.
+  podMonitor: false
+  rules: false
+  labels: {}
+  # A ConfigMap for Grafana's sidecar.
+  dashboard: false
+
+# A pod stops when the cluster can spare it, usually within seconds. After this time it is killed, even if it has not drained.
+terminationGracePeriodSeconds: 86400
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+
+# "[::]" where pods have IPv6 addresses.
+listenAddress: 0.0.0.0
+clusterDomain: cluster.local
+fullnameOverride: ""
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
