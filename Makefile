@@ -1,5 +1,5 @@
 # Two commands do everything: `make run` builds and starts a cluster of three nodes, `make test` runs every check and test.
-# System packages that are missing are installed on the way (Debian).
+# System packages that are missing are installed on the way with apt-get; elsewhere they are named.
 
 # Continuous integration starts from a fresh clone, so there the target directory lives in the home directory's cache.
 ifdef CI
@@ -9,7 +9,10 @@ else
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 endif
 
-BUILD_PACKAGES := g++ libclang-dev
+# jemalloc refuses to start with larger pages than it was built for, and arm64 kernels have 4, 16 or 64 KiB.
+export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE := 16
+export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_HUGEPAGE := 21
+
 CHECK_PACKAGES := git redis-server redis-tools python3 python3-venv
 TEST_PACKAGES := $(CHECK_PACKAGES) iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
@@ -51,6 +54,11 @@ help:
 	@echo "make profile              record what runs often, by which the compiler optimizes the next builds"
 	@echo "make deb                  build a Debian package with a systemd service"
 	@echo "make test-deb             as root: install, upgrade and remove the package on a bare Debian with systemd"
+	@echo "make dist                 build the files of a release: archive, Debian package, Helm chart and checksums"
+	@echo "make test-dist            run a demo from the archive and from the package; make test-install: after cargo install"
+	@echo "make test-helm            as root: install, upgrade and uninstall the chart against a real API server"
+	@echo "make test-kubernetes [PROGRAM=PATH]   as root: run the chart's pods under load; scale, update and kill them, and lose volumes"
+	@echo "make test-workflows       check the workflows for GitHub Actions"
 	@echo "make test-alerts          check the alert rules for Prometheus"
 	@echo "make bench-stock          one node beside Redis 8.8, Valkey 9.1 and Kvrocks, by redis-benchmark and without privileges"
 	@echo "make bench-bulk           ZREMRANGEBYSCORE, LTRIM and keys that expire together, beside Redis 8.8"
@@ -83,7 +91,7 @@ help:
 	@echo "make bench-rpc            calls and streams beside tonic and plain TCP"
 
 packages:
-	@scripts/need $(BUILD_PACKAGES)
+	@scripts/need-compilers
 	@scripts/rocksdb
 
 check-packages: packages
@@ -113,6 +121,31 @@ deb: build
 # DEBIAN, a directory made by `debootstrap --include=systemd,dbus`, saves the time for making one.
 test-deb: build
 	@scripts/test-deb "$$(scripts/deb $(CARGO_TARGET_DIR)/release/dstore $(CARGO_TARGET_DIR)/deb)" $(DEBIAN)
+
+.PHONY: dist test-dist test-install test-helm test-kubernetes test-workflows
+dist: build
+	@scripts/dist $(CARGO_TARGET_DIR)/release/dstore $(CARGO_TARGET_DIR)/dist
+
+test-dist: dist
+	@scripts/need redis-tools
+	@scripts/test-dist $(CARGO_TARGET_DIR)/dist
+
+test-install:
+	@scripts/need-compilers
+	@scripts/need redis-tools
+	@scripts/test-dist --cargo
+
+test-helm:
+	@scripts/need python3 iproute2 openssl
+	python3 tests/kubernetes/main.py chart
+
+test-kubernetes: $(if $(PROGRAM),,packages)
+	@scripts/need python3 iproute2 openssl
+	$(if $(PROGRAM),,cargo build --locked -p dstore-server)
+	python3 tests/kubernetes/main.py pods $(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/debug/dstore))
+
+test-workflows:
+	scripts/tool actionlint -shellcheck "scripts/tool shellcheck"
 
 test-alerts:
 	@scripts/need prometheus
