@@ -66,6 +66,9 @@ def differs_on_purpose(request: Request) -> bool:
     if name == "set" and "get" in words:
         # Redis answers twice if the digest is malformed.
         return any(word in ("ifdeq", "ifdne") and len(digest) != 16 for word, digest in pairwise(words))
+    if name == "pfcount":
+        # Redis writes the count into the value. Only the keys `p` are safe from the commands for strings.
+        return len(words) == 1 and not words[0].startswith("p")
     if name == "lset":
         # Redis cuts the index to 32 bits.
         return any(is_between(word.lstrip("-"), 2**31, 2**63) for word in words)
@@ -74,6 +77,12 @@ def differs_on_purpose(request: Request) -> bool:
         word[-3:] == "xat" and is_between(time, 1, 10**12 if word[0] == "p" else 10**9)
         for word, time in pairwise(words)
     )
+
+
+def comparable_events(requests: list[Request], events: list[tuple[Reply, ...]]) -> list[tuple[Reply, ...]]:
+    """Redis has no event for a BITFIELD that lengthens a string and then fails by overflow."""
+    may_fail = any("bitfield" in request and "fail" in map(str.lower, request) for request in requests)
+    return [event for event in events if not (may_fail and any(part.text.endswith("setbit") for part in event))]
 
 
 def unordered(reply: Reply, each: int = 1) -> Reply:

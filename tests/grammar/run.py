@@ -14,7 +14,15 @@ from itertools import zip_longest
 from random import Random
 
 from connection import PATIENCE_S, Connection, Reply, Request
-from differences import LEFT_OUT, agree, depends_on_chance, differs_on_purpose, unordered, with_short_numbers
+from differences import (
+    LEFT_OUT,
+    agree,
+    comparable_events,
+    depends_on_chance,
+    differs_on_purpose,
+    unordered,
+    with_short_numbers,
+)
 from grammar import FUTURE, KEYS, Grammar
 
 EPISODE_REQUESTS = 500
@@ -142,7 +150,7 @@ class Episode(ExitStack):
             self.check_events(part)
 
     def check_events(self, requests: list[Request]) -> None:
-        theirs, ours = self.events()
+        theirs, ours = (comparable_events(requests, events) for events in self.events())
         if theirs != ours:
             raise Difference(("events", requests), theirs, ours)
 

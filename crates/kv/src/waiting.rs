@@ -155,6 +155,7 @@ pub(crate) fn brpoplpush(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
 
 /// `BLMPOP timeout numkeys key [key ...] LEFT | RIGHT [COUNT n]`
 pub(crate) fn blmpop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    zset::take::parse_mpop(&command.args[2..], [b"LEFT", b"RIGHT"])?;
     parse_timeout(&command.args[1])?;
     list::commands::lmpop(evaluation, Command { args: &command.args[1..], ..command })
 }
@@ -181,6 +182,7 @@ fn pop_scored(evaluation: &mut Evaluation<'_>, command: Command<'_>, reverse: bo
 
 /// `BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT n]`
 pub(crate) fn bzmpop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    zset::take::parse_mpop(&command.args[2..], [b"MIN", b"MAX"])?;
     parse_timeout(&command.args[1])?;
     zset::take::zmpop(evaluation, Command { args: &command.args[1..], ..command })
 }

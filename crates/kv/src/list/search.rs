@@ -9,6 +9,7 @@ use crate::collection::strings::Strings;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
+use crate::random::parse_count;
 use crate::stop::Stop;
 
 /// Elements for which memory is reserved before they are found.
@@ -99,7 +100,7 @@ pub(crate) fn linsert(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 
 /// `LREM key count element`
 pub(crate) fn lrem(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let count = integer(&command.args[2])?;
+    let count = parse_count(&command.args[2])?;
     let Some(mut list) = List::read(evaluation, &command.args[1])? else { return Ok(Reply::Integer(0)) };
     let most = if count == 0 { u64::MAX } else { count.unsigned_abs() };
     let mut found = matches(&list, &command.args[3], 0, count < 0, u64::MAX, most)?;
