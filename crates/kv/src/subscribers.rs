@@ -7,7 +7,6 @@ use bytes::Bytes;
 use dstore_resp::glob_matches;
 
 use crate::error::ViewError;
-use crate::meter::Meter;
 
 /// What a client subscribes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,14 +37,19 @@ impl Subscribers {
         self.0.read().unwrap_or_else(PoisonError::into_inner)[kind as usize].get(name).copied().unwrap_or(0)
     }
 
-    /// The clients that would receive a message.
-    pub(crate) fn receivers(&self, kind: Subscribed, channel: &[u8], meter: &Meter<'_>) -> Result<u64, ViewError> {
+    /// The clients that would receive a message. `spend` counts the work for each pattern.
+    pub(crate) fn receivers(
+        &self,
+        kind: Subscribed,
+        channel: &[u8],
+        spend: impl Fn(u64) -> Result<(), ViewError>,
+    ) -> Result<u64, ViewError> {
         let mut receivers = self.get(kind, channel);
         if kind == Subscribed::Channel {
             for (pattern, clients) in
                 &self.0.read().unwrap_or_else(PoisonError::into_inner)[Subscribed::Pattern as usize]
             {
-                meter.spend(((pattern.len() + 1) * (channel.len() + 1)) as u64)?;
+                spend(((pattern.len() + 1) * (channel.len() + 1)) as u64)?;
                 receivers = receivers.saturating_add(if glob_matches(pattern, channel) { *clients } else { 0 });
             }
         }

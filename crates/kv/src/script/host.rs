@@ -186,7 +186,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         self.block.publish(Message { is_shard, channel: channel.clone(), payload: payload.clone() });
         // A message to a longer name is dropped.
         let caller = self.caller.as_ref().filter(|_| channel.len() <= self.evaluation.context.limits.pattern_bytes_max);
-        match caller.map_or(Ok(0), |caller| caller.subscribers().receivers(kind, channel, meter)) {
+        match caller.map_or(Ok(0), |caller| caller.subscribers().receivers(kind, channel, |work| meter.spend(work))) {
             Ok(receivers) => Ok(Reply::Integer(receivers.cast_signed())),
             Err(error) => self.stop(Stop::View(error)),
         }
