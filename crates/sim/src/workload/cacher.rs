@@ -24,6 +24,9 @@ const QUIET: Moment = 20 * SECOND;
 /// Roaming cachers change each key for so long.
 const ROAM_EVERY: Moment = SECOND / 3;
 
+/// Reads a key that it need not declare, and asks the client's node a question if it has a second argument.
+const READ: &str = "if ARGV[2] then redis.call('PUBSUB', 'NUMPAT') end return redis.call('GET', ARGV[1])";
+
 /// The current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Asked {
@@ -107,6 +110,11 @@ impl Errand for Cache {
                 self.without_loop = random.one_in(2);
                 let options = ["CLIENT", "TRACKING", "ON", "NOLOOP"];
                 request::encode(&options[..if self.without_loop { 4 } else { 3 }])
+            }
+            Asked::Read(number) if random.one_in(3) => {
+                let (declared, read) = (key(random.below(KEYS)), key(number));
+                let words = [if random.one_in(2) { "EVAL" } else { "EVAL_RO" }, READ, "1", &declared, &read, "ask"];
+                request::encode(&words[..if random.one_in(4) { 6 } else { 5 }])
             }
             Asked::Read(number) | Asked::Compare(number) => request::encode(&["GET", &key(number)]),
             Asked::Count(number) => request::encode(&["INCR", &key(number)]),
