@@ -90,6 +90,8 @@ static inline int64_t sandbox_signed(double number) {
   return number >= -0x1p63 && number < 0x1p63 ? (int64_t)number : INT64_MIN;
 }
 
+static inline int sandbox_int(double number) { return number > -0x1p31 && number < 0x1p31 ? (int)number : INT32_MIN; }
+
 static inline uint64_t sandbox_unsigned(double number) {
   return number >= 0x1p63 ? (uint64_t)(sandbox_signed(number - 0x1p63) ^ INT64_MIN) : (uint64_t)sandbox_signed(number);
 }

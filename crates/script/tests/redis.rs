@@ -16,7 +16,7 @@ use dstore_script::{Halt, Host, Interpreter, Limits, LogLevel, Script, sha1_hex}
 use dstore_testkit::answer::read_raw;
 use dstore_testkit::client::pack;
 use dstore_testkit::process::{Server, start_redis_like};
-use dstore_testkit::python::redis8_server;
+use dstore_testkit::python::oracle;
 use dstore_testkit::scratch::Scratch;
 
 /// Answers PING and ECHO.
@@ -76,8 +76,7 @@ impl Differences {
 }
 
 fn start_redis(scratch: &Scratch) -> Server {
-    let program = redis8_server(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/requirements.txt").as_ref());
-    start_redis_like(&program, scratch, scratch.path(), &[])
+    start_redis_like(&oracle(), scratch, scratch.path(), &[])
 }
 
 fn interpreter() -> Interpreter {

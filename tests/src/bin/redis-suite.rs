@@ -20,7 +20,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use dstore_testkit::cluster::Plan;
 use dstore_testkit::process::{Dstore, Server, run, start_redis_like};
-use dstore_testkit::python::redis8_server;
+use dstore_testkit::python::oracle;
 use dstore_testkit::ranges::Churn;
 use dstore_testkit::scratch::Scratch;
 
@@ -189,8 +189,7 @@ fn main() -> ExitCode {
         started.set(started.get() + 1);
         scratch.directory(&format!("server-{}", started.get()))
     };
-    let program = redis8_server(concat!(env!("CARGO_MANIFEST_DIR"), "/requirements.txt").as_ref());
-    let redis = || alone(start_redis_like(&program, &scratch, &directory(), &["--save", ""]));
+    let redis = || alone(start_redis_like(&oracle(), &scratch, &directory(), &["--save", ""]));
     let one = || Dstore::on(&directory()).start(&scratch).unwrap_or_else(|refused| panic!("{refused:?}"));
     let [churns, follows] = ["CHURN", "FOLLOWER"].map(|name| std::env::var(name).is_ok_and(|value| value == "1"));
     let node = || if churns || follows { follower(churns) } else { alone(one()) };
