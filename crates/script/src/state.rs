@@ -13,6 +13,9 @@ use crate::json_config::JsonConfig;
 use crate::random::Random;
 use crate::refusal::Refusal;
 
+/// Values up to this size are created without a look at the memory in use, which would cost more than they do.
+const UNRESERVED_BYTES_MAX: usize = 1 << 10;
+
 thread_local! {
     /// The state of the script that runs on this thread, for functions that cannot capture it.
     pub(crate) static RUNNING: RefCell<Rc<State>> = RefCell::default();
@@ -60,7 +63,7 @@ impl State {
     /// Makes room for values of about `bytes` bytes. The interpreter would notice its limit only after they are created.
     pub(crate) fn reserve(&self, lua: &Lua, bytes: usize) -> mlua::Result<()> {
         let has_room = || lua.used_memory().saturating_add(bytes) <= self.bytes_max;
-        if !has_room() {
+        if bytes > UNRESERVED_BYTES_MAX && !has_room() {
             self.spend(lua.used_memory() as u64 / 4)?;
             lua.gc_collect()?;
             if !has_room() {
