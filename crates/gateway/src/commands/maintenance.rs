@@ -5,16 +5,21 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_wire::{Now, SessionId};
 
 use super::client::Clients;
 use super::topology::Topology;
+use crate::output::Outbox;
 use crate::reply::{OrError, SYNTAX, either, fail};
-use crate::session::{Client, Library, Session};
+use crate::session::{Client, Library, Session, Sessions};
 
+/// Connections that were told to move stay open for so long at most. redis-py ignores the message on a closed one.
+const MOVE_WITHIN: Duration = Duration::from_secs(2);
 /// For so long redis-py opens new connections at the other node. Then it returns to its own address.
 const MOVED_S: i64 = 15;
 /// A client that wants no address reconnects after half of this time.
@@ -38,7 +43,13 @@ struct Request {
 
 /// See the [module](self).
 #[derive(Default)]
-pub(crate) struct Maintenance(BTreeMap<SessionId, Request>);
+pub(crate) struct Maintenance {
+    requests: BTreeMap<SessionId, Request>,
+    /// When the clients that were told to move are closed.
+    deadline: Option<Time>,
+    /// Whether the node has left its cluster: no leader answers it any more.
+    has_left: bool,
+}
 
 impl Maintenance {
     /// CLIENT MAINT_NOTIFICATIONS ON|OFF [MOVING-ENDPOINT-TYPE type]
@@ -58,7 +69,8 @@ impl Maintenance {
         if !either(&args[0], "on", "off")? {
             self.remove(session.id());
         } else if session.client.resp == ProtocolVersion::Resp3 {
-            self.0.insert(session.id(), Request { reach, db: session.client.db, user: session.user().name().clone() });
+            self.requests
+                .insert(session.id(), Request { reach, db: session.client.db, user: session.user().name().clone() });
         } else {
             return fail("ERR maintenance notifications need RESP3: send HELLO 3 first");
         }
@@ -66,7 +78,36 @@ impl Maintenance {
     }
 
     pub(crate) fn remove(&mut self, id: SessionId) {
-        self.0.remove(&id);
+        self.requests.remove(&id);
+    }
+
+    /// Sends the messages, and hangs up on the clients that get none.
+    pub(crate) fn begin(
+        &mut self,
+        now: Time,
+        mut messages: BTreeMap<SessionId, Reply>,
+        sessions: &mut Sessions,
+        out: &mut Outbox,
+    ) {
+        self.deadline = Some(now + MOVE_WITHIN);
+        for session in sessions.iter_mut() {
+            match messages.remove(&session.id()) {
+                Some(message) => session.push(message, out),
+                None => session.hang_up(out),
+            }
+        }
+    }
+
+    pub(crate) fn set_left(&mut self) {
+        self.has_left = true;
+    }
+
+    /// Hangs up on the moving clients when their time is over. Returns those that wait for a reply in vain.
+    pub(crate) fn check(&mut self, now: Time, sessions: &mut Sessions, out: &mut Outbox) -> Vec<SessionId> {
+        if self.deadline.take_if(|deadline| *deadline <= now).is_some() {
+            sessions.iter_mut().filter(|session| !session.is_closing()).for_each(|session| session.hang_up(out));
+        }
+        if self.has_left { sessions.select(|it| !it.is_closing() && it.replies_owed() > 0) } else { Vec::new() }
     }
 
     /// The messages for all clients that can move.
@@ -90,7 +131,7 @@ impl Maintenance {
             let number = Reply::Integer(now.wall_ms().cast_signed());
             Some((id, Reply::Push(vec![Reply::bulk_static("MOVING"), number, Reply::Integer(seconds), address])))
         };
-        self.0.iter().filter_map(message).collect()
+        self.requests.iter().filter_map(message).collect()
     }
 }
 

@@ -44,9 +44,6 @@ use crate::tracking::Tracking;
 /// Interval between checks of request deadlines and of the cluster's topology.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A node that stops serves its moving clients for so long at most.
-const MOVE_WITHIN: Duration = Duration::from_secs(2);
-
 /// What a gateway is created from.
 pub struct GatewayParts {
     /// The ids of the cluster, the node and this start.
@@ -76,8 +73,6 @@ pub struct Gateway {
     sentinel: Sentinel,
     leaders: Leaders,
     maintenance: Maintenance,
-    /// When the clients that were told to move are closed.
-    moved_by: Option<Time>,
     out: Outbox,
     next_check: Time,
 }
@@ -99,7 +94,6 @@ impl Gateway {
             sentinel: Sentinel::default(),
             leaders: Leaders::default(),
             maintenance: Maintenance::default(),
-            moved_by: None,
             settings: Settings::new(identity, facts, limits),
             out: Outbox::new(replies),
             next_check: now.mono + CHECK_INTERVAL,
@@ -157,28 +151,22 @@ impl Gateway {
     /// This node is about to stop: closes every session after its last reply. Clients that can move get time for that first.
     pub fn hang_up_all(&mut self, env: Env<'_>) {
         self.publish_topology(env);
-        self.move_clients(env);
-        self.moved_by = Some(env.now.mono + MOVE_WITHIN);
+        if self.sessions.is_draining() { self.maintenance.set_left() } else { self.move_clients(env) }
     }
 
-    /// The node is being removed: disconnects all clients, also those that connect later. They get no time: leaders soon refuse this node.
+    /// The node is being removed: the same, and clients that connect later are disconnected.
     pub fn send_away(&mut self, env: Env<'_>) {
         if !self.sessions.is_draining() {
             self.move_clients(env);
-            self.sessions.drain(&mut self.out);
+            self.sessions.drain();
         }
     }
 
     /// Tells the clients that can move where to go, and hangs up on the others.
     fn move_clients(&mut self, env: Env<'_>) {
         let topology = Topology::new(env, &self.settings, &self.pubsub);
-        let mut messages = self.maintenance.messages(env.now, self.client_view(), &topology);
-        for session in self.sessions.iter_mut() {
-            match messages.remove(&session.id()) {
-                Some(message) => session.push(message, &mut self.out),
-                None => session.hang_up(&mut self.out),
-            }
-        }
+        let messages = self.maintenance.messages(env.now, self.client_view(), &topology);
+        self.maintenance.begin(env.now.mono, messages, &mut self.sessions, &mut self.out);
     }
 
     /// The client has closed its sending side, and all its requests are here. It may still read the replies.
@@ -254,9 +242,8 @@ impl Gateway {
                 self.finish(env, finished);
             }
             self.publish_topology(env);
-            if self.moved_by.take_if(|by| *by <= env.now.mono).is_some() {
-                self.sessions.drain(&mut self.out);
-            }
+            let stuck = self.maintenance.check(env.now.mono, &mut self.sessions, &mut self.out);
+            self.abort(stuck);
         }
         while let Some(id) = self.sessions.pop_due(env.now.mono) {
             self.wake(env, id);

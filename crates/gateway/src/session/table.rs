@@ -89,10 +89,9 @@ impl Sessions {
         }
     }
 
-    /// Hangs up on all sessions, also those that connect later.
-    pub(crate) fn drain(&mut self, out: &mut Outbox) {
+    /// Hangs up on the sessions that connect from now on.
+    pub(crate) fn drain(&mut self) {
         self.is_draining = true;
-        self.iter_mut().filter(|session| !session.is_closing()).for_each(|session| session.hang_up(out));
     }
 
     pub(crate) fn is_draining(&self) -> bool {

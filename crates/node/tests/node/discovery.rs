@@ -1,7 +1,8 @@
 //! What clients learn about the cluster: roles, modes, and where to go when a node stops. Handshakes are those of the libraries' sources.
 
 use dstore_gateway::ClientAddress;
-use dstore_node::USER_RANGE;
+use dstore_node::{Output, USER_RANGE};
+use dstore_resp::Reply;
 
 use crate::driver::cluster::Cluster;
 
@@ -96,4 +97,21 @@ fn a_node_that_stops_moves_the_clients_that_lose_nothing_by_it() {
     cluster.send(node, client, "PING");
     cluster.settle();
     assert_eq!(cluster.take_replies(node), [""; 0]);
+}
+
+#[test]
+fn a_node_that_is_removed_tells_its_clients_once_and_leaves_them_time() {
+    let (mut cluster, [_, node, _]) = start();
+    let client = cluster.connect(node);
+    NOTIFY.split('|').for_each(|request| _ = cluster.request(node, client, request));
+    assert_eq!(cluster.remove(node, false).error, "");
+    cluster.pass(10);
+    assert!(matches!(&cluster.take_replies(node)[..], [message] if message.contains("MOVING")));
+    let (now, machine) = (cluster.now, cluster.machine(node));
+    machine.node.hang_up_all();
+    machine.node.handle_request(now, client, vec!["PING".into()]).unwrap();
+    let outputs = std::iter::from_fn(|| machine.node.poll_output());
+    let replies =
+        outputs.filter_map(|output| if let Output::Reply { reply, .. } = output { Some(reply) } else { None });
+    assert_eq!(replies.collect::<Vec<_>>(), [Reply::Simple("PONG")]);
 }
