@@ -17,7 +17,7 @@ CHECK_PACKAGES := git redis-server redis-tools python3 python3-venv
 TEST_PACKAGES := $(CHECK_PACKAGES) iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
 
-.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
+.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-libraries test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
 .PHONY: lint check golden e2e test-upgrade check-packages
 .PHONY: test-disks bench-reads bench-instructions bench-ranges bench-split bench-scale bench-moves bench-idle bench-grow
 
@@ -36,6 +36,7 @@ help:
 	@echo "make test-grammar [REQUESTS=1000000]   requests drawn from Redis's COMMAND DOCS, through a follower while ranges split and merge"
 	@echo "make test-redis-suite     Redis's own test suite on a node and on a real Redis, and what passes there alone"
 	@echo "make test-applications [APPLICATIONS=\"bullmq rq\"]   real applications on three nodes, while the leader is killed"
+	@echo "make test-libraries   client libraries in each mode, with TLS too, while the primary is killed, stopped or removed"
 	@echo "make test-redis-suite or test-applications with CHURN=1   the same while ranges split and merge; the applications on six nodes, with moves"
 	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
 	@echo "make test-import          20 live imports from Redis 8.8 under load, stopped now and then, and compared"
@@ -263,6 +264,13 @@ test-applications: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq
 	python3 tests/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(CHURN)),--churn) $(APPLICATIONS)
+
+test-libraries: test-packages build
+	@command -v npm >/dev/null || scripts/need nodejs npm
+	@scripts/need ruby ruby-redis
+	python3 -m venv $(CARGO_TARGET_DIR)/libraries
+	$(CARGO_TARGET_DIR)/libraries/bin/pip install --quiet --disable-pip-version-check -r tests/libraries/requirements.txt
+	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/libraries/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
 
 test-replies: test-packages build
 	for mib in 128 1024; do REPLIES_MEMORY_MIB=$$mib REPLIES_CLIENTS=50 \
