@@ -147,11 +147,14 @@ impl Selector {
 
     fn change_category(&mut self, allowed: bool, name: &[u8]) -> Result<(), RuleError> {
         let category = Categories::named(name).ok_or(RuleError::Unknown)?;
-        let before = self.allowed();
-        for spec in CommandSpec::all().iter().filter(|spec| spec.categories().has(category)) {
-            self.set(spec, allowed);
+        let (before, name) = (self.allowed(), [b"@", &name.to_ascii_lowercase()[..]].concat());
+        let mut members = CommandSpec::all().iter().filter(|spec| spec.categories().has(category));
+        members.clone().for_each(|spec| self.set(spec, allowed));
+        self.note_rule(before, allowed, &name);
+        // A later version may have commands in this category, and must find the rule.
+        if members.next().is_none() {
+            self.rules.push([if allowed { b"+" } else { b"-" }, &name[..]].concat().into());
         }
-        self.note_rule(before, allowed, &[b"@", &name.to_ascii_lowercase()[..]].concat());
         Ok(())
     }
 

@@ -130,7 +130,7 @@ fn rules_are_shown_without_what_has_no_effect() {
         ("+@all -get +get", "user u off resetchannels +@all"),
         ("+GET +@READ +SELECT|0 +select|0", "user u off resetchannels -@all +get +@read +select|0"),
         ("~a %RW~* ~b", "user u off ~a %RW~* ~b resetchannels -@all"),
-        ("+psync +replconf +ping -module|load", "user u off resetchannels -@all +ping"),
+        ("+psync +replconf +ping -module|load", "user u off resetchannels -@all +replconf +ping"),
         ("%R~a %w~a %r~b &c &c", "user u off ~a %R~b resetchannels &c -@all"),
         ("nopass ( +get ~x) (&*)", "user u off nopass resetchannels -@all (~x resetchannels -@all +get) (&* -@all)"),
     ] {
@@ -252,7 +252,7 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
 #[test]
 fn answers_need_no_state() {
     let Reply::Array(all) = categories(None) else { panic!("no array") };
-    assert_eq!((all.len(), &all[0]), (21, &Reply::bulk_static("keyspace")));
+    assert_eq!((all.len(), &all[0]), (22, &Reply::bulk_static("keyspace")));
     let Reply::Array(transaction) = categories(Some(&Bytes::from_static(b"TRANSACTION"))) else { panic!("no array") };
     assert!(transaction.contains(&Reply::bulk_static("multi")) && !transaction.contains(&Reply::bulk_static("get")));
     assert_eq!(categories(Some(&Bytes::from_static(b"x"))), Reply::error("ERR Unknown category 'x'"));
