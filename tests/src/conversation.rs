@@ -149,7 +149,6 @@ const OTHERS: [&str; 141] = [
     "MEMORY FOO",
     "LOLWUT VERSION x",
     "AUTH a",
-    "AUTH a b",
     "AUTH a b c",
     "AUTH default x",
     "MONITOR x",

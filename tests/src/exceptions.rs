@@ -3,7 +3,7 @@
 //!
 //! | command | what may differ | why |
 //! |---|---|---|
-//! | `HELLO` | `id`, `modules` | connections are counted by each server for itself; Redis has its vector sets in a module |
+//! | `HELLO` | `id`, `role`, `modules` | connections are counted by each server for itself; a follower says `replica`; Redis has its vector sets in a module |
 //! | `TTL` `PTTL` `EXPIRETIME` `PEXPIRETIME` | by less than [`MOMENT_MS`] | the two servers were given a relative time, or asked, at different moments |
 //! | `KEYS` | the order | Redis's is that of its hash table |
 //! | `SCAN` | cursors, and what comes before them | the same; a scan that is finished by one call gives the same keys |
@@ -104,7 +104,7 @@ fn near(theirs: &Answer, ours: &Answer, far: u64) -> bool {
 fn without_self(answer: &Answer) -> Option<Vec<Answer>> {
     let (Answer::Array(Some(fields)) | Answer::Map(fields)) = answer else { return None };
     let mut fields = fields.clone();
-    for name in ["id", "modules"] {
+    for name in ["id", "role", "modules"] {
         let at = fields.iter().position(|field| *field == Answer::Bulk(Some(Bytes::from(name))))?;
         fields.drain(at..at + 2);
     }
