@@ -292,7 +292,7 @@ test-failover: test-packages build
 bench-single: test-packages build
 	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- $(if $(BASE),base $(BASE),all) $(ROUNDS)
 
-# The benchmark reads ROUNDS, ROWS and BASE from its environment.
+# The benchmark reads ROUNDS, ROWS, BESIDE and BASE from its environment.
 .PHONY: bench-stock bench-bulk bench-cores
 bench-stock bench-bulk bench-cores: check-packages $(if $(PROGRAM),,build)
 	DSTORE_BIN=$(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/release/dstore)) \

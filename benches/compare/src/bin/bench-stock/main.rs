@@ -4,6 +4,7 @@
 //!
 //! - `ROUNDS`: how often each side is measured;
 //! - `ROWS`: words; only rows whose name begins with one of them run;
+//! - `BESIDE`: some of the words `tuned redis valkey kvrocks`, for the first rows of `stock`;
 //! - `DSTORE_BIN`: the program to measure; `BASE`: another build, for a line of its own in `stock` and `bulk`.
 
 #![allow(clippy::print_stdout)] // it is a program that prints
@@ -25,7 +26,7 @@ fn main() -> anyhow::Result<()> {
         Some("cores") => cores::run(&plan)?,
         _ => anyhow::bail!("usage: bench-stock stock | bulk | cores"),
     };
-    anyhow::ensure!(!ratios.is_empty(), "ROWS names no row");
+    anyhow::ensure!(!ratios.is_empty(), "ROWS and BESIDE leave nothing to compare");
     println!();
     for (name, ratio) in ratios {
         println!("ratio {name} {ratio:.2}");

@@ -14,6 +14,7 @@ pub(crate) type Ratios = Vec<(String, f64)>;
 pub(crate) struct Plan {
     rounds: usize,
     rows: Option<String>,
+    beside: Option<String>,
     base: Option<PathBuf>,
 }
 
@@ -22,11 +23,15 @@ impl Plan {
         let setting = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
         let rounds = setting("ROUNDS").map_or(Ok(ROUNDS), |rounds| rounds.parse().map(NonZeroUsize::get));
         let rounds = rounds.context("ROUNDS must be a positive number")?;
-        Ok(Plan { rounds, rows: setting("ROWS"), base: setting("BASE").map(PathBuf::from) })
+        Ok(Plan { rounds, rows: setting("ROWS"), beside: setting("BESIDE"), base: setting("BASE").map(PathBuf::from) })
     }
 
     pub(crate) fn has(&self, row: &str) -> bool {
         self.rows.as_ref().is_none_or(|rows| rows.split_whitespace().any(|word| row.starts_with(word)))
+    }
+
+    pub(crate) fn is_beside(&self, server: &str) -> bool {
+        self.beside.as_ref().is_none_or(|names| names.split_whitespace().any(|name| name == server))
     }
 
     pub(crate) fn base(&self) -> Option<&Path> {

@@ -39,11 +39,19 @@ pub(crate) fn run(plan: &Plan) -> anyhow::Result<Ratios> {
     let (mut ratios, io_threads) = (Ratios::new(), [1, (cores() / 2).clamp(2, 8)]);
     if ROWS.iter().any(|(name, _)| plan.has(name)) {
         let mut all = builds(plan, &UNPRIVILEGED)?;
-        all.push(Contender::dstore("tuned", None, &["--realtime-writer", "true"])?);
-        all.extend(io_threads.map(Contender::redis));
-        all.extend(io_threads.map(Contender::valkey));
-        // Its workers wait for their syncs, so writes need many of them.
-        all.extend([cores(), 50].map(Contender::kvrocks));
+        if plan.is_beside("tuned") {
+            all.push(Contender::dstore("tuned", None, &["--realtime-writer", "true"])?);
+        }
+        if plan.is_beside("redis") {
+            all.extend(io_threads.map(Contender::redis));
+        }
+        if plan.is_beside("valkey") {
+            all.extend(io_threads.map(Contender::valkey));
+        }
+        if plan.is_beside("kvrocks") {
+            // Its workers wait for their syncs, so writes need many of them.
+            all.extend([cores(), 50].map(Contender::kvrocks));
+        }
         all.iter().try_for_each(|contender| contender.turn(|| fill(contender, plan)))?;
         for (name, arguments) in ROWS.into_iter().filter(|(name, _)| plan.has(name)) {
             ratios.extend(row(plan, &all, name, &format!("-r {KEYS} -d {VALUE_BYTES} {arguments}"), 1.0)?);
