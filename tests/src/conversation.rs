@@ -30,7 +30,7 @@ impl Request {
 }
 
 /// Requests that need no data, right and wrong.
-const OTHERS: [&str; 141] = [
+const OTHERS: [&str; 140] = [
     "PING",
     "PING hello",
     "PING a b",
