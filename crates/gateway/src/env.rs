@@ -144,7 +144,23 @@ pub struct ClientCounts {
     /// Commands that I/O threads have answered without the loop.
     pub thread_reads: u64,
     /// Bytes from and to clients.
-    pub traffic: crate::Traffic,
+    pub traffic: Traffic,
+}
+
+/// Bytes of the Redis protocol, without the overhead of TLS.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// Bytes of requests.
+    pub input_bytes: u64,
+    /// Bytes of replies and messages.
+    pub output_bytes: u64,
+}
+
+impl std::ops::AddAssign for Traffic {
+    fn add_assign(&mut self, more: Traffic) {
+        self.input_bytes += more.input_bytes;
+        self.output_bytes += more.output_bytes;
+    }
 }
 
 /// Facts about a node, given at its start.

@@ -50,10 +50,9 @@ mod tracking;
 
 pub use auth::{Attempt, LogIn, Viewer};
 pub use commands::connection::REDIS_VERSION;
-pub use env::{ClientCounts, ClientStats, ClusterNode, Env, LocalNode, Replication, ServerInfo};
+pub use env::{ClientCounts, ClientStats, ClusterNode, Env, LocalNode, Replication, ServerInfo, Traffic};
 pub use gateway::{Gateway, GatewayParts};
 pub use output::{BackupStep, Notice, Output, Sharding};
 pub use permits::{Permit, ThreadGate};
 pub use router::Route;
 pub use session::ClientAddress;
-pub use stats::Traffic;

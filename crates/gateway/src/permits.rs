@@ -12,8 +12,9 @@ use dstore_acl::User;
 use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
 use dstore_wire::{Now, SessionId, planted};
 
+use crate::env::Traffic;
 use crate::session::{Session, Sessions};
-use crate::stats::{ReadCounts, Stats, Traffic};
+use crate::stats::{ReadCounts, Stats};
 
 /// See the [module](self).
 #[derive(Debug)]

@@ -21,7 +21,6 @@
 //! | `output`, `job` | what the node must do, and what other threads do |
 //! | `eval` | evaluation over a view of the data; read sets |
 //! | `pool` | [`NodePool`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |
-//! | `leases` | what leaders publish for the reads of I/O threads |
 //! | `format` | entries and records as they are stored |
 
 /// Records that a marked place was reached. Expands to nothing without the feature `marks`.
@@ -40,7 +39,6 @@ mod executor;
 mod format;
 mod job;
 mod leader;
-mod leases;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod output;
@@ -72,6 +70,7 @@ pub use replica::boundary::{ops as boundary_ops, retirement};
 pub use replica::commits::Uncommitted;
 pub use replica::date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use replica::departure::{Marker, departed_at};
+pub use replica::leases::Leases;
 pub use replica::log::{check_log_continues, entry_id, position};
 pub use replica::retention::FLUSHES_MAX;
 pub use replica::start::RangeParts;

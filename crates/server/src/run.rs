@@ -115,9 +115,14 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
 
     let (fatal, machine) = event_loop.run().map_err(Fatal::Loop)?.into_end();
     drop(watcher);
+    stop(fatal, machine, &engine, &mut dir)
+}
+
+/// Ends the threads of a node whose loop has ended.
+fn stop(fatal: Option<Fatal>, machine: Machine, engine: &SharedEngine, dir: &mut DataDir) -> anyhow::Result<()> {
     engine.stop_waiting();
     if let Some(Fatal::Removed { cluster }) = fatal {
-        founding::note_removed(&mut dir, cluster)?;
+        founding::note_removed(dir, cluster)?;
     }
     match &fatal {
         Some(fatal) => end_soon(fatal),
@@ -128,7 +133,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     if let Some(fatal) = fatal {
         return Err(fatal.into());
     }
-    flush_at_end(&engine)?;
+    flush_at_end(engine)?;
     tracing::info!(target: audit::TARGET, event = "stopped");
     audit::flush();
     tracing::info!("stopped");

@@ -9,12 +9,12 @@ use super::Driver;
 use super::sockets::ACCEPTS_PER_TURN;
 use crate::clients::{AUTHENTICATE_WITHIN, address_of, too_late};
 use crate::io::{ClientEvent, Event, Events, Input, IoParts, IoThreads, Key, Orders};
-use crate::platform::Platform;
+use crate::platform::{Mail, Platform};
 
 /// Gives the node `count` I/O threads. Must come before it listens for clients.
 ///
 /// `spawn` starts a loop with an [`IoThread`](crate::IoThread), and returns its mailbox. If that loop fails, it must post the error
-/// as [`Mail::Io`](crate::Mail::Io).
+/// as [`Mail::Io`].
 ///
 /// # Errors
 ///
@@ -27,7 +27,9 @@ pub fn start_io_threads<P: Platform>(
     let (mailbox, driver) = (event_loop.mailbox(), event_loop.app());
     if count > 0 {
         let readers = (0..count).map(|_| driver.node.add_thread()).collect();
-        driver.io = IoThreads::start(readers, driver.clients.limits(), &mailbox, spawn)?;
+        // Fails only if the loop has ended.
+        let to_loop = move |events| drop(mailbox.post(Mail::Io(Ok(events))));
+        driver.io = IoThreads::start(readers, driver.clients.limits(), to_loop, spawn)?;
     }
     Ok(())
 }

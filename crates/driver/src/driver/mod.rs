@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use dstore_net::{Application, Net, TimerId};
 use dstore_node::{Announced, Node, NodeError, Now, OVERVIEW, Output, OverviewAsked, SessionId};
+use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::driver::{Rpc, RpcTimer, end_of_turn, on_timer};
 use dstore_rpc::service::Answer;
 use dstore_rpc::{CallOptions, TraceId};
@@ -233,26 +234,10 @@ impl<P: Platform> Driver<P> {
         while let Some(mut output) = self.node.poll_output() {
             self.platform.see(&mut output);
             match output {
-                Output::Reply { session, reply, version } if has_threads => {
-                    if self.io.reply(session, reply, version) {
-                        self.node.stall(session);
-                    }
-                }
+                Output::Reply { session, reply, version } => self.reply(net, session, reply, version),
                 Output::Close { session } if has_threads => self.io.close(session),
                 Output::Pause { session } if has_threads => self.io.set_paused(session, true),
                 Output::Resume { session } if has_threads => self.io.set_paused(session, false),
-                Output::Reply { session, reply, version } => {
-                    #[cfg(feature = "planted")]
-                    if let Some(id) = self.clients.connection(session)
-                        && self.planted.drops_reply(net.output_len(id), &reply, version)
-                    {
-                        continue;
-                    }
-                    if self.clients.reply(net, session, &reply, version) {
-                        // Until the client has caught up: see `RedisConnection::on_output_low`.
-                        self.node.stall(session);
-                    }
-                }
                 Output::Close { session } => self.clients.connection(session).into_iter().for_each(|id| net.close(id)),
                 Output::Pause { session } => self.clients.connection(session).into_iter().for_each(|id| net.pause(id)),
                 Output::Resume { session } => self.clients.resume(net, session, self.node.is_authenticated(session)),
@@ -301,6 +286,24 @@ impl<P: Platform> Driver<P> {
             }
         }
         self.submit_writes(net);
+    }
+
+    #[inline]
+    fn reply(&mut self, net: &mut Net<Self>, session: SessionId, reply: Reply, version: ProtocolVersion) {
+        #[cfg(feature = "planted")]
+        if let Some(id) = self.clients.connection(session)
+            && self.planted.drops_reply(net.output_len(id), &reply, version)
+        {
+            return;
+        }
+        let is_slow = match self.io.are_used() {
+            true => self.io.reply(session, reply, version),
+            false => self.clients.reply(net, session, &reply, version),
+        };
+        if is_slow {
+            // Until the client has caught up: see `Node::go_on`.
+            self.node.stall(session);
+        }
     }
 
     fn advance_snapshots(&mut self, net: &mut Net<Self>) {

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dstore_net::{
-    Application, CloseReason, ConnectionConfig, ConnectionId, Context, Decoded, Delegated, LoopConfig, Mailbox, Net,
-    Protocol, TlsServer,
+    Application, CloseReason, ConnectionConfig, ConnectionId, Context, Decoded, Delegated, LoopConfig, Net, Protocol,
+    TlsServer,
 };
 use dstore_node::{Now, Permit, ThreadReader, Traffic};
 use dstore_resp::{ProtocolVersion, Reply};
@@ -20,7 +20,6 @@ use super::messages::{Ack, ClientEvent, Event, Events, Input, Key, Order, Orders
 use crate::clients::{
     ClientLimits, Request, Requests, STUCK_AFTER, Share, log_close, unauthenticated_limits, watch_reader, write_reply,
 };
-use crate::platform::Mail;
 
 /// A turn ends after so many requests, so that the loop and the clients can go on.
 const TURN_REQUESTS_MAX: usize = 256;
@@ -32,7 +31,7 @@ const SAMPLES_WAIT: Duration = Duration::from_millis(100);
 /// What an [`IoThread`] is created from. It can be sent to that thread.
 pub struct IoParts<E> {
     pub(super) number: usize,
-    pub(super) to_loop: Mailbox<Mail>,
+    pub(super) to_loop: Box<dyn Fn(Events) + Send>,
     pub(super) reader: ThreadReader<E>,
     pub(super) limits: ClientLimits,
     /// The thread reports its gathered bytes in steps of this size.
@@ -145,8 +144,7 @@ impl<E: Engine> IoThread<E> {
         if !self.events.is_empty() {
             let next = Vec::with_capacity(self.events.len().min(TURN_REQUESTS_MAX));
             let events = Events { thread: self.parts.number, list: std::mem::replace(&mut self.events, next) };
-            // Fails only if the loop has ended.
-            let _ = self.parts.to_loop.post(Mail::Io(Ok(events)));
+            (self.parts.to_loop)(events);
             self.samples = 0;
         }
     }

@@ -12,11 +12,10 @@ use dstore_resp::{ProtocolVersion, Reply};
 use dstore_storage::Engine;
 use slab::Slab;
 
-use super::messages::{Input, Key, Order, Orders};
+use super::messages::{Events, Input, Key, Order, Orders};
 use super::proxy::Proxy;
 use super::thread::IoParts;
 use crate::clients::{Census, ClientLimits, STEP, Share};
-use crate::platform::Mail;
 
 /// See the [module](self). Dropping it stops the threads.
 #[derive(Default)]
@@ -56,14 +55,14 @@ impl IoThreads {
     pub(crate) fn start<E>(
         readers: Vec<ThreadReader<E>>,
         limits: ClientLimits,
-        to_loop: &Mailbox<Mail>,
+        to_loop: impl Fn(Events) + Clone + Send + 'static,
         mut spawn: impl FnMut(IoParts<E>) -> std::io::Result<Mailbox<Orders>>,
     ) -> std::io::Result<IoThreads> {
         let step_bytes = (limits.clients_bytes_max / STEP / readers.len()).max(1) as u64;
         let mut threads = Vec::new();
         for (number, reader) in readers.into_iter().enumerate() {
             let gathered_bytes = Arc::<AtomicU64>::default();
-            let (to_loop, seen_bytes) = (to_loop.clone(), gathered_bytes.clone());
+            let (to_loop, seen_bytes) = (Box::new(to_loop.clone()), gathered_bytes.clone());
             let mailbox = spawn(IoParts { number, to_loop, reader, limits, step_bytes, seen_bytes })?;
             threads.push(Handle { mailbox, orders: Vec::new(), clients: 0, unencoded: 0, gathered_bytes });
         }

@@ -3,8 +3,8 @@
 use dstore_wire::{Now, SessionId};
 
 use super::Gateway;
+use crate::env::Traffic;
 use crate::permits::{Permit, ThreadGate};
-use crate::stats::Traffic;
 
 /// A read on an I/O thread is not timed. If the slow log wants commands as short as this, reads go to the loop.
 const THREAD_READ_US_MAX: i64 = 100;

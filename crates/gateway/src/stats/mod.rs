@@ -21,7 +21,6 @@ use self::history::History;
 use self::latency::Latency;
 use self::slowlog::SlowLog;
 pub(crate) use self::threads::ReadCounts;
-pub use self::threads::Traffic;
 use crate::auth::redacted;
 use crate::commands::client::Clients;
 use crate::env::{ClientCounts, ClientStats};

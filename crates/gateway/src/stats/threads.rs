@@ -3,22 +3,7 @@
 use dstore_resp::{CommandSpec, Reply};
 
 use super::{Stats, is_nothing};
-
-/// Bytes of the Redis protocol, without the overhead of TLS.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Traffic {
-    /// Bytes of requests.
-    pub input_bytes: u64,
-    /// Bytes of replies and messages.
-    pub output_bytes: u64,
-}
-
-impl std::ops::AddAssign for Traffic {
-    fn add_assign(&mut self, more: Traffic) {
-        self.input_bytes += more.input_bytes;
-        self.output_bytes += more.output_bytes;
-    }
-}
+use crate::env::Traffic;
 
 /// Reads that an I/O thread has answered.
 #[derive(Default)]

@@ -57,8 +57,7 @@ impl<E: Engine> ThreadReader<E> {
 impl<E: Engine> Node<E> {
     /// Creates the reader for another I/O thread.
     pub fn add_thread(&mut self) -> ThreadReader<E> {
-        let data = LeaseReader::new(self.ranges.engine().clone(), self.ranges.resources().pool.clone());
-        ThreadReader { gate: self.gateway.add_thread(), data }
+        ThreadReader { gate: self.gateway.add_thread(), data: self.ranges.lease_reader() }
     }
 
     /// Voids the permits if they are outdated. With I/O threads, this must come between any input and its outputs.

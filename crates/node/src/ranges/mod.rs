@@ -12,7 +12,8 @@ use bytes::Bytes;
 use dstore_cache::{Cached, WriteBack};
 use dstore_raft::{NodeId, Time};
 use dstore_range::{
-    DataSize, HandOverError, LIBRARY_RANGE, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE, Uncommitted,
+    DataSize, HandOverError, LIBRARY_RANGE, LeaseReader, Leases, NodeError, NodePool, Output, Range, RangeParts,
+    SYSTEM_RANGE, Uncommitted,
 };
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
@@ -51,6 +52,8 @@ pub(crate) struct Ranges<E> {
     reshaped: Vec<RangeId>,
     /// Whether clients need to know which keys change, to invalidate their caches.
     reports_changes: bool,
+    /// Set if the node has I/O threads.
+    leases: Option<Arc<Leases>>,
     /// When a batch that the busy engine refused is next submitted.
     next_write_back: Time,
     /// The bug of the ranges, and of the parts that act on them.
@@ -154,6 +157,7 @@ impl<E: Engine> Ranges<E> {
             leftovers: Leftovers::default(),
             reshaped: Vec::new(),
             reports_changes: false,
+            leases: None,
             next_write_back: now.mono,
             #[cfg(feature = "planted")]
             planted: None,
@@ -178,6 +182,7 @@ impl<E: Engine> Ranges<E> {
         let mut range = Range::open(parts, now)?;
         self.residence.note_cut(range.shape().is_some());
         range.tell_changes(self.reports_changes);
+        self.leases.iter().for_each(|leases| range.publish_to(leases));
         #[cfg(feature = "planted")]
         self.planted.into_iter().for_each(|bug| range.plant(bug));
         self.all.insert(
@@ -315,6 +320,13 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<u64, HandOverError> {
         let begun = self.get_mut(id).ok_or(HandOverError::NobodyElse)?.hand_over(now.mono, to);
         begun.map(|to| to.0).inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
+    }
+
+    /// Creates the reader for an I/O thread.
+    pub(crate) fn lease_reader(&mut self) -> LeaseReader<E> {
+        let leases = self.leases.get_or_insert_default().clone();
+        self.iter_mut().for_each(|range| range.publish_to(&leases));
+        LeaseReader::new(self.resources.engine.clone(), self.resources.pool.clone(), leases)
     }
 
     /// Turns reports of changed keys on or off, as clients need them.

@@ -1,4 +1,4 @@
-//! [`LeaseReader`]: answers simple reads on an I/O thread, from the cache and under a published [lease](crate::leases).
+//! [`LeaseReader`]: answers simple reads on an I/O thread, from the cache and under a published [lease](crate::replica::leases).
 //!
 //! It never waits and changes nothing. Whatever it cannot answer at once goes to the loop.
 
@@ -14,8 +14,8 @@ use dstore_wire::{Command, Now, planted};
 use super::hot_keys::HotKeySampler;
 use crate::eval::Evaluator;
 use crate::eval::view::OverlayView;
-use crate::leases::{Lease, Leases};
 use crate::pool::NodePool;
+use crate::replica::leases::{Lease, Leases};
 
 /// The most that one command may read. The loop cannot apply an entry meanwhile.
 const READ_BYTES_MAX: u64 = 128 << 10;
@@ -44,9 +44,8 @@ pub fn is_simple_read(spec: &CommandSpec) -> bool {
 }
 
 impl<E: Engine> LeaseReader<E> {
-    /// Creates the reader of one thread. From now on, the ranges of this pool publish their leases.
-    pub fn new(engine: Cached<E>, pool: NodePool) -> LeaseReader<E> {
-        let leases = pool.leases.get_or_init(Arc::default).clone();
+    /// Creates the reader of one thread.
+    pub fn new(engine: Cached<E>, pool: NodePool, leases: Arc<Leases>) -> LeaseReader<E> {
         LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
     }
 

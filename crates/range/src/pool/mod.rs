@@ -17,7 +17,6 @@ use dstore_wire::{NodeLimits, ReplyBudget};
 use self::absent_keys::KeyTurnover;
 use self::data_size::ClusterSize;
 use self::key_use::KeyUse;
-use crate::leases::Leases;
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
 const PORTIONS_A_TURN: u64 = 4;
@@ -36,8 +35,6 @@ pub struct NodePool {
     pub(crate) log_cache: Arc<LogCacheBudget>,
     pub(crate) key_use: Arc<KeyUse>,
     pub(crate) key_turnover: Arc<KeyTurnover>,
-    /// Set if the node has I/O threads.
-    pub(crate) leases: Arc<OnceLock<Arc<Leases>>>,
 }
 
 impl NodePool {
@@ -52,7 +49,6 @@ impl NodePool {
             log_cache: log_cache.into(),
             key_use: Arc::default(),
             key_turnover: Arc::default(),
-            leases: Arc::default(),
         }
     }
 

@@ -1,26 +1,29 @@
-//! A range's side of the reads on I/O threads: see [`crate::leases`].
+//! A range's side of the reads on I/O threads: see [`crate::replica::leases`].
+
+use std::sync::Arc;
 
 use dstore_storage::Engine;
 use dstore_wire::{Command, Now, Work, planted};
 
 use super::Range;
 use crate::error::NodeError;
-use crate::leases::Listing;
+use crate::replica::leases::{Leases, Listing};
 
 impl<E: Engine> Range<E> {
+    /// From now on, a range with keys of clients publishes its lease here while it leads.
+    pub fn publish_to(&mut self, leases: &Arc<Leases>) {
+        *self.replica.listing() = (!self.replica.is_system()).then(|| Listing::new(leases.clone()));
+    }
+
     /// Renews or withdraws the lease, if the node has I/O threads.
     #[inline]
     pub(super) fn publish_lease(&mut self, now: Now) -> Result<(), NodeError> {
-        let Some(leases) = self.executor.pool().leases.get() else { return Ok(()) };
-        if self.replica.is_system() || (self.serving().is_none() && planted!(self.replica, ThreadKeepsLease)) {
+        if self.replica.listing().is_none() || (planted!(self.replica, ThreadKeepsLease) && self.serving().is_none()) {
             return Ok(());
         }
         if self.leader.is_none() {
-            *self.replica.listing() = None;
-            return Ok(());
-        }
-        self.replica.listing().get_or_insert_with(|| Listing::new(leases.clone()));
-        if self.is_latest(now) && self.may_run()? {
+            self.replica.listing().iter_mut().for_each(Listing::unlist);
+        } else if self.is_latest(now) && self.may_run()? {
             self.replica.publish_lease(self.executor.settings().clone(), self.executor.notes_key_use());
         } else {
             self.replica.withdraw_lease();

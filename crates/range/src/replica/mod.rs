@@ -13,6 +13,7 @@ pub(crate) mod boundary;
 pub(crate) mod commits;
 pub(crate) mod date;
 pub(crate) mod departure;
+pub(crate) mod leases;
 pub(crate) mod log;
 mod log_writes;
 mod members;
@@ -39,6 +40,7 @@ use prost::Message as _;
 
 use self::commits::Commits;
 use self::date::Verdict;
+use self::leases::{Lease, Listing};
 use self::log::{RangeLog, entry_id, position, write_ops};
 use self::log_writes::{LogWrites, Write};
 use self::members::MemberChanges;
@@ -55,7 +57,6 @@ use crate::eval::overlay::Overlay;
 use crate::format::entry::Entry;
 use crate::format::spans::SYSTEM_RANGE;
 use crate::job::Reading;
-use crate::leases::{Lease, Listing};
 use crate::output::{Event, Output};
 
 /// Counters since the start or the last reset.
@@ -92,7 +93,7 @@ pub(crate) struct Replica<E> {
     commits: Commits,
     lease_reads: bool,
     pauses: PauseDetector,
-    /// Set while it leads, if the node has I/O threads.
+    /// Set if the node has I/O threads.
     listing: Option<Listing>,
     /// What the other voters' clocks show.
     verdict: Verdict,

@@ -42,7 +42,7 @@ type Slot = Arc<ArcSwapOption<Lease>>;
 
 /// The leases of a node, by the first data key of their ranges. Only the loop changes them, and readers take no lock.
 #[derive(Debug, Default)]
-pub(crate) struct Leases(ArcSwap<BTreeMap<Bytes, Slot>>);
+pub struct Leases(ArcSwap<BTreeMap<Bytes, Slot>>);
 
 impl Leases {
     /// Calls `read` with the only lease that may cover a data key. Its ownership says whether it does.
@@ -94,7 +94,9 @@ impl Listing {
         }
     }
 
-    fn unlist(&mut self) {
+    /// The range no longer leads, or has another span.
+    pub(crate) fn unlist(&mut self) {
+        self.withdraw();
         if self.start.take().is_some() {
             self.leases.change(|slots| slots.retain(|_, slot| !Arc::ptr_eq(slot, &self.slot)));
         }
@@ -103,7 +105,6 @@ impl Listing {
 
 impl Drop for Listing {
     fn drop(&mut self) {
-        self.withdraw();
         self.unlist();
     }
 }
