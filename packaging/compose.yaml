@@ -18,6 +18,7 @@ x-node: &node
     - --requirepass-file=/secrets/password
     - --peers=node1:7379,node2:7379,node3:7379
     - --cluster-secret-file=/secrets/cluster
+    - --behind-proxy
     - --memory-bytes-max=512MiB
 
 services:

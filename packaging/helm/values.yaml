@@ -33,7 +33,9 @@ persistence:
   storageClass: ""
 
 # Further settings of the configuration file, such as `log_level: debug`.
-settings: {}
+settings:
+  # Clients reach all nodes by the Service's address. Turn it off for clients that are given each pod's name.
+  behind_proxy: true
 
 zones:
   # Make each pod's zone its place. This needs a ClusterRole that reads Kubernetes nodes.

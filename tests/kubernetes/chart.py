@@ -59,7 +59,7 @@ def check(plane: ControlPlane) -> None:
     until("five pods and a backup are admitted", lambda: len(plane.names(f"{CORE}/pods")) == 6)
     assert plane.secret("dstore") == secret
     settings = tomllib.loads(plane.get(f"{CORE}/configmaps/dstore")["data"]["dstore.toml"])
-    assert settings == {"clients_max": 2000000, "log_level": "debug"}
+    assert settings == {"behind_proxy": True, "clients_max": 2000000, "log_level": "debug"}
     assert json.loads(plane.get(f"{CORE}/configmaps/dstore-dashboard")["data"]["dstore.json"])["panels"]
     [group] = plane.get(f"/apis/{PROMETHEUS}/v1/namespaces/{NAMESPACE}/prometheusrules/dstore")["spec"]["groups"]
     assert all(f'job="{NAMESPACE}/dstore"' in rule["expr"] for rule in group["rules"])
