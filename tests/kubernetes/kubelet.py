@@ -16,7 +16,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from control_plane import CORE, GATEWAY, NAMESPACE, PORT, ControlPlane, Json, run, spawn
+from control_plane import CORE, GATEWAY, NAMESPACE, PORT, ControlPlane, Json, run, spawn, until
 
 DOMAIN = f"{NAMESPACE}.svc.cluster.local"
 MACHINES = 6
@@ -161,7 +161,8 @@ class Pod:
             return
         passed_at = {"livenessProbe": time.monotonic()}
         while not self.is_gone and "deletionTimestamp" not in self.manifest["metadata"]:
-            if not self.is_running():
+            if not self.is_running() and not self.is_gone:
+                assert self._process.returncode == 4, f"only a removed node ends by itself: {self.log()}"
                 self.exit_codes.append(self._process.returncode)
                 self._process, passed_at = self._start(), {"livenessProbe": time.monotonic()}
             assert self._probe("livenessProbe", passed_at), f"{self.name} fails its liveness probe"
@@ -190,8 +191,9 @@ class Kubelet:
         self._plane, self._numbers, self._random = plane, itertools.count(2), random.Random(1)
         # From when on a name has which address.
         self._records: list[tuple[float, str, str]] = []
-        for name in ("etc", "image"):
+        for name in ("etc", "image", "volumes"):
             (plane.scratch / name).mkdir()
+        run("mount", "-t", "tmpfs", "-o", "size=5g", "tmpfs", plane.scratch / "volumes")
         shutil.copy(program, plane.scratch / "image/dstore")
         (plane.scratch / "etc/nsswitch.conf").write_text("hosts: files\n")
         bridge = f"link add pods up address 02:00:00:00:00:01 type bridge\naddress add {GATEWAY}/24 dev pods\n"
@@ -257,5 +259,7 @@ class Kubelet:
             pod.signal(signal.SIGKILL)
         for pod in pods:
             if loses_volume:
-                self._plane.call("DELETE", f"{CORE}/persistentvolumeclaims/data-{pod.name}")
+                claim = self._plane.call("DELETE", f"{CORE}/persistentvolumeclaims/data-{pod.name}")
+                until("the process has ended", lambda pod=pod: not pod.is_running())
+                shutil.rmtree(self._plane.scratch / "volumes" / claim["metadata"]["uid"])
             self._plane.call("DELETE", f"{CORE}/pods/{pod.name}?gracePeriodSeconds=0")

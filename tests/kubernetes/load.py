@@ -14,7 +14,7 @@ PREFIXES = "abcd"
 
 
 class Load:
-    """Appends numbers to a list in each range, all in one transaction. The lists must be equal, and lack none that was acknowledged."""
+    """Each transaction appends a number to a list in each range. The lists must be equal and complete."""
 
     def __init__(self, kubelet: Kubelet, password: str) -> None:
         self.clusters: set[str] = set()
