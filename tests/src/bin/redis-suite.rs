@@ -44,9 +44,10 @@ const HARNESS: [(&str, &str); 2] = [
     ("        r config set $param $val\n", "        catch {r config set $param $val}\n"),
 ];
 
-/// These fail on a node, and leave a transaction open or a script running, so that later tests would fail too. They are not run there, and
+/// These fail on a node, and leave a transaction open, a pause on or a script running, so that later tests would fail too. They are not run there, and
 /// count as failed.
-const SPOILING: [&str; 6] = [
+const SPOILING: [&str; 7] = [
+    "Test both active and passive expires are skipped during client pause",
     "Timedout read-only scripts can be killed by SCRIPT KILL",
     "Timedout read-only scripts can be killed by SCRIPT KILL even when use pcall",
     "Timedout script does not cause a false dead client",
