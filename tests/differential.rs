@@ -6,7 +6,7 @@
 //! and what one connection watches, others change. Now and then keys are made to expire and everything waits until they
 //! have, and what is stored under each key is compared.
 //!
-//! The tests named `grammar` run `grammar/run.py` instead, which draws its requests from the oracle's COMMAND DOCS.
+//! The tests named `grammar` run `grammar/episodes.py` instead, which draws its requests from the oracle's COMMAND DOCS.
 //!
 //! `DIFFERENTIAL=1000000` compares that many requests, `DSTORE_SEED=n` repeats a run, and with
 //! `DIFFERENTIAL_LOOKS=1` it finds the turn after which something else is stored.
@@ -400,7 +400,7 @@ fn three_nodes_answer_about_collections_as_redis_does_under_churn() {
 
 fn run_grammar(oracle: &Server, node: SocketAddr, requests: u64, flags: &[&str]) {
     let mut command = Command::new(interpreter(&requirements()));
-    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("grammar/run.py")).args(flags);
+    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("grammar/episodes.py")).args(flags);
     command.args([
         oracle.address().to_string(),
         node.to_string(),

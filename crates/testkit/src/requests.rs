@@ -617,7 +617,9 @@ impl Generator {
     fn scan_arguments(&mut self, args: &mut Vec<String>) {
         let cursor = if self.random.one_in(8) { self.value() } else { "0" };
         // Redis refuses empty and negative cursors since 7.2. They stay valid here, for clients with signed numbers.
-        args.push(if cursor.is_empty() { "x" } else { cursor.trim_start_matches('-') }.to_owned());
+        args.push(
+            if cursor.is_empty() || cursor.starts_with('\0') { "x" } else { cursor.trim_start_matches('-') }.to_owned(),
+        );
         for _ in 0..self.random.below(3) {
             let option = self.random.pick(&["MATCH", "COUNT", "TYPE", "MATCH", "COUNT", "bogus"]);
             args.push(self.cased(option));

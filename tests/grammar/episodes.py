@@ -261,6 +261,8 @@ def main() -> int:
                 error.add_note(f"seed {seed}")
                 raise
         seed, drawn = seed + 1, drawn + episode.drawn
+        if (seed - options.seed) % 50 == 0:
+            print(f"{drawn} requests so far", flush=True)
     print(f"{drawn} requests in {seed - options.seed} episodes, {differences} differences")
     return int(differences > 0)
 
