@@ -1,4 +1,4 @@
-//! Schedules the compactions that return the space of dropped replicas and flushed databases while space is ample.
+//! Schedules the compactions that return the space of dropped replicas, flushed databases and deleted keys while space is ample.
 
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use crate::workers::SharedEngine;
 
 /// After each step, pause for so many times its duration: clients use the same disk and processors.
 const PAUSE_FACTOR: u32 = 9;
-const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// So long at most: what is deleted meanwhile slows scans down until the next step.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Runs one step at a time, each on its own thread. Dropping it ends the step early.
 pub struct RemovedSpans {
