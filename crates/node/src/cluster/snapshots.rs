@@ -155,8 +155,10 @@ impl SnapshotQueue {
         if planted!(ranges, DropSnapshotWish) && ranges.served_mut(range).is_none() {
             return Ok(());
         }
+        // While the follower has waited, the range may have moved away, and may be coming back as an empty replica.
+        let Some(leader) = ranges.get(range).filter(|replica| replica.leads()) else { return Ok(()) };
+        let shape = leader.shape().cloned();
         self.last_id += 1;
-        let Some(shape) = ranges.get(range).map(|replica| replica.shape().cloned()) else { return Ok(()) };
         let export = Export::begin(
             ranges.engine(),
             self.last_id,
@@ -291,7 +293,7 @@ fn spans(range: RangeId, shape: Option<&Shape>, omits_requests: bool) -> Spans {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::testing::NOW;
+    use crate::cluster::testing::{NOW, empty_replicas};
 
     /// Adds followers as (range, node), and returns all that get a place.
     fn begun(queue: &mut SnapshotQueue, now: Time, followers: &[(u64, u64)]) -> Vec<(u64, u64)> {
@@ -303,6 +305,14 @@ mod tests {
             Some((range.0, to.0))
         };
         std::iter::from_fn(begin).collect()
+    }
+
+    #[test]
+    fn a_follower_that_has_waited_longer_than_the_replica_lived_gets_nothing() {
+        let (mut queue, mut ranges) = (SnapshotQueue::default(), empty_replicas());
+        queue.push(metadata::USER_RANGE, NodeId(2));
+        queue.advance(NOW, &Disks::default(), &mut ranges).unwrap();
+        assert!(queue.waiting.is_empty() && queue.sending.is_empty());
     }
 
     #[test]
