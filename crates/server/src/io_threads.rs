@@ -36,7 +36,9 @@ pub fn spawn(parts: IoParts<SharedEngine>, io_uring: bool, to_loop: Mailbox<Mail
             EventLoop::with_poller(parts.loop_config(), IoThread::new(parts, clock::now), Box::new(poller));
         // These two fail only if the node is ending.
         let _ = report.send(Ok(event_loop.mailbox()));
-        let _ = run(event_loop).map_err(|error| to_loop.post(Mail::Io(Err(Box::new(error)))));
+        if let Err(error) = run(event_loop) {
+            let _ = to_loop.post(Mail::Io(Err(Box::new(error))));
+        }
     })?;
     reported.recv().map_err(io::Error::other)?
 }

@@ -66,9 +66,11 @@ impl<P: Platform> Driver<P> {
                 None => {}
             },
             ClientEvent::Closed => {
-                self.io.stub(key).into_iter().for_each(|stub| net.abort(stub));
-                self.io.remove(key).into_iter().for_each(|session| self.close_session(net, session));
-                self.limit_sockets(net);
+                // What it has sent still runs in this turn, but takes no data from others.
+                self.take_input(net, self.platform.now(), key);
+                if let Some(session) = self.io.note_closed(key) {
+                    self.drive(net, |node| node.announce_end_of_input(session));
+                }
             }
         }
         self.tell_hidden_end(net, key);
@@ -109,16 +111,32 @@ impl<P: Platform> Driver<P> {
         while !self.node.is_turn_full(self.turn.requests)
             && let Some(key) = self.io.next_client()
         {
-            while let Some((session, input)) = self.io.pop(key) {
-                match input {
-                    Input::Request(request, _) => self.handle_request(net, now, session, request),
-                    Input::End => self.drive(net, |node| node.end_of_input(session)),
-                }
-                if self.node.is_congested() {
-                    self.io.throttle(key);
-                }
+            self.take_input(net, now, key);
+        }
+    }
+
+    fn take_input(&mut self, net: &mut Net<Self>, now: Now, key: Key) {
+        while let Some((session, input)) = self.io.pop(key) {
+            match input {
+                Input::Request(request, _) => self.handle_request(net, now, session, request),
+                Input::End => self.drive(net, |node| node.end_of_input(session)),
             }
-            self.tell_hidden_end(net, key);
+            if self.node.is_congested() {
+                self.io.throttle(key);
+            }
+        }
+        self.tell_hidden_end(net, key);
+    }
+
+    /// After the core's turn: forgets the clients that threads have closed, and lets those go on that were held back.
+    pub(super) fn end_turn_of_threads(&mut self, net: &mut Net<Self>) {
+        while let Some(key) = self.io.pop_closed() {
+            self.io.stub(key).into_iter().for_each(|stub| net.abort(stub));
+            self.io.remove(key).into_iter().for_each(|session| self.close_session(net, session));
+            self.limit_sockets(net);
+        }
+        if !self.node.is_congested() {
+            self.io.unthrottle();
         }
     }
 }

@@ -504,8 +504,8 @@ impl<P: Platform> Application for Driver<P> {
                 break;
             }
         }
-        if self.io.are_used() && !self.node.is_congested() {
-            self.io.unthrottle();
+        if self.io.are_used() {
+            self.end_turn_of_threads(net);
         }
         if self.clients.has_throttled() && !self.node.is_congested() {
             self.clients.unthrottle(net, |session| self.node.is_paused(session));

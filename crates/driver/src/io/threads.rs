@@ -29,6 +29,8 @@ pub(crate) struct IoThreads {
     queue: VecDeque<Key>,
     throttled: Vec<Key>,
     to_ack: Vec<Key>,
+    /// Clients that their threads have closed, until the end of the turn.
+    closed: Vec<Key>,
     /// The census in progress, and the number of threads that have not answered.
     census: Option<(Census, usize)>,
 }
@@ -135,6 +137,16 @@ impl IoThreads {
     }
 
     /// Its thread has closed a client. Returns its session.
+    pub(crate) fn note_closed(&mut self, key: Key) -> Option<SessionId> {
+        self.closed.push(key);
+        self.session(key)
+    }
+
+    pub(crate) fn pop_closed(&mut self) -> Option<Key> {
+        self.closed.pop()
+    }
+
+    /// Forgets such a client. Returns its session.
     pub(crate) fn remove(&mut self, key: Key) -> Option<SessionId> {
         let proxy = self.proxies.remove(key);
         self.threads[proxy.thread].clients -= 1;
@@ -190,7 +202,9 @@ impl IoThreads {
         let Some(key) = self.key(session) else { return };
         self.proxies[key].is_paused = is_paused;
         // Even without input: a pause may hide the end of it.
-        self.queue.push_back(key);
+        if !std::mem::replace(&mut self.proxies[key].is_queued, true) {
+            self.queue.push_back(key);
+        }
         self.ack_later(key);
     }
 

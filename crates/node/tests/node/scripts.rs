@@ -26,6 +26,7 @@ impl Client {
 }
 
 /// Runs a test with a client at each node, and with another client at the next node.
+#[allow(clippy::print_stdout)] // names the case that fails
 fn everywhere(test: impl Fn(&mut Cluster, Client, Client)) {
     for cuts in [&[][..], &["m"]] {
         for node in 1..=3 {

@@ -5,6 +5,7 @@
 //!
 //! 1. A range withdraws its lease before it applies an entry.
 //! 2. It renews or withdraws the lease at the end of each of its turns. Its messages, such as a commit or a handover, leave after that.
+//!    Only an idle range exchanges heartbeats without a turn. That changes no state, and its next timer renews the lease.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
