@@ -96,14 +96,19 @@ fn an_operator_needs_its_rights_and_is_audited() {
         assert_refused(&mut by(user, "cluster placement --pause"), "NOPERM");
     }
     assert_refused(&mut by("operator", "cluster invite"), "a user with all rights");
-    assert_refused(&mut by("operator", "cluster remove 0123456789abcdef"), "no node");
+    assert_refused(&mut by("operator", "cluster remove 0123456789abcdef --force"), "no node");
     assert_refused(&mut tool(&scratch, &node.address().to_string(), "cluster check"), "wants a password");
     run(&mut by("checker", "cluster check"), b"");
     for line in ["cluster status --wait=30", "cluster placement --pause"] {
         run(&mut by("operator", line), b"");
     }
-    let text = until("the change is audited", || {
-        std::fs::read_to_string(&audit).ok().filter(|text| text.contains("KV.CLUSTER PLACEMENT"))
+    // The first answer to an invitation is "pending", so the tool repeats it.
+    for line in ["cluster invite", "cluster invite --withdraw"] {
+        run(&mut by("default", line), b"");
+    }
+    let text = until("the last change is audited", || {
+        std::fs::read_to_string(&audit).ok().filter(|text| text.contains("INVITE, withdrawn"))
     });
-    assert_eq!(text.matches("KV.CLUSTER").count(), 1, "{text}");
+    let audited: Vec<&str> = text.split('"').filter_map(|field| field.strip_prefix("KV.CLUSTER ")).collect();
+    assert_eq!(audited, ["REMOVE 0123456789abcdef, forced", "PLACEMENT", "INVITE", "INVITE, withdrawn"], "{text}");
 }

@@ -12,6 +12,7 @@ use dstore_wire::Command;
 use dstore_wire::messages::Administer;
 use dstore_wire::placement::PolicyChange;
 
+use crate::auth::audit;
 use crate::reply::{OrError, SYNTAX, fail};
 use crate::session::Session;
 
@@ -41,19 +42,29 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
     Ok(request)
 }
 
-/// The request for the audit log, without the token of an invitation. Empty if it changes nothing.
-pub(crate) fn audit_text(request: &Administer) -> String {
-    let what = match request {
+/// Audits a change before the node sees it, since the call that makes it may answer "pending", or never. Polls are left out.
+pub(crate) fn audit_once(session: &mut Session, request: &Administer) {
+    if let Some(what) = describe_change(request)
+        && session.begin_operation(request)
+    {
+        audit(session, "requested", || format!("KV.CLUSTER {what}"));
+    }
+}
+
+/// The request in words, without the token of an invitation. None if it changes nothing.
+fn describe_change(request: &Administer) -> Option<String> {
+    Some(match request {
         Administer { invite: Some(invite), .. } if invite.token.is_empty() => "INVITE, withdrawn".to_owned(),
         Administer { invite: Some(_), .. } => "INVITE".to_owned(),
         Administer { relocate: Some(wanted), .. } => format!("MOVE range {}", wanted.range),
         Administer { policy: Some(change), .. } if *change != PolicyChange::default() => "PLACEMENT".to_owned(),
-        Administer { remove: Some(wanted), .. } if wanted.node == 0 => format!("REMOVE {}", wanted.names.join(" ")),
-        Administer { remove: Some(wanted), .. } => format!("REMOVE {:016x}", wanted.node),
+        Administer { remove: Some(wanted), .. } => {
+            let node = if wanted.node == 0 { wanted.names.join(" ") } else { format!("{:016x}", wanted.node) };
+            format!("REMOVE {node}{}", if wanted.force { ", forced" } else { "" })
+        }
         Administer { hand_over: Some(_), .. } => "TRANSFER-LEADER".to_owned(),
-        _ => return String::new(),
-    };
-    format!("KV.CLUSTER {what}")
+        _ => return None,
+    })
 }
 
 fn decode<T: prost::Message + Default>(bytes: &Bytes) -> OrError<T> {

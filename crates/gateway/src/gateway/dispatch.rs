@@ -103,13 +103,13 @@ impl Gateway {
             },
             CommandId::KvSharding => {
                 out.push(Output::Shard(id, sharding::parse(session, command)?));
-                self.sessions.block(id, Blocked::Sharding(text_of(args).into()), Time::FAR_FUTURE);
+                self.sessions.block(id, Blocked::Sharding(Some(text_of(args).into())), Time::FAR_FUTURE);
             }
             CommandId::KvCluster => {
                 let request = operator::parse(session, command)?;
-                let what = operator::audit_text(&request);
+                operator::audit_once(session, &request);
                 out.push(Output::Shard(id, Sharding::Administer(request)));
-                self.sessions.block(id, Blocked::Sharding(what.into()), Time::FAR_FUTURE);
+                self.sessions.block(id, Blocked::Sharding(None), Time::FAR_FUTURE);
             }
             CommandId::Debug => self.sessions.block(id, Blocked::Sleep, now + server::debug_sleep(args)?),
             CommandId::Shutdown => server::shutdown(session, args, out)?,

@@ -56,12 +56,15 @@ impl Gateway {
         }
     }
 
-    /// The node has answered a client's KV.SHARDING.
+    /// The node has answered a client's KV.SHARDING or KV.CLUSTER.
     pub fn sharded(&mut self, env: Env<'_>, id: SessionId, reply: Reply) {
-        let Some(session) = self.sessions.get(id) else { return };
+        let Some(session) = self.sessions.get_mut(id) else { return };
         let Some(Blocked::Sharding(what)) = session.blocked() else { return };
-        if matches!(reply, Reply::Bulk(_)) && !what.is_empty() {
-            crate::auth::audit(session, "changed", || what.to_string());
+        if let (Some(what), Reply::Bulk(_)) = (what, &reply) {
+            audit(session, "changed", || what.to_string());
+        }
+        if matches!(reply, Reply::Bulk(_)) {
+            session.end_operation();
         }
         self.answer(id, reply);
         self.wake(env, id);

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use dstore_acl::User;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply};
+use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
 pub(crate) use self::library::Library;
@@ -66,8 +67,8 @@ pub(crate) enum Blocked {
     Figures,
     /// Another thread carries out a step of its backup.
     Backup,
-    /// The node has not answered this KV.SHARDING yet.
-    Sharding(Box<str>),
+    /// The node has not answered this KV.SHARDING or KV.CLUSTER yet. The text is audited if it succeeds.
+    Sharding(Option<Box<str>>),
     /// DEBUG SLEEP.
     Sleep,
     /// WAIT or WAITAOF.
@@ -226,6 +227,8 @@ pub(crate) struct Session {
     reply_mode: ReplyMode,
     is_muted: bool,
     schedule: table::Schedule,
+    /// The change by KV.CLUSTER that was audited last, until it is done.
+    operation: Option<Box<Administer>>,
 }
 
 impl Session {
@@ -247,6 +250,7 @@ impl Session {
             reply_mode: ReplyMode::On,
             is_muted: false,
             schedule: table::Schedule::default(),
+            operation: None,
         }
     }
 
@@ -264,7 +268,19 @@ impl Session {
     }
 
     pub(crate) fn set_user(&mut self, user: &Arc<User>, is_authenticated: bool) {
+        if user.name() != self.user.name() {
+            self.end_operation();
+        }
         (self.user, self.is_authenticated) = (user.clone(), is_authenticated);
+    }
+
+    /// Notes a change by KV.CLUSTER. False if the client only repeats the one that is not done.
+    pub(crate) fn begin_operation(&mut self, request: &Administer) -> bool {
+        self.operation.replace(Box::new(request.clone())).as_deref() != Some(request)
+    }
+
+    pub(crate) fn end_operation(&mut self) {
+        self.operation = None;
     }
 
     pub(crate) fn blocked(&self) -> Option<&Blocked> {
