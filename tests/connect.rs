@@ -88,12 +88,22 @@ fn an_operator_needs_its_rights_and_is_audited() {
     for words in [["JOIN", ""], ["REMOVE", "junk"]] {
         redis::cmd("KV.CLUSTER").arg(&words).exec(&mut client).unwrap_err();
     }
-    let users = "user operator on >p ~* +kv.cluster +info\nuser checker on >p %R~* +kv.cluster|check\nuser tenant on >p ~app:* +@all\n\
+    assert_refused(
+        &mut tool(&scratch, &node.address().to_string(), "cluster invite"),
+        "a password, or use --cluster-secret-file",
+    );
+    let users = "user operator on >p ~* +kv.cluster +info +set\nuser checker on >p %R~* +kv.cluster|check\nuser tenant on >p ~app:* +@all\n\
+        user reader on >p ~* +@all -@write\nuser viewer on >p %R~* +@all\n\
         user application on >p ~* +@all -@admin\nuser default on >p ~* &* +@all";
     redis::cmd("KV.LOADUSERS").arg(users).exec(&mut client).unwrap();
     let by = |user: &str, line: &str| tool(&scratch, &format!("redis://{user}:p@{}", node.address()), line);
     for user in ["tenant", "application", "checker"] {
         assert_refused(&mut by(user, "cluster placement --pause"), "NOPERM");
+    }
+    for user in ["reader", "viewer"] {
+        for line in ["remove abcd --force", "move 1 --from abcd --to dcba", "placement --pause", "transfer-leader"] {
+            assert_refused(&mut by(user, &format!("cluster {line}")), "may write all keys");
+        }
     }
     assert_refused(&mut by("operator", "cluster invite"), "a user with all rights");
     assert_refused(&mut by("operator", "cluster remove 0123456789abcdef --force"), "no node");
@@ -102,6 +112,7 @@ fn an_operator_needs_its_rights_and_is_audited() {
     for line in ["cluster status --wait=30", "cluster placement --pause"] {
         run(&mut by("operator", line), b"");
     }
+    run(&mut by("reader", "cluster placement"), b"");
     // The first answer to an invitation is "pending", so the tool repeats it.
     for line in ["cluster invite", "cluster invite --withdraw"] {
         run(&mut by("default", line), b"");

@@ -282,6 +282,12 @@ impl Selector {
         self.all_keys || self.keys.iter().any(|known| known.rights & READ != 0 && known.pattern == "*")
     }
 
+    /// Whether it may SET all keys. Patterns alone do not tell: `~* +@all -@write` is read-only.
+    pub(crate) fn writes_all_keys(&self) -> bool {
+        self.commands.has(CommandId::Set)
+            && (self.all_keys || self.keys.iter().any(|known| known.rights & WRITE != 0 && known.pattern == "*"))
+    }
+
     /// Whether it allows a channel. A pattern of PSUBSCRIBE must be allowed literally.
     pub(crate) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
         let allows = |known: &Bytes| if is_pattern { known == name } else { glob_matches(known, name) };

@@ -243,6 +243,11 @@ impl User {
             || self.all_selectors().any(|selector| selector.reads_all_keys() && selector.check(spec, args).is_ok())
     }
 
+    /// Whether it may run this request and SET all keys, whatever their names.
+    pub fn may_write_all(&self, spec: &CommandSpec, args: &[Bytes]) -> bool {
+        self.all_selectors().any(|selector| selector.writes_all_keys() && selector.check(spec, args).is_ok())
+    }
+
     /// Whether it may listen to a channel, or to a pattern of channels.
     pub fn may_listen(&self, name: &[u8], is_pattern: bool) -> bool {
         self.all_selectors().any(|selector| selector.allows_channel(name, is_pattern))

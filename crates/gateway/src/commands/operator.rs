@@ -39,6 +39,14 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
         b"TRANSFER-LEADER" => request.hand_over = Some(decode(&args[2])?),
         _ => return fail(SYNTAX),
     }
+    if describe_change(&request).is_some() && !session.user().may_write_all(spec, args) {
+        return fail("NOPERM a change of the cluster takes a user that may write all keys (~* +set)");
+    }
+    if session.user().takes_any_password() && request.invite.as_ref().is_some_and(|invite| !invite.token.is_empty()) {
+        return fail(
+            "NOPERM an invited node gets the cluster's secret: give this user a password, or use --cluster-secret-file",
+        );
+    }
     Ok(request)
 }
 
