@@ -8,9 +8,9 @@ pub(crate) const REPLIES_TOO_LARGE: &str = "the replies of the transaction are t
 /// For a writing command or transaction that reads more than is allowed.
 pub(crate) const READS_TOO_MUCH: &str = "a command or transaction that writes may not read so much";
 
-/// For work whose records of remote ranges do not fit into memory.
+/// For work whose records of remote ranges cannot be spilled: the file is at its limit, or cannot be created or written.
 pub(crate) const FETCHES_TOO_MUCH: &str =
-    "the disk of this node has no room for what the command or transaction reads from other nodes";
+    "this node cannot keep in a temporary file what the command or transaction reads from other nodes";
 
 /// For a script that does not end.
 pub(crate) const RUNS_TOO_LONG: &str = "the script runs too long";

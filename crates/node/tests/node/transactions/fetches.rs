@@ -264,7 +264,7 @@ fn work_may_fetch_more_than_fits_into_memory_but_not_more_than_fits_on_the_disk(
     (0..32).for_each(|number| assert_eq!(run(cluster, 1, &format!("COPY a a{number}")), ":1"));
     let script =
         |last| format!("EVAL local\ts=0\tfor\ti=0,{last}\tdo\ts=s+redis.call('bitcount','a'..i)end\treturn(s) 2 a z");
-    assert!(run(cluster, 3, &script(31)).contains("the disk of this node has no room"));
+    assert!(run(cluster, 3, &script(31)).contains("this node cannot keep in a temporary file"));
     assert_eq!(run(cluster, 3, &script(8)), ":108000000");
 }
 
