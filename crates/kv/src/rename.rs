@@ -10,15 +10,15 @@ use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::{Kind, key};
 
-use crate::change::Change;
+use crate::collection::records::Records;
 use crate::errors;
 use crate::evaluation::{Command, Evaluation, Slot};
 use crate::number::parse_int;
 use crate::stop::Stop;
-use crate::value::chunk_bits;
+use crate::value::{Record, chunk_bits};
 use crate::walk::walk;
 
-/// SWAPDB rewrites both databases in one log entry. These limits are for both together.
+/// SWAPDB rewrites both databases in one write, which is built in memory. These limits are for both together.
 const SWAPPED_KEYS_MAX: u64 = 50_000;
 const SWAPPED_BYTES_MAX: usize = 32 << 20;
 const SWAP_TOO_LARGE: &str = "ERR SWAPDB rewrites both databases, which may have 50000 keys and 32 MiB together; let the clients \
@@ -130,18 +130,36 @@ pub(crate) fn swapdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
         })?;
     }
     for name in names {
-        let earlier = evaluation.changes.len();
         // A command does not see its own changes, so the second direction still reads the old value.
         for (from, to) in [(one, other), (other, one)] {
             let (from, to) = (evaluation.open_in(from, &name)?, evaluation.open_in(to, &name)?);
             match from.live() {
-                Some(_) => transfer(evaluation, &from, to)?,
+                Some(record) => {
+                    measure(evaluation, record, &mut take)?;
+                    transfer(evaluation, &from, to)?;
+                }
                 None => evaluation.remove(&to),
             }
         }
-        take(evaluation.changes[earlier..].iter().map(Change::bytes_len).sum())?;
     }
     Ok(Reply::OK)
+}
+
+/// Gives `take` the sizes of a value's records, until it refuses one. Nothing is copied.
+fn measure(
+    evaluation: &Evaluation<'_>,
+    record: &Record,
+    take: &mut impl FnMut(usize) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    let key_bytes = record.data_key().len();
+    take(key_bytes + record.len())?;
+    let Some(generation) = record.head.generation.filter(|_| record.head.kind != Kind::String) else { return Ok(()) };
+    let mut taken = Ok(());
+    Records::new(evaluation.view, record.data_key(), generation).each(&mut |rest, stored| {
+        taken = take(key_bytes + rest.len() + stored.len());
+        if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    taken
 }
 
 /// Copies the value and expiry of `from` to `to`.

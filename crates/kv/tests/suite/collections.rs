@@ -356,5 +356,8 @@ fn swapdb_exchanges_keys_of_all_types_or_nothing() {
     assert_eq!(all(&mut store), before);
     store.run(&["set".into(), "long".into(), vec![1; 32 << 20].into()]);
     assert!(run(&mut store, "swapdb 0 1").contains("SWAPDB rewrites"));
+    store.run(&["set".into(), "long".into(), vec![1; 31 << 20].into()]);
+    store.run(&["hset".into(), "wide".into(), "field".into(), vec![1; 1 << 20].into()]);
+    assert!(run(&mut store, "swapdb 0 1").contains("SWAPDB rewrites"));
     assert_eq!(all(&mut store), before);
 }
