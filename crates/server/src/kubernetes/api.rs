@@ -75,7 +75,7 @@ impl Api {
     pub(super) fn replicas(&self) -> Result<usize, ApiError> {
         let namespace = self.get(&format!("/api/v1/namespaces/{}", self.namespace))?;
         let set = self.get(&format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", self.namespace, self.set))?;
-        if [&namespace, &set].iter().any(|object| object["metadata"]["deletionTimestamp"].is_string()) {
+        if namespace["metadata"]["deletionTimestamp"].is_string() || is_deleted_with_pods(&set["metadata"]) {
             return Ok(0);
         }
         let replicas = set["spec"]["replicas"].as_u64().context("the StatefulSet has no replicas");
@@ -144,6 +144,12 @@ impl Api {
         let bytes = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec()?;
         Ok((answer.status().as_u16(), serde_json::from_slice(&bytes)?))
     }
+}
+
+/// `kubectl delete --cascade=orphan` leaves the pods running.
+fn is_deleted_with_pods(metadata: &Value) -> bool {
+    let keeps_pods = metadata["finalizers"].as_array().is_some_and(|all| all.contains(&json!("orphan")));
+    metadata["deletionTimestamp"].is_string() && !keeps_pods
 }
 
 fn account_file(name: &str) -> anyhow::Result<String> {

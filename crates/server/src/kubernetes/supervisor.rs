@@ -118,8 +118,12 @@ impl Supervisor {
             return Ok("this node is no member yet");
         }
         let (replicas, own) = (self.api.replicas(), self.status(&self.admin.to_string()));
-        let is_gone = replicas.as_ref().is_err_and(|error| error.is_gone());
-        let is_isolated = self.isolated.note(!own.as_ref().is_ok_and(Status::knows_a_leader)) >= ISOLATED_AFTER;
+        // A StatefulSet may be deleted without its pods. While the others run, a drain must go on.
+        let can_drain = own.as_ref().is_ok_and(|own| own.is_leaving() && own.knows_a_leader());
+        let is_gone = !can_drain && replicas.as_ref().is_err_and(|error| error.is_gone());
+        // A running node that is slow to answer may still vote.
+        let lacks_leader = own.as_ref().map_or(self.mailbox.get().is_none(), |own| !own.knows_a_leader());
+        let is_isolated = self.isolated.note(lacks_leader) >= ISOLATED_AFTER;
         if self.uninstalled.note(is_gone) >= UNINSTALLED_AFTER || matches!(replicas, Ok(0)) {
             return Ok("the whole cluster stops");
         }
