@@ -130,7 +130,13 @@ impl ClusterConfig {
 }
 
 fn place(settings: &Settings) -> anyhow::Result<Vec<String>> {
-    let (labels, mut names) = (settings.place.clone().unwrap_or_default(), BTreeSet::new());
+    let (mut labels, mut names) = (settings.place.clone().unwrap_or_default(), BTreeSet::new());
+    if settings.stateful_set.is_some() {
+        // The name of a Kubernetes node may be longer than a label's value.
+        const HOST_BYTES_MAX: usize = "host=".len() + 63;
+        let hosts = labels.iter_mut().filter(|label| label.starts_with("host=") && label.is_ascii());
+        hosts.for_each(|label| label.truncate(HOST_BYTES_MAX));
+    }
     if labels.len() > LABELS_MAX {
         bail!("place has {} labels; it may have {LABELS_MAX}", labels.len());
     }

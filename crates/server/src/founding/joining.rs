@@ -93,7 +93,7 @@ pub fn join(
             _ => silence,
         });
         let answer = match answer {
-            Ok((_, refusal)) if refusal.node != 0 && config.pod.is_some() => {
+            Ok((_, refusal)) if !refusal.error.is_empty() && refusal.node != 0 && config.pod.is_some() => {
                 remove_former(&mut non_member, &peer, refusal.node)
             }
             answer => answer,

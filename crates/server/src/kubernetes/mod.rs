@@ -48,12 +48,15 @@ impl Pod {
     /// # Errors
     ///
     /// The directory belongs to another cluster or cannot be written, or the cluster refuses the node.
-    pub fn found(&self, dir: DataDir, config: &mut Config) -> anyhow::Result<(DataDir, Founded)> {
-        let (dir, founded) = start::become_member(&self.api, &self.config, dir, &config.cluster)?;
-        self.member.get_or_init(|| founded.identity);
+    pub fn found(&self, mut dir: DataDir, config: &mut Config) -> anyhow::Result<(DataDir, Founded)> {
+        // The zone comes first: a member that waits for it would be missed.
         if let Some(machine) = self.config.machine() {
+            // No other file precedes the directory's identity.
+            dir.node_or_new()?;
             config.cluster.place = start::place(&self.api, machine, &dir)?;
         }
+        let (dir, founded) = start::become_member(&self.api, &self.config, dir, &config.cluster)?;
+        self.member.get_or_init(|| founded.identity);
         Ok((dir, founded))
     }
 
