@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_acl::{USERS_MAX, User, Users, is_name};
-use dstore_resp::Reply;
+use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::library::{Table, key};
 
 use crate::change::Change;
@@ -16,6 +16,10 @@ use crate::users::{changes, read};
 
 /// The longest record of a user.
 const RECORD_BYTES_MAX: usize = 64 << 10;
+
+/// Commands that came with feature level 8, but that earlier versions accept in rules.
+const KNOWN_BY_NAME: [&str; 9] =
+    ["bgrewriteaof", "lastsave", "module", "replconf", "replicaof", "restore-asking", "slaveof", "swapdb", "waitaof"];
 
 /// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET, while a node lacks KV.USER CONFIG.
 pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -81,8 +85,24 @@ fn refuse(why: String) -> Stop {
     Stop::Reply(Reply::error(format!("ERR {why}")))
 }
 
+/// Whether a node below feature level 8 would drop this word of a user's record, and with it the whole selector.
+fn is_new_rule(word: &str) -> bool {
+    let Some(name) = word.strip_prefix(['+', '-']) else { return false };
+    let command = name.split_once('|').map_or(name, |(command, _)| command);
+    let is_new =
+        |name: &str| CommandSpec::lookup_full(name.as_bytes()).is_some_and(|spec| spec.id >= CommandId::WaitAof);
+    name == "@array" || (!KNOWN_BY_NAME.contains(&command) && (is_new(name) || is_new(command)))
+}
+
 fn put(evaluation: &mut Evaluation<'_>, user: &User) -> Result<(), Stop> {
     let record = user.record();
+    if !evaluation.context.state.features.has_redis_8 {
+        let text = String::from_utf8_lossy(&record);
+        let mut words = text.split_ascii_whitespace().map(|word| word.trim_end_matches(')'));
+        if let Some(rule) = words.find(|word| is_new_rule(word)) {
+            return Err(refuse(format!("the rule '{rule}' cannot be used until every node is upgraded")));
+        }
+    }
     if record.len() > RECORD_BYTES_MAX {
         return Err(refuse(format!("the rules of a user may have {RECORD_BYTES_MAX} bytes")));
     }

@@ -361,3 +361,20 @@ fn swapdb_exchanges_keys_of_all_types_or_nothing() {
     assert!(run(&mut store, "swapdb 0 1").contains("SWAPDB rewrites"));
     assert_eq!(all(&mut store), before);
 }
+
+#[test]
+fn rules_about_new_commands_wait_for_all_nodes() {
+    let mut store = store();
+    let refuses = |store: &mut Store, rule: &'static str| {
+        matches!(store.run(&["kv.user", "set", "", "ann", "+@all", rule].map(Into::into)), Reply::Error(_))
+    };
+    for has_redis_8 in [false, true] {
+        store.state.features.has_redis_8 = has_redis_8;
+        for rule in ["-get", "-replicaof", "-module|list", "~-delex"] {
+            assert!(!refuses(&mut store, rule), "{rule}");
+        }
+        for rule in ["-DELEX", "-@array", "-client|capa", "(~* +get +digest)", "(+delex|key)"] {
+            assert_eq!(refuses(&mut store, rule), !has_redis_8, "{rule}");
+        }
+    }
+}
