@@ -4,7 +4,7 @@
 //!  CLIENT LIST at A ──CLIENTS──> B, C ──their part──> A: the client is told all of it
 //! ```
 //!
-//! Nodes that do not answer are left out. Inside a transaction, which cannot wait, the replies cover this node only.
+//! Nodes that do not answer are left out, but fail a PAUSE or UNPAUSE. Inside a transaction, which cannot wait, the replies cover this node only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,20 +35,35 @@ pub(crate) struct Query {
     count: i64,
     /// The tokens of the calls in progress.
     calls: BTreeSet<u64>,
+    failed_calls: usize,
+    /// Whether PAUSE and UNPAUSE fail unless all nodes answer.
+    needs_all: bool,
 }
 
 impl Query {
     /// Begins with the answer of this node.
     fn new(command: &Command, here: ClientsTold) -> Query {
         let (command, is_plain) = (command.spec.id, command.args.len() == 3);
-        Query { command, is_plain, text: here.lines.into(), count: here.count, calls: BTreeSet::new() }
+        Query {
+            command,
+            is_plain,
+            text: here.lines.into(),
+            count: here.count,
+            calls: BTreeSet::new(),
+            failed_calls: 0,
+            needs_all: false,
+        }
     }
 
     fn reply(self) -> Reply {
+        let silent = self.failed_calls + self.calls.len();
         match self.command {
             CommandId::ClientList => Reply::Text(self.text.freeze()),
             CommandId::ClientKill if self.is_plain && self.count == 0 => Reply::error("ERR No such client"),
             CommandId::ClientKill if self.is_plain => Reply::OK,
+            CommandId::ClientPause | CommandId::ClientUnpause if self.needs_all && silent > 0 => {
+                Reply::error(format!("ERR {silent} of the nodes did not confirm; it is in effect at the others"))
+            }
             CommandId::ClientPause | CommandId::ClientUnpause => Reply::OK,
             CommandId::ScriptKill | CommandId::FunctionKill if self.count > 0 => Reply::OK,
             CommandId::ScriptKill | CommandId::FunctionKill => {
@@ -83,6 +98,11 @@ impl ClientQueries {
         None
     }
 
+    /// Makes this session's query fail if it is a PAUSE or UNPAUSE that some node does not confirm.
+    pub(crate) fn need_all(&mut self, id: SessionId) {
+        self.0.entry(id).and_modify(|query| query.needs_all = true);
+    }
+
     pub(crate) fn awaits(&self, token: u64) -> bool {
         !self.0.is_empty() && self.0.values().any(|query| query.calls.contains(&token))
     }
@@ -91,6 +111,7 @@ impl ClientQueries {
     pub(crate) fn handle_reply(&mut self, token: u64, result: Result<Bytes, Status>) -> Option<SessionId> {
         let (id, query) =
             self.0.iter_mut().find_map(|(id, query)| query.calls.remove(&token).then_some((*id, query)))?;
+        query.failed_calls += usize::from(result.is_err());
         let told = CLIENTS.decode_reply(result).unwrap_or_default();
         query.text.extend_from_slice(&told.lines);
         query.count += told.count;

@@ -88,6 +88,9 @@ impl Gateway {
                     None => self.sessions.block(id, Blocked::ClientQuery, now + ANSWER_WITHIN),
                     reply => return Ok(reply),
                 }
+                if !env.node.lacks_redis_8() {
+                    self.queries.need_all(id);
+                }
             }
             CommandId::Subscribe | CommandId::PSubscribe | CommandId::SSubscribe => {
                 self.pubsub.subscribe(id, name, &args[1..], &self.settings.limits().commands)?;
