@@ -17,6 +17,8 @@ pub struct ScriptOptions {
     pub shows_calls: bool,
     /// Whether the keys that it reads are wanted, for CLIENT TRACKING.
     pub tracks_reads: bool,
+    /// Whether that node answers questions at all. One of an older version does not.
+    pub takes_questions: bool,
     /// Whether it may ask another question.
     pub may_ask: bool,
     /// Its questions so far, with their answers.

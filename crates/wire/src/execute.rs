@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use dstore_kv::{Caller, ScriptCalls, Subscribers};
+use dstore_kv::{Caller, ScriptCalls, ScriptOptions, Subscribers};
 use dstore_raft::Time;
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply, encode, resolve};
 use prost::Message;
@@ -215,7 +215,9 @@ fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option
         // Other commands run on the client's own node.
         let is_for_range = spec.is_evaluated() || (is_block && publishes(spec));
         let caller = match has_caller(spec) {
-            true => Some(Caller::new(wire.options.unwrap_or_default().read()?, subscribers).into()),
+            true => Some(
+                Caller::new(wire.options.map_or(Some(ScriptOptions::default()), |it| it.read())?, subscribers).into(),
+            ),
             false => None,
         };
         is_for_range.then_some(Command { spec, args: wire.args, db: database(wire.db)?, user: wire.user, caller })

@@ -30,7 +30,7 @@ struct WireAnswer {
 
 impl WireOptions {
     pub(crate) fn new(
-        &ScriptOptions { shows_calls, tracks_reads, may_ask, ref answers }: &ScriptOptions,
+        &ScriptOptions { shows_calls, tracks_reads, may_ask, ref answers, .. }: &ScriptOptions,
     ) -> WireOptions {
         let answers = answers.iter().map(|(question, answer)| {
             let mut reply = Vec::new();
@@ -50,6 +50,7 @@ impl WireOptions {
         Some(ScriptOptions {
             shows_calls,
             tracks_reads,
+            takes_questions: true,
             may_ask,
             answers: answers.into_iter().map(read).collect::<Option<_>>()?,
         })

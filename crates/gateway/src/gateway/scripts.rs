@@ -28,7 +28,8 @@ impl Gateway {
     pub(super) fn caller(&self, id: SessionId, spec: &CommandSpec) -> Option<Arc<Caller>> {
         has_caller(spec).then(|| {
             let (shows_calls, tracks_reads) = (self.monitors.want(spec), self.tracking.caches_next(id));
-            let options = ScriptOptions { shows_calls, tracks_reads, may_ask: true, answers: Vec::new() };
+            let options =
+                ScriptOptions { shows_calls, tracks_reads, takes_questions: true, may_ask: true, answers: Vec::new() };
             Caller::new(options, self.subscribers()).into()
         })
     }

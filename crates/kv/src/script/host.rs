@@ -199,7 +199,9 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
 
     /// The answer of the client's node. Without one, the script ends with this question.
     fn ask(&mut self, args: &[Bytes]) -> Result<Reply, Halt> {
-        let Some(ScriptOptions { may_ask, answers, .. }) = self.options() else { return Ok(Reply::error(NOT_ALLOWED)) };
+        let Some(ScriptOptions { takes_questions: true, may_ask, answers, .. }) = self.options() else {
+            return Ok(Reply::error(NOT_ALLOWED));
+        };
         if let Some((_, answer)) = answers.iter().find(|(question, _)| question == args) {
             return Ok(answer.clone());
         } else if !may_ask || args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>() > QUESTION_BYTES_MAX
