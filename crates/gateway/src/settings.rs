@@ -120,7 +120,8 @@ impl Config {
             "save" => Some(save_points(value).map(|points| self.save = points)),
             "latency-tracking-info-percentiles" => Some(percentiles(value).map(|new| self.percentiles = new)),
             REQUEST_LIMIT => {
-                Some(NumberForm::Size(1 << 20).parse(value).map(|bytes| self.request_bytes_max = Some(bytes as usize)))
+                let bytes = NumberForm::Size(0).parse(value);
+                Some(bytes.map(|bytes| self.request_bytes_max = Some(bytes.max(1 << 20) as usize)))
             }
             _ => self.tuning.set(name, value),
         }

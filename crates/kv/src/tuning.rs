@@ -57,7 +57,7 @@ const ROWS: [Row; 14] = [
     row!("stream-node-max-bytes", "", stream_node_max_bytes, SIZE),
     row!("stream-idmp-duration", "", stream_idmp_duration_s, within(&IDMP_DURATIONS_S)),
     row!("stream-idmp-maxsize", "", stream_idmp_maxsize, within(&IDMP_SIZES)),
-    row!("maxmemory-samples", "", maxmemory_samples, NumberForm::Integer(1, 64)),
+    row!("maxmemory-samples", "", maxmemory_samples, NumberForm::Clamped(1, 64)),
 ];
 
 /// The values that were set; the others are as in [`Limits`].
@@ -104,6 +104,8 @@ fn position(name: &str) -> Option<usize> {
 pub enum NumberForm {
     /// An integer from the first bound to the second.
     Integer(i64, i64),
+    /// Any count. One outside of these bounds becomes the nearer bound.
+    Clamped(i64, i64),
     /// At least so many bytes, perhaps with a unit.
     Size(i64),
 }
@@ -118,6 +120,7 @@ impl NumberForm {
             NumberForm::Integer(least, most) => {
                 (parse_i64(value).ok_or("argument couldn't be parsed into an integer")?, least, most)
             }
+            NumberForm::Clamped(least, most) => (COUNT.parse(value)?.clamp(least, most), least, most),
             NumberForm::Size(least) => {
                 (parse_bytes(value).ok_or("argument must be a memory value")?.cast_signed(), least, i64::MAX)
             }

@@ -43,3 +43,17 @@ fn a_request_beyond_the_query_buffer_limit_is_refused() {
     let reply = driver.settle(client, &format!("SET k {}", "x".repeat(1 << 20)));
     assert!(reply.contains("client-query-buffer-limit") && driver.closed == [client], "{reply}");
 }
+
+#[test]
+fn values_that_an_earlier_release_accepted_are_clamped() {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    for (name, given, kept) in [
+        ("client-query-buffer-limit", "1kb", " 1048576"),
+        ("maxmemory-samples", "0", " 1"),
+        ("maxmemory-samples", "100", " 64"),
+    ] {
+        assert_eq!(driver.settle(client, &format!("CONFIG SET {name} {given}")), "+OK");
+        assert!(driver.settle(client, &format!("CONFIG GET {name}")).ends_with(kept), "{name} {given}");
+    }
+}
