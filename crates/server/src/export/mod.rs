@@ -23,6 +23,7 @@ use crate::cluster::access::ConnectArgs;
 use crate::cluster::link::Link;
 use crate::config::ByteSize;
 use crate::console::say;
+use crate::data_dir::sync_parent;
 use crate::progress::Line;
 use crate::restore::{Restored, Source};
 
@@ -118,6 +119,7 @@ impl Export {
         let written = write((&engine, last), format, &partial, &mut line).with_context(shown)?;
         drop(line);
         fs::rename(&partial, file).with_context(shown)?;
+        sync_parent(file).with_context(shown)?;
         let origin = if backups.is_some() { &choice.name } else { "the cluster" };
         say(&format!(
             "{} of {origin}: {} keys, as of {} UTC\n",
