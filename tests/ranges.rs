@@ -177,7 +177,7 @@ fn changes_need_rights_consent_and_a_key_that_can_be_a_cut() {
         redis::cmd("KV.SHARDING").arg(words).exec(&mut connect(node)).unwrap_err();
     }
 
-    query::<()>(node, "ACL SETUSER operator on >secret ~* +kv.sharding");
+    query::<()>(node, "ACL SETUSER operator on >secret ~* +set +kv.sharding");
     query::<()>(node, "ACL SETUSER tenant on >secret ~app:* +@all");
     query::<()>(node, "ACL SETUSER application on >secret ~* +@all -@admin");
     query::<()>(node, "ACL SETUSER default resetpass >other");

@@ -35,6 +35,9 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
         (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, cut(db, name)?, plan),
         _ => return fail(SYNTAX),
     };
+    if !session.user().may_write_all(spec, args) {
+        return fail("NOPERM a change of ranges takes a user that may write all keys (~* +set)");
+    }
     let plan = match plan {
         [] => 0,
         [plan] => parse_i64(plan).and_then(|plan| plan.try_into().ok()).map_or_else(|| fail(NOT_AN_INTEGER), Ok)?,
