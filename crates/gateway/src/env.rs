@@ -178,6 +178,8 @@ pub struct ServerInfo {
     pub version: &'static str,
     /// Settings for CONFIG GET, under Redis's names if they mean the same.
     pub settings: Vec<(&'static str, String)>,
+    /// The number of I/O threads.
+    pub io_threads: usize,
     /// Maximum number of connected clients.
     pub clients_max: usize,
     /// The address that clients connect to, `ip:port`; empty until it is known.

@@ -68,7 +68,9 @@ impl Server {
         let Endpoint { address, login, has_tls, database } = url.parse().context(FORM)?;
         let has_tls = has_tls.context(FORM)?;
         if login.password.is_some() {
-            bail!("other users of this machine can read a password on the command line: use --source-password-file");
+            bail!(
+                "nothing was imported: other users of this machine can read a password on the command line: use --source-password-file"
+            );
         }
         if database.is_some() {
             bail!("{FORM}; all its databases are copied");

@@ -478,6 +478,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
             ("tls-port", port(tls.and_then(|tls| tls.listen))),
         ],
         clients_max: config.clients_max,
+        io_threads: config.io_threads,
         client_address: String::new(),
         tls_beside_plain: None,
         is_behind_proxy: config.behind_proxy,

@@ -14,3 +14,6 @@ data:
 {{- else if .Values.auth.password }}
 {{- fail "auth.password and auth.existingSecret contradict each other" }}
 {{- end }}
+{{- if hasKey .Values.settings "requirepass" }}
+{{- fail "settings are stored in a ConfigMap: give the password in auth.password or auth.existingSecret" }}
+{{- end }}

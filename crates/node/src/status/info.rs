@@ -267,7 +267,7 @@ fn server_lines(info: &Info<'_>) -> Vec<String> {
         format!("lru_clock:{}", (now.wall_us / 1_000_000) & 0xff_ffff),
         "executable:".to_owned(),
         "config_file:".to_owned(),
-        "io_threads_active:0".to_owned(),
+        format!("io_threads_active:{}", u8::from(facts.io_threads > 0)),
     ];
     lines.extend(facts.listeners.iter().enumerate().map(|(place, (name, address))| {
         format!("listener{place}:name={name},bind={},port={}", address.ip(), address.port())

@@ -80,7 +80,11 @@ impl ClusterStatus {
         loop {
             let survey = survey::gather(addresses, credentials);
             if survey.nodes.is_empty() {
-                bail!("no node answers; name one with --connect HOST:PORT: {}", survey.silent.join("; "));
+                let why = survey.silent.join("; ");
+                if ["WRONGPASS", "NOAUTH", "NOPERM"].iter().any(|code| why.contains(code)) {
+                    bail!("no node lets this user in: {why}");
+                }
+                bail!("no node answers; name one with --connect HOST:PORT: {why}");
             }
             let status = judge(&survey.nodes);
             // With cuts, leaders move by themselves, and may have done so between the answers of two nodes.

@@ -22,10 +22,20 @@ const PASSWORD_FILE: &str = "/etc/dstore/password";
 const TYPICAL: &str = "bind port dir save appendonly maxmemory maxmemory-policy requirepass daemonize include protected-mode \
     tls-port loglevel replicaof cluster-enabled aclfile sentinel";
 
-/// Settings that keep their names, and are set in the running cluster.
-const BY_CONFIG_SET: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default timeout slowlog-log-slower-than \
-    slowlog-max-len latency-monitor-threshold acllog-max-len maxmemory-samples stream-node-max-entries stream-node-max-bytes \
-    stream-idmp-duration stream-idmp-maxsize";
+/// Settings that keep their names and are set in the running cluster, each group with its heading.
+const BY_CONFIG_SET: [(&str, &str); 2] = [
+    (
+        "Run these once the cluster serves, after any import:",
+        "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default maxmemory-samples stream-node-max-entries \
+        stream-node-max-bytes stream-idmp-duration stream-idmp-maxsize hash-max-listpack-entries hash-max-listpack-value \
+        set-max-intset-entries set-max-listpack-entries set-max-listpack-value zset-max-listpack-entries \
+        zset-max-listpack-value list-max-listpack-size hll-sparse-max-bytes",
+    ),
+    (
+        "These hold for one node, until it restarts:",
+        "timeout slowlog-log-slower-than slowlog-max-len latency-monitor-threshold acllog-max-len",
+    ),
+];
 
 /// Directives, and what takes their place.
 const ADVICE: [(&str, &str); 10] = [
@@ -237,9 +247,11 @@ impl RedisConf {
             let found = Vec::from_iter(names.split(' ').filter(|name| !matches!(&*self.take_word(name), "" | "no")));
             self.notes.extend((!found.is_empty()).then(|| format!("{}: {advice}", found.join(", "))));
         }
-        let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.take(name)?));
-        let commands = BY_CONFIG_SET.split(' ').filter_map(command).collect();
-        self.note_list("Run these once the cluster serves:", commands);
+        for (title, names) in BY_CONFIG_SET {
+            let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.take(name)?));
+            let commands = names.split(' ').filter_map(command).collect();
+            self.note_list(title, commands);
+        }
         let names = Vec::from_iter(self.directives.keys().map(String::as_str));
         let lines = names.chunks(NAMES_PER_LINE).map(|names| format!("  {}", names.join(" "))).collect();
         self.note_list("Left out:", lines);
