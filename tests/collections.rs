@@ -1,11 +1,10 @@
-//! Hashes, lists, sets and sorted sets at a real cluster, beside a real Valkey: the same random requests get the same answers, whichever node
+//! Hashes, lists, sets and sorted sets at a real cluster, beside a real Redis: the same random requests get the same answers, whichever node
 //! takes them, and though leaders die in between.
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 
 use bytes::Bytes;
 use dstore_testkit::answer::Answer;
@@ -13,7 +12,7 @@ use dstore_testkit::client::pack;
 use dstore_testkit::cluster::Plan;
 use dstore_testkit::collections::{Collections, KEYS, without_chance};
 use dstore_testkit::process::{PATIENCE, start_redis_like};
-use dstore_testkit::python::valkey_server;
+use dstore_testkit::python::oracle;
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
@@ -51,12 +50,11 @@ fn looks() -> Vec<Vec<Bytes>> {
 }
 
 #[test]
-fn a_cluster_answers_about_collections_as_valkey_does_though_its_leaders_die() {
+fn a_cluster_answers_about_collections_as_redis_does_though_its_leaders_die() {
     let scratch = Scratch::new("collections");
-    let requirements = Path::new(env!("CARGO_MANIFEST_DIR")).join("requirements.txt");
-    let valkey = start_redis_like(&valkey_server(&requirements), &scratch, scratch.path(), &["--save", ""]);
+    let redis = start_redis_like(&oracle(), &scratch, scratch.path(), &["--save", ""]);
     let mut cluster = Plan::new("collections-nodes").start();
-    let mut theirs = Wire::open(valkey.address());
+    let mut theirs = Wire::open(redis.address());
     for round in 0..LEADERS {
         let leader = cluster.leader();
         let members = if round % 2 == 0 { 30 } else { 2_000 };
