@@ -16,7 +16,7 @@ use crate::env::Traffic;
 use crate::session::{Session, Sessions};
 use crate::stats::{ReadCounts, Stats};
 
-/// See the [module](self).
+/// Lets an I/O thread answer the simple reads of a session.
 #[derive(Debug)]
 pub struct Permit {
     session: SessionId,

@@ -23,7 +23,7 @@ const READ_BYTES_MAX: u64 = 128 << 10;
 /// The longest request, for the same reason.
 const ARGS_MAX: usize = 256;
 
-/// See the [module](self).
+/// Answers simple reads on an I/O thread.
 pub struct LeaseReader<E> {
     engine: Cached<E>,
     leases: Arc<Leases>,
