@@ -188,6 +188,35 @@ fn a_node_without_a_replica_invalidates_keys_and_after_a_gap_everything() {
     assert_eq!(cluster.take_replies(4), [">2 $10 invalidate _"]);
 }
 
+#[cfg(feature = "planted")]
+#[test]
+fn a_lost_invalidation_empties_the_cache_whether_its_leader_stays_or_dies() {
+    use dstore_node::Planted::{IgnoreInvalidationGap, KeepCachesAtNewLeader};
+
+    let is_told = |dies: bool, bug: Option<_>| {
+        let mut cluster = four_nodes();
+        bug.into_iter().for_each(|bug| cluster.machine(4).node.plant(bug));
+        // Node 4 has the library, and would notice the death of its leader by itself.
+        cluster.until("leaders are spread", |it| RANGES.iter().any(|range| it.leader(*range) != it.leader(RangeId(2))));
+        cluster.pass(1500);
+        let leaders = RANGES.map(|range| cluster.leader(range).unwrap());
+        let at = leaders.iter().position(|node| Some(*node) != cluster.leader(RangeId(2))).unwrap();
+        let (client, key) = (cluster.connect(4), ["a", "k", "z"][at]);
+        for line in ["HELLO 3", "CLIENT TRACKING ON", &format!("GET {key}")] {
+            cluster.request(4, client, line);
+        }
+        cluster.withholds = |_, _, method, _| method == INVALIDATION.number;
+        assert_eq!(ask(&mut cluster, leaders[at], &format!("SET {key} 2")), "+OK");
+        cluster.withholds = |_, _, _, _| false;
+        cluster.machine(leaders[at]).away = dies;
+        cluster.pass(250);
+        cluster.take_replies(4).iter().any(|message| message == ">2 $10 invalidate _")
+    };
+    for (dies, bug) in [(false, IgnoreInvalidationGap), (true, KeepCachesAtNewLeader)] {
+        assert_eq!([is_told(dies, None), is_told(dies, Some(bug))], [true, false], "{bug:?}");
+    }
+}
+
 #[test]
 fn info_counts_the_expiring_keys_of_other_nodes_and_answers_without_them() {
     let mut cluster = four_nodes();
