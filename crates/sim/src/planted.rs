@@ -5,14 +5,15 @@ use std::fmt;
 use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
-/// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/transactions/` catch them instead.
-const SCRIPTED: [CoreBug; 6] = [
+/// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/` catch them instead.
+const SCRIPTED: [CoreBug; 7] = [
     CoreBug::NotLeaderCountsAsNo,
     CoreBug::ForgetBeforeCoordinator,
     CoreBug::ValidatePastPrepared,
     CoreBug::HistoryFromZero,
     CoreBug::KeepLeftStamp,
     CoreBug::FetchPastSpan,
+    CoreBug::KeepCachesAtNewLeader,
 ];
 
 /// A planted bug of every node.
