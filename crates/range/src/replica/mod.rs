@@ -393,7 +393,7 @@ impl<E: Engine> Replica<E> {
 
     /// See [`StateMachine::apply`].
     pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>, size: &mut Option<Size>) -> Result<(), NodeError> {
-        let keeps_lease = planted!(self, ThreadSeesHalfEntry) || planted!(self, ThreadKeepsLease);
+        let keeps_lease = [planted!(self, ThreadSeesHalfEntry), planted!(self, ThreadKeepsLease)].contains(&true);
         if self.state.is_behind() && !keeps_lease {
             self.withdraw_lease();
         }
