@@ -415,6 +415,11 @@ impl Gateway {
         self.sessions.get(id).is_some_and(|session| !session.is_reading())
     }
 
+    /// Whether CLIENT PAUSE is in force, which promises that the data does not change.
+    pub fn are_writes_paused(&self, now: Now) -> bool {
+        self.sessions.are_writes_paused(now.mono)
+    }
+
     /// Whether the client asked to be evicted last when clients use too much memory.
     pub fn goes_last(&self, id: SessionId) -> bool {
         self.sessions.get(id).is_some_and(|session| session.client.no_evict)

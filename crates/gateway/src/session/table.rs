@@ -234,6 +234,10 @@ impl Sessions {
         self.pause = Some(Pause { writes_only: writes_only && old.writes_only, until: old.until.max(now + length) });
     }
 
+    pub(crate) fn are_writes_paused(&self, now: Time) -> bool {
+        self.pause.is_some_and(|pause| pause.until > now)
+    }
+
     pub(crate) fn are_reads_paused(&self, now: Time) -> bool {
         self.pause.is_some_and(|pause| pause.until > now && !pause.writes_only)
     }

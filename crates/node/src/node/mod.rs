@@ -402,11 +402,11 @@ impl<E: Engine> Node<E> {
     /// Runs everything that is due. The caller then calls [`Node::end_turn`].
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
-        let is_congested = self.are_leaders_congested();
+        let holds_sweeps = self.are_leaders_congested() || self.gateway.are_writes_paused(now);
         self.ranges.catch_up()?;
         for range in self.ranges.due(now.mono) {
             if let Some(replica) = self.ranges.get_mut(range) {
-                replica.handle_timeout(now, is_congested)?;
+                replica.handle_timeout(now, holds_sweeps)?;
             }
             self.drain_range(now, range);
         }

@@ -95,6 +95,18 @@ fn a_pause_of_writes_holds_at_all_nodes_what_redis_holds() {
 }
 
 #[test]
+fn expired_keys_are_hidden_during_a_pause_and_removed_after_it() {
+    let (mut cluster, [leader, node, _]) = start();
+    assert_eq!(ask(&mut cluster, node, "SET k v PX 2000|CLIENT PAUSE 100000 WRITE"), "+OK");
+    cluster.pass(3000);
+    assert_eq!(ask(&mut cluster, node, "GET k"), "$-1");
+    assert!(ask(&mut cluster, leader, "INFO stats").contains("expired_keys:0"));
+    assert_eq!(ask(&mut cluster, node, "CLIENT UNPAUSE"), "+OK");
+    cluster.pass(300);
+    assert!(ask(&mut cluster, leader, "INFO stats").contains("expired_keys:1"));
+}
+
+#[test]
 fn a_follower_knows_the_replicas_and_the_size_that_the_leader_knows() {
     let (mut cluster, [leader, node, other]) = start();
     assert_eq!(ask(&mut cluster, node, "CONFIG SET maxmemory 1gb|SET k 1|WAIT 2 0"), ":2");

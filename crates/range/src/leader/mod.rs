@@ -264,18 +264,18 @@ impl Leader {
         self.blocked.deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Sweeps and evicts, unless the node is overloaded or a long write has locks; and answers blocked clients whose timeout has ended.
+    /// Sweeps and evicts, unless the node holds that back or a long write has locks; and answers blocked clients whose timeout has ended.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Now,
-        is_congested: bool,
+        holds_sweeps: bool,
         replica: &mut Replica<impl Engine>,
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) -> Result<(), NodeError> {
         replica.raft_mut().set_log_cache_bytes_max(executor.pool().log_cache.share_bytes());
         self.end_overdue(now.mono, executor.settings().limits.election_timeout, scheduler);
-        let is_held_up = is_congested || replica.state().is_behind() || self.locks.has_long_write();
+        let is_held_up = holds_sweeps || replica.state().is_behind() || self.locks.has_long_write();
         if !replica.is_system()
             && self.sweeper.is_due(now.mono)
             && !is_held_up

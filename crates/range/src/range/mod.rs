@@ -93,12 +93,12 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn handle_timeout(&mut self, now: Now, is_congested: bool) -> Result<(), NodeError> {
+    pub fn handle_timeout(&mut self, now: Now, holds_sweeps: bool) -> Result<(), NodeError> {
         if self.replica.raft().deadline() <= now.mono {
             self.replica.raft_mut().tick(now.mono);
         }
         if let Some(leader) = serving(&mut self.leader, &self.replica) {
-            leader.handle_timeout(now, is_congested, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
+            leader.handle_timeout(now, holds_sweeps, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
         }
         self.long_reads.cancel_overdue(now.mono, &mut self.scheduler);
         Ok(())
