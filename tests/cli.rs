@@ -37,6 +37,19 @@ fn help_and_version_are_told() {
 }
 
 #[test]
+fn a_url_in_the_wrong_place_is_repeated_without_its_password() {
+    let url = "redis://app:hunter2@redis.invalid";
+    for (arguments, code) in
+        [(["export", url, "dump.rdb"], 2), (["cluster", "status", url], 2), (["start", "--config", url], 1)]
+    {
+        let output = run_to_end(Command::new(dstore_program()).args(arguments), b"");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(stderr.contains("redis://***@redis.invalid") && !stderr.contains("hunter2"), "{stderr}");
+        assert_eq!(output.status.code(), Some(code), "{stderr}");
+    }
+}
+
+#[test]
 fn a_data_directory_in_use_is_refused_and_its_user_is_not_disturbed() {
     let scratch = Scratch::new("cli");
     let data = scratch.directory("data");

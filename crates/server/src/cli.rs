@@ -241,7 +241,7 @@ struct Demo {
 /// The node could not start, or it stopped without being asked to.
 pub fn main() -> anyhow::Result<ExitCode> {
     private::keep_to_ourselves();
-    match Cli::parse().command {
+    match Cli::try_parse().unwrap_or_else(|error| refuse(&error)).command {
         Command::Start(start) => start.run().map(|()| ExitCode::SUCCESS),
         Command::Demo(demo) => demo.run().map(|()| ExitCode::SUCCESS),
         Command::Import(import) => import.run(),
@@ -262,6 +262,16 @@ pub fn main() -> anyhow::Result<ExitCode> {
         Command::Cluster { command } => command.run(),
         Command::Debug { command } => command.run(),
     }
+}
+
+/// Ends with the parser's message, which may be the help.
+fn refuse(error: &clap::Error) -> ! {
+    let text = error.to_string();
+    let hidden = private::without_logins(&text);
+    if hidden == text || !error.use_stderr() {
+        error.exit();
+    }
+    clap::Error::raw(error.kind(), hidden.trim_start_matches("error: ")).exit()
 }
 
 fn describe(form: Form, directory: Option<PathBuf>) -> anyhow::Result<()> {

@@ -82,7 +82,7 @@ fn main() -> ExitCode {
         Err(error) => {
             let code = error.chain().find_map(exit_code).unwrap_or(EXIT_REFUSED);
             console::flush_lines();
-            complain(&one_line(&error));
+            complain(&private::without_logins(&one_line(&error)));
             end(code)
         }
     }

@@ -128,6 +128,17 @@ fn passwords_in(arguments: &[u8]) -> Vec<(usize, usize)> {
     spots
 }
 
+/// The text without the logins of the URLs on the command line. Errors repeat arguments, and end up in logs.
+pub fn without_logins(text: &str) -> String {
+    std::env::args_os().fold(text.to_owned(), |text, argument| {
+        let argument = argument.to_string_lossy();
+        match login_in(argument.as_bytes()) {
+            Some((start, length)) => text.replace(&format!("://{}@", &argument[start..start + length]), "://***@"),
+            None => text,
+        }
+    })
+}
+
 /// The offset and length of all from the first user of a list of URLs to the last password.
 fn login_in(argument: &[u8]) -> Option<(usize, usize)> {
     let start = argument.windows(3).position(|window| window == b"://")? + 3;
