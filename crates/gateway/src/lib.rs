@@ -52,7 +52,7 @@ pub use auth::{Attempt, LogIn, Viewer};
 pub use commands::connection::REDIS_VERSION;
 pub use env::{ClientCounts, ClientStats, ClusterNode, Env, LocalNode, Replication, ServerInfo, Traffic};
 pub use gateway::{Gateway, GatewayParts};
-pub use output::{BackupStep, Notice, Output, Sharding};
+pub use output::{BackupStep, Notice, OperatorRequest, Output};
 pub use permits::{Permit, ThreadGate};
 pub use router::Route;
 pub use session::ClientAddress;

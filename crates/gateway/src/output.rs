@@ -71,8 +71,8 @@ pub enum Output {
         /// The step.
         step: BackupStep,
     },
-    /// Carry out an operator's request, and pass the reply to [`Gateway::sharded`](crate::Gateway::sharded).
-    Shard(SessionId, Sharding),
+    /// Carry out an operator's request, and pass the reply to [`Gateway::answer_operator`](crate::Gateway::answer_operator).
+    Operator(SessionId, OperatorRequest),
     /// Pass a notice to a range on this node.
     Notice(RangeId, Notice),
     /// Limits of single commands have changed.
@@ -113,9 +113,9 @@ pub enum BackupStep {
     End,
 }
 
-/// An operator's request about ranges.
+/// An operator's request about ranges or nodes.
 #[derive(Debug)]
-pub enum Sharding {
+pub enum OperatorRequest {
     /// List them.
     List,
     /// Change them, or ask how far a change is.

@@ -36,7 +36,9 @@ fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), St
     let checked = Shared::default().set(&name, value);
     checked.ok_or_else(|| Stop::error("ERR this is no setting of the whole cluster"))?.map_err(refuse)?;
     let has_new_events = name == "notify-keyspace-events" && Events::needs_redis_8(value);
-    if !evaluation.context.state.features.has_redis_8 && (has_new_events || !Shared::NAMES.contains(&name.as_str())) {
+    if !evaluation.context.state.features.has_redis_8
+        && (has_new_events || !Shared::NAMES_OF_ALL_RELEASES.contains(&name.as_str()))
+    {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
     let key = key(Table::Settings, Tuning::name_of(&name).unwrap_or(&name).as_bytes());

@@ -37,7 +37,8 @@ pub struct Shared {
 
 impl Shared {
     /// The settings that nodes of all releases know, by their names in Redis.
-    pub const NAMES: [&str; 4] = ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
+    pub const NAMES_OF_ALL_RELEASES: [&str; 4] =
+        ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
 
     /// The record of [`Shared::has_removed_password`].
     pub(crate) const REMOVED_PASSWORD: &str = "removed-password";
@@ -48,7 +49,7 @@ impl Shared {
     /// If the view fails.
     pub fn read(before: &Shared, view: &dyn View) -> Result<Shared, ViewError> {
         let mut shared = Shared::default();
-        for name in Shared::NAMES.into_iter().chain(Tuning::names()).chain(["protected-mode"]) {
+        for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(["protected-mode"]) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
                 let _ = shared.set(name, &value);
@@ -112,7 +113,7 @@ impl Shared {
         }
     }
 
-    /// The settings of [`Shared::NAMES`] with their values, for CONFIG GET.
+    /// The settings of [`Shared::NAMES_OF_ALL_RELEASES`] with their values, for CONFIG GET.
     pub fn list(&self) -> [(&'static str, String); 4] {
         [
             ("notify-keyspace-events", self.events.text()),

@@ -24,7 +24,7 @@
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
 //! | `backups`, `backup_pieces`, `answers` | frozen data and large answers, until they are fetched |
-//! | `sharding` | clients' requests to list, split and merge, while another node answers them |
+//! | `operator_calls` | operators' requests about ranges and nodes, while another node answers them |
 //! | `status` | nothing: it reads the others, for INFO, metrics and the console |
 //!
 //! Read [`Node::end_turn`] first.
@@ -51,9 +51,9 @@ pub mod marks;
 mod metadata;
 mod node;
 pub mod offline;
+mod operator_calls;
 mod output;
 mod ranges;
-mod sharding;
 mod status;
 mod transactions;
 

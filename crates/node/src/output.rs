@@ -149,7 +149,7 @@ pub(crate) type Outbox = VecDeque<Output>;
 pub(crate) enum Caller {
     Gateway(u64),
     Membership(u64),
-    Sharding(u64),
+    Operator(u64),
     Backup(u64),
 }
 
@@ -158,7 +158,7 @@ impl Caller {
         match self {
             Caller::Gateway(call) => call * 4,
             Caller::Membership(call) => call * 4 + 1,
-            Caller::Sharding(call) => call * 4 + 2,
+            Caller::Operator(call) => call * 4 + 2,
             Caller::Backup(call) => call * 4 + 3,
         }
     }
@@ -167,7 +167,7 @@ impl Caller {
         match token % 4 {
             0 => Caller::Gateway(token / 4),
             1 => Caller::Membership(token / 4),
-            2 => Caller::Sharding(token / 4),
+            2 => Caller::Operator(token / 4),
             _ => Caller::Backup(token / 4),
         }
     }

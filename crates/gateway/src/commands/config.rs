@@ -63,7 +63,7 @@ pub(crate) fn set(
         named.push((name, current));
     }
     for (pair, (name, current)) in pairs.chunks_exact(2).zip(named) {
-        let is_shared = !env.node.lacks_redis_8() || Shared::NAMES.contains(&name.as_str());
+        let is_shared = !env.node.lacks_redis_8() || Shared::NAMES_OF_ALL_RELEASES.contains(&name.as_str());
         if let Some(checked) = shared.set(&name, &pair[1]).filter(|_| is_shared) {
             checked.map_err(|why| failed(&name, &why))?;
             stored.push((name, pair[1].clone()));

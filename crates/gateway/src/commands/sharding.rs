@@ -16,7 +16,7 @@ use dstore_wire::Command;
 use dstore_wire::plan::{Reshape, ReshapeKind};
 
 use super::connection::database;
-use crate::output::Sharding;
+use crate::output::OperatorRequest;
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail};
 use crate::session::Session;
 
@@ -24,12 +24,12 @@ use crate::session::Session;
 const CUT_BYTES_MAX: usize = 1024;
 
 /// Checks the command and the user's rights.
-pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> OrError<Sharding> {
+pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> OrError<OperatorRequest> {
     if !session.user().may_read_all(spec, args) {
         return fail("NOPERM ranges are bounded by keys, and this user may not read all of them");
     }
     let (kind, cut, plan) = match (args[1].to_ascii_uppercase().as_slice(), &args[2..]) {
-        (b"RANGES", []) => return Ok(Sharding::List),
+        (b"RANGES", []) => return Ok(OperatorRequest::List),
         (b"ENABLE", []) => (ReshapeKind::Allow, Bytes::new(), &[][..]),
         (b"SPLIT", [db, name, plan @ ..]) => (ReshapeKind::Split, cut(db, name)?, plan),
         (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, cut(db, name)?, plan),
@@ -43,7 +43,7 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
         [plan] => parse_i64(plan).and_then(|plan| plan.try_into().ok()).map_or_else(|| fail(NOT_AN_INTEGER), Ok)?,
         _ => return fail(SYNTAX),
     };
-    Ok(Sharding::Reshape(Box::new(Reshape { kind: kind.into(), cut, plan })))
+    Ok(OperatorRequest::Reshape(Box::new(Reshape { kind: kind.into(), cut, plan })))
 }
 
 fn cut(db: &[u8], name: &[u8]) -> OrError<Bytes> {

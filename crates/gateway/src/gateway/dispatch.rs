@@ -17,7 +17,7 @@ use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
 use crate::commands::{client, cluster, config, connection, discovery, operator, script_kill, server, sharding};
 use crate::env::{ClientStats, Env};
-use crate::output::{Output, Sharding};
+use crate::output::{OperatorRequest, Output};
 use crate::pubsub::{ACK_TIMEOUT, Topic};
 use crate::reply::{OrError, either, error_text, fail, joined};
 use crate::router::leader_publishes_for;
@@ -105,14 +105,14 @@ impl Gateway {
                 BackupAnswer::Coordinator => self.submit(env, id, Work::One(command.clone()), None, Expects::Reply),
             },
             CommandId::KvSharding => {
-                out.push(Output::Shard(id, sharding::parse(session, command)?));
-                self.sessions.block(id, Blocked::Sharding(Some(text_of(args).into())), Time::FAR_FUTURE);
+                out.push(Output::Operator(id, sharding::parse(session, command)?));
+                self.sessions.block(id, Blocked::Operator(Some(text_of(args).into())), Time::FAR_FUTURE);
             }
             CommandId::KvCluster => {
                 let request = operator::parse(session, command)?;
                 operator::audit_once(session, &request);
-                out.push(Output::Shard(id, Sharding::Administer(request)));
-                self.sessions.block(id, Blocked::Sharding(None), Time::FAR_FUTURE);
+                out.push(Output::Operator(id, OperatorRequest::Administer(request)));
+                self.sessions.block(id, Blocked::Operator(None), Time::FAR_FUTURE);
             }
             CommandId::Debug => self.sessions.block(id, Blocked::Sleep, now + server::debug_sleep(args)?),
             CommandId::Shutdown => server::shutdown(session, args, out)?,

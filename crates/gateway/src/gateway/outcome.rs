@@ -57,9 +57,9 @@ impl Gateway {
     }
 
     /// The node has answered a client's KV.SHARDING or KV.CLUSTER.
-    pub fn sharded(&mut self, env: Env<'_>, id: SessionId, reply: Reply) {
+    pub fn answer_operator(&mut self, env: Env<'_>, id: SessionId, reply: Reply) {
         let Some(session) = self.sessions.get_mut(id) else { return };
-        let Some(Blocked::Sharding(what)) = session.blocked() else { return };
+        let Some(Blocked::Operator(what)) = session.blocked() else { return };
         if let (Some(what), Reply::Bulk(_)) = (what, &reply) {
             audit(session, "changed", || what.to_string());
         }
@@ -244,7 +244,7 @@ impl Gateway {
         let reply = match reason {
             Blocked::Barrier | Blocked::EarlierReplies => unreachable!("{reason:?} ends with a reply"),
             Blocked::Paused | Blocked::Fence | Blocked::Backoff | Blocked::UsersUnknown | Blocked::Backup => None,
-            Blocked::Sharding(_) | Blocked::Figures => None,
+            Blocked::Operator(_) | Blocked::Figures => None,
             Blocked::Subscribing => {
                 self.pubsub.confirm(id).into_iter().for_each(|reply| session.push(reply, &mut self.out));
                 None

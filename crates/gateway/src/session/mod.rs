@@ -68,7 +68,7 @@ pub(crate) enum Blocked {
     /// Another thread carries out a step of its backup.
     Backup,
     /// The node has not answered this KV.SHARDING or KV.CLUSTER yet. The text is audited if it succeeds.
-    Sharding(Option<Box<str>>),
+    Operator(Option<Box<str>>),
     /// DEBUG SLEEP.
     Sleep,
     /// WAIT or WAITAOF.

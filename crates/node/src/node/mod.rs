@@ -47,9 +47,9 @@ use crate::directory::Directory;
 use crate::host::{Host, Process};
 use crate::invalidations::Invalidations;
 use crate::metadata::USER_RANGE;
+use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources};
-use crate::sharding::ShardingCalls;
 use crate::status::view::NodeView;
 use crate::transactions::{ForGateway, Transactions};
 
@@ -105,7 +105,7 @@ pub struct Node<E> {
     invalidations: Invalidations,
     backups: Backups,
     answers: Answers,
-    sharding: ShardingCalls,
+    operator_calls: OperatorCalls,
     process: Process,
     outputs: Outbox,
     /// Events from ranges. They are handled after every range has ended its turn.
@@ -158,7 +158,7 @@ impl<E: Engine> Node<E> {
             directory: Directory::default(),
             invalidations: Invalidations::default(),
             backups: Backups::default(),
-            sharding: ShardingCalls::default(),
+            operator_calls: OperatorCalls::default(),
             process: Process::new(parts.host, now),
             outputs,
             events: Vec::new(),
@@ -340,8 +340,8 @@ impl<E: Engine> Node<E> {
                     self.back_up(now, session, step);
                     continue;
                 }
-                FromGateway::Shard(session, request) => {
-                    self.shard(now, session, request);
+                FromGateway::Operator(session, request) => {
+                    self.handle_operator_request(now, session, request);
                     continue;
                 }
                 FromGateway::Notice(range, notice) => {

@@ -1,7 +1,7 @@
 //! What an operator sets and sees: addresses, handover, ranges, status.
 
 use bytes::Bytes;
-use dstore_gateway::{Attempt, ClientCounts, LogIn, Sharding, Viewer};
+use dstore_gateway::{Attempt, ClientCounts, LogIn, OperatorRequest, Viewer};
 use dstore_range::{Applied, SYSTEM_RANGE};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, Status};
@@ -13,7 +13,7 @@ use dstore_wire::{Now, SessionId};
 use super::Node;
 use crate::NodeError;
 use crate::cluster::membership::Announced;
-use crate::sharding::{NO_LEADER, estimate_bytes, progress, relayed, row};
+use crate::operator_calls::{NO_LEADER, estimate_bytes, progress, relayed, row};
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
 use crate::status::view::NodeView;
@@ -58,22 +58,22 @@ impl<E: Engine> Node<E> {
     }
 
     /// Carries out a client's KV.SHARDING, or passes it on to the system range's leader.
-    pub(super) fn shard(&mut self, now: Now, session: SessionId, request: Sharding) {
-        let is_about_one_range = matches!(request, Sharding::List) && !self.transactions.has_cuts();
+    pub(super) fn handle_operator_request(&mut self, now: Now, session: SessionId, request: OperatorRequest) {
+        let is_about_one_range = matches!(request, OperatorRequest::List) && !self.transactions.has_cuts();
         let reply = match (self.ranges.leader(SYSTEM_RANGE), request) {
-            (_, Sharding::Administer(request)) => return self.relay(now, session, request),
+            (_, OperatorRequest::Administer(request)) => return self.relay(now, session, request),
             (Some(leader), request) if leader != self.ranges.me() && !is_about_one_range => {
-                return self.outputs.push_back(self.sharding.begin(session, request, leader));
+                return self.outputs.push_back(self.operator_calls.begin(session, request, leader));
             }
-            (_, Sharding::List) => self.list_ranges(Vec::new()),
-            (None, Sharding::Reshape(_)) => Ok(Reply::error(NO_LEADER)),
-            (Some(me), Sharding::Reshape(reshape)) => {
+            (_, OperatorRequest::List) => self.list_ranges(Vec::new()),
+            (None, OperatorRequest::Reshape(_)) => Ok(Reply::error(NO_LEADER)),
+            (Some(me), OperatorRequest::Reshape(reshape)) => {
                 let (plan, request) = (reshape.plan, Administer { reshape: Some(*reshape), ..Administer::default() });
                 let (host, ranges, out) = (self.process.host(), &mut self.ranges, &mut self.outputs);
                 self.cluster.administer(now, me, &request, host, ranges, out).map(|answer| progress(answer, plan))
             }
         };
-        self.answer_sharding(now, session, reply);
+        self.answer_operator(now, session, reply);
     }
 
     /// Carries out a client's KV.CLUSTER, or passes it on to the node that is responsible.
@@ -87,31 +87,33 @@ impl<E: Engine> Node<E> {
         let others = self.cluster.registry().all().filter(|it| it.node != me.0 && !it.peer_address.is_empty());
         let named = others.filter(|it| it.peer_address == answer.peer_address);
         match named.max_by_key(|it| (!it.is_removed(), it.removed_at_ms)).map(|it| NodeId(it.node)) {
-            Some(leader) => self.outputs.push_back(self.sharding.begin(session, Sharding::Administer(request), leader)),
-            None => self.answer_sharding(now, session, Ok(relayed(Some(answer)))),
+            Some(leader) => {
+                self.outputs.push_back(self.operator_calls.begin(session, OperatorRequest::Administer(request), leader))
+            }
+            None => self.answer_operator(now, session, Ok(relayed(Some(answer)))),
         }
     }
 
     /// The call to a leader has ended.
-    pub(super) fn handle_sharding_reply(&mut self, now: Now, call: u64, result: Result<Bytes, Status>) {
-        let Some((session, request)) = self.sharding.end(call) else { return };
+    pub(super) fn handle_operator_reply(&mut self, now: Now, call: u64, result: Result<Bytes, Status>) {
+        let Some((session, request)) = self.operator_calls.end(call) else { return };
         let reply = match request {
-            Sharding::List => {
+            OperatorRequest::List => {
                 let told = OVERVIEW.decode_reply(result).ok().and_then(|told| told.placement);
                 self.list_ranges(told.map(|placement| placement.ranges).unwrap_or_default())
             }
-            Sharding::Administer(_) => Ok(relayed(ADMINISTER.decode_reply(result).ok())),
-            Sharding::Reshape(asked) => {
+            OperatorRequest::Administer(_) => Ok(relayed(ADMINISTER.decode_reply(result).ok())),
+            OperatorRequest::Reshape(asked) => {
                 let answer = ADMINISTER.decode_reply(result);
                 Ok(answer.map_or_else(|_| Reply::error(NO_LEADER), |answer| progress(answer, asked.plan)))
             }
         };
-        self.answer_sharding(now, session, reply);
+        self.answer_operator(now, session, reply);
     }
 
-    fn answer_sharding(&mut self, now: Now, session: SessionId, reply: Result<Reply, NodeError>) {
+    fn answer_operator(&mut self, now: Now, session: SessionId, reply: Result<Reply, NodeError>) {
         match reply {
-            Ok(reply) => self.gateway.sharded(at!(self, now), session, reply),
+            Ok(reply) => self.gateway.answer_operator(at!(self, now), session, reply),
             Err(error) => self.process.fail(error),
         }
     }

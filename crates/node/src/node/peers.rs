@@ -261,8 +261,8 @@ impl<E: Engine> Node<E> {
                 self.gateway.handle_reply(at!(self, now), call, result);
                 self.drain_gateway(now);
             }
-            Caller::Sharding(call) => {
-                self.handle_sharding_reply(now, call, result);
+            Caller::Operator(call) => {
+                self.handle_operator_reply(now, call, result);
                 self.drain_gateway(now);
             }
             Caller::Backup(client) => {

@@ -1,4 +1,4 @@
-//! [`ShardingCalls`]: clients' requests to list, split and merge ranges, on their way to the system range's leader; and the replies to them.
+//! [`OperatorCalls`]: clients' requests to list, split and merge ranges, on their way to the system range's leader; and the replies to them.
 //!
 //! That leader also lists the ranges, because it has the result of every plan that it has reported as done. If it does not answer, this
 //! node lists what it knows. Requests about replicas and nodes go to the leader that this node's own answer names.
@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dstore_gateway::Sharding;
+use dstore_gateway::OperatorRequest;
 use dstore_kv::{has_size, size_of_record};
 use dstore_resp::Reply;
 use dstore_rpc::NodeId;
@@ -32,31 +32,31 @@ pub(crate) const NO_LEADER: &str = "NOQUORUM the leader of the system range does
 
 /// See the [module](self).
 #[derive(Default)]
-pub(crate) struct ShardingCalls {
+pub(crate) struct OperatorCalls {
     /// A session has one at a time, and each ends within [`ANSWER_WITHIN`].
-    waiting: BTreeMap<u64, (SessionId, Sharding)>,
+    waiting: BTreeMap<u64, (SessionId, OperatorRequest)>,
     last: u64,
 }
 
-impl ShardingCalls {
+impl OperatorCalls {
     /// The call that passes a request on to `leader`.
-    pub(crate) fn begin(&mut self, session: SessionId, request: Sharding, leader: NodeId) -> Output {
+    pub(crate) fn begin(&mut self, session: SessionId, request: OperatorRequest, leader: NodeId) -> Output {
         let (method, body) = match &request {
-            Sharding::List => (OVERVIEW.number, OverviewAsked { after_s: u64::MAX }.encode_to_vec()),
-            Sharding::Administer(administer) => (ADMINISTER.number, administer.encode_to_vec()),
-            Sharding::Reshape(reshape) => {
+            OperatorRequest::List => (OVERVIEW.number, OverviewAsked { after_s: u64::MAX }.encode_to_vec()),
+            OperatorRequest::Administer(administer) => (ADMINISTER.number, administer.encode_to_vec()),
+            OperatorRequest::Reshape(reshape) => {
                 let administer = Administer { reshape: Some(*reshape.clone()), ..Administer::default() };
                 (ADMINISTER.number, administer.encode_to_vec())
             }
         };
         self.last += 1;
         self.waiting.insert(self.last, (session, request));
-        let token = Caller::Sharding(self.last).token();
+        let token = Caller::Operator(self.last).token();
         Output::Call { to: leader, token, method, body: body.into(), timeout: ANSWER_WITHIN }
     }
 
     /// The request of a call that has ended.
-    pub(crate) fn end(&mut self, call: u64) -> Option<(SessionId, Sharding)> {
+    pub(crate) fn end(&mut self, call: u64) -> Option<(SessionId, OperatorRequest)> {
         self.waiting.remove(&call)
     }
 }
