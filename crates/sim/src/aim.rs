@@ -17,6 +17,9 @@ impl Bug {
         if self == Bug::Core(CoreBug::CursorPassesSlowRange) && habits.clear_permille == 0 {
             habits.watchers = 3;
         }
+        if self == Bug::Core(CoreBug::ForgetDetachedPages) {
+            habits.trimmers = 1;
+        }
         if self == Bug::Core(CoreBug::SkipReadLocks) {
             // Write skew needs blocks that overlap in time, on few keys.
             (habits.keys, habits.block_permille, habits.read_permille, habits.think_mean) = (4, 500, 500, 30 * MILLI);

@@ -78,6 +78,14 @@ fn seeds_with_io_threads_are_strictly_serializable() {
     assert_all_good(first, 6, Narrow { io_threads: Some(4), moves: Some(true), ..Narrow::default() });
 }
 
+#[test]
+fn bulk_removal_is_exact_with_and_without_moves() {
+    // This seed and the next have a trimmer.
+    for moves in [false, true] {
+        assert_all_good(2_300_005, 2, Narrow { moves: Some(moves), ..Narrow::default() });
+    }
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -137,6 +137,8 @@ planted_bugs! {
     LoseMembers,
     /// The members of a changed large collection are handed to the sweep.
     SweepMembers,
+    /// The pages that a bulk removal leaves to the sweep are not queued.
+    ForgetDetachedPages,
     /// A long write is logged although its input has changed.
     MissChangesMeanwhile,
     /// The records that a long write logs before its last entry are not written.

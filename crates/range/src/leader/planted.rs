@@ -13,8 +13,9 @@ pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Ve
             let wrong = effects.iter().filter_map(|op| living(range, stamp, op, of_strings)).collect::<Vec<_>>();
             effects.extend(wrong);
         }
-        Planted::LoseMembers => {
-            effects.retain(|op| !matches!(op, WriteOp::Put { key, .. } if table_of(key) == Some(MEMBERS)));
+        Planted::LoseMembers | Planted::ForgetDetachedPages => {
+            let table = if bug == Planted::LoseMembers { MEMBERS } else { collection::DETACHED_TABLE };
+            effects.retain(|op| !matches!(op, WriteOp::Put { key, .. } if table_of(key) == Some(table)));
         }
         Planted::OrphansUnnamed => effects.retain(|op| !names_orphans(op) && !removes_chunk(op)),
         Planted::LoseLateCounts => effects.iter_mut().for_each(lose_late_counts),

@@ -7,7 +7,7 @@ use dstore_storage::layout::key::encode_prefix;
 
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
-use super::{banker, cacher, watcher};
+use super::{banker, cacher, trimmer, watcher};
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
 
@@ -60,6 +60,9 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.cachers > 0 {
         workloads.push(between([0, cacher::KEYS / 2].into_iter().map(|number| (0, cacher::key(number)))));
+    }
+    if habits.trimmers > 0 {
+        workloads.push(between([trimmer::MAP, trimmer::SET].into_iter().map(|name| (trimmer::DB, name.to_owned()))));
     }
     workloads
 }

@@ -62,6 +62,8 @@ pub struct Habits {
     pub publishers: usize,
     /// Number of clients that move money. None without cuts.
     pub bankers: usize,
+    /// Number of clients that remove members in bulk.
+    pub trimmers: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// Number of transactions that all clients begin before the end of the faults.
@@ -124,6 +126,7 @@ impl Habits {
             cachers: 0,
             publishers: 0,
             bankers: 0,
+            trimmers: 0,
             pollers: Vec::new(),
             transactions_max: usize::MAX,
         }

@@ -6,7 +6,7 @@
 //! connect, send and close. Requests and answers are recorded by the [`Recorder`], whose history the checker examines.
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
-//! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading. Their results are checked separately.
+//! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk. Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -25,6 +25,7 @@ mod recorder;
 mod request;
 mod scan;
 mod sightings;
+mod trimmer;
 mod values;
 mod visitor;
 mod watcher;
@@ -40,6 +41,7 @@ pub use poller::{Poll, Poller, Role};
 pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;
 pub use sightings::Sightings;
+pub use trimmer::{Trim, Trimmer};
 pub use values::Values;
 pub use visitor::{ClientAction, Visitor};
 pub use watcher::{Watch, Watcher};

@@ -1,0 +1,116 @@
+//! [`Trimmer`]: a client that removes members of a sorted set in bulk, and adds them again while the sweep deletes their records.
+//!
+//! The members are numbers, in *stripes*. A string, the *map*, says which stripes the set has. One MULTI reads both and changes both, so they
+//! must agree whatever became of earlier requests. SWAPDB rewrites both elsewhere.
+
+use std::ops::Range;
+
+use dstore_resp::Reply;
+
+use super::caller::{Caller, Errand, refusal};
+use super::recorder::Recorder;
+use super::request::{encode, select};
+use crate::random::Random;
+use crate::time::Moment;
+
+/// No other client uses this database or the next.
+pub(super) const DB: u8 = 9;
+pub(super) const MAP: &str = "map";
+pub(super) const SET: &str = "scores";
+
+const STRIPES: u64 = 6;
+/// Four stripes are enough for a removal to leave pages to the sweep.
+const STRIPE_MEMBERS: u64 = 80;
+
+/// The task of a trimmer.
+#[derive(Debug, Default)]
+pub struct Trim {
+    /// Number of replies that are still due.
+    owed: usize,
+    /// Whether the set was mostly full at the last look.
+    is_full: bool,
+    is_recovering: bool,
+    is_done: bool,
+}
+
+/// See [`Trim`].
+pub type Trimmer = Caller<Trim>;
+
+/// The requests that add or remove these stripes.
+fn change(stripes: Range<u64>, adds: bool) -> [Vec<u8>; 2] {
+    let members = stripes.start * STRIPE_MEMBERS..stripes.end * STRIPE_MEMBERS;
+    let of_set = if adds {
+        let pairs = members.flat_map(|member| [member.to_string(), member.to_string()]);
+        encode(&Vec::from_iter(["ZADD", SET].map(str::to_owned).into_iter().chain(pairs)))
+    } else {
+        encode(&["ZREMRANGEBYSCORE", SET, &members.start.to_string(), &format!("({}", members.end)])
+    };
+    let signs: String = stripes.clone().map(|_| if adds { '+' } else { '-' }).collect();
+    [of_set, encode(&["SETRANGE", MAP, &stripes.start.to_string(), &signs])]
+}
+
+/// Compares the map with the size of the set and the score of one member of each stripe. Returns the number of stripes.
+fn check(replies: &[Reply]) -> Result<u64, &'static str> {
+    let [map, Reply::Integer(size), Reply::Array(scores), changes @ ..] = replies else {
+        return Err("a trimmer got an invalid reply");
+    };
+    let has = |stripe: usize| matches!(map, Reply::Bulk(signs) if signs.get(stripe) == Some(&b'+'));
+    let expected: Vec<bool> = (0..STRIPES as usize).map(has).collect();
+    let stripes = expected.iter().filter(|has| **has).count() as u64;
+    if changes.iter().any(|reply| matches!(reply, Reply::Error(_))) {
+        Err("a trimmer's change has failed")
+    } else if *size as u64 != stripes * STRIPE_MEMBERS {
+        Err("a sorted set has the wrong size")
+    } else if scores.iter().map(|score| *score != Reply::Null).ne(expected) {
+        Err("a sorted set has lost a member, or has one that was removed")
+    } else {
+        Ok(stripes)
+    }
+}
+
+impl Errand for Trim {
+    fn ask(&mut self, _: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
+        let samples = (0..STRIPES).map(|stripe| (stripe * STRIPE_MEMBERS + random.below(STRIPE_MEMBERS)).to_string());
+        let scores = encode(&Vec::from_iter(["ZMSCORE", SET].map(str::to_owned).into_iter().chain(samples)));
+        let mut requests = vec![select(DB), encode(&["MULTI"]), encode(&["GET", MAP]), encode(&["ZCARD", SET]), scores];
+        match random.below(32) {
+            _ if self.is_recovering => {}
+            0 => requests.push(encode(&["SWAPDB", &DB.to_string(), &(DB + 1).to_string()])),
+            1..8 => requests.extend(change(random.below(2)..STRIPES - random.below(2), !self.is_full)),
+            _ => {}
+        }
+        requests.push(encode(&["EXEC"]));
+        self.owed = requests.len();
+        (requests.concat(), 0)
+    }
+
+    fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
+        self.owed -= 1;
+        let stripes = match reply {
+            Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
+            Reply::Status(_) if self.owed > 0 => return Ok(()),
+            Reply::Array(replies) => check(replies),
+            _ => Err("a trimmer got an invalid reply"),
+        };
+        // The first line names the failure for the shrinker.
+        self.is_full = stripes.map_err(|what| format!("{what}\n    {reply:?}"))? > STRIPES / 2;
+        self.is_done = self.is_recovering;
+        Ok(())
+    }
+
+    fn awaits_more(&self) -> bool {
+        self.owed > 0
+    }
+
+    fn recover(&mut self, _: Moment) {
+        self.is_recovering = true;
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    fn may_leave(&self) -> bool {
+        !self.is_recovering
+    }
+}
