@@ -87,8 +87,8 @@ struct State {
     now: Instant,
     /// Never shrinks: keys are not reused, so that a use after close is detected.
     sockets: Vec<Socket>,
-    /// Sockets that are registered and not closed.
-    registered: BTreeSet<usize>,
+    /// Sockets that are registered and not closed, in order. Walked several times in each turn.
+    registered: Vec<usize>,
     /// Stream sockets that the framework has used since [`SimWorld::take_used`].
     used: BTreeSet<Peer>,
     /// See [`SimWorld::lose_rests`].
@@ -149,7 +149,7 @@ impl SimWorld {
         let state = Rc::new(RefCell::new(State {
             now,
             sockets: Vec::new(),
-            registered: BTreeSet::new(),
+            registered: Vec::new(),
             used: BTreeSet::new(),
             loses_rests: false,
             connects: VecDeque::new(),
@@ -438,6 +438,12 @@ impl Socket {
 }
 
 impl State {
+    fn register(&mut self, index: usize) {
+        if let Err(at) = self.registered.binary_search(&index) {
+            self.registered.insert(at, index);
+        }
+    }
+
     fn open(&mut self, key: SocketKey) -> &mut Socket {
         let socket = &mut self.sockets[key.0];
         assert!(socket.closed.is_none(), "socket {key:?} was used after it was closed");
@@ -546,7 +552,7 @@ impl Poller for SimPoller {
             closed: None,
         });
         let index = state.sockets.len() - 1;
-        state.registered.insert(index);
+        state.register(index);
         Ok((SocketKey(index), address.clone()))
     }
 
@@ -597,7 +603,7 @@ impl Poller for SimPoller {
     fn register(&mut self, socket: SocketKey, token: u64) -> io::Result<()> {
         let mut state = self.state.borrow_mut();
         state.call(Call::Register)?;
-        state.registered.insert(socket.0);
+        state.register(socket.0);
         let socket = state.open(socket);
         (socket.token, socket.poller) = (Some(token), self.number);
         // As with epoll, readiness that already exists is reported as an edge.
@@ -663,7 +669,7 @@ impl Poller for SimPoller {
     fn close(&mut self, socket: SocketKey, reset: bool) {
         let mut state = self.state.borrow_mut();
         state.open(socket).closed = Some(reset);
-        state.registered.remove(&socket.0);
+        state.registered.retain(|index| *index != socket.0);
         if !state.sockets[socket.0].is_listener() {
             state.used.insert(Peer(socket.0));
         }
