@@ -323,11 +323,15 @@ fn where_from(args: &[Bytes], [first, last]: [&'static str; 2]) -> &'static str 
 /// Whether a command may set an expiry on strings, which causes a second event.
 fn sets_deadline(Command { spec, args }: Command<'_>) -> bool {
     let options: [&[u8]; 4] = [b"ex", b"px", b"exat", b"pxat"];
+    // The value of a condition may look like an option, but no number follows it.
+    let is_deadline = |pair: &[Bytes]| {
+        options.iter().any(|option| pair[0].eq_ignore_ascii_case(option))
+            && pair[1].first().is_some_and(u8::is_ascii_digit)
+    };
     match spec.id {
         CommandId::SetEx | CommandId::PSetEx => true,
-        CommandId::Set | CommandId::MSetEx | CommandId::KvCas => {
-            args[3..].iter().any(|arg| options.iter().any(|option| arg.eq_ignore_ascii_case(option)))
-        }
+        CommandId::Set | CommandId::KvCas => args.windows(2).skip(3).any(is_deadline),
+        CommandId::MSetEx => args.windows(2).skip(2 + 2 * spec.keys(args).count()).any(is_deadline),
         _ => false,
     }
 }
