@@ -39,6 +39,9 @@ pub const CONVERGENCE_MAX: Moment = 30 * SECOND;
 /// differences between clocks.
 pub const SWEEP_MAX: Moment = 20 * SECOND;
 
+/// More time for each trimmer. It leaves thousands of records; with small entries and a slow disk, 40 are swept in a second.
+const TRIMMER_SWEEP_MAX: Moment = 300 * SECOND;
+
 /// Maximum time after the last reads until the records of transactions are removed.
 pub const TRANSACTIONS_MAX: Moment = 10 * SECOND;
 
@@ -340,7 +343,8 @@ fn has_cuts(options: &Options) -> bool {
 fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_error_ms: u64) {
     let timeout = request_timeout + SETTLING;
     // A deadline set by one clock may be compared with another.
-    let sweep_max = SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI;
+    let sweep_max =
+        SWEEP_MAX + (habits.life_ms_max + 2 * clock_error_ms) * MILLI + habits.trimmers as Moment * TRIMMER_SWEEP_MAX;
     // Each step runs only if the previous one succeeded.
     let _ = reach(world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
