@@ -131,6 +131,12 @@ fn a_refusal_that_nobody_hears_is_no_gap_in_the_order_of_a_connection() {
     assert_good(391_713_001, "", &run(options(391_713_001, epoch())));
 }
 
+/// The only voter of a sealed range loses its replica of the left range before it applies the merge.
+#[test]
+fn the_leader_of_an_absorbed_range_drops_it() {
+    assert_all_good(10_002_319, 1, Narrow { io_threads: Some(4), ..Narrow::default() });
+}
+
 /// A child gets a snapshot while its parent's split is only in the write buffer.
 #[test]
 fn a_snapshot_does_not_overtake_the_split_that_has_made_room_for_it() {

@@ -143,7 +143,9 @@ impl<E: Engine> Ranges<E> {
 
     /// Replaces a replica by a marker, unless this is a bad moment.
     pub(super) fn drop_replica(&mut self, id: RangeId, entry: EntryId) -> Result<(), NodeError> {
-        let Some(replica) = self.get(id).filter(|replica| !replica.leads() && self.may_drop(id)) else { return Ok(()) };
+        // Voters that have missed a merge may go on electing a leader for the absorbed range.
+        let is_spare = |replica: &&Range<E>| (!replica.leads() || self.is_gone(id)) && self.may_drop(id);
+        let Some(replica) = self.get(id).filter(is_spare) else { return Ok(()) };
         let mut ops = Vec::new();
         if replica.has_data() {
             let spans = spans_of(id, replica.shape());
