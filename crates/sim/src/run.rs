@@ -178,7 +178,7 @@ fn run_to_verdict(options: Options) -> Outcome {
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
-    let settings = ClusterSettings {
+    let mut settings = ClusterSettings {
         founders,
         machines: founders + if lives { NEWCOMERS_MAX } else { 0 },
         limits,
@@ -202,6 +202,10 @@ fn run_to_verdict(options: Options) -> Outcome {
     if dates_are_bounded && !lives && founders >= 3 && random.one_in(3) {
         let odd = random.below(founders as u64) as usize;
         temper.odd_clock = Some((odd, *random.pick(&[ODD_CLOCK_US, ODD_CLOCK_US, -ODD_CLOCK_US])));
+        // After a restart, a single voter leads before it has heard another clock.
+        if settings.limits.policy.replicas == 1 {
+            settings.limits.policy.replicas = 2;
+        }
     }
     let faults_until = temper.faults_until;
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;

@@ -26,7 +26,8 @@ pub struct Publish {
     requests: u64,
     /// The number of the last message from each connection.
     heard: BTreeMap<u64, u64>,
-    problem: Option<String>,
+    /// A connection, one of its messages, and the one that came before it but should not have.
+    disorder: Option<(u64, u64, u64)>,
     is_done: bool,
 }
 
@@ -38,8 +39,9 @@ impl Errand for Publish {
         (self.requests, self.heard) = (0, BTreeMap::new());
     }
 
-    fn ask(&mut self, now: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
+    fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
         self.requests += u64::from(now >= BEGINS_AT);
+        recorder.published.insert((self.name, self.requests), now);
         let message = format!("{} {}", self.name, self.requests);
         let request = match self.requests {
             0 => request::encode(&["PING"]),
@@ -55,11 +57,16 @@ impl Errand for Publish {
         (request, 0)
     }
 
-    fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
+    fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         if let Reply::Error(text) = reply {
             refusal(text).ok_or_else(|| format!("a publisher was answered with {reply:?}"))?;
         }
-        self.problem.take().map_or(Ok(()), Err)
+        let Some((name, number, last)) = self.disorder.take() else { return Ok(()) };
+        // Lost packets can silence a link for a second even without faults.
+        if last > number && now >= recorder.published[&(name, number + 1)] + SECOND {
+            return Ok(());
+        }
+        Err(format!("message {number} of a connection came after its message {last}"))
     }
 
     fn told(&mut self, message: &Reply) -> bool {
@@ -68,7 +75,7 @@ impl Errand for Publish {
         let numbers: Vec<u64> = String::from_utf8_lossy(text).split(' ').filter_map(|word| word.parse().ok()).collect();
         let [name, number] = numbers[..] else { return false };
         if let Some(last) = self.heard.insert(name, number).filter(|last| *last >= number) {
-            self.problem = Some(format!("message {number} of a connection came after its message {last}"));
+            self.disorder = Some((name, number, last));
         }
         true
     }

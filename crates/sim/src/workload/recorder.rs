@@ -14,6 +14,8 @@ pub(super) type TransactionId = usize;
 /// The growing history.
 #[derive(Debug, Default)]
 pub struct Recorder {
+    /// When each message was published, by the name of its connection and its number.
+    pub(super) published: BTreeMap<(u64, u64), Moment>,
     history: History,
     /// The actions of workers.
     pub jobs: Jobs,
