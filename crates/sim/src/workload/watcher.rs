@@ -39,6 +39,8 @@ pub struct Watch {
     last_written: Option<Token>,
     /// Whether it writes no more; it rests once it has seen everything.
     is_ending: bool,
+    /// Number of its requests since then.
+    last_requests: u64,
     is_done: bool,
 }
 
@@ -48,7 +50,15 @@ pub type Watcher = Caller<Watch>;
 impl Watch {
     /// Creates a watcher without observations.
     pub fn blank() -> Watch {
-        Watch { place: None, version: None, asked: Asked::Begin, last_written: None, is_ending: false, is_done: false }
+        Watch {
+            place: None,
+            version: None,
+            asked: Asked::Begin,
+            last_written: None,
+            is_ending: false,
+            last_requests: 0,
+            is_done: false,
+        }
     }
 }
 
@@ -73,7 +83,9 @@ impl Errand for Watch {
             return (if sightings.has_cuts && random.one_in(3) { request::by_script(&set) } else { set }, 0);
         }
         let wait_ms = if self.is_ending { 0 } else { *random.pick(&[0, 30, 300]) };
-        let count = random.between(1, 9);
+        self.last_requests += u64::from(self.is_ending);
+        // Hundreds of changes may be left, and a request to slow remote ranges takes a second.
+        let count = random.between(1, 9) * (1 + self.last_requests / 4);
         self.asked = Asked::Follow(now, count);
         let (from, count) = (version.to_string(), count.to_string());
         let mut args = vec!["KV.WATCH", PREFIX, "FROM", &from, "COUNT", &count];

@@ -130,6 +130,8 @@ impl Client {
     /// Creates a client that reads every key on one node, starting now.
     pub fn reader(random: Random, habits: Habits, now: Moment, machine: Machine) -> Client {
         let task = Task::ReadAll { machine, next: 0 };
+        // A long list from a slow remote range takes more time than the least patient clients give it.
+        let habits = Habits { timeout: habits.timeout.max(7000 * MILLI), ..habits };
         Client { task, due: now, ..Client::new(random, habits, vec![machine]) }
     }
 
