@@ -421,6 +421,10 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
         limits.answer_part_bytes = if has_long_values { 32 << 10 } else { least };
         (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
     }
+    if habits.trimmers > 0 {
+        // Each portion takes a commit, and meanwhile a request that exceeds `inflight_bytes_max` holds up its node's other clients.
+        limits.staged_records_max = limits.staged_records_max.max(100);
+    }
     limits.commands.measures_scripts = false;
     limits
 }
