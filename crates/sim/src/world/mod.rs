@@ -197,12 +197,8 @@ impl World {
         let founders: Vec<MachineId> = (0..settings.founders).collect();
         let client = |_| Connected::new(Client::new(random.fork(), habits.clone(), founders.clone()));
         let mut clients: Vec<Connected> = (0..clients).map(client).collect();
-        clients.extend(visitors(
-            others,
-            &founders,
-            if settings.has_moves { Cache::roaming } else { Cache::blank },
-            random,
-        ));
+        let cache = if settings.has_moves { Cache::roaming } else { Cache::blank };
+        clients.extend(visitors(others, &founders, cache, random));
         let poller = |role: &_| Connected::new(Poller::new(random.fork(), founders.clone(), Poll::new(*role)));
         clients.extend(habits.pollers.iter().map(poller));
         let mut world = World {
