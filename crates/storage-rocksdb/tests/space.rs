@@ -137,7 +137,14 @@ fn a_compaction_can_be_aborted_at_any_write() {
     small.flush(0..120_000, 24);
     small.remove(0..10);
     let mut aborts = 0;
-    while small.disk.leave(RESERVE + aborts * MIB / 4).map(|()| small.reclaim()).unwrap() == Reclaimed::NoRoom {
+    loop {
+        let left = RESERVE + aborts * MIB / 4;
+        small.disk.leave(left).unwrap();
+        if small.reclaim() != Reclaimed::NoRoom {
+            break;
+        }
+        // A child process of another test holds all open files until it execs. Space that returns late would add to the next round's.
+        until("its outputs are deleted", || (small.disk.free_bytes().unwrap() > left - MIB / 8).then_some(()));
         aborts += 1;
     }
     assert!(aborts > 4, "{aborts}");
