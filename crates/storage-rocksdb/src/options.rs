@@ -156,3 +156,12 @@ fn table_options(cache: &Cache) -> BlockBasedOptions {
     table.set_block_size(8 << 10);
     table
 }
+
+/// The options for the tables of a snapshot. The bottom level's compression would bound the rate of a move. Later compactions apply it.
+pub(crate) fn for_table_writers(options: &Options) -> Options {
+    let mut options = options.clone();
+    options.set_bottommost_compression_type(DBCompressionType::Lz4);
+    // Disabled: with zstd's level, RocksDB would choose LZ4HC, which is several times slower.
+    options.set_bottommost_compression_options(ZSTD_WINDOW_BITS, ZSTD_LEVEL, 0, 0, false);
+    options
+}

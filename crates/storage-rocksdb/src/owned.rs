@@ -6,9 +6,10 @@ use std::mem;
 use std::path::Path;
 use std::sync::Arc;
 
-use rocksdb::{DB, DBCompressionType, Options, SnapshotWithThreadMode, SstFileWriter};
+use rocksdb::{DB, Options, SnapshotWithThreadMode, SstFileWriter};
 
 use crate::database::Database;
+use crate::options::for_table_writers;
 
 type Snapshot<'a> = SnapshotWithThreadMode<'a, DB>;
 
@@ -48,10 +49,7 @@ pub(crate) struct OwnedTableWriter {
 
 impl OwnedTableWriter {
     pub(crate) fn open(database: Arc<Database>, path: &Path) -> Result<OwnedTableWriter, rocksdb::Error> {
-        // The bottom level's compression would bound the rate of a move. Later compactions apply it.
-        let mut options = database.options.clone();
-        options.set_bottommost_compression_type(DBCompressionType::Lz4);
-        let options = Arc::new(options);
+        let options = Arc::new(for_table_writers(&database.options));
         let writer = SstFileWriter::create(&options);
         writer.open(path)?;
         // SAFETY: only the lifetime changes. The options are inside the `Arc`'s allocation, which does not move, are never
