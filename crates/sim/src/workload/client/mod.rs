@@ -130,8 +130,8 @@ impl Client {
     /// Creates a client that reads every key on one node, starting now.
     pub fn reader(random: Random, habits: Habits, now: Moment, machine: Machine) -> Client {
         let task = Task::ReadAll { machine, next: 0 };
-        // A long list from a slow remote range takes more time than the least patient clients give it.
-        let habits = Habits { timeout: habits.timeout.max(7000 * MILLI), ..habits };
+        // With the smallest pages, a long list from a remote range takes 50 round trips. A client may give up after half of its timeout.
+        let habits = Habits { timeout: habits.timeout.max(20_000 * MILLI), ..habits };
         Client { task, due: now, ..Client::new(random, habits, vec![machine]) }
     }
 
