@@ -35,6 +35,14 @@ fn next_move(cluster: &Cluster, of_leader: bool) -> (u64, String, String) {
     (range.id, from.clone(), ids.into_iter().find(|id| !range.has(id)).expect("there are four nodes"))
 }
 
+/// Compactions follow the fill and each move, some after a pause. They would share the processors with what is measured.
+fn wait_until_idle() {
+    std::thread::sleep(REST);
+    if !usage::wait_for_quiet() {
+        println!("the machine is not idle");
+    }
+}
+
 /// Splits the data in halves, moves one half off its leader and back, and merges them.
 fn change(cluster: &Cluster, keys: usize) {
     let reshape = |verb| run(&mut ranges::command(&[cluster.address(0)], &[verb, &key(keys / 2)]), b"");
@@ -73,14 +81,13 @@ pub(crate) fn measure(megabytes: usize) -> anyhow::Result<Ratios> {
     spread::administer(cluster, 0, &["placement", "--pause"]);
     let fill = Load { verb: Verb::FillDistinct(VALUE_BYTES), connections: 10, pipeline: 16, keys };
     fill.run(cluster.address(0), UNTIL_FILLED, 0)?;
-    usage::wait_for_quiet();
     let rates = [(); IDLE_MOVES].map(|()| {
+        wait_until_idle();
         let ((range, from, to), begun) = (next_move(cluster, false), Instant::now());
         spread::move_replica(cluster, 0, range, &from, &to);
-        let rate = megabytes as f64 / begun.elapsed().as_secs_f64();
-        std::thread::sleep(AFTERWARDS);
-        rate
+        megabytes as f64 / begun.elapsed().as_secs_f64()
     });
+    wait_until_idle();
     println!("idle moves of {megabytes} MB: {rates:.0?} MB a second");
     println!("{:<10} takes s     req/s  p99.9 ms  longest ms", "");
     let (mut resting, mut changing) = (Histogram::default(), Histogram::default());
