@@ -204,8 +204,7 @@ fn wrong_usage_is_told_from_failure() {
 fn a_node_that_waits_for_its_peers_is_healthy_and_not_ready() {
     let scratch = Scratch::new("cli");
     let secret = write_secret(&scratch, "secret", "as long as it has to be\n");
-    // Nobody is there, and nobody will be: a port that was given out is not given out again at once.
-    let free = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = || format!("127.0.0.1:{}", free_ports(1)[0]);
     let (own, other, admin) = (free(), free(), free());
     let peers = format!("{own},{other}");
     let flags = ["--peers", &peers, "--peer-listen", &own, "--admin-listen", &admin];

@@ -9,6 +9,7 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use dstore_e2e::connect;
+use dstore_testkit::ports::demo_port;
 use dstore_testkit::process::{PATIENCE, Server, dstore_program, run, run_to_end, until};
 use dstore_testkit::scratch::Scratch;
 
@@ -18,11 +19,8 @@ const NODES: u16 = 3;
 
 /// A demo in `dir`, and the addresses of its nodes.
 fn start_demo(scratch: &Scratch, dir: &Path, flags: &[&str]) -> (Server, Vec<SocketAddr>) {
-    // The demo's ports follow each other, so one that is free says little of the rest: then another is tried.
     for _ in 0..10 {
-        let holder = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = holder.local_addr().unwrap().port().min(60_000);
-        drop(holder);
+        let port = demo_port();
         let mut command = Command::new(dstore_program());
         command.args(["demo", "--port", &port.to_string(), "--dir"]).arg(dir).args(flags);
         // Printed when all nodes are ready: the last lines say how to stop.
@@ -32,7 +30,7 @@ fn start_demo(scratch: &Scratch, dir: &Path, flags: &[&str]) -> (Server, Vec<Soc
                 let nodes = (port..port + NODES).map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
                 return (demo, nodes.collect());
             }
-            // A connection of another test may also take a port after the demo has checked it.
+            // Another process may also take a port after the demo has checked it.
             Err(refused)
                 if refused.stderr.contains("ended with") && refused.stderr.contains("Address already in use") => {}
             Err(refused) => assert!(refused.stderr.contains("Choose other ports"), "{refused:?}"),
@@ -45,6 +43,18 @@ fn status(nodes: &[SocketAddr], flags: &[&str]) -> Output {
     let nodes: Vec<String> = nodes.iter().map(SocketAddr::to_string).collect();
     let mut command = Command::new(dstore_program());
     run_to_end(command.args(["cluster", "status", "--node", &nodes.join(",")]).args(flags), b"")
+}
+
+/// Asks until the status has this text, and returns its exit code. Ranges elect their leaders, and nodes learn of them, each in their own time.
+fn status_with(nodes: &[SocketAddr], flags: &[&str], text: &str) -> Option<i32> {
+    let patience = Instant::now() + PATIENCE;
+    loop {
+        let output = status(nodes, flags);
+        if stdout(&output).contains(text) {
+            return output.status.code();
+        }
+        assert!(Instant::now() < patience, "{text:?} is missing in {output:?}");
+    }
 }
 
 fn stdout(output: &Output) -> String {
@@ -91,8 +101,7 @@ fn a_demo_with_tls_prints_commands_that_work() {
     };
     assert_eq!(cli(0, &["set", "greeting", "hello"]), "OK\n");
     assert_eq!(cli(2, &["get", "greeting"]), "hello\n");
-    let healthy = status(&nodes, &["--tls-ca-cert-file", &authority]);
-    assert!(healthy.status.success(), "{}", stdout(&healthy));
+    assert_eq!(status_with(&nodes, &["--tls-ca-cert-file", &authority], "healthy: 3 of 3\n"), Some(0));
     assert!(!status(&nodes, &[]).status.success(), "there is no plain port");
 }
 
@@ -103,19 +112,16 @@ fn a_demo_survives_its_leader_and_leaves_nothing_behind() {
     let (demo, nodes) = start_demo(&scratch, &dir, &[]);
     set(nodes[0], "greeting", "hello");
     assert!(nodes.iter().all(|node| read(*node, "greeting").as_deref() == Some("hello")));
-    let healthy = status(&nodes, &[]);
-    assert_eq!(healthy.status.code(), Some(0), "{}", stdout(&healthy));
-    assert!(stdout(&healthy).trim_end().ends_with("healthy: 3 of 3"), "{}", stdout(&healthy));
+    assert_eq!(status_with(&nodes, &[], "healthy: 3 of 3\n"), Some(0));
 
-    let leader = (0..nodes.len()).find(|place| info(nodes[*place], "raft", "raft_role") == "leader").unwrap();
+    let leader = until("a node leads", || nodes.iter().position(|node| info(*node, "raft", "raft_role") == "leader"));
     let left: Vec<SocketAddr> = nodes.iter().copied().filter(|node| *node != nodes[leader]).collect();
     run(Command::new("sh").args(["-c", &format!("kill -9 {}", info(nodes[leader], "server", "process_id"))]), b"");
     set(left[0], "after", "the leader's death");
     assert_eq!(read(left[1], "after").as_deref(), Some("the leader's death"));
-    let degraded = status(&nodes, &["--json"]);
-    assert_eq!(degraded.status.code(), Some(1));
-    assert!(stdout(&degraded).contains("\"verdict\": \"degraded\""), "{}", stdout(&degraded));
-    assert_eq!(get(left[0], "/readyz"), ("HTTP/1.1 200 OK".to_owned(), "ok\n".to_owned()));
+    assert_eq!(status_with(&nodes, &["--json"], "\"verdict\": \"degraded\""), Some(1));
+    let is_ready = |node: &SocketAddr| get(*node, "/readyz") == ("HTTP/1.1 200 OK".to_owned(), "ok\n".to_owned());
+    until("both are ready", || left.iter().all(is_ready).then_some(()));
     let metrics = get(left[1], "/metrics").1;
     assert!(metrics.contains("# TYPE dstore_commands counter\n") && metrics.contains("dstore_ready 1\n"), "{metrics}");
 
@@ -124,15 +130,7 @@ fn a_demo_survives_its_leader_and_leaves_nothing_behind() {
     let listens = |line: &str| line.contains(" listens on ").then_some(nodes[leader]);
     let returned = Server::start(again, &scratch, "again.stderr", listens).unwrap();
     assert_eq!(read(nodes[leader], "after").as_deref(), Some("the leader's death"));
-    // A node that has just returned learns where the others are from the log, moments after it serves.
-    let patience = Instant::now() + PATIENCE;
-    let healed = loop {
-        let healed = status(&nodes, &[]);
-        if healed.status.code() == Some(0) || Instant::now() >= patience {
-            break healed;
-        }
-    };
-    assert_eq!(healed.status.code(), Some(0), "{}", stdout(&healed));
+    assert_eq!(status_with(&nodes, &[], "healthy: 3 of 3\n"), Some(0));
 
     assert_eq!(returned.stop().code(), Some(0));
     assert_eq!(demo.stop().code(), Some(0));
@@ -164,11 +162,10 @@ fn no_node_outlives_a_demo_that_is_killed() {
 #[test]
 fn ports_in_use_are_told_before_anything_starts() {
     let scratch = Scratch::new("demo");
-    let holder = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = holder.local_addr().unwrap().port();
     let dir = scratch.path().join("demo");
-    // As the peers' port of node 2, if there is room below.
-    let first = port.checked_sub(101).filter(|first| *first > 1024 && port < 65_000).unwrap_or(port - 1);
+    // As the peers' port of node 2.
+    let hold = |first: u16| Some((first, TcpListener::bind(("127.0.0.1", first + 101)).ok()?));
+    let (first, _holder) = until("a port is free", || hold(demo_port()));
     let mut command = Command::new(dstore_program());
     let output = run_to_end(command.args(["demo", "--port", &first.to_string(), "--dir"]).arg(&dir), b"");
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -16,7 +16,7 @@ use dstore_e2e::{ask, call};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::powerloss::Fault;
-use dstore_testkit::process::{Dstore, PATIENCE, SMALL};
+use dstore_testkit::process::{Dstore, PATIENCE, SMALL, wait_for_spare_segment};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
 use dstore_testkit::skipped::skipped;
@@ -59,6 +59,7 @@ fn stall_under_load(name: &str, of_leader: bool) {
         cluster.power(node).only_in("/log").unwrap();
     }
     cluster.start_all();
+    cluster.nodes().for_each(|node| wait_for_spare_segment(cluster.data(node)));
     let recorder = Recorder::start(&cluster, 2, seed());
     recorder.wait_for_writes(&[0, 1, 2], 200);
     let leader = cluster.leader();
@@ -268,6 +269,7 @@ fn a_sync_that_fails_stops_that_node_alone_and_its_last_line_names_the_file() {
         recorder.wait_for_writes(&[0, 1, 2], 50);
         let leader = cluster.leader();
         let node = if of_leader { leader } else { cluster.others(leader)[0] };
+        wait_for_spare_segment(cluster.data(node));
         cluster.power(node).inject(Fault::SyncFails { nth: 5, errno: libc::EIO }).unwrap();
         assert_eq!(cluster.wait_ended(node), Some(3));
         let said = cluster.stderr(node);

@@ -255,12 +255,18 @@ static uint64_t watched_entry(int fd) {
 
 /* ---- faults ---------------------------------------------------------------------------------------------------- */
 
+/* Whether the call with this number fails. The test counts and arms in two steps, so the chosen number may have passed. */
+static int is_due(_Atomic uint64_t *fail_at, uint64_t number) {
+    uint64_t chosen = atomic_load(fail_at);
+    return chosen != 0 && number >= chosen && atomic_compare_exchange_strong(fail_at, &chosen, 0);
+}
+
 /* How much of a write of `bytes` may go ahead; -1 with errno when it fails. Under the lock. */
 static ssize_t allowed_bytes(uint64_t entry, size_t bytes) {
     if (!(entry & FD_FAULTY))
         return bytes;
     uint64_t number = 1 + atomic_fetch_add(&header->writes, 1);
-    if (number != atomic_load(&header->write_fail_at))
+    if (!is_due(&header->write_fail_at, number))
         return bytes;
     int error = (int)atomic_load(&header->write_fail_errno);
     if (!error && bytes > 1)
@@ -538,7 +544,7 @@ static int do_sync(long call, int fd) {
         uint64_t number = 1 + atomic_fetch_add(&header->syncs, 1);
         /* Decided before the stall, during which the test may change the faults. */
         int lies = atomic_load(&header->sync_lies) != 0;
-        fails = !lies && number == atomic_load(&header->sync_fail_at);
+        fails = !lies && is_due(&header->sync_fail_at, number);
         if (fails)
             report_failed_sync(fd);
         stall(atomic_load(&header->sync_stall_ms));

@@ -32,6 +32,15 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     ports
 }
 
+/// A first port for `dstore demo`, which also takes those behind it, and those 100 and 200 above. Another process may have chosen it too.
+pub fn demo_port() -> u16 {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    const CHOICES: u16 = 90;
+    let offset = (std::process::id() % 9) as u16 * 10;
+    let choice = (offset + NEXT.fetch_add(1, Ordering::Relaxed)) % CHOICES;
+    FIRST + COUNT + choice / 10 * 300 + choice % 10 * 10
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

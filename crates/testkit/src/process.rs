@@ -37,6 +37,18 @@ pub fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
+/// Waits until the node with this data directory has prepared its next log segment. Until then a fault may strike that file instead of the log.
+///
+/// # Panics
+///
+/// If it does not.
+pub fn wait_for_spare_segment(data: &Path) {
+    let is_spare = |name: &str| name.starts_with("spare-") && !name.ends_with(".making");
+    until("the log has a spare segment", || {
+        std::fs::read_dir(data.join("log")).ok()?.flatten().find(|file| is_spare(&file.file_name().to_string_lossy()))
+    });
+}
+
 /// Flags for a node with files so small that a test's writes fill several of them.
 pub const SMALL: [&str; 8] = [
     "--value-bytes-max",
