@@ -82,6 +82,8 @@ fn main() -> ExitCode {
         Err(error) => {
             let code = error.chain().find_map(exit_code).unwrap_or(EXIT_REFUSED);
             console::flush_lines();
+            // Other threads may still log, and this line must be the last.
+            let _stderr = std::io::stderr().lock();
             complain(&private::without_logins(&one_line(&error)));
             end(code)
         }
