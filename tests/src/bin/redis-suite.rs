@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
 use dstore_testkit::cluster::Plan;
+use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, Server, run, start_redis_like};
 use dstore_testkit::python::oracle;
 use dstore_testkit::ranges::Churn;
@@ -156,6 +157,8 @@ impl Suite {
                 "--timeout",
                 &patience_s.to_string(),
             ]);
+            // The suite has a port of its own, below this one, and one client is enough for one unit.
+            command.args(["--clients", "1", "--baseport", &(free_ports(1)[0] + 32).to_string()]);
             command.args(["--single", &format!("unit/{unit}")]);
             for test in hung.keys().map(String::as_str).chain(skipped.iter().copied()).chain([OUTDATED]) {
                 command.arg("--skiptest").arg(test);
@@ -198,6 +201,7 @@ fn main() -> ExitCode {
     let (mut all, mut passed) = (0, 0);
     for unit in units {
         let (theirs, ours) = (suite.run(&unit, &[], PATIENCE_S, redis), suite.run(&unit, &SPOILING, patience_s, node));
+        assert!(!theirs.passed.is_empty(), "Redis has passed no test of {unit}: is the name right?");
         let missed: Vec<&String> = theirs.passed.difference(&ours.passed).collect();
         println!("{unit}: {} of {} pass", theirs.passed.len() - missed.len(), theirs.passed.len());
         for test in &missed {
