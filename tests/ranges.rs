@@ -36,7 +36,16 @@ pub(crate) fn query<T: FromRedisValue>(node: SocketAddr, line: &str) -> T {
 }
 
 fn status(cluster: &Cluster) -> String {
-    run(Command::new(dstore_program()).args(["cluster", "status", "--node", &cluster.address(0).to_string()]), b"")
+    run(
+        Command::new(dstore_program()).args([
+            "cluster",
+            "status",
+            "--wait=30",
+            "--node",
+            &cluster.address(0).to_string(),
+        ]),
+        b"",
+    )
 }
 
 #[test]

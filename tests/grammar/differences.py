@@ -1,7 +1,7 @@
 """What is not compared, and why. Everything else must be equal to the byte."""
 
 import re
-from itertools import pairwise
+from itertools import groupby, pairwise
 
 from connection import Reply, Request
 
@@ -18,6 +18,9 @@ LEFT_OUT = {
 # The servers get a request at different moments, but not further apart than this.
 MOMENT_MS = 120_000
 FIELD_DEADLINE_MS_MAX = 2**46
+# These miss the same keys, but not as often or in the same order: Redis's XREAD looks twice, its SORT follows a hash
+# table, and a key that is named again behind an error counts again here.
+REPEATS_MISSES = re.compile(r"xread.*|sort.*|[sz](inter|union|diff).*|pfcount|pfmerge|bitop")
 
 
 def is_between(word: str, least: float, most: float) -> bool:
@@ -82,7 +85,11 @@ def differs_on_purpose(request: Request) -> bool:
 def comparable_events(requests: list[Request], events: list[tuple[Reply, ...]]) -> list[tuple[Reply, ...]]:
     """Redis has no event for a BITFIELD that lengthens a string and then fails by overflow."""
     may_fail = any("bitfield" in request and "fail" in map(str.lower, request) for request in requests)
-    return [event for event in events if not (may_fail and any(part.text.endswith("setbit") for part in event))]
+    events = [event for event in events if not (may_fail and any(part.text.endswith("setbit") for part in event))]
+    if not any(REPEATS_MISSES.fullmatch(word) for request in requests for word in request[:5]):
+        return events
+    runs = groupby(events, key=lambda event: event[-1].text == "keymiss")
+    return [event for are_misses, run in runs for event in (sorted({*run}) if are_misses else run)]
 
 
 def unordered(reply: Reply, each: int = 1) -> Reply:

@@ -67,7 +67,7 @@ class Episode(ExitStack):
 
     def run(self) -> None:
         self.grammar.members = self.random.choice([4, 8, 8, 8, 40, 300])
-        events = "" if self.options.valkey else self.random.choice(["", "KAnocS", "EAnTIV"])
+        events = "" if self.options.valkey else self.random.choice(["", "KAnocS", "EAnTIV", "KAm"])
         self.exchange([["flushall"], ["config", "set", "notify-keyspace-events", events]])
         # Half of the episodes stay with one type, to get deeper into its states.
         if self.random.random() < 0.5:
@@ -149,8 +149,8 @@ class Episode(ExitStack):
             self.exchange(part)
             self.check_events(part)
 
-    def check_events(self, requests: list[Request]) -> None:
-        theirs, ours = (comparable_events(requests, events) for events in self.events())
+    def check_events(self, requests: list[Request], senders: Pair | None = None) -> None:
+        theirs, ours = (comparable_events(requests, events) for events in self.events(senders))
         if theirs != ours:
             raise Difference(("events", requests), theirs, ours)
 
@@ -183,10 +183,13 @@ class Episode(ExitStack):
             waiters = self.connect(self.random.choice([2, 3]))
             ids = [waiter.call("client", "id").text for waiter in waiters]
             self.wake(request, waiters, ids)
-            self.check(request, waiters[0].read(), waiters[1].read())
+            reply = waiters[0].read()
+            self.check(request, reply, waiters[1].read())
             # The messages of two connections have no order.
-            theirs, ours = (sorted(a + b) for a, b in zip(self.events(waiters), self.events(), strict=True))
-            if theirs != ours:
+            both = zip(self.events(waiters), self.events(), strict=True)
+            theirs, ours = (comparable_events([request], sorted(a + b)) for a, b in both)
+            # A node looks at the streams with `$` first. If that fails, it has missed no other key.
+            if theirs != ours and not (reply.kind == "-" and "$" in request):
                 raise Difference(("events of blocked", request), theirs, ours)
 
     def wake(self, request: Request, waiters: Pair, ids: list[str]) -> None:
@@ -214,6 +217,7 @@ class Episode(ExitStack):
         self.exchange([["client", "tracking", "on"]], readers)
         reads = self.several(self.never_blocking(self.having("readonly")), 8)
         self.exchange(reads, readers)
+        self.check_events(reads, readers)
         writes = self.several(self.never_blocking(self.having("write")), 8)
         before = self.versions()
         self.play(writes)
@@ -233,7 +237,9 @@ class Episode(ExitStack):
     def versions(self) -> list[tuple[Reply, Reply]]:
         oracle = self.main[0]
         oracle.send([[name, key] for key in KEYS for name in ("dump", "pexpiretime")])
-        return [(oracle.read(), oracle.read()) for _ in KEYS]
+        versions = [(oracle.read(), oracle.read()) for _ in KEYS]
+        self.events()  # only the oracle has missed these keys
+        return versions
 
 
 def main() -> int:

@@ -42,6 +42,8 @@ pub struct Block<'a> {
     versions_used: u64,
     needs_time: bool,
     messages: Vec<Message>,
+    /// The memory of those that commands have caused.
+    event_bytes: usize,
 }
 
 impl<'a> Block<'a> {
@@ -58,6 +60,7 @@ impl<'a> Block<'a> {
             versions_used: 0,
             needs_time: false,
             messages: Vec::new(),
+            event_bytes: 0,
         }
     }
 
@@ -72,7 +75,10 @@ impl<'a> Block<'a> {
     /// Adds what a command of the block did. Returns its reply.
     pub(crate) fn take(&mut self, outcome: Outcome) -> Reply {
         let Outcome { reply, changes, versions_used, needs_time, messages } = outcome;
-        self.messages.extend(messages);
+        for message in messages {
+            self.event_bytes += size_of::<Message>() + message.channel.len() + message.payload.len();
+            self.messages.push(message);
+        }
         self.versions_used += versions_used;
         self.needs_time |= needs_time;
         changes.into_iter().for_each(|change| self.merge(change));
@@ -88,6 +94,11 @@ impl<'a> Block<'a> {
     /// See [`Outcome::needs_time`].
     pub(crate) fn needs_time(&self) -> bool {
         self.needs_time
+    }
+
+    /// The memory of the keyspace events so far. It grows even if the same key is changed or missed again.
+    pub(crate) fn event_bytes(&self) -> usize {
+        self.event_bytes
     }
 
     /// Size of the changes in bytes.

@@ -53,7 +53,8 @@ impl Caller {
         self.is_killed.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_killed(&self) -> bool {
+    /// Whether [`Caller::kill`] was called.
+    pub fn is_killed(&self) -> bool {
         self.is_killed.load(Ordering::Relaxed)
     }
 }

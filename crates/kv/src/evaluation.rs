@@ -12,6 +12,7 @@ use crate::context::{Context, Mode, Outcome};
 use crate::error::ViewError;
 use crate::errors;
 use crate::events::{Happening, Message};
+use crate::keymiss::MissedKeys;
 use crate::meter::Meter;
 use crate::stop::Stop;
 use crate::value::{Record, WHOLE_BYTES_MAX, chunk_bits, chunk_index};
@@ -73,6 +74,8 @@ pub(crate) struct Evaluation<'a> {
     messages: Vec<Message>,
     /// See [`Evaluation::tell`].
     told: Vec<Happening>,
+    /// None unless `keymiss` is published.
+    pub(crate) missed: Option<Box<MissedKeys>>,
     /// In [`Mode::Write`]: whether a key was found expired by the entry's stamp.
     met_expired: Cell<bool>,
 }
@@ -83,6 +86,7 @@ impl<'a> Evaluation<'a> {
         assert!(changes.is_empty(), "changes of an earlier command");
         Evaluation {
             view,
+            missed: context.state.shared.events.has_misses().then(Box::default),
             context,
             changes,
             versions_used: 0,
@@ -133,7 +137,17 @@ impl Evaluation<'_> {
         let data_key = key::encode_buf(self.context.db, user_key);
         match Record::get(self.view, &data_key)? {
             Some(record) if self.is_live(&record.head)? => Ok(Some(record)),
-            _ => Ok(None),
+            _ => {
+                self.note_missed(&data_key);
+                Ok(None)
+            }
+        }
+    }
+
+    #[inline]
+    fn note_missed(&self, data_key: &[u8]) {
+        if let Some(missed) = &self.missed {
+            missed.note(data_key);
         }
     }
 
@@ -164,6 +178,9 @@ impl Evaluation<'_> {
             Some(record) => self.is_live(&record.head)?,
             None => false,
         };
+        if !live {
+            self.note_missed(&data_key);
+        }
         Ok(Slot { data_key, stored, live })
     }
 

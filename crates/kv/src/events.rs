@@ -21,6 +21,8 @@ const LETTERS: &[u8; 21] = b"g$lshzxetdanocKEmSTIV";
 const ALL: u32 = (1 << 11) - 1;
 /// The letters that choose channels: two for keys, and four that also name the fields of hashes.
 const CHANNELS: u32 = 0b111_1011 << 14;
+/// The letter `m`.
+const MISSES: u32 = 1 << 16;
 
 /// The channel for each field repeats the key. An event has no such messages beyond this many bytes of keys.
 const REPEATED_KEY_BYTES_MAX: usize = 16 << 20;
@@ -79,6 +81,12 @@ impl Events {
     /// Whether any events are published.
     pub fn is_any(self) -> bool {
         self.0 & CHANNELS != 0
+    }
+
+    /// Whether `keymiss` is published, the only event that reads have.
+    #[inline]
+    pub fn has_misses(self) -> bool {
+        self.0 & MISSES != 0 && self.is_any()
     }
 
     /// The messages to publish for these events.

@@ -52,11 +52,10 @@ impl Options {
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]`
 pub(crate) fn lcs(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let args = command.args;
-    let string = |key: &Bytes| match evaluation.read(key)? {
-        Some(record) if record.head.kind != Kind::String => Err(Stop::error(NOT_STRINGS)),
-        record => Ok(record),
-    };
-    let (first, second) = (string(&args[1])?, string(&args[2])?);
+    let (first, second) = (evaluation.read(&args[1])?, evaluation.read(&args[2])?);
+    if first.iter().chain(&second).any(|record| record.head.kind != Kind::String) {
+        return Err(Stop::error(NOT_STRINGS));
+    }
     let options = Options::parse(&args[3..])?;
     let lens = [&first, &second].map(|record| record.as_ref().map_or(0, Record::len));
     let cells = (lens[0] as u64 + 1).saturating_mul(lens[1] as u64 + 1);

@@ -19,7 +19,7 @@
 //! 6. A key whose deadline has passed is invisible and never reappears: see [`Outcome::needs_time`].
 //! 7. Reads are metered: when the [`Meter`] runs out, evaluation ends and nothing is changed.
 //!
-//! Replies and errors match Redis 7.0, verified by randomized comparison; `docs/reference/redis-compatibility.md` lists the
+//! Replies and errors match Redis 8.8, verified by randomized comparison; `docs/reference/redis-compatibility.md` lists the
 //! differences. Connection-level commands (MULTI, SELECT, CLIENT, ...) are not here: they change a connection, not data.
 //!
 //! # Caveats
@@ -61,6 +61,7 @@ mod happenings;
 mod hash;
 mod hyperloglog;
 mod increx;
+mod keymiss;
 mod keys;
 mod layer;
 mod lcs;

@@ -36,9 +36,12 @@ pub(crate) fn run(
     let result = catch_unwind(AssertUnwindSafe(|| handler(&mut evaluation, command)));
     let result = result.unwrap_or_else(|_| Err(Stop::error(errors::BUG)));
     let needs_time = evaluation.met_expired();
+    let mut messages = match &evaluation.missed {
+        Some(missed) => wanted.messages(&missed.take_events(evaluation.context.db, spec, command.args)),
+        None => Vec::new(),
+    };
     let (reply, needs_time) = match result {
         Ok(reply) => {
-            let mut messages = Vec::new();
             if wanted.is_any()
                 && let Mode::Write { stamp, ordinal } = mode
             {
@@ -46,7 +49,7 @@ pub(crate) fn run(
                     told if told.is_empty() => happenings::of_command(command, &evaluation.changes, (stamp, ordinal)),
                     told => happenings::around(told, &evaluation.changes, stamp),
                 };
-                messages = wanted.messages(&happened);
+                messages.extend(wanted.messages(&happened));
             }
             let mut outcome = evaluation.into_outcome(reply);
             outcome.messages.append(&mut messages);
@@ -57,5 +60,5 @@ pub(crate) fn run(
         Err(Stop::Reply(reply)) => (reply, needs_time),
         Err(Stop::NeedsTime) => (Reply::Null, true),
     };
-    Ok(Outcome { needs_time, ..Outcome::unchanged(reply) })
+    Ok(Outcome { needs_time, messages, ..Outcome::unchanged(reply) })
 }

@@ -41,7 +41,10 @@ pub(crate) fn sort(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let Some(destination) = options.store else {
         return Ok(Reply::Array(replies.into_iter().map(|value| value.map_or(Reply::Null, Reply::Bulk)).collect()));
     };
+    // A missing destination is no `keymiss`.
+    let missed = evaluation.missed.take();
     let mut list = List::new(evaluation.open(destination)?);
+    evaluation.missed = missed;
     for value in &replies {
         list.push(evaluation, End::Back, value.as_deref().unwrap_or_default())?;
     }
@@ -146,6 +149,8 @@ impl<'a> Options<'a> {
         let by = self.by.filter(|_| !by_name);
         let mut weighed = Vec::with_capacity(elements.len());
         let mut room = ReplyRoom::new(evaluation);
+        // As in Redis, all weights are looked up before the error: `keymiss` shows it.
+        let mut are_numbers = true;
         for element in elements {
             let value = match by {
                 Some(pattern) => look_up(evaluation, pattern, &element)?,
@@ -157,9 +162,13 @@ impl<'a> Options<'a> {
                 Weight::Text(value)
             } else {
                 let number = value.map_or(Some(0.0), |value| parse_score(&value));
-                Weight::Number(number.ok_or_else(|| Stop::error(NOT_NUMBERS))?)
+                are_numbers &= number.is_some();
+                Weight::Number(number.unwrap_or_default())
             };
             weighed.push((weight, element));
+        }
+        if !are_numbers {
+            return Err(Stop::error(NOT_NUMBERS));
         }
         weighed.sort_by(|(one, element), (other, other_element)| {
             let order = match (one, other) {

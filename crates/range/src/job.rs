@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_cache::EngineWrites;
-use dstore_kv::{Cursors, Outcome, ScriptCalls};
+use dstore_kv::{Cursors, Message, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
 use dstore_transaction::Drafted;
@@ -71,6 +71,7 @@ pub(crate) enum Evaluated {
 #[derive(Debug)]
 pub(crate) struct Prefetched {
     pub(crate) done: Done,
+    pub(crate) events: Vec<Message>,
     pub(crate) read: ReadSet,
     pub(crate) frozen_at: EngineWrites,
 }
@@ -80,6 +81,7 @@ pub(crate) struct Prefetched {
 pub(crate) struct Answer {
     /// None if the read needs a later time than the log has.
     pub(crate) done: Option<Done>,
+    pub(crate) events: Vec<Message>,
     /// What scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
     /// The cursors that it created.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use dstore_kv::ScriptCalls;
+use dstore_kv::{Message, ScriptCalls};
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_wire::{Batch, Charge, Done, Origin, Outcome, Refused, ReplyTo, Request, Told};
@@ -234,6 +234,12 @@ impl Scheduler {
     fn tell_outcome(&mut self, task: Task, result: Result<Vec<Done>, Refused>) {
         let Request { reply_to, origin, batch, .. } = task.request;
         self.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: task.charge }));
+    }
+
+    /// Sends messages to their subscribers.
+    #[inline]
+    pub(crate) fn publish(&mut self, messages: Vec<Message>) {
+        messages.into_iter().for_each(|message| self.tell(Told::Message(message)));
     }
 
     /// Sends the gateway something besides a result.

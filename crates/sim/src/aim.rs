@@ -20,6 +20,12 @@ impl Bug {
         if self == Bug::Core(CoreBug::ForgetDetachedPages) {
             habits.trimmers = 1;
         }
+        if matches!(
+            self,
+            Bug::Core(CoreBug::StaleCondition | CoreBug::StaleAcknowledgement | CoreBug::KeepKilledChanges)
+        ) {
+            habits.contenders = 4;
+        }
         if self == Bug::Core(CoreBug::SkipReadLocks) {
             // Write skew needs blocks that overlap in time, on few keys.
             (habits.keys, habits.block_permille, habits.read_permille, habits.think_mean) = (4, 500, 500, 30 * MILLI);

@@ -86,6 +86,14 @@ fn bulk_removal_is_exact_with_and_without_moves() {
     }
 }
 
+#[test]
+fn contenders_agree_with_and_without_moves() {
+    // This seed and the next have them.
+    for moves in [false, true] {
+        assert_all_good(2_300_007, 2, Narrow { moves: Some(moves), ..Narrow::default() });
+    }
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -159,6 +159,12 @@ planted_bugs! {
     LeaseWithStoppedClocks,
     /// A span counts as completely cached although a snapshot has brought new records into it.
     KeepCoverage,
+    /// SET with IFEQ compares the applied state, and misses logged writes.
+    StaleCondition,
+    /// XACKDEL does not see logged writes.
+    StaleAcknowledgement,
+    /// A script is reported as killed, although its changes are logged.
+    KeepKilledChanges,
     // The simulator cuts the key space for the bugs from here on.
     /// A transaction counts as committed when one part is prepared.
     CommitAtFirstYes,

@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use dstore_kv::Events;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Group};
 use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence};
@@ -30,6 +31,7 @@ use crate::session::{Blocked, Multi, Session, Sessions};
 pub(super) struct MessagePaths {
     /// What it has done since its last fence.
     published: bool,
+    read: bool,
     wrote: bool,
     ran_script: bool,
     /// The number of that fence, and how many nodes have not opened it.
@@ -46,6 +48,8 @@ impl MessagePaths {
         if work.writes() {
             self.wrote = true;
             self.ran_script |= work.runs_script();
+        } else {
+            self.read = true;
         }
     }
 }
@@ -55,9 +59,9 @@ impl MessagePaths {
 pub(super) struct Fences {
     closed: Vec<ClosedFence>,
     last_number: u64,
-    /// As of this turn: whether there are several ranges and a subscriber; and whether keyspace events are on.
+    /// As of this turn: whether there are several ranges and a subscriber; and if so, the keyspace events that are on.
     stand_between_parts: bool,
-    has_events: bool,
+    events: Events,
 }
 
 impl Fences {
@@ -67,11 +71,12 @@ impl Fences {
     }
 
     pub(super) fn has_events(&self) -> bool {
-        self.has_events
+        self.events.is_any()
     }
 
     fn may_publish(&self, part: &Part) -> bool {
-        part.batch.items.iter().any(|item| item.work.writes() && (self.has_events || item.work.runs_script()))
+        self.events.has_misses()
+            || part.batch.items.iter().any(|item| item.work.writes() && (self.has_events() || item.work.runs_script()))
     }
 }
 
@@ -86,13 +91,13 @@ struct ClosedFence {
     until: Time,
 }
 
-fn has_events(env: Env<'_>) -> bool {
-    env.node.shared().events.is_any()
+fn events(env: Env<'_>) -> Events {
+    env.node.shared().events
 }
 
-/// Whether the leader may send messages when it runs a command.
+/// Whether the leader may send messages when it runs a command that writes.
 fn leader_may_publish(env: Env<'_>, spec: &CommandSpec) -> bool {
-    spec.writes() && (spec.group == Group::Scripting || has_events(env))
+    spec.writes() && (spec.group == Group::Scripting || events(env).is_any())
 }
 
 /// Whether the leader sends the messages of a transaction.
@@ -106,7 +111,7 @@ impl Router {
     pub(crate) fn note_listeners(&mut self, env: Env<'_>, pubsub: &PubSub) {
         self.fences.stand_between_parts =
             self.map.ranges().len() > 1 && !pubsub.is_unused() && !planted!(self, SkipFences);
-        self.fences.has_events = self.fences.stand_between_parts && has_events(env);
+        self.fences.events = if self.fences.stand_between_parts { events(env) } else { Events::default() };
     }
 
     /// A session's part was executed.
@@ -170,9 +175,12 @@ impl Router {
         if !(paths.published || publishes(spec) || spec.id == CommandId::Exec) || pubsub.is_unused() {
             return None;
         }
+        let has_misses = events(env).has_misses();
         let (by_leader, by_gateway) = match session.transaction.multi() {
-            None => (leader_may_publish(env, spec), publishes(spec)),
-            Some(multi) if spec.id == CommandId::Exec => (leader_publishes_for(env, multi), multi.any(publishes)),
+            None => (leader_may_publish(env, spec) || (has_misses && spec.is_evaluated()), publishes(spec)),
+            Some(multi) if spec.id == CommandId::Exec => {
+                (leader_publishes_for(env, multi) || (has_misses && !multi.any(publishes)), multi.any(publishes))
+            }
             Some(_) => return None,
         };
         let leaders = || self.map.leaders().map(|(_, (leader, _))| leader);
@@ -186,7 +194,8 @@ impl Router {
                 1 => leaders().collect(),
                 _ => vec![self.last_sender(paths).unwrap_or(self.node)],
             };
-            (by_gateway && (paths.ran_script || (paths.wrote && has_events(env)))).then(senders)
+            let had_events = (paths.wrote && events(env).is_any()) || (paths.read && has_misses);
+            (by_gateway && (paths.ran_script || had_events)).then(senders)
         }
     }
 

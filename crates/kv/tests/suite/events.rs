@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use dstore_kv::Events;
-use dstore_resp::{CommandId, CommandSpec, resolve};
+use dstore_resp::{CommandId, CommandSpec, Reply, resolve};
 
 use crate::redis::{Answer, RedisServer};
 use crate::support::{Store, words};
 
-const KINDS: &str = "KEAnocSTIV";
+const KINDS: &str = "KEAnocmSTIV";
 
 #[test]
 fn commands_tell_what_they_did_as_in_redis() {
@@ -55,6 +55,16 @@ fn what_expires_is_told_once_by_the_sweep_or_by_who_writes_over_it() {
     let told = store.state.shared.events.messages(&sweep.happened);
     let told: Vec<_> = told.iter().map(|message| (&message.channel[..], &message.payload[..])).collect();
     assert_eq!(told, [(&b"__keyevent@0__:expired"[..], &b"swept"[..])]);
+}
+
+#[test]
+fn the_events_of_a_script_are_bounded() {
+    let mut store = Store::new(1_000_000);
+    store.state.shared.events = Events::parse(b"KEm").expect("these are kinds");
+    let script = "local key = string.rep('k', 4000) for _ = 1, 40000 do redis.call('get', key) end";
+    let outcome = store.log(CommandSpec::of(CommandId::Eval), &["eval", script, "0"].map(Bytes::from));
+    assert_eq!(outcome.reply, Reply::error("ERR the script has too many keyspace events; nothing was done"));
+    assert!(outcome.messages.is_empty());
 }
 
 #[test]

@@ -29,6 +29,30 @@ fn keyspace_notifications_leave_with_the_changes_and_include_expiry() {
 }
 
 #[test]
+fn a_missed_key_is_told_once_on_every_way_that_a_read_takes() {
+    let mut driver = Driver::with_limits(NodeLimits { portion_bytes_max: 1000, ..limits() });
+    let [listener, reader] = [(); 2].map(|()| driver.connect());
+    driver.settle(listener, "SUBSCRIBE __keyevent@0__:keymiss");
+    driver.settle(reader, &format!("SET long {}", "v".repeat(5000)));
+    driver.settle(reader, "CONFIG SET notify-keyspace-events Em");
+    for lines in [
+        "GET k",
+        "MGET k long",
+        "GETDEL k",
+        "MULTI;GET k;EXEC",
+        "MULTI;GET k;GET long;EXEC",
+        "WATCH k;MULTI;GET k;EXEC",
+        "MULTI;GET k;SET other v;EXEC",
+        "EVAL_RO redis.call('get','k') 0",
+        "EVAL redis.call('get','k')redis.call('get','long') 0",
+        "XINFO STREAM k",
+    ] {
+        lines.split(';').for_each(|line| _ = driver.run(reader, line));
+        assert_eq!(driver.replies(listener), "*3 $7 message $22 __keyevent@0__:keymiss $1 k", "{lines}");
+    }
+}
+
+#[test]
 fn watched_prefixes_have_their_changes_for_an_hour_and_are_not_without_number() {
     let mut driver = Driver::new();
     let [client, other] = [(); 2].map(|()| driver.connect());

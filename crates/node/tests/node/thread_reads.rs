@@ -51,6 +51,18 @@ fn a_thread_answers_as_the_loop_does() {
 }
 
 #[test]
+fn a_read_with_an_event_goes_to_the_loop() {
+    let (mut driver, mut reader, session) = node();
+    for (events, expected) in [("KA", Some("$-1")), ("Km", None)] {
+        driver.settle(session, &format!("CONFIG SET notify-keyspace-events {events}"));
+        driver.run(session, "GET missing");
+        let mut permit = permit_of(&mut driver, session).unwrap();
+        assert_eq!(read(&mut reader, driver.now, &mut permit, "GET missing").as_deref(), expected);
+        assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a").as_deref(), Some("$1 1"));
+    }
+}
+
+#[test]
 fn time_that_the_loop_has_not_seen_sends_a_read_to_it() {
     let (mut driver, mut reader, session) = node();
     driver.run(session, "SET short 1 PX 20");

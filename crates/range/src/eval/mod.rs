@@ -10,8 +10,8 @@ pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Changes, Context, CursorTable, Evicted, Meter, Mode, Outcome, Policy, RangeState, ScriptCalls, View,
-    ViewError,
+    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Outcome, Policy, RangeState, ScriptCalls,
+    View, ViewError,
 };
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::RangeId;
@@ -79,7 +79,7 @@ pub(crate) struct Evaluator<'a> {
     pub(crate) finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
-    /// The outdated state that INCR reads with a planted bug.
+    /// The outdated state that some commands read with a planted bug.
     #[cfg(feature = "planted")]
     pub(crate) stale: Option<&'a dyn View>,
 }
@@ -142,7 +142,7 @@ impl<'a> Evaluator<'a> {
     #[inline]
     pub(crate) fn one(&mut self, command: &Command, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
         #[cfg(feature = "planted")]
-        let view = self.stale.filter(|_| command.spec.full_name == "incr").unwrap_or(view);
+        let view = self.stale.filter(|_| self.planted.is_some_and(|bug| reads_stale(bug, command))).unwrap_or(view);
         let context = self.context_of(command, mode);
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
         let mut outcome = dstore_kv::evaluate(command.spec, &command.args, view, context)?;
@@ -210,18 +210,21 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Answers a read-only piece of work off the loop, with large replies encoded. None if it needs a later time than `applied`.
+    /// Adds its keyspace events to `events`.
     pub(crate) fn answer(
         &mut self,
         item: &Item,
         view: &dyn View,
         applied: Stamp,
         absent: Option<&AbsentKeys>,
+        events: &mut Vec<Message>,
     ) -> Result<Option<Done>, ViewError> {
         let mode = Mode::Read { applied };
         let versions = Versions { view, absent, at: applied, seen: applied, meter: self.meter };
         let (watched, commands) = match &item.work {
             Work::One(command) => {
                 let outcome = self.one(command, view, mode)?;
+                events.extend(outcome.messages);
                 return Ok((!outcome.needs_time).then(|| Done::Reply(encoded(outcome.reply, item.version))));
             }
             Work::Watch { db, keys } => return versions.watch(*db, keys).map(Some),
@@ -243,6 +246,7 @@ impl<'a> Evaluator<'a> {
             if outcome.needs_time {
                 return Ok(None);
             }
+            events.extend(outcome.messages);
             reply_bytes += outcome.reply.bytes_len();
             if reply_bytes > self.settings.limits.commands.reply_bytes_max {
                 return Ok(Some(Done::Reply(nothing_done(REPLIES_TOO_LARGE))));
@@ -252,6 +256,17 @@ impl<'a> Evaluator<'a> {
             replies.push(reply);
         }
         Ok(Some(Done::Block(Some(replies))))
+    }
+}
+
+/// Whether a planted bug hides logged writes from a command.
+#[cfg(feature = "planted")]
+fn reads_stale(bug: dstore_wire::Planted, command: &Command) -> bool {
+    match bug {
+        dstore_wire::Planted::StaleIncrement => command.spec.full_name == "incr",
+        dstore_wire::Planted::StaleCondition => command.args.get(3).is_some_and(|option| option == "IFEQ"),
+        dstore_wire::Planted::StaleAcknowledgement => command.spec.full_name == "xackdel",
+        _ => false,
     }
 }
 

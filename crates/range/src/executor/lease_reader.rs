@@ -77,11 +77,14 @@ fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, curso
     }
     let view = &OverlayView::frozen(lease.range, data).within(lease.ownership.as_deref());
     let (meter, now_ms) = (&Meter::new(READ_BYTES_MAX), lease.verdict.date_ms(now, lease.last_stamp));
-    if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..]) {
+    if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
+        && !lease.settings.state.shared.events.has_misses()
+    {
         return dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(lease.applied.ms())).ok()?;
     }
     let mode = Mode::Read { applied: lease.applied };
     let outcome = Evaluator::new(now_ms, &lease.settings, cursors, meter).one(command, view, mode).ok()?;
-    // The gateway counts errors.
-    (!outcome.needs_time && !matches!(outcome.reply, Reply::Error(_))).then_some(outcome.reply)
+    // The gateway counts errors, and sends messages.
+    (!outcome.needs_time && outcome.messages.is_empty() && !matches!(outcome.reply, Reply::Error(_)))
+        .then_some(outcome.reply)
 }

@@ -129,7 +129,7 @@ impl LongReads {
         }
         // If it must wait again, others may build a large reply meanwhile.
         read.claim = executor.pool.replies.claim();
-        let Some(Answer { done, script_calls, cursors }) = answer else {
+        let Some(Answer { done, events, script_calls, cursors }) = answer else {
             mark!(LongReadEndless);
             self.queued.push_back(LongRead { is_endless: true, ..read });
             return false;
@@ -141,6 +141,7 @@ impl LongReads {
         };
         let mut task = scheduler.take(Reason::LongRead, token).expect("a long read is in the table").task;
         task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
+        scheduler.publish(events);
         scheduler.finish(task, vec![done]);
         false
     }
@@ -228,20 +229,22 @@ impl Running {
             let may_hold = |bytes| claim.hold(bytes);
             let meter = Meter::in_portions(portion_bytes, &goes_on).with_memory(&may_hold);
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
+            let mut events = Vec::new();
             let answer = Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(
                 &batch.items[0],
                 &view,
                 applied,
                 absent.as_ref(),
+                &mut events,
             );
             match answer {
                 Ok(Some(done)) if !claim.hold(done.bytes()) => Ok(Read::Stopped),
                 Err(ViewError::TooMuch) if claim.waits() => Ok(Read::Stopped),
-                Ok(done) => Ok(Read::Answer(Answer { done, script_calls: meter.take_script_calls(), cursors })),
+                Ok(done) => Ok(Read::Answer(Answer { done, events, script_calls: meter.take_script_calls(), cursors })),
                 // A script may run forever; end it, since others need the thread.
                 Err(ViewError::TooMuch) if is_endless && runs_script && wanted.strong_count() > 0 => {
                     let done = Some(Done::Reply(nothing_done(RUNS_TOO_LONG)));
-                    Ok(Read::Answer(Answer { done, script_calls: None, cursors }))
+                    Ok(Read::Answer(Answer { done, events: Vec::new(), script_calls: None, cursors }))
                 }
                 Err(ViewError::TooMuch) => Ok(Read::Stopped),
                 Err(ViewError::NotHere | ViewError::Locked) => Ok(Read::Elsewhere),

@@ -17,7 +17,7 @@ pub(crate) mod preload;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{Changes, Cursors, Meter, Mode, RangeState, ScriptCalls, Shared, ViewError};
+use dstore_kv::{Changes, Cursors, Message, Meter, Mode, RangeState, ScriptCalls, Shared, ViewError};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, Reader};
@@ -61,6 +61,8 @@ pub(crate) struct Executor {
     no_touch: bool,
     /// What scripts of the current batch have called.
     script_calls: Option<Box<ScriptCalls>>,
+    /// The keyspace events of its reads outside the log.
+    read_events: Vec<Message>,
     /// Empty between commands; kept to reuse its memory.
     spare: Changes,
 }
@@ -81,6 +83,7 @@ impl Executor {
             notes_key_use: false,
             no_touch: false,
             script_calls: None,
+            read_events: Vec::new(),
             spare: Changes::new(),
         }
     }
@@ -190,6 +193,7 @@ impl Executor {
     pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
         self.no_touch = batch.items.iter().all(|item| item.no_touch);
         self.script_calls = None;
+        self.read_events.clear();
         if batch.items.len() > 1 {
             preload_for(replica.state().engine(), batch.items.iter().flat_map(|item| item.work.commands()));
         }
@@ -204,6 +208,11 @@ impl Executor {
     /// What the scripts of the batch have called.
     pub(crate) fn take_script_calls(&mut self) -> Option<Box<ScriptCalls>> {
         self.script_calls.take()
+    }
+
+    /// The keyspace events of the batch's [reads](Executor::read).
+    pub(crate) fn take_read_events(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.read_events)
     }
 
     /// Calls `run` for a piece of work with its meter, unless there is no room for it; and counts what it has used.
@@ -283,6 +292,7 @@ impl Executor {
                 Work::One(command) => {
                     // A plain GET needs no evaluation. A key is only certainly alive if it is so by the clock and by the log.
                     if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
+                        && !executor.settings.state.shared.events.has_misses()
                         && let Some(reply) =
                             dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(applied.ms()))?
                     {
@@ -303,6 +313,7 @@ impl Executor {
             };
             executor.admit(&outcome.reply)?;
             executor.recycle(outcome.changes);
+            executor.read_events.extend(outcome.messages);
             Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
         })
     }

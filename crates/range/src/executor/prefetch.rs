@@ -138,10 +138,12 @@ fn with_answer<E: Engine>(
     move |view, frozen_at| {
         let (item, view) = (&batch.items[0], Recorder::new(view, Granularity::Record(range)));
         let meter = loop_meter(&settings.limits, &item.work);
-        let done = Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(item, &view, applied, None)?;
+        let mut events = Vec::new();
+        let done =
+            Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(item, &view, applied, None, &mut events)?;
         // Only the loop may use up cursors and random numbers.
         let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(Read::Nothing) };
-        Ok(Read::Prefetched(Box::new(Prefetched { done, read: view.finish(), frozen_at })))
+        Ok(Read::Prefetched(Box::new(Prefetched { done, events, read: view.finish(), frozen_at })))
     }
 }
 

@@ -279,7 +279,7 @@ impl Leader {
             #[cfg(feature = "planted")]
             {
                 evaluator.planted = replica.planted;
-                evaluator.stale = planted!(replica, StaleIncrement).then_some(&applied);
+                evaluator.stale = Some(&applied);
             }
             match work {
                 Work::One(command) => evaluator.one(command, &view, mode),

@@ -191,6 +191,8 @@ impl LongWrites {
         mark!(LongWriteElsewhere);
         let (write, running) = (&self.queue[0], Arc::new(()));
         let (batch, claim, wanted) = (write.batch.clone(), write.claim.clone(), Arc::downgrade(&running));
+        #[cfg(feature = "planted")]
+        let batch = super::planted::hide_kill(replica.planted, batch);
         let (range, settings, now_ms) = (replica.id(), executor.settings().clone(), replica.date_ms(now));
         let stamp = Stamp::next(replica.state().applied().stamp.as_u64(), now_ms);
         let data = replica.state().engine().freeze(Caching::Keep);
@@ -243,6 +245,8 @@ impl LongWrites {
             locks.release(write.owner());
             return Ok(Step::Wait);
         }
+        #[cfg(feature = "planted")]
+        super::planted::report_kill(replica.planted, &write.batch.items[0].work, &mut written.outcome);
         let Some(outcome) = &written.outcome else {
             return Ok(refusal(why_too_long(&write.batch.items[0].work)));
         };

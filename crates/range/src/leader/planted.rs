@@ -1,9 +1,11 @@
 //! Planted bugs in the effects of commands: see [`Planted`].
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use dstore_storage::layout::{Head, Kind, Stamp, chunk, collection, key, local};
 use dstore_storage::{RangeId, WriteOp};
-use dstore_wire::Planted;
+use dstore_wire::{Batch, Planted, Work};
 
 /// Applies a planted bug to the effects of a piece of work.
 pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Vec<WriteOp>) {
@@ -66,4 +68,26 @@ fn names_orphans(op: &WriteOp) -> bool {
     let WriteOp::Put { key, .. } = op else { return false };
     let named = local::decode_expiry(key).and_then(|(_, data_key)| key::decode(data_key).ok());
     named.is_some_and(|decoded| !decoded.sub.is_empty())
+}
+
+/// The first half of [`Planted::KeepKilledChanges`]: the script runs to its end.
+pub(super) fn hide_kill(bug: Option<Planted>, batch: Arc<Batch>) -> Arc<Batch> {
+    if bug != Some(Planted::KeepKilledChanges) {
+        return batch;
+    }
+    let mut items = batch.items.clone();
+    if let Work::One(command) = &mut items[0].work {
+        command.caller = None;
+    }
+    Arc::new(Batch { first: batch.first, items })
+}
+
+/// The second half.
+pub(super) fn report_kill(bug: Option<Planted>, work: &Work, outcome: &mut Option<dstore_kv::Outcome>) {
+    let mut callers = work.commands().iter().filter_map(|command| command.caller.as_ref());
+    if let (Some(Planted::KeepKilledChanges), Some(outcome)) = (bug, outcome)
+        && callers.any(|caller| caller.is_killed())
+    {
+        outcome.reply = dstore_resp::Reply::error("ERR Script killed");
+    }
 }

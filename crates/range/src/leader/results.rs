@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use dstore_kv::Message;
 use dstore_storage::{Engine, LogIndex, Position};
-use dstore_wire::{Done, Refused, Told, planted};
+use dstore_wire::{Done, Refused, planted};
 
 use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task};
@@ -60,7 +60,7 @@ impl PendingResults {
         let mut ready = 0;
         while let Some(sealed) = self.sealed.pop_front_if(|sealed| sealed.position.index <= applied) {
             // Before the results, behind which a connection may publish its next message.
-            sealed.messages.into_iter().for_each(|message| scheduler.tell(Told::Message(message)));
+            scheduler.publish(sealed.messages);
             ready += sealed.results;
         }
         if ready > 0 {

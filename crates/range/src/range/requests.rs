@@ -185,6 +185,7 @@ impl<E: Engine> Range<E> {
             }
         }
         task.script_calls = executor.take_script_calls();
+        scheduler.publish(executor.take_read_events());
         scheduler.finish(task, done);
         Ok(())
     }
@@ -318,12 +319,13 @@ impl<E: Engine> Range<E> {
     /// Sends the answer of a prefetch if it has one that is current; otherwise runs the batch again.
     fn resume_prefetched(&mut self, now: Now, waiter: Waiter, read: Read) -> Result<(), NodeError> {
         let Read::Prefetched(prefetched) = read else { return self.resume(now, waiter, Reason::Disk) };
-        let Prefetched { done, read, frozen_at } = *prefetched;
+        let Prefetched { done, events, read, frozen_at } = *prefetched;
         if !read.is_current(self.replica.state().engine(), frozen_at) {
             mark!(ColdAnswerOutdated);
             self.resume(now, waiter, Reason::Disk)?;
         } else if self.executor.pool().replies.admits(|| done.bytes()) {
             mark!(ColdReadAnswered);
+            self.scheduler.publish(events);
             self.scheduler.finish(waiter.task, vec![done]);
         } else {
             self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler);

@@ -64,6 +64,8 @@ pub struct Habits {
     pub bankers: usize,
     /// Number of clients that remove members in bulk.
     pub trimmers: usize,
+    /// Number of clients that compete by the commands of Redis 8.
+    pub contenders: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// Number of transactions that all clients begin before the end of the faults.
@@ -127,6 +129,7 @@ impl Habits {
             publishers: 0,
             bankers: 0,
             trimmers: 0,
+            contenders: 0,
             pollers: Vec::new(),
             transactions_max: usize::MAX,
         }

@@ -6,7 +6,8 @@
 //! connect, send and close. Requests and answers are recorded by the [`Recorder`], whose history the checker examines.
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
-//! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk. Their results are checked separately.
+//! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
+//! Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -16,6 +17,7 @@ mod banker;
 mod cacher;
 mod caller;
 mod client;
+mod contender;
 mod cuts;
 mod habits;
 mod jobs;
@@ -25,6 +27,7 @@ mod recorder;
 mod request;
 mod scan;
 mod sightings;
+mod tenures;
 mod trimmer;
 mod values;
 mod visitor;
@@ -34,6 +37,7 @@ mod worker;
 pub use banker::{Bank, Banker};
 pub use cacher::{Cache, Cacher};
 pub use client::Client;
+pub use contender::{Contend, Contender};
 pub use cuts::{all_places, draw_cuts};
 pub use habits::Habits;
 pub use jobs::Jobs;

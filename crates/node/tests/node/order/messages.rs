@@ -7,7 +7,7 @@ fn no_message_overtakes_one_from_another_node() {
     let cluster = &mut cluster();
     let ([(remote_key, remote), (local_key, local)], third) = apart(cluster);
     let (publisher, subscriber) = (Client::at(local, cluster), Client::at(third, cluster));
-    publisher.call(cluster, "CONFIG SET notify-keyspace-events E$");
+    publisher.call(cluster, "CONFIG SET notify-keyspace-events E$m");
     subscriber.call(cluster, "PSUBSCRIBE *");
     let script = "EVAL redis.call('publish','c',ARGV[1])";
     // The node that sends the message, and the command.
@@ -18,6 +18,8 @@ fn no_message_overtakes_one_from_another_node() {
         (local, format!("{script} 2 {remote_key} {local_key} #")),
         (local, format!("EVAL redis.call('set','{local_key}#',1) 1 {remote_key}")),
         (local, "PUBLISH c #".to_owned()),
+        (remote, format!("GET {remote_key}-#")),
+        (local, format!("GET {local_key}-#")),
     ];
     // The first run of a script stores it, which takes a transaction.
     publisher.call(cluster, &ways[1].1);
