@@ -147,9 +147,14 @@ fn add(evaluation: &mut Evaluation<'_>, source: &Bytes, replaces: bool) -> Resul
         return Err(Stop::error("ERR names of libraries and functions may have 255 bytes"));
     }
     let at = key(Table::Libraries, name.as_bytes());
-    let is_there = evaluation.view.get(&at)?.is_some();
+    let stored = evaluation.view.get(&at)?;
+    let is_there = stored.is_some();
     if is_there && !replaces {
         return Err(Stop::Reply(Reply::error(format!("ERR Library '{name}' already exists"))));
+    }
+    // Applications load their libraries at each start, and a change holds up all ranges.
+    if stored.is_some_and(|stored| stored == sha) {
+        return Ok(name);
     }
     for Function { name: function_name, .. } in &new {
         if function(evaluation, function_name.as_bytes())?.is_some_and(|found| found.library != name) {

@@ -64,3 +64,16 @@ fn a_script_has_as_much_memory_as_the_node_gives_it() {
     ours.limits.script_memory_bytes_max = 4 << 20;
     assert!(matches!(ours.run(&request), Reply::Error(text) if text.ends_with(b"not enough memory")));
 }
+
+#[test]
+fn loading_the_same_library_again_changes_nothing() {
+    let mut store = Store::new(1_000_000);
+    let changes = [1, 1, 2].map(|number| {
+        let code = format!("#!lua name=same\nredis.register_function('f', function() return {number} end)");
+        let args = [Bytes::from("function"), "load".into(), "replace".into(), code.into()];
+        let outcome = store.log(dstore_resp::resolve(&args).unwrap(), &args);
+        assert_eq!(outcome.reply, dstore_resp::Reply::Bulk("same".into()));
+        !outcome.changes.is_empty()
+    });
+    assert_eq!(changes, [true, false, true]);
+}

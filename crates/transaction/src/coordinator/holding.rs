@@ -14,6 +14,9 @@ use crate::messages::{Action, Grant, Id, Party, Subject};
 /// A transaction that has failed on new keys so many times holds all keys.
 const GROWTHS_MAX: u32 = 4;
 
+/// So many holds must fit into the timeout of a request. Each takes a round trip, so further ones extend it.
+const USUAL_GRANTS: usize = 2;
+
 /// What a transaction that takes holds waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Awaits {
@@ -33,6 +36,8 @@ pub(super) struct Holding {
     growths: u32,
     /// How often it was found waiting for this node's replicas.
     lags: u32,
+    /// The most holds that an attempt was granted.
+    grants_max: usize,
     /// Names the holds in `asked`.
     id: Id,
     asked: BTreeMap<RangeId, (Party, Option<(Grant, Time)>)>,
@@ -187,6 +192,13 @@ impl Holding {
 
     pub(super) fn note_grant(&mut self, now: Time, range: RangeId, grant: Grant) {
         self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
+    }
+
+    /// After a grant: whether it has got further than any attempt before. One that keeps failing at the same range must time out.
+    pub(super) fn note_progress(&mut self) -> bool {
+        let before = self.grants_max.max(USUAL_GRANTS);
+        self.grants_max = before.max(self.asked.len());
+        self.grants_max > before
     }
 
     fn grants(&self) -> impl Iterator<Item = (RangeId, Grant, Time)> {

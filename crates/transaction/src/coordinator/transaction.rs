@@ -476,6 +476,9 @@ impl Transaction {
                     self.conflicts = 0;
                 }
                 self.holding.note_grant(context.now, RangeId(subject.range), grant);
+                if self.holding.note_progress() {
+                    self.prolong(context);
+                }
                 self.advance_holds(context);
             }
             (Verdict::Granted(end), Phase::Following) => {

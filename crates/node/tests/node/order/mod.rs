@@ -2,6 +2,7 @@
 
 mod by_key;
 mod feeds;
+mod library;
 mod messages;
 mod spread;
 mod versions;
