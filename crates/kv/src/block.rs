@@ -27,6 +27,9 @@ use crate::events::Message;
 use crate::layer::{Bounds, Layer, scan_through};
 use crate::view::{View, Visitor};
 
+/// The memory for the messages of a block's commands, which wait until it has ended.
+const EVENT_BYTES_MAX: usize = 256 << 20;
+
 /// A view with the changes of several commands on top, which take effect together or not at all.
 pub struct Block<'a> {
     below: &'a dyn View,
@@ -96,9 +99,9 @@ impl<'a> Block<'a> {
         self.needs_time
     }
 
-    /// The memory of the keyspace events so far. It grows even if the same key is changed or missed again.
-    pub(crate) fn event_bytes(&self) -> usize {
-        self.event_bytes
+    /// Whether the block must be given up. Unlike its changes, its events grow when the same key is changed again.
+    pub fn has_too_many_events(&self) -> bool {
+        self.event_bytes > EVENT_BYTES_MAX
     }
 
     /// Size of the changes in bytes.

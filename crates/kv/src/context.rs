@@ -131,7 +131,7 @@ pub struct Outcome {
     /// For a command in the log: it found a key expired by the entry's stamp. The entry must be logged even without
     /// changes, or an older clock could bring the key back.
     pub needs_time: bool,
-    /// Keyspace events, and what a script publishes. They are sent once the changes are committed.
+    /// Keyspace events, and what a script publishes. They are sent once the changes are committed; those of a read, at once.
     pub messages: Vec<Message>,
 }
 

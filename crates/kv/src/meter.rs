@@ -43,6 +43,8 @@ pub struct Meter<'a> {
     /// The caller of the next script.
     caller: Cell<Option<Arc<Caller>>>,
     shown_version: Cell<u64>,
+    /// Memory of the events `keymiss` of all its commands.
+    pub(crate) miss_bytes: Cell<usize>,
 }
 
 impl<'a> Meter<'a> {
@@ -68,6 +70,7 @@ impl<'a> Meter<'a> {
             script_calls: RefCell::default(),
             caller: Cell::new(None),
             shown_version: Cell::new(0),
+            miss_bytes: Cell::new(0),
         }
     }
 

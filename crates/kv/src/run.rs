@@ -37,7 +37,7 @@ pub(crate) fn run(
     let result = result.unwrap_or_else(|_| Err(Stop::error(errors::BUG)));
     let needs_time = evaluation.met_expired();
     let mut messages = match &evaluation.missed {
-        Some(missed) => wanted.messages(&missed.take_events(evaluation.context.db, spec, command.args)),
+        Some(missed) => wanted.messages(&missed.take_events(&evaluation.context, spec, command.args)),
         None => Vec::new(),
     };
     let (reply, needs_time) = match result {

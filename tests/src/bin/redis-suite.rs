@@ -157,7 +157,7 @@ impl Suite {
                 "--timeout",
                 &patience_s.to_string(),
             ]);
-            // The suite has a port of its own, below this one, and one client is enough for one unit.
+            // The suite listens 32 below its base port. One client is enough for one unit.
             command.args(["--clients", "1", "--baseport", &(free_ports(1)[0] + 32).to_string()]);
             command.args(["--single", &format!("unit/{unit}")]);
             for test in hung.keys().map(String::as_str).chain(skipped.iter().copied()).chain([OUTDATED]) {

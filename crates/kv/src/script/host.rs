@@ -32,9 +32,6 @@ const COMPILING_SHARE: u64 = 4;
 /// A command is slow if it takes this much longer than its work explains.
 const DELAY_NS_MIN: u64 = 20_000;
 
-/// The memory for the keyspace events of a script, which wait until it has ended.
-const EVENT_BYTES_MAX: usize = 256 << 20;
-
 /// The host for one run of a script.
 pub(super) struct ScriptHost<'a, 'e> {
     evaluation: &'a mut Evaluation<'e>,
@@ -83,7 +80,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
     }
 
     fn has_room(&mut self) -> Result<(), Halt> {
-        if self.block.event_bytes() > EVENT_BYTES_MAX {
+        if self.block.has_too_many_events() {
             return self.stop(Stop::error("ERR the script has too many keyspace events; nothing was done"));
         }
         if self.block.bytes_len() <= CHANGES_BYTES_MAX {

@@ -155,7 +155,9 @@ pub(crate) fn xclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 /// `XAUTOCLAIM key group consumer min-idle-time start [COUNT n] [JUSTID]`
 pub(crate) fn xautoclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     // A missing key has its event even if an argument is wrong.
-    evaluation.read(&command.args[1])?;
+    if evaluation.missed.is_some() {
+        evaluation.read(&command.args[1])?;
+    }
     let idle_ms = number(&command.args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let start = parse_start(&command.args[5])?;
     let (mut count, mut id_alone) = (COUNT_USUAL, false);

@@ -60,9 +60,13 @@ fn what_expires_is_told_once_by_the_sweep_or_by_who_writes_over_it() {
 #[test]
 fn the_events_of_a_script_are_bounded() {
     let mut store = Store::new(1_000_000);
-    store.state.shared.events = Events::parse(b"KEm").expect("these are kinds");
-    let script = "local key = string.rep('k', 4000) for _ = 1, 40000 do redis.call('get', key) end";
-    let outcome = store.log(CommandSpec::of(CommandId::Eval), &["eval", script, "0"].map(Bytes::from));
+    store.state.shared.events = Events::parse(b"KEm$").expect("these are kinds");
+    let script = "local key = string.rep('k', 4000) for _ = 1, 40000 do redis.call(ARGV[1], key) end";
+    let mut repeat = |name| store.log(CommandSpec::of(CommandId::Eval), &["eval", script, "0", name].map(Bytes::from));
+    let outcome = repeat("get");
+    assert_eq!(outcome.reply, Reply::Null);
+    assert!((2000..2100).contains(&outcome.messages.len()), "two messages each for 4 MiB of keys");
+    let outcome = repeat("incr");
     assert_eq!(outcome.reply, Reply::error("ERR the script has too many keyspace events; nothing was done"));
     assert!(outcome.messages.is_empty());
 }

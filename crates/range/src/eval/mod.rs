@@ -18,7 +18,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
-use self::refusals::{REPLIES_TOO_LARGE, changes_too_large, nothing_done};
+use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large, nothing_done};
 use crate::pool::absent_keys::{AbsentKeys, UNKNOWN_VERSION, is_absent};
 
 /// Larger replies are encoded on the thread that built them: it would take too long on the loop.
@@ -185,6 +185,9 @@ impl<'a> Evaluator<'a> {
                 return Ok(Outcome::unchanged(nothing_done(REPLIES_TOO_LARGE)));
             }
             self.meter.keep(bytes)?;
+            if block.has_too_many_events() {
+                return Ok(Outcome::unchanged(nothing_done(TOO_MANY_EVENTS)));
+            }
             if block.bytes_len() > self.settings.limits.entry_bytes_max {
                 return Ok(Outcome::unchanged(changes_too_large()));
             }
@@ -249,6 +252,7 @@ impl<'a> Evaluator<'a> {
             events.extend(outcome.messages);
             reply_bytes += outcome.reply.bytes_len();
             if reply_bytes > self.settings.limits.commands.reply_bytes_max {
+                events.clear();
                 return Ok(Some(Done::Reply(nothing_done(REPLIES_TOO_LARGE))));
             }
             let reply = encoded(outcome.reply, item.version);

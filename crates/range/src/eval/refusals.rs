@@ -5,6 +5,9 @@ use dstore_resp::Reply;
 /// For a block whose replies do not fit into memory together.
 pub(crate) const REPLIES_TOO_LARGE: &str = "the replies of the transaction are too large together";
 
+/// The same for its messages.
+pub(crate) const TOO_MANY_EVENTS: &str = "the transaction has too many keyspace events and messages";
+
 /// For a writing command or transaction that reads more than is allowed.
 pub(crate) const READS_TOO_MUCH: &str = "a command or transaction that writes may not read so much";
 

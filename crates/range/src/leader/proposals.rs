@@ -561,7 +561,8 @@ impl Proposals {
     /// Writes the request record for the finished part of a batch into the entry with its effects.
     #[inline]
     pub(super) fn remember(&mut self, now: Now, task: &Task, done: &[Done], replica: &mut Replica<impl Engine>) {
-        if let Some(origin) = task.remembered() {
+        // A read may have had an event. Its gateway would never have the record deleted.
+        if let Some(origin) = task.remembered().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
             self.put(now, WriteOp::Put { key, value }, replica);
         }
