@@ -267,7 +267,7 @@ test-applications: test-packages build
 
 test-libraries: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
-	@scripts/need ruby ruby-redis
+	@scripts/need ruby ruby-redis php-cli php-redis php-predis
 	python3 -m venv $(CARGO_TARGET_DIR)/libraries
 	$(CARGO_TARGET_DIR)/libraries/bin/pip install --quiet --disable-pip-version-check -r tests/libraries/requirements.txt
 	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/libraries/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries

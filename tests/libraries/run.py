@@ -22,7 +22,7 @@ import redis
 HERE = pathlib.Path(__file__).resolve().parent
 # redis-py follows MOVING only to the same port.
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
-PROGRAMS = {"modes.py": sys.executable, "modes.js": "node", "modes.rb": "ruby"}
+PROGRAMS = {"modes.py": sys.executable, "modes.js": "node", "modes.rb": "ruby", "modes.php": "php"}
 KEYS = 3000
 PATIENCE_S = 120
 
