@@ -22,16 +22,17 @@ use crate::status::{NodeStatus, RangeStatus, Stats};
 impl<E: Engine> Node<E> {
     /// Sets the address that clients connect to, once it is known.
     pub fn set_client_address(&mut self, address: std::net::SocketAddr) {
-        self.cluster.membership.own_record_mut().client_address = address.to_string();
+        self.cluster.membership.change_own_record(|own| own.client_address = address.to_string());
         self.gateway.set_client_address(address);
     }
 
     /// Sets the addresses that clients are told, once the listeners are open.
     pub fn announce(&mut self, announced: Announced) {
         self.gateway.set_tls_listener(announced.tls.as_ref().map(|(listener, _)| *listener));
-        let own = self.cluster.membership.own_record_mut();
-        own.announced = announced.address;
-        own.announced_tls = announced.tls.map(|(_, address)| address).unwrap_or_default();
+        self.cluster.membership.change_own_record(|own| {
+            own.announced = announced.address;
+            own.announced_tls = announced.tls.map(|(_, address)| address).unwrap_or_default();
+        });
     }
 
     /// Whether the cluster has committed this node's addresses, so that its peers find it after any restart.

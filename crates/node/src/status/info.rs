@@ -116,7 +116,8 @@ fn collect<'a>(
     node.process.record_memory(status.usage.resident_bytes);
     let scan = |table| metadata::scan(node.ranges.engine(), library::span(table), SCRIPTS_MAX, |_, _| Some(()));
     let mut others = node.cluster_nodes(clients.on_tls_port);
-    others.retain(|other| node.cluster.is_connected(other.node) && clients.replica_of.is_none());
+    let is_reachable = |other: &ClusterNode| node.cluster.is_connected(other.node) && !other.client_address.is_empty();
+    others.retain(|other| is_reachable(other) && clients.replica_of.is_none());
     let mut totals = Totals::of(node.ranges)?;
     if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.is_cut() && totals.bytes == 0) {
         totals.bytes = told.bytes;

@@ -70,9 +70,9 @@ impl Membership {
         &self.registry
     }
 
-    /// This node's record, to set its addresses. Changes are announced within a second.
-    pub(crate) fn own_record_mut(&mut self) -> &mut NodeRecord {
-        self.registry.own_mut()
+    /// Sets addresses in this node's record. They are announced within a second.
+    pub(crate) fn change_own_record(&mut self, change: impl FnOnce(&mut NodeRecord)) {
+        self.registry.change_own(change);
     }
 
     pub(super) fn pass(&self) -> Bytes {

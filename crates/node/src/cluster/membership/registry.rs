@@ -32,7 +32,7 @@ pub struct Announced {
 /// See the [module](self). Only members are added: see [`admission`](super::admission).
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
-    /// This node's current record. Its entry in `nodes` follows when the cluster has recorded it.
+    /// This node's current record. Peers are told its entry in `nodes`, which may also say that it was removed.
     own: NodeRecord,
     nodes: BTreeMap<u64, NodeRecord>,
     /// Nodes that have moved, by this node's configuration, each with its last start known at that time.
@@ -69,7 +69,9 @@ impl Registry {
     pub(crate) fn update(&mut self, record: &NodeRecord) {
         let known = self.nodes.entry(record.node).or_insert_with(|| record.clone());
         let removed_at_ms = if known.is_removed() { known.removed_at_ms } else { record.removed_at_ms };
-        if record.incarnation >= known.incarnation {
+        // A node joins before it listens for clients, so one start can have two records.
+        let recency = |record: &NodeRecord| (record.incarnation, !record.client_address.is_empty());
+        if recency(record) >= recency(known) {
             let place = std::mem::take(&mut known.peer_address);
             if place != record.peer_address {
                 mark!(MovedNodeHeard);
@@ -86,8 +88,9 @@ impl Registry {
         &self.own
     }
 
-    pub(super) fn own_mut(&mut self) -> &mut NodeRecord {
-        &mut self.own
+    pub(super) fn change_own(&mut self, change: impl FnOnce(&mut NodeRecord)) {
+        change(&mut self.own);
+        self.update(&self.own.clone());
     }
 
     /// Takes in the key from a peer's record in the system range. Returns it if it is new.
@@ -256,6 +259,23 @@ mod tests {
         registry.update(&NodeRecord { removed_at_ms: 9, ..record(2, 1, "b:1") });
         assert_eq!(registry.peer_changes(&both), [], "it is still in a configuration");
         assert_eq!(registry.peer_changes(&BTreeSet::from([1])), [(2, None)]);
+    }
+
+    #[test]
+    fn peers_are_told_the_addresses_that_were_set_after_the_start() {
+        let mut registry = Registry::new(record(1, 1, "a:1"), &[], &[]);
+        registry.change_own(|own| own.client_address = "a:2".to_owned());
+        assert_eq!(Vec::from_iter(registry.all().map(|told| &told.client_address)), ["a:2"]);
+    }
+
+    #[test]
+    fn a_late_record_of_the_same_start_erases_no_address() {
+        let listening = NodeRecord { client_address: "b:2".to_owned(), ..record(2, 1, "b:1") };
+        let mut registry = Registry::new(record(1, 1, "a:1"), std::slice::from_ref(&listening), &[]);
+        registry.update(&record(2, 1, "b:1"));
+        assert_eq!(registry.get(2), Some(&listening));
+        registry.update(&record(2, 2, "c:1"));
+        assert_eq!(registry.get(2), Some(&record(2, 2, "c:1")));
     }
 
     #[test]
