@@ -53,6 +53,20 @@ fn a_missed_key_is_told_once_on_every_way_that_a_read_takes() {
 }
 
 #[test]
+fn a_transaction_with_too_many_events_changes_nothing() {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    driver.settle(client, "CONFIG SET notify-keyspace-events KE$");
+    let key = "k".repeat(8000);
+    // Each script has 160 MB of events, which is allowed.
+    let script = format!("EVAL for\t_=1,10000\tdo\tredis.call('incr',KEYS[1])end 1 {key}");
+    ["MULTI", &script, &script].into_iter().for_each(|line| _ = driver.run(client, line));
+    let reply = driver.run(client, "EXEC");
+    assert!(reply.starts_with("-ERR the transaction has too many keyspace events"), "{reply}");
+    assert_eq!(driver.run(client, &format!("GET {key}")), "$-1");
+}
+
+#[test]
 fn watched_prefixes_have_their_changes_for_an_hour_and_are_not_without_number() {
     let mut driver = Driver::new();
     let [client, other] = [(); 2].map(|()| driver.connect());

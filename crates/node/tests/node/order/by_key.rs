@@ -122,3 +122,18 @@ fn the_request_records_of_all_lanes_go_with_the_connection() {
     cluster.machine(third).node.disconnect(client.1);
     cluster.until("no record is left", |cluster| request_records(cluster, third) == 0);
 }
+
+#[test]
+fn a_read_with_an_event_leaves_no_request_record() {
+    let cluster = &mut cluster();
+    let ([(key, leader), _], third) = apart(cluster);
+    let (writer, reader) = (Client::at(leader, cluster), by_key(third, cluster));
+    writer.call(cluster, "CONFIG SET notify-keyspace-events Em");
+    let before = request_records(cluster, third);
+    // WATCH makes the block run in log order.
+    reader.call(cluster, &format!("WATCH {key}"));
+    reader.queue(cluster, &[&format!("GET {key}")]);
+    assert_eq!(reader.call(cluster, "EXEC"), "*1 $-1");
+    cluster.pass(50);
+    assert_eq!(request_records(cluster, third), before);
+}
