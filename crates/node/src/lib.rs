@@ -60,6 +60,7 @@ mod transactions;
 pub use backup_pieces::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
+pub use cluster::plans::MERGE_DECLINED;
 pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer};

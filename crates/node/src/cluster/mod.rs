@@ -10,7 +10,7 @@ mod member_changes;
 pub(crate) mod membership;
 mod moves;
 mod placement;
-mod plans;
+pub(crate) mod plans;
 pub(crate) mod snapshots;
 mod steering;
 #[cfg(test)]

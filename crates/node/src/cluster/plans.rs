@@ -23,7 +23,9 @@ const RANGES_MAX: usize = 4096;
 
 pub(super) const NEEDS_CONSENT: &str =
     "this cluster keeps one range until its operator allows more: dstore cluster enable-sharding";
-const DECLINED: &str = "the ranges are not merged: a node is down or lags, or work on their keys does not end; see `dstore cluster status`";
+
+/// The refusal of a merge that was begun and given up. Another attempt may succeed.
+pub const MERGE_DECLINED: &str = "the ranges are not merged: a node is down or lags, or work on their keys does not end; see `dstore cluster status`";
 
 /// The record that allows sharding in a cluster with these ranges.
 pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
@@ -76,7 +78,7 @@ pub(super) fn administer(
         ReshapeKind::Split if has_most_ranges(&described) => {
             refuse(format!("the cluster has {RANGES_MAX} ranges, which is the maximum"))
         }
-        ReshapeKind::Merge if has_begun && exists => refuse(DECLINED),
+        ReshapeKind::Merge if has_begun && exists => refuse(MERGE_DECLINED),
         ReshapeKind::Merge if has_begun => Ok(done("the ranges are merged")),
         ReshapeKind::Merge if is_first => refuse("no range begins before that key, so there is no cut to remove"),
         ReshapeKind::Merge if !exists => {

@@ -312,10 +312,7 @@ impl ClusterCommand {
             ClusterCommand::Check(check) => check.access.operator()?.check(progress)?,
             ClusterCommand::Ranges(list) => list.text()?,
             ClusterCommand::Split(at) => sharding(&at.connect)?.split(&at.cut())?,
-            ClusterCommand::Merge(at) => {
-                let (mut sharding, cut) = (sharding(&at.connect)?, at.cut());
-                sharding.merge(&cut).map_err(|error| sharding.name_silent_nodes(&cut, error))?
-            }
+            ClusterCommand::Merge(at) => sharding(&at.connect)?.merge_with_retries(&at.cut())?,
             ClusterCommand::EnableSharding(connect) => format!("{}\n{CONSEQUENCES}", sharding(&connect)?.enable()?),
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
                 access.operator()?.relocate(range, &from, &to, progress)?

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use dstore_import::Target;
-use dstore_node::RangeState;
+use dstore_node::{MERGE_DECLINED, RangeState};
 use dstore_resp::Reply;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
@@ -18,6 +18,10 @@ use crate::console::{aligned, printable};
 /// The first and the longest pause between two requests about one change.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Each attempt at a merge holds up requests for its keys, so there are few, and a pause between them.
+const MERGE_RETRIES: u32 = 5;
+const MERGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A key in a database, at which a range begins or may begin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -254,18 +258,31 @@ impl Sharding {
         self.wait_settled(cut).map(|()| done)
     }
 
-    /// Adds the nodes that do not answer to the error of a merge, if the cluster has kept the cut.
-    pub fn name_silent_nodes(&mut self, cut: &Cut, error: anyhow::Error) -> anyhow::Error {
-        if !self.link.is_open() || !self.has_cut(cut).unwrap_or(false) {
-            return error;
-        }
-        let mut silent = Vec::new();
-        for (node, address) in self.link.addresses() {
-            if !self.link.is_up(&address) {
-                silent.push(format!("node {node} at {address}"));
+    /// The same, with further attempts while all nodes answer: one slow sync is enough for the cluster to give a merge up.
+    ///
+    /// # Errors
+    ///
+    /// As of [`Sharding::merge`], with the nodes that do not answer.
+    pub fn merge_with_retries(&mut self, cut: &Cut) -> anyhow::Result<String> {
+        let mut retries = 0..MERGE_RETRIES;
+        loop {
+            let error = match self.merge(cut) {
+                Err(error) if self.link.is_open() && self.has_cut(cut).unwrap_or(false) => error,
+                result => return result,
+            };
+            let silent = self.silent_nodes();
+            if !silent.is_empty() {
+                bail!("{error:#}; no answer from {}", printable(&silent.join(", ")));
+            } else if !format!("{error:#}").contains(MERGE_DECLINED) || retries.next().is_none() {
+                return Err(error);
             }
+            std::thread::sleep(MERGE_PAUSE);
         }
-        if silent.is_empty() { error } else { anyhow!("{error:#}; no answer from {}", printable(&silent.join(", "))) }
+    }
+
+    fn silent_nodes(&mut self) -> Vec<String> {
+        let silent = self.link.addresses().into_iter().filter(|(_, address)| !self.link.is_up(address));
+        silent.map(|(node, address)| format!("node {node} at {address}")).collect()
     }
 
     fn has_cut(&mut self, cut: &Cut) -> anyhow::Result<bool> {
