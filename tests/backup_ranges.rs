@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 
 use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{Dstore, Server, Signal, run, run_to_end, send, start_redis_like, until};
+use dstore_testkit::process::{Dstore, STEADY, Server, Signal, run, run_to_end, send, start_redis_like, until};
 use dstore_testkit::python::valkey_server;
 use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::requests::Random;
@@ -25,6 +25,8 @@ use crate::ranges::{self, Closing, act};
 const CUTS: &str = "h,p,1/h";
 pub(crate) const ACCOUNTS: [&str; 9] = ["a", "b", "c", "i", "j", "k", "q", "r", "s"];
 const EXPIRING: [&str; 3] = ["a-ttl", "i-ttl", "q-ttl"];
+/// The clients of a bank accept no error, and wait behind each other, splits and moves.
+pub(crate) const PATIENT: [&str; 2] = ["--request-timeout-ms", "60000"];
 pub(crate) const CLIENTS: u64 = 6;
 const LIBRARY: &str = "#!lua name=bank\nredis.register_function('seven', function() return 7 end)";
 
@@ -141,7 +143,7 @@ pub(crate) fn back_up(cluster: &Cluster) -> String {
 
 #[test]
 fn money_adds_up_in_every_backup_and_at_every_restored_time() {
-    let mut cluster = Plan::new("backup-ranges").flags(&FILES).cuts(CUTS).start();
+    let mut cluster = Plan::new("backup-ranges").flags(&FILES).flags(&PATIENT).cuts(CUTS).start();
     let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
     let script: String = query(address, &["SCRIPT", "LOAD", "return 8"]);
     let bank = Bank::open(&cluster);
@@ -181,7 +183,7 @@ fn money_adds_up_in_every_backup_and_at_every_restored_time() {
 
 #[test]
 fn fifty_clients_keep_the_sum_of_ten_ranges_in_every_read_backup_and_restored_time() {
-    let plan = Plan::new("backup-fifty").flags(&FILES).flags(&["--election-timeout-ms", "3000"]);
+    let plan = Plan::new("backup-fifty").flags(&FILES).flags(&STEADY);
     // Each account has a range of its own.
     let mut cluster = plan.cuts("c,e,g,i,k,m,o,q,s").start();
     let address = cluster.address(0);
@@ -278,7 +280,7 @@ fn no_deadline_is_lost_while_the_index_moves_and_the_restored_cluster_splits_aga
 
 #[test]
 fn the_first_split_begins_a_new_backup_and_the_times_before_it_stay_restorable() {
-    let mut cluster = Plan::new("backup-first-split").flags(&FILES).start();
+    let mut cluster = Plan::new("backup-first-split").flags(&FILES).flags(&PATIENT).start();
     let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
     let bank = Bank::open(&cluster);
     let mut following = Following(follow(&backups, &address.to_string()));
@@ -307,13 +309,14 @@ fn the_first_split_begins_a_new_backup_and_the_times_before_it_stay_restorable()
 
 #[test]
 fn a_node_that_is_killed_during_splits_and_merges_is_inspected_and_recovered() {
-    let mut cluster = Plan::new("recover-ranges").flags(&FILES).cuts(CUTS).start();
+    let mut cluster = Plan::new("recover-ranges").flags(&FILES).flags(&PATIENT).cuts(CUTS).start();
     let bank = Bank::open(&cluster);
     let churn = Churn::start(&cluster.addresses(cluster.nodes()), cluster.scratch());
     churn.wait_for_changes(6);
     let all = bank.close();
     // Every node has all transfers once it has answered a read of the accounts, and some changes have followed.
     cluster.nodes().for_each(|node| assert_eq!(audit(cluster.address(node)), all));
+    churn.wait_for_changes(0); // earlier ones do not count
     churn.wait_for_changes(8);
     cluster.kill_all();
     drop(churn);

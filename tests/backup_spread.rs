@@ -14,14 +14,14 @@ use dstore_testkit::{ranges, spread};
 
 use crate::backup::{FILES, dstore, follow};
 use crate::backup_ranges::{
-    ACCOUNTS, Bank, CLIENTS, Following, audit, back_up, evict_by_index, next_point, path, query, restore,
+    ACCOUNTS, Bank, CLIENTS, Following, PATIENT, audit, back_up, evict_by_index, next_point, path, query, restore,
 };
 
 const CONSENT: &str = "--i-know-that-writes-may-be-lost";
 
 /// Four nodes with three ranges, which move only by hand.
 fn start(name: &str) -> Cluster {
-    let cluster = spread::start(Plan::new(name).nodes(4).flags(&FILES), "h,p");
+    let cluster = spread::start(Plan::new(name).nodes(4).flags(&FILES).flags(&PATIENT), "h,p");
     spread::administer(&cluster, 0, &["placement", "--pause"]);
     cluster
 }
@@ -255,7 +255,7 @@ fn two_survivors_with_some_ranges_each_go_on_together() {
 
 #[test]
 fn nothing_is_lost_or_torn_if_all_nodes_die_during_splits_merges_and_moves_and_one_is_given_up() {
-    let mut cluster = spread::start(Plan::new("recover-churn").nodes(5).flags(&FILES), "h,p");
+    let mut cluster = spread::start(Plan::new("recover-churn").nodes(5).flags(&FILES).flags(&PATIENT), "h,p");
     let bank = Bank::open(&cluster);
     let following = Following(follow(&path(&cluster, "backups"), &cluster.address(0).to_string()));
     let churn = ranges::Churn::with_moves(&cluster.addresses(cluster.nodes()), cluster.scratch());

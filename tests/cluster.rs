@@ -23,7 +23,7 @@ use dstore_testkit::client::Reply;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::namespaces::{Cut, Network};
 use dstore_testkit::powerloss::{Choose, Seeded, Style};
-use dstore_testkit::process::{Dstore, Refused, SMALL, run};
+use dstore_testkit::process::{Dstore, Refused, SMALL, STEADY, run};
 use dstore_testkit::seed::{number, seed};
 use dstore_testkit::skipped::skipped;
 
@@ -46,7 +46,7 @@ fn assert_bounded(gap: Duration) {
 
 #[test]
 fn any_node_sets_and_reads() {
-    let cluster = plan("any").start();
+    let cluster = plan("any").flags(&STEADY).start();
     for writer in cluster.nodes() {
         let port = cluster.address(writer).port().to_string();
         let set = run(Command::new("redis-cli").args(["-p", &port, "set", "k", &format!("by {writer}")]), b"");

@@ -26,7 +26,7 @@ use dstore_testkit::answer::{Answer, read_raw};
 use dstore_testkit::client::pack;
 use dstore_testkit::cluster::Plan;
 use dstore_testkit::collections::Collections;
-use dstore_testkit::process::{Dstore, PATIENCE, Server, start_redis_like};
+use dstore_testkit::process::{Dstore, PATIENCE, STEADY, Server, start_redis_like};
 use dstore_testkit::python::{interpreter, oracle, requirements, valkey_server};
 use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::requests::{KEYS, Random};
@@ -182,7 +182,7 @@ impl Servers {
         );
         let flags = ["--value-bytes-max", ours];
         // An election would fail the next EXEC that watches an absent key.
-        let plan = Plan::new("differential-nodes").flags(&flags).flags(&["--election-timeout-ms", "3000"]);
+        let plan = Plan::new("differential-nodes").flags(&flags).flags(&STEADY);
         if let Ranges::Elsewhere(cuts) = ranges {
             let mut cluster = plan.cuts(cuts).start();
             let empty = spread::join_empty(&mut cluster);

@@ -44,8 +44,9 @@ fn is_oom(reply: &Reply) -> bool {
 /// The next sync of a node's log takes [`STALL`].
 fn stall_next_sync(cluster: &Cluster, node: usize) {
     let power = cluster.power(node);
-    let before = power.syncs().unwrap();
     power.inject(Fault::SyncsStallMs(u64::try_from(STALL.as_millis()).unwrap())).unwrap();
+    // Counted afterwards: a sync that began before the fault does not stall.
+    let before = power.syncs().unwrap();
     cluster.wait("a sync that stalls", |_| (power.syncs().unwrap() > before).then_some(()));
     power.clear_faults().unwrap();
 }

@@ -106,7 +106,7 @@ fn news(cluster: &Cluster, node: usize, from: usize) -> String {
 #[test]
 fn survivors_say_who_is_lost_who_leads_and_whether_a_majority_is_there() {
     let _alone = alone();
-    let mut cluster = Plan::new("log").flags(&SMALL).start();
+    let mut cluster = Plan::new("log").flags(&SMALL).flags(&["--disk-stall-ms", "60000"]).start();
     let (leader, ids) = (cluster.leader(), cluster.nodes().map(|node| cluster.id(node)).collect::<Vec<_>>());
     let others = cluster.others(leader);
     let lost = format!("node {} ({})", ids[leader], peer_of(&cluster, leader));

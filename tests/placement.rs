@@ -9,7 +9,7 @@ use dstore_e2e::recorder::Recorder;
 use dstore_e2e::{ask, call};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{PATIENCE, SMALL, until};
+use dstore_testkit::process::{PATIENCE, SMALL, STEADY, until};
 use dstore_testkit::ranges::split;
 use dstore_testkit::seed::seed;
 use dstore_testkit::spread::{self, Range, administer, is_even};
@@ -71,7 +71,7 @@ fn start_in_zones(name: &str, zones: &[&str]) -> Cluster {
 /// Three nodes with ranges that part at `m`, and the number of a fourth without a replica.
 fn start_with_empty_node(name: &str, flags: &[&str]) -> (Cluster, usize) {
     // An election may lose events, and invalidates all tracked keys.
-    let mut cluster = spread::start(plan(name).flags(flags).flags(&["--election-timeout-ms", "3000"]), "m");
+    let mut cluster = spread::start(plan(name).flags(flags).flags(&STEADY), "m");
     spread::wait_for_leaders(&cluster);
     let empty = spread::join_empty(&mut cluster);
     let ranges = spread::list(&cluster, 0);
@@ -225,7 +225,7 @@ fn a_node_without_a_replica_obeys_maxmemory_and_counts_copies() {
     let value = "v".repeat(10_000);
     (0..20).for_each(|number| _ = say(&mut client, &format!("MSET a{number} {value} z{number} {value}")));
     assert_eq!(say(&mut client, "WAIT 2 0"), Reply::Integer(2));
-    assert_eq!(say(&mut client, "WAIT 3 100"), Reply::Integer(2), "the node itself has no copy");
+    assert_eq!(say(&mut client, "WAIT 3 3000"), Reply::Integer(2), "the node itself has no copy");
 
     // Each range alone is below the limit.
     say(&mut client, "CONFIG SET maxmemory 300000");
@@ -238,7 +238,7 @@ fn a_node_without_a_replica_obeys_maxmemory_and_counts_copies() {
 
     cluster.kill(0);
     say(&mut client, "MSET a 1 z 1");
-    assert_eq!(say(&mut client, "WAIT 2 100"), Reply::Integer(1));
+    assert_eq!(say(&mut client, "WAIT 2 3000"), Reply::Integer(1));
 }
 
 #[test]

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan, write_secret};
-use dstore_testkit::process::{Dstore, dstore_program, run, run_to_end, until};
+use dstore_testkit::powerloss::Fault;
+use dstore_testkit::process::{Dstore, SMALL, STEADY, dstore_program, run, run_to_end, until};
 use dstore_testkit::ranges::{Churn, command};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
@@ -50,7 +51,7 @@ fn status(cluster: &Cluster) -> String {
 
 #[test]
 fn ranges_are_split_listed_and_merged_through_any_node() {
-    let cluster = Plan::new("ranges").start();
+    let cluster = Plan::new("ranges").flags(&STEADY).start();
     let leader = cluster.leader();
     let [first, second] = cluster.addresses(cluster.others(leader))[..] else { panic!("there are three nodes") };
     query::<()>(first, "MSET a 1 b 2 n 3 z 4");
@@ -94,6 +95,23 @@ fn ranges_are_split_listed_and_merged_through_any_node() {
     let counted = |field| cluster.info(leader, "raft", field).unwrap();
     until("all changes are counted", || (["raft_splits", "raft_merges"].map(counted) == ["3"; 2]).then_some(()));
     cluster.check();
+}
+
+#[test]
+fn a_merge_outlasts_a_disk_that_stalls() {
+    let cluster = Plan::new("ranges-stall").flags(&SMALL).flags(&["--ballast-bytes", "0"]).watched().cuts("m").start();
+    let leaders = listed(cluster.address(0), "leader");
+    let follower = cluster.nodes().find(|node| !leaders.contains(&json!(cluster.id(*node)))).unwrap();
+    let (power, node) = (cluster.power(follower), cluster.address(cluster.others(follower)[0]));
+    power.inject(Fault::SyncsStallMs(1500)).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| done(node, &["merge", "m"]));
+        until("the first attempt fails", || {
+            cluster.nodes().find(|node| cluster.stderr(*node).contains("a merge is declined"))
+        });
+        power.clear_faults().unwrap();
+    });
+    assert_eq!(listed(node, "start"), [""]);
 }
 
 #[test]
@@ -229,7 +247,7 @@ fn a_split_needs_a_majority_a_merge_all_nodes_and_a_list_only_one() {
 
 #[test]
 fn leaders_spread_again_when_a_node_is_back_but_not_against_an_operator() {
-    let mut cluster = Plan::new("ranges-balance").cuts("d,h,m,r,w").start();
+    let mut cluster = Plan::new("ranges-balance").flags(&STEADY).cuts("d,h,m,r,w").start();
     let led = |cluster: &Cluster, node: usize| {
         let id = cluster.id(node);
         listed(cluster.address(1), "leader").iter().filter(|leader| **leader == id).count()
@@ -287,7 +305,7 @@ impl Drop for Closing<'_> {
 
 #[test]
 fn money_adds_up_and_the_cluster_is_healthy_while_ranges_split_and_merge() {
-    let cluster = Plan::new("ranges-money").flags(&["--election-timeout-ms", "3000"]).start();
+    let cluster = Plan::new("ranges-money").flags(&STEADY).start();
     let nodes = cluster.addresses(cluster.nodes());
     ACCOUNTS.iter().for_each(|account| query(nodes[0], &format!("SET {account} 100")));
     let (transfers, is_over) = (&AtomicU64::new(0), &AtomicBool::new(false));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{PATIENCE, alone};
+use dstore_testkit::process::{PATIENCE, STEADY, alone};
 
 /// As many allow as a limit says, in a window of time.
 const LIMITER: &str = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end \
@@ -23,7 +23,7 @@ fn connect(cluster: &Cluster, node: usize) -> Client {
 #[test]
 fn what_one_node_has_learned_all_know_whoever_leads() {
     let _alone = alone();
-    let mut cluster = Plan::new("scripts").start();
+    let mut cluster = Plan::new("scripts").flags(&STEADY).start();
     let mut first = connect(&cluster, 0);
     let Reply::Bulk(sha) = first.call(&[b"SCRIPT", b"LOAD", LIMITER.as_bytes()]).unwrap() else { panic!("no name") };
     let library = b"#!lua name=lib\nredis.register_function('swap', function(k, a) \

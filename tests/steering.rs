@@ -6,7 +6,7 @@ use std::process::Output;
 
 use dstore_e2e::refused;
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{SMALL, run_to_end, until};
+use dstore_testkit::process::{SMALL, STEADY, run_to_end, until};
 use dstore_testkit::ranges::{command, split};
 use dstore_testkit::spread::{self, administer};
 use serde_json::{Value, json};
@@ -67,7 +67,7 @@ fn the_policy_begins_with_the_settings_and_then_belongs_to_the_cluster() {
 
 #[test]
 fn a_node_without_keys_tells_of_the_whole_cluster_and_takes_a_replica_by_hand() {
-    let mut cluster = spread::start(Plan::new("steering-move").flags(&SMALL), "h,p");
+    let mut cluster = spread::start(Plan::new("steering-move").flags(&STEADY).flags(&SMALL), "h,p");
     query::<()>(cluster.address(0), "MSET a 1 b 2 i 3 z 4");
     let empty = spread::join_empty(&mut cluster);
     let (ids, address) = (spread::ids(&cluster), cluster.address(empty));

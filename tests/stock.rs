@@ -10,13 +10,10 @@ use dstore_e2e::{ask, call};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan, write_secret};
 use dstore_testkit::ports::free_ports;
-use dstore_testkit::process::{Dstore, PATIENCE, dstore_program, run};
+use dstore_testkit::process::{Dstore, PATIENCE, STEADY, dstore_program, run};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::{npm, python};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
-
-/// Only the test changes the leader, also on a busy machine.
-const STEADY: [&str; 4] = ["--election-timeout-ms", "2500", "--disk-stall-ms", "60000"];
 
 fn script(name: &str) -> Command {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));

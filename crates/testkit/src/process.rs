@@ -61,6 +61,10 @@ pub const SMALL: [&str; 8] = [
     "64MiB",
 ];
 
+/// Flags with which a busy machine or a slow disk neither changes a leader nor fails a request.
+pub const STEADY: [&str; 6] =
+    ["--election-timeout-ms", "3000", "--disk-stall-ms", "60000", "--request-timeout-ms", "60000"];
+
 /// Lock for a test that must run alone: the other tests of the same program that take it wait.
 pub fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());

@@ -78,7 +78,7 @@ impl Plan {
         self
     }
 
-    /// Starts all nodes and waits until each of them serves clients.
+    /// Starts all nodes and waits until each of them serves clients and knows the others.
     ///
     /// # Panics
     ///
@@ -86,6 +86,9 @@ impl Plan {
     pub fn start(self) -> Cluster {
         let mut cluster = self.prepare();
         cluster.start_all();
+        if cluster.plan.program.is_none() {
+            cluster.wait_connected();
+        }
         if let Some(cuts) = &cluster.plan.cuts {
             ranges::split(cluster.address(0), cuts);
             cluster.wait_balanced();

@@ -98,6 +98,25 @@ impl Cluster {
         });
     }
 
+    /// Waits until all nodes tell their clients of all nodes, and of the same leader. Nodes that need a password or TLS are left out.
+    ///
+    /// # Panics
+    ///
+    /// If they do not within [`PATIENCE`].
+    pub fn wait_connected(&self) {
+        let told = |node: usize| {
+            let mut client = self.dialer().connect(self.address(node), TELL_WITHIN).ok()?;
+            let Reply::Bulk(text) = client.call(&[b"CLUSTER", b"NODES"]).ok()? else { return None };
+            // The leader comes first.
+            let text = String::from_utf8_lossy(&text);
+            Some(Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once(' ')?.0.to_owned()))))
+        };
+        self.wait("nodes that know each other", |cluster| {
+            let all = Vec::from_iter(cluster.living().into_iter().filter_map(told));
+            all.iter().all(|ids| ids.len() == cluster.living().len() && *ids == all[0]).then_some(())
+        });
+    }
+
     /// The Raft status of a node; `None` if it is down, paused, disconnected or not ready yet.
     pub fn raft(&self, node: usize) -> Option<RaftInfo> {
         let member = &self.members[node];
