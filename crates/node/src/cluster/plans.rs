@@ -24,7 +24,7 @@ const RANGES_MAX: usize = 4096;
 pub(super) const NEEDS_CONSENT: &str =
     "this cluster keeps one range until its operator allows more: dstore cluster enable-sharding";
 
-/// The refusal of a merge that was begun and given up. Another attempt may succeed.
+/// The refusal of a merge that was begun and given up. Tools, also those of other versions, try again when they see this text.
 pub const MERGE_DECLINED: &str = "the ranges are not merged: a node is down or lags, or work on their keys does not end; see `dstore cluster status`";
 
 /// The record that allows sharding in a cluster with these ranges.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use dstore_import::Target;
 use dstore_node::{MERGE_DECLINED, RangeState};
 use dstore_resp::Reply;
@@ -19,7 +19,7 @@ use crate::console::{aligned, printable};
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Each attempt at a merge holds up requests for its keys, so there are few, and a pause between them.
+/// Each attempt at a merge may hold up requests for its keys, so there are few, and a pause between them.
 const MERGE_RETRIES: u32 = 5;
 const MERGE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -250,39 +250,47 @@ impl Sharding {
     /// No node answers, or the cluster refuses.
     pub fn merge(&mut self, cut: &Cut) -> anyhow::Result<String> {
         let existed = self.has_cut(cut)?;
+        self.remove_cut(cut, existed)
+    }
+
+    /// The same, with further attempts: one slow sync is enough for the cluster to give a merge up.
+    ///
+    /// # Errors
+    ///
+    /// As of [`Sharding::merge`], with the nodes that do not answer.
+    pub fn merge_with_retries(&mut self, cut: &Cut) -> anyhow::Result<String> {
+        let mut result = self.merge(cut);
+        for _ in 0..MERGE_RETRIES {
+            if !result.as_ref().is_err_and(|error| format!("{error:#}").contains(MERGE_DECLINED)) {
+                break;
+            }
+            std::thread::sleep(MERGE_PAUSE);
+            result = self.remove_cut(cut, true);
+        }
+        result.map_err(|error| self.name_silent_nodes(cut, error))
+    }
+
+    fn remove_cut(&mut self, cut: &Cut, existed: bool) -> anyhow::Result<String> {
         let done = match self.until_done(&[b"MERGE", cut.db.to_string().as_bytes(), &cut.key]) {
-            // The first reply was lost, and the repeated request found nothing to do.
+            // The first reply was lost, or another has removed the cut, so the request found nothing to do.
             Err(_) if existed && self.link.is_open() && !self.has_cut(cut)? => "the ranges are merged".to_owned(),
             done => done?,
         };
         self.wait_settled(cut).map(|()| done)
     }
 
-    /// The same, with further attempts while all nodes answer: one slow sync is enough for the cluster to give a merge up.
-    ///
-    /// # Errors
-    ///
-    /// As of [`Sharding::merge`], with the nodes that do not answer.
-    pub fn merge_with_retries(&mut self, cut: &Cut) -> anyhow::Result<String> {
-        let mut retries = 0..MERGE_RETRIES;
-        loop {
-            let error = match self.merge(cut) {
-                Err(error) if self.link.is_open() && self.has_cut(cut).unwrap_or(false) => error,
-                result => return result,
-            };
-            let silent = self.silent_nodes();
-            if !silent.is_empty() {
-                bail!("{error:#}; no answer from {}", printable(&silent.join(", ")));
-            } else if !format!("{error:#}").contains(MERGE_DECLINED) || retries.next().is_none() {
-                return Err(error);
-            }
-            std::thread::sleep(MERGE_PAUSE);
+    /// Adds the nodes that do not answer to the error of a merge, if the cluster has kept the cut.
+    fn name_silent_nodes(&mut self, cut: &Cut, error: anyhow::Error) -> anyhow::Error {
+        if !self.link.is_open() || !self.has_cut(cut).unwrap_or(false) {
+            return error;
         }
-    }
-
-    fn silent_nodes(&mut self) -> Vec<String> {
-        let silent = self.link.addresses().into_iter().filter(|(_, address)| !self.link.is_up(address));
-        silent.map(|(node, address)| format!("node {node} at {address}")).collect()
+        let mut silent = Vec::new();
+        for (node, address) in self.link.addresses() {
+            if !self.link.is_up(&address) {
+                silent.push(format!("node {node} at {address}"));
+            }
+        }
+        if silent.is_empty() { error } else { anyhow!("{error:#}; no answer from {}", printable(&silent.join(", "))) }
     }
 
     fn has_cut(&mut self, cut: &Cut) -> anyhow::Result<bool> {
