@@ -316,7 +316,7 @@ fn a_node_that_is_killed_during_splits_and_merges_is_inspected_and_recovered() {
     let all = bank.close();
     // Every node has all transfers once it has answered a read of the accounts, and some changes have followed.
     cluster.nodes().for_each(|node| assert_eq!(audit(cluster.address(node)), all));
-    churn.wait_for_changes(0); // earlier ones do not count
+    churn.forget_changes();
     churn.wait_for_changes(8);
     cluster.kill_all();
     drop(churn);

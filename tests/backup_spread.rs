@@ -261,6 +261,7 @@ fn nothing_is_lost_or_torn_if_all_nodes_die_during_splits_merges_and_moves_and_o
     let churn = ranges::Churn::with_moves(&cluster.addresses(cluster.nodes()), cluster.scratch());
     churn.wait_for_changes(6);
     let name = back_up(&cluster);
+    churn.forget_changes();
     churn.wait_for_changes(6);
     let archived = bank.done();
     assert!(!following.stop().contains("a new backup follows"));

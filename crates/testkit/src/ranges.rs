@@ -54,6 +54,11 @@ impl Churn {
         Churn(started.unwrap_or_else(|refused| panic!("{refused:?}")))
     }
 
+    /// Lets the changes so far not count.
+    pub fn forget_changes(&self) {
+        self.0.printed().for_each(drop);
+    }
+
     /// Waits for so many further splits and merges, of which those since the last call count. Returns the number of all these.
     ///
     /// # Panics

@@ -78,7 +78,7 @@ impl Plan {
         self
     }
 
-    /// Starts all nodes and waits until each of them serves clients and knows the others.
+    /// Starts all nodes and waits until each of them serves clients.
     ///
     /// # Panics
     ///
@@ -86,6 +86,7 @@ impl Plan {
     pub fn start(self) -> Cluster {
         let mut cluster = self.prepare();
         cluster.start_all();
+        // An older program may describe its cluster in another way.
         if cluster.plan.program.is_none() {
             cluster.wait_connected();
         }

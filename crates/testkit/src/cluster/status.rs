@@ -98,22 +98,21 @@ impl Cluster {
         });
     }
 
-    /// Waits until all nodes tell their clients of all nodes, and of the same leader. Nodes that need a password or TLS are left out.
-    ///
-    /// # Panics
-    ///
-    /// If they do not within [`PATIENCE`].
-    pub fn wait_connected(&self) {
-        let told = |node: usize| {
-            let mut client = self.dialer().connect(self.address(node), TELL_WITHIN).ok()?;
-            let Reply::Bulk(text) = client.call(&[b"CLUSTER", b"NODES"]).ok()? else { return None };
-            // The leader comes first.
-            let text = String::from_utf8_lossy(&text);
-            Some(Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once(' ')?.0.to_owned()))))
-        };
+    /// Waits until all nodes tell their clients of all nodes, and of the same leader. Not if they ask for a password.
+    pub(super) fn wait_connected(&self) {
         self.wait("nodes that know each other", |cluster| {
-            let all = Vec::from_iter(cluster.living().into_iter().filter_map(told));
-            all.iter().all(|ids| ids.len() == cluster.living().len() && *ids == all[0]).then_some(())
+            let mut all = Vec::new();
+            for node in cluster.nodes() {
+                let mut client = cluster.dialer().connect(cluster.address(node), TELL_WITHIN).ok()?;
+                let text = match client.call(&[b"CLUSTER", b"NODES"]).ok()? {
+                    Reply::Bulk(text) => String::from_utf8(text).ok()?,
+                    Reply::Error(text) if text.starts_with("NOAUTH") => return Some(()),
+                    _ => return None,
+                };
+                // The leader comes first.
+                all.push(Vec::from_iter(text.lines().filter_map(|line| Some(line.split_once(' ')?.0.to_owned()))));
+            }
+            all.iter().all(|ids| ids.len() == cluster.len() && *ids == all[0]).then_some(())
         });
     }
 
