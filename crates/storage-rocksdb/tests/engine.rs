@@ -203,7 +203,9 @@ fn a_torn_record_at_the_end_of_the_manifest_is_cut_off() {
     drop(engine);
     let whole = std::fs::read(manifest_of(&path)).unwrap();
     let first = usize::try_from(before).unwrap();
-    for at in (first..whole.len()).step_by(7) {
+    // The record begins with a checksum that differs in each run. Zeros over zeros would leave it whole.
+    let first_set = (first..whole.len()).find(|at| whole[*at] != 0).unwrap();
+    for at in (first_set..whole.len()).step_by(7) {
         let copy = place.path().join(format!("copy{at}"));
         copy_files(&path, &copy);
         let mut torn = whole.clone();
