@@ -98,6 +98,8 @@ pub struct ClientStats<'a> {
     pub is_sentinel: bool,
     /// The primary's host and port, if this node calls itself a replica.
     pub replica_of: Option<(String, u16)>,
+    /// The hosts and ports of the other nodes that are up, if this node calls itself the primary.
+    pub replicas: Vec<(String, u16)>,
     /// What leaders have told about the ranges of [`LocalNode::lacking_figures`].
     pub told: BTreeMap<RangeId, RangeTold>,
     /// CONFIG's `slowlog-log-slower-than`.

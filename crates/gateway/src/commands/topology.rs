@@ -105,11 +105,15 @@ impl<'a> Topology<'a> {
         (node != self.me).then_some((host, port))
     }
 
+    /// The other nodes that are up. A node that calls itself the primary lists them as its replicas.
+    pub(crate) fn others(&self, client: &Client) -> Vec<(String, u16)> {
+        let roles = self.roles(client, &[]);
+        roles.all().filter(|other| other.node != self.me).map(|other| (other.host.clone(), other.port)).collect()
+    }
+
     /// The nodes that a client can move to.
     pub(super) fn other_addresses(&self, client: &Client) -> Vec<(String, u16)> {
-        let roles = self.roles(client, &[]);
-        let others = roles.all().filter(|other| other.node != self.me && !self.settings.info().is_behind_proxy);
-        others.map(|other| (other.host.clone(), other.port)).collect()
+        if self.settings.info().is_behind_proxy { Vec::new() } else { self.others(client) }
     }
 
     /// Tells this node's subscribers what has changed in the cluster, as a Sentinel does, each with the addresses that are right for it.
@@ -157,9 +161,10 @@ impl<'a> Topology<'a> {
                 offset,
             ]);
         }
-        let others = roles.all().filter(|other| other.node != self.me).map(|other| {
-            Reply::Array([other.host.clone(), other.port.to_string(), roles.offset.to_string()].map(text).into())
-        });
+        let others = self
+            .others(client)
+            .into_iter()
+            .map(|(host, port)| Reply::Array([host, port.to_string(), roles.offset.to_string()].map(text).into()));
         Reply::Array(vec![text("master"), offset, Reply::Array(others.collect())])
     }
 }

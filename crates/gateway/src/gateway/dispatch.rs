@@ -200,7 +200,9 @@ impl Gateway {
         Ok(match spec.parent.unwrap_or(spec.id) {
             CommandId::Info | CommandId::Memory => {
                 let (replica_of, told) = (topology.replica_of(client), self.leaders.figures().clone());
-                let stats = ClientStats { replica_of, told, ..self.stats.report(self.client_view(), settings, id) };
+                let replicas = if replica_of.is_none() { topology.others(client) } else { Vec::new() };
+                let stats =
+                    ClientStats { replica_of, replicas, told, ..self.stats.report(self.client_view(), settings, id) };
                 env.node.describe(env.now, spec.id, args, &stats)
             }
             CommandId::Cluster => {

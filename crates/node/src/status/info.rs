@@ -3,7 +3,7 @@
 //! have the constant value of a Redis that does not use them.
 
 use bytes::Bytes;
-use dstore_gateway::{ClientStats, ClusterNode, LocalNode, REDIS_VERSION};
+use dstore_gateway::{ClientStats, LocalNode, REDIS_VERSION};
 use dstore_kv::Shared;
 use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::library::{self, Table};
@@ -62,8 +62,6 @@ struct Info<'a> {
     expires: [Expires; DATABASES as usize],
     /// The numbers of stored scripts and functions.
     scripts: [usize; 2],
-    /// The other members that are up, if this node calls itself the primary.
-    others: Vec<ClusterNode>,
     transactions: Vec<String>,
 }
 
@@ -115,9 +113,6 @@ fn collect<'a>(
     }
     node.process.record_memory(status.usage.resident_bytes);
     let scan = |table| metadata::scan(node.ranges.engine(), library::span(table), SCRIPTS_MAX, |_, _| Some(()));
-    let mut others = node.cluster_nodes(clients.on_tls_port);
-    let is_reachable = |other: &ClusterNode| node.cluster.is_connected(other.node) && !other.client_address.is_empty();
-    others.retain(|other| is_reachable(other) && clients.replica_of.is_none());
     let mut totals = Totals::of(node.ranges)?;
     if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.is_cut() && totals.bytes == 0) {
         totals.bytes = told.bytes;
@@ -134,7 +129,6 @@ fn collect<'a>(
         shared: node.shared(),
         expires: Default::default(),
         scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
-        others,
         transactions: status.transactions.map_or_else(Vec::new, |status| transactions::lines(node, now.mono, status)),
         status,
     })
@@ -424,10 +418,8 @@ fn replication_lines(info: &Info<'_>) -> Vec<String> {
             "replica_announced:1".to_owned(),
         ],
     };
-    lines.push(format!("connected_slaves:{}", info.others.len()));
-    for (at, other) in info.others.iter().enumerate() {
-        let (host, port) = other.client_address.rsplit_once(':').unwrap_or_default();
-        let host = host.trim_matches(['[', ']']);
+    lines.push(format!("connected_slaves:{}", info.clients.replicas.len()));
+    for (at, (host, port)) in info.clients.replicas.iter().enumerate() {
         lines.push(format!("slave{at}:ip={host},port={port},state=online,offset={offset},lag=0"));
     }
     lines.extend([
