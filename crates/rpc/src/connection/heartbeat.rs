@@ -4,7 +4,7 @@
 //! A connection that is busy in both directions carries no heartbeats. While a large message arrives slowly, the receiver's
 //! pings show the sender that it is alive: the sender's own pings wait behind the message. Because a ping must go
 //! unanswered before the connection is closed, a pause of this process (stopped, swapped out) closes no connection by
-//! itself, as long as the driver reads what has arrived before it reports the time.
+//! itself, unless a ping is under way when it begins.
 
 use std::time::{Duration, Instant};
 
