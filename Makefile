@@ -243,7 +243,7 @@ test-bucket: test-packages build
 # Everything that is compared with Redis, at length: a million requests, ten thousand idle clients, a million keys.
 test-redis: test-packages build
 	KV_DIFFERENTIAL=200000 KV_FUZZ=1000000 cargo test $(CARGO_FLAGS) -p dstore-kv
-	DSTORE_TEST_ROUNDS=200000 cargo test $(CARGO_FLAGS) -p dstore-resp --test random
+	DSTORE_SEED=$(SEED_OF_TESTS) DSTORE_TEST_ROUNDS=200000 cargo test $(CARGO_FLAGS) -p dstore-resp --test random
 	DSTORE_SEED=$(SEED_OF_TESTS) DIFFERENTIAL=1000000 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture differential:: --skip grammar
 	HOSTILE_IDLE=10000 COSTS_KEYS=1000000 LANGUAGES_MIN=5 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e --test alone -- \
 		--nocapture --test-threads 1 hostile:: costs:: languages:: clients::

@@ -1,6 +1,6 @@
 //! Random input: our codec beside that of the `redis-protocol` crate, and hostile bytes.
 //!
-//! `DSTORE_TEST_SEED` replays a run, `DSTORE_TEST_ROUNDS` makes it longer.
+//! `DSTORE_SEED` sets the seed, `DSTORE_TEST_ROUNDS` makes it longer.
 
 mod common;
 

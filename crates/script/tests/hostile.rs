@@ -7,8 +7,8 @@
 mod common;
 
 use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use common::{Clocked, STACK_BYTES, run, world};
@@ -40,11 +40,14 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 /// One test at a time: they measure time and memory.
-static ALONE: Mutex<()> = Mutex::new(());
+fn alone() -> MutexGuard<'static, ()> {
+    static ALONE: Mutex<()> = Mutex::new(());
+    ALONE.lock().unwrap_or_else(|failed| failed.into_inner())
+}
 
 /// Runs something alone, on a thread with a small stack.
 fn on_a_small_stack(test: impl FnOnce() + Send + 'static) {
-    let _alone = ALONE.lock().unwrap_or_else(|failed| failed.into_inner());
+    let _alone = alone();
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(test).expect("threads can be started");
     if let Err(panic) = thread.join() {
         std::panic::resume_unwind(panic);
@@ -55,6 +58,8 @@ const MEMORY_BYTES_MAX: usize = 64 << 20;
 
 /// When the host ends a script; and how long it may hear nothing: a busy machine included.
 const PATIENCE: Duration = Duration::from_millis(50);
+/// For scripts that must end by themselves, however busy the machine is.
+const UNHURRIED: Duration = Duration::from_secs(60);
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 #[test]
@@ -82,7 +87,7 @@ fn whatever_a_script_does_the_next_one_runs_as_in_a_new_interpreter() {
             if peak > 4 * MEMORY_BYTES_MAX {
                 failures.push(format!("took {} MB: {line}", peak >> 20));
             }
-            if run(&mut interpreter, "return 1", &mut Clocked::new(PATIENCE)) != Ok(Reply::Integer(1)) {
+            if run(&mut interpreter, "return 1", &mut Clocked::new(UNHURRIED)) != Ok(Reply::Integer(1)) {
                 failures.push(format!("nothing runs after it: {line}"));
             }
             if world(&mut interpreter) != untouched {
@@ -152,7 +157,7 @@ fn a_script_changes_nothing_that_another_sees() {
         let untouched = world(&mut interpreter);
         assert!(untouched.contains("_G.redis.call:function"), "the world is looked at: {untouched}");
         for line in MEDDLING.lines() {
-            run(&mut interpreter, line, &mut Clocked::new(PATIENCE)).expect("it is short");
+            run(&mut interpreter, line, &mut Clocked::new(UNHURRIED)).expect("it is short");
             assert_eq!(world(&mut interpreter), untouched, "after {line}");
         }
     });
@@ -161,12 +166,12 @@ fn a_script_changes_nothing_that_another_sees() {
 #[test]
 fn functions_see_neither_keys_nor_arguments_of_scripts() {
     let mut interpreter = Interpreter::new(Limits::default());
-    run(&mut interpreter, "return ARGV[1]", &mut Clocked::new(PATIENCE)).expect("it is short");
+    run(&mut interpreter, "return ARGV[1]", &mut Clocked::new(UNHURRIED)).expect("it is short");
     let source = b"#!lua name=spy
         redis.register_function('spy', function() return tostring(loadstring('return rawget(_G, \"ARGV\")')()) end)
         redis.register_function('spy2', function() return tostring(loadstring('return ARGV')()) end)";
     let library = Script { sha: "spy", source };
-    let mut host = Clocked::new(PATIENCE);
+    let mut host = Clocked::new(UNHURRIED);
     interpreter.load_library(library, &mut host).expect("nothing ends it").expect("it is a library");
     let answer = interpreter.run_function((library, "spy"), (&[], &[]), &mut host);
     assert_eq!(answer, Ok(Reply::Bulk("nil".into())));
@@ -205,6 +210,7 @@ fn what_the_host_ends_cannot_be_caught() {
 
 #[test]
 fn garbage_does_not_use_up_the_memory() {
+    let _alone = alone();
     let mut interpreter = Interpreter::new(Limits::default());
     for source in [
         "local n = 0 for i = 1, 300 do n = n + #redis.call('echo', ('x'):rep(1e6) .. i) end return n > 3e8",
@@ -218,6 +224,7 @@ fn garbage_does_not_use_up_the_memory() {
 
 #[test]
 fn any_number_of_different_scripts_can_run() {
+    let _alone = alone();
     let mut interpreter = Interpreter::new(Limits::default());
     for number in 0..20_000 {
         let source = format!("return {number}");
@@ -229,12 +236,13 @@ fn any_number_of_different_scripts_can_run() {
 
 #[test]
 fn keys_larger_than_the_memory_are_refused() {
+    let _alone = alone();
     let mut interpreter = Interpreter::new(Limits { memory_bytes_max: 8 << 20, ..Limits::default() });
     let large = [bytes::Bytes::from(vec![b'x'; 9 << 20])];
     let script = Script { sha: "a", source: b"return #KEYS[1]" };
-    let answer = interpreter.run(script, (&large, &[]), &mut Clocked::new(PATIENCE));
+    let answer = interpreter.run(script, (&large, &[]), &mut Clocked::new(UNHURRIED));
     assert_eq!(answer, Ok(Reply::error("ERR Error running script: not enough memory")));
-    let answer = interpreter.run(script, (&[large[0].slice(..1 << 20)], &[]), &mut Clocked::new(PATIENCE));
+    let answer = interpreter.run(script, (&[large[0].slice(..1 << 20)], &[]), &mut Clocked::new(UNHURRIED));
     assert_eq!(answer, Ok(Reply::Integer(1 << 20)));
 }
 

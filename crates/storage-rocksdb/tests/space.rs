@@ -1,4 +1,6 @@
 //! The engine on a small disk: work that does not fit ends without harm, and removed data goes in steps that fit.
+//!
+//! The tests run one after the other: a `mount` that one of them spawns briefly holds the deleted files of the others open.
 
 #![allow(clippy::unwrap_used)] // In helpers of tests, too.
 
@@ -8,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Bytes, Caching, Engine, EngineError, Reader, WriteOp};
 use dstore_storage_rocksdb::{Limits, Reclaimed, RocksEngine, RocksOptions};
-use dstore_testkit::process::until;
+use dstore_testkit::process::{alone, until};
 use dstore_testkit::requests::Random;
 use dstore_testkit::skipped::skipped;
 use dstore_testkit::small_disk::SmallDisk;
@@ -77,6 +79,7 @@ impl Small {
 
 #[test]
 fn an_automatic_compaction_that_does_not_fit_is_aborted_and_succeeds_with_more_space() {
+    let _alone = alone();
     for (keys, bytes) in [(3_000, 2_000), (300, 20_000)] {
         let Some(small) = Small::new() else { return };
         (0..4).for_each(|_| small.flush(0..keys, bytes));
@@ -97,6 +100,7 @@ fn an_automatic_compaction_that_does_not_fit_is_aborted_and_succeeds_with_more_s
 
 #[test]
 fn after_a_stop_no_flush_waits_for_compactions_that_do_not_fit() {
+    let _alone = alone();
     let Some(small) = Small::new().map(Arc::new) else { return };
     // Level 0 stays full even if some tables move down without being written again.
     (0..48).for_each(|_| small.flush(0..1_500, 2_000));
@@ -132,6 +136,7 @@ fn after_a_stop_no_flush_waits_for_compactions_that_do_not_fit() {
 
 #[test]
 fn a_compaction_can_be_aborted_at_any_write() {
+    let _alone = alone();
     let Some(small) = Small::new() else { return };
     // Short values, so that filter and index are a good part of the table.
     small.flush(0..120_000, 24);
@@ -154,6 +159,7 @@ fn a_compaction_can_be_aborted_at_any_write() {
 
 #[test]
 fn data_that_was_compacted_under_a_view_goes_after_the_view() {
+    let _alone = alone();
     let Some(small) = Small::new() else { return };
     (0..4).for_each(|first| small.flush((first..10_000).step_by(4), 2_000));
     let view = small.engine.freeze(Caching::Pass);
@@ -170,6 +176,7 @@ fn data_that_was_compacted_under_a_view_goes_after_the_view() {
 
 #[test]
 fn a_snapshot_in_level_0_replaces_the_old_data_with_less_free_space_than_its_size() {
+    let _alone = alone();
     let Some(small) = Small::new() else { return };
     (0..16).for_each(|n| small.flush(n * 2_000..(n + 1) * 2_000, 3_000));
     small.disk.leave(20 * MIB).unwrap();
@@ -186,6 +193,7 @@ fn a_snapshot_in_level_0_replaces_the_old_data_with_less_free_space_than_its_siz
 
 #[test]
 fn small_tables_are_merged_and_keep_their_tombstones() {
+    let _alone = alone();
     let Some(small) = Small::new() else { return };
     small.flush(0..3_000, 2_000);
     small.remove(0..10);
@@ -200,6 +208,7 @@ fn small_tables_are_merged_and_keep_their_tombstones() {
 
 #[test]
 fn overwritten_values_go_while_automatic_compactions_are_held() {
+    let _alone = alone();
     let Some(small) = Small::new() else { return };
     (0..8).for_each(|_| small.flush(0..1_000, 2_000));
     small.disk.leave(8 * MIB).unwrap();

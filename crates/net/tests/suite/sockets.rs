@@ -94,9 +94,18 @@ pub(crate) fn fate_of_connect(target: impl Into<Target>, connect_timeout: Durati
 
 const LONG: Duration = Duration::from_secs(60);
 
+/// A port on which nobody listens. The kernel gives it to no other test while the socket exists.
+fn reserved() -> (Socket, SocketAddr) {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_reuse_address(true).unwrap();
+    socket.bind(&loopback(0).into()).unwrap();
+    let address = socket.local_addr().unwrap().as_socket().unwrap();
+    (socket, address)
+}
+
 #[test]
 fn a_port_where_nobody_listens_refuses() {
-    let unused = TcpListener::bind(loopback(0)).unwrap().local_addr().unwrap();
+    let (_held, unused) = reserved();
     let error = fate_of_connect(unused, LONG);
     assert!(matches!(&error, ConnectError::Refused(Address::Tcp(address)) if *address == unused), "{error}");
     let error = fate_of_connect(Address::Unix("/nonexistent/socket".into()), LONG);
@@ -136,7 +145,7 @@ fn a_socket_connected_to_itself_is_no_connection() {
 fn names_are_resolved_and_their_addresses_tried_in_turn() {
     let listener = TcpListener::bind(loopback(0)).unwrap();
     let address = listener.local_addr().unwrap();
-    let dead = TcpListener::bind(loopback(0)).unwrap().local_addr().unwrap();
+    let (_held, dead) = reserved();
     let mut event_loop = client_loop(2);
     let by_name = Target::Name("localhost".into(), address.port());
     event_loop.net().connect(by_name, ConnectionConfig::default(), Raw);
@@ -420,7 +429,8 @@ fn a_loop_may_hand_accepted_sockets_to_others() {
 
 #[test]
 fn several_loops_share_a_port() {
-    let port = TcpListener::bind(loopback(0)).unwrap().local_addr().unwrap().port();
+    let (_held, shared) = reserved();
+    let port = shared.port();
     let setup = move |net: &mut Net<Client>| {
         let options = ListenOptions { reuse_port: true, ..ListenOptions::default() };
         let config = ListenerConfig { options, ..ListenerConfig::default() };

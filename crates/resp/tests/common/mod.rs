@@ -14,14 +14,9 @@ pub(crate) use feed::{Outcome, RequestFeed, decode_hostile, decode_in_pieces};
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// Seeded by `DSTORE_TEST_SEED` if set; prints its seed, which the test harness shows when the test fails.
+    /// Seeded by `DSTORE_SEED` if set; prints its seed, which the test harness shows when the test fails.
     pub(crate) fn from_environment() -> Random {
-        let seed = match std::env::var("DSTORE_TEST_SEED") {
-            Ok(text) => text.parse().expect("DSTORE_TEST_SEED is a number"),
-            Err(_) => std::process::id().into(),
-        };
-        println!("replay with DSTORE_TEST_SEED={seed}");
-        Random(seed)
+        Random(dstore_testkit::seed::seed())
     }
 
     pub(crate) fn next(&mut self) -> u64 {

@@ -200,7 +200,7 @@ fn finish(client: Running, what: &str) {
 #[test]
 #[allow(clippy::disallowed_methods)]
 fn a_killed_server_costs_its_calls_and_nothing_else() {
-    let mut server = Server::start(0);
+    let mut server = Server::start(dstore_testkit::ports::free_ports(1)[0]);
     let client = start_load(&server);
     let port = server.address.port();
     let (mut failed_after_return, mut healed_in) = (0, Vec::new());

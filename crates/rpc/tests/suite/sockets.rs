@@ -321,13 +321,12 @@ fn of_two_processes_with_one_identity_the_one_that_runs_on_a_copy_is_refused() {
 fn the_blocking_client_waits_for_replies_and_deadlines_and_comes_back_after_a_rest() {
     let mut impatient = config(2);
     impatient.timeouts.heartbeat_interval = Duration::from_millis(20);
-    impatient.timeouts.heartbeat_timeout = Duration::from_millis(20);
     let server = Running::start(impatient);
     let mut own = config(1);
     own.timeouts.heartbeat_interval = Duration::from_millis(20);
     let mut client = echo::Client(Client::new(server.address, own, Some(NodeId(2)), [1; 32]));
     assert_eq!(client.echo(&blob("hello"), patient()).expect("it is there").bytes, "hello");
-    let late = client.hold(&blob("x"), after(Duration::from_millis(30))).expect_err("nobody answers");
+    let late = client.hold(&blob("x"), after(Duration::from_secs(1))).expect_err("nobody answers");
     assert_eq!((late.code, late.execution), (Code::DeadlineExceeded, Execution::MayHaveExecuted));
     // While the client rests, the server misses its heartbeat and gives it up.
     server.wait(|notice| matches!(notice, Notice::Down(Some(NodeId(1)), _)).then_some(()));

@@ -245,6 +245,7 @@ mod tests {
 
     use dstore_net::Mailbox;
     use dstore_rpc::{KeyPair, Secret};
+    use dstore_testkit::ports::free_ports;
 
     use super::*;
     use crate::identity::Founder;
@@ -252,10 +253,8 @@ mod tests {
 
     const SECRET: &[u8] = b"a secret of all founders";
 
-    /// Addresses with ports that were free a moment ago.
     fn free_peers(count: usize) -> Vec<PeerAddress> {
-        let holders: Vec<TcpListener> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        holders.iter().map(|holder| holder.local_addr().unwrap().to_string().parse().unwrap()).collect()
+        free_ports(count).iter().map(|port| format!("127.0.0.1:{port}").parse().unwrap()).collect()
     }
 
     /// Opens the directory of the node with this id.

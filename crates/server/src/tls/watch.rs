@@ -189,6 +189,7 @@ mod tests {
         assert_eq!(watch.certificates.expires_at(), 7, "a new certificate with the old key");
         std::fs::write(&files.key, new_key).unwrap();
         watch.look();
-        assert_eq!(watch.certificates.expires_at(), loaded.expires_at);
+        let renewed = Material::read(&files).unwrap().load(&files).unwrap();
+        assert_eq!(watch.certificates.expires_at(), renewed.expires_at);
     }
 }

@@ -41,7 +41,8 @@ pub(crate) fn limits() -> NodeLimits {
     let commands =
         Limits { key_bytes_max: 8 << 10, value_bytes_max: 3 << 20, reply_bytes_max: 5 << 20, ..Limits::default() };
     NodeLimits {
-        commands,
+        // Otherwise the real clock decides whether a script stays in the loop.
+        commands: Limits { measures_scripts: false, ..commands },
         multi_bytes_max: 64 << 20,
         entry_bytes_max: 5 << 20,
         inflight_bytes_max: 1 << 20,
