@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use dstore_e2e::{connect, exchange};
 use dstore_testkit::cluster::write_secret;
 use dstore_testkit::ports::free_ports;
-use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, run_to_end};
+use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, run_to_end, wait_for_spare_segment};
 use dstore_testkit::scratch::Scratch;
 
 fn mode(path: &Path) -> u32 {
@@ -24,6 +24,7 @@ fn the_data_is_its_owners_alone() {
     std::fs::set_permissions(&data, PermissionsExt::from_mode(0o755)).unwrap();
     let server = Dstore::on(&data).flags(&SMALL).start(&scratch).unwrap();
     redis::cmd("SET").arg("k").arg("v").exec(&mut connect(server.address())).unwrap();
+    wait_for_spare_segment(&data); // Its file is renamed when it is ready.
     assert_eq!(mode(&data), 0o700);
     let mut rooms = vec![data];
     while let Some(room) = rooms.pop() {

@@ -3,6 +3,7 @@
 import signal
 import sys
 import threading
+import time
 
 import redis
 
@@ -53,8 +54,9 @@ assert r.exists("x", "y", "nothing") == 2
 assert r.type("x") == "string" and r.type("nothing") == "none"
 assert r.expire("y", 50) is True
 assert r.expire("y", 60, nx=True) is False
+begun = time.monotonic()
 assert r.expire("y", 40, lt=True) is True
-assert 39_000 < r.pttl("y") <= 40_000
+assert 0 <= 40_000 - r.pttl("y") < (time.monotonic() - begun) * 1000 + 500
 assert r.persist("y") is True and r.ttl("y") == -1
 assert r.pexpire("y", 1) is True
 while r.exists("y"):  # invisible once its deadline has passed

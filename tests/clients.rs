@@ -7,6 +7,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use dstore_e2e::connect;
 use dstore_testkit::process::{Dstore, PATIENCE, Server, run, run_to_end, start_redis_like};
@@ -46,7 +47,6 @@ fn redis_cli_talks_to_it() {
         ("exists a b x", "2"),
         ("del a b x", "2"),
         ("expire c 100", "1"),
-        ("ttl c", "100"),
         ("persist c", "1"),
         ("ttl c", "-1"),
         ("ttl x", "-2"),
@@ -66,6 +66,12 @@ fn redis_cli_talks_to_it() {
         let arguments: Vec<&str> = arguments.split(' ').collect();
         assert_eq!(cli(&server, &arguments), expected, "{arguments:?}");
     }
+    let begun = Instant::now();
+    assert_eq!(cli(&server, &["set", "c", "3", "ex", "100"]), "OK");
+    let left: u64 = cli(&server, &["ttl", "c"]).parse().unwrap();
+    // TTL rounds, so it is 100 unless the two calls take half a second.
+    let passed = (begun.elapsed() + Duration::from_millis(510)).as_secs();
+    assert!(left <= 100 && left + passed >= 100, "{left} after {passed} s");
     assert!(cli(&server, &["nosuchcommand", "x"]).starts_with("ERR unknown command 'nosuchcommand'"));
     assert!(cli(&server, &["info", "server"]).contains("redis_version:"));
 }

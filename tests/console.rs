@@ -17,7 +17,7 @@ const HARMFUL_CUT: &str = "<img>";
 const SAID_WITHIN: Duration = Duration::from_secs(2);
 
 fn cluster() -> (Cluster, String) {
-    let mut cluster = Plan::new("console").flags(&SMALL).prepare();
+    let mut cluster = Plan::new("console").in_memory().flags(&SMALL).prepare();
     let port = free_ports(1)[0];
     cluster.add_flags(0, &["--admin-listen", &format!("127.0.0.1:{port}")]);
     cluster.start_all();

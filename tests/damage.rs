@@ -162,7 +162,7 @@ fn restored_data_with_a_short_manifest_is_refused_or_complete() {
 
 #[test]
 fn a_member_without_its_key_or_its_log_is_refused_until_they_are_back() {
-    let mut cluster = Plan::new("damage-member").flags(&SMALL).start();
+    let mut cluster = Plan::new("damage-member").in_memory().flags(&SMALL).start();
     cluster.wait_members(3);
     assert_eq!(ask(&cluster, 0, &["SET", "k", "v"]), Reply::Simple("OK".to_owned()));
     cluster.wait("a node that has its own record", |cluster| {

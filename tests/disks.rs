@@ -53,9 +53,7 @@ fn stall_next_sync(cluster: &Cluster, node: usize) {
 
 /// Stalls the disk of the leader, or of a follower, under load.
 fn stall_under_load(name: &str, of_leader: bool) {
-    let cluster = Plan::new(name).flags(&SMALL).flags(&["--ballast-bytes", "0"]).watched();
-    let cluster = cluster.prepare();
-    let mut cluster = cluster;
+    let mut cluster = Plan::new(name).flags(&SMALL).flags(&["--ballast-bytes", "0"]).watched().in_memory().prepare();
     for node in cluster.nodes() {
         cluster.power(node).only_in("/log").unwrap();
     }

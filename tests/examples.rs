@@ -15,7 +15,7 @@ fn example(name: &str) -> String {
 }
 
 fn example_on(plan: Plan, name: &str) -> String {
-    let cluster = plan.start();
+    let cluster = plan.in_memory().start();
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let python = python::interpreter(&here.join("requirements.txt"));
     let nodes = cluster.nodes().map(|node| cluster.address(node).to_string());

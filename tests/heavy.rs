@@ -31,7 +31,7 @@ fn transaction(lines: &[u8]) -> Vec<u8> {
 #[test]
 fn a_client_who_asks_for_much_in_few_bytes_silences_no_leader() {
     let _alone = alone();
-    let cluster = Plan::new("heavy").start();
+    let cluster = Plan::new("heavy").in_memory().start();
     let leader = cluster.leader();
     let gateway = cluster.others(leader)[0];
     let mut other = client(&cluster, cluster.others(leader)[1]);

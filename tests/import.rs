@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use dstore_e2e::writes::write;
 use dstore_testkit::client::{Client, Reply};
@@ -216,8 +216,12 @@ fn follow(source: SocketAddr, scratch: &Scratch, cluster: &mut Cluster) {
     let writer = thread::spawn({
         let is_over = is_over.clone();
         move || {
-            while !is_over.load(Ordering::Relaxed) {
+            for written in (0..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
                 write(&mut client, &mut random);
+                // At full speed for ever, the source outruns a cluster on a busy machine, and each round takes longer.
+                if written > 30_000 {
+                    thread::sleep(Duration::from_millis(2));
+                }
             }
         }
     });

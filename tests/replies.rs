@@ -217,7 +217,7 @@ fn a_pipeline_beyond_the_budget_ends_its_connection() {
 #[test]
 fn a_follower_waits_for_long_writes_beyond_the_request_timeout() {
     let _alone = process::alone();
-    let cluster = Plan::new("slow").flags(&["--request-timeout-ms", "2000"]).start();
+    let cluster = Plan::new("slow").in_memory().flags(&["--request-timeout-ms", "2000"]).start();
     let leader = cluster.leader();
     let members = number("REPLIES_MEMBERS", 100_000);
     fill(cluster.address(leader), "ZADD zset 1 @", members, 10);

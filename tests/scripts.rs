@@ -59,7 +59,7 @@ fn what_one_node_has_learned_all_know_whoever_leads() {
 #[test]
 fn a_script_that_never_ends_holds_up_nobody() {
     let _alone = alone();
-    let cluster = Plan::new("endless").start();
+    let cluster = Plan::new("endless").in_memory().start();
     let leader = cluster.leader();
     let [mut endless, mut brief] = [(); 2].map(|()| connect(&cluster, leader));
     let send = |client: &mut Client, script: &[u8]| {

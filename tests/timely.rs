@@ -13,7 +13,7 @@ use dstore_testkit::process::{PATIENCE, SMALL, alone};
 use dstore_testkit::seed::seed;
 
 fn plan(name: &str) -> Plan {
-    Plan::new(name).flags(&SMALL).flags(&["--ballast-bytes", "0"])
+    Plan::new(name).in_memory().flags(&SMALL).flags(&["--ballast-bytes", "0"])
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_node_without_a_quorum_says_so_in_time_for_reads_too() {
 #[test]
 fn a_node_with_another_secret_gets_nowhere() {
     let _alone = alone();
-    let mut cluster = plan("stranger").flags(&["--request-timeout-ms", "1000", "--disk-stall-ms", "60000"]).start();
+    let mut cluster = plan("stranger").flags(&["--request-timeout-ms", "1000"]).start();
     cluster.wait("a write", |it| (ask(it, 0, &["SET", "k", "v"]) == Reply::Simple("OK".into())).then_some(()));
     let leader = cluster.leader();
     let [stranger, other] = cluster.others(leader)[..] else { panic!("three nodes") };

@@ -4,7 +4,7 @@
 //! connections. So while a killed server is down, its port may be given to another process, or to a peer that tries to reach
 //! it; a connection attempt can even connect to itself. The ports here are below that range.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 /// The range of the search. By default, Linux uses ports from 32768 for outgoing connections.
@@ -25,7 +25,9 @@ pub fn free_ports(count: usize) -> Vec<u16> {
         let tried = NEXT.fetch_add(1, Ordering::Relaxed);
         assert!(tried < COUNT, "no free port below the range of outgoing connections");
         let port = FIRST + (offset + tried) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        let is_free = TcpListener::bind(("127.0.0.1", port)).is_ok();
+        // A child that another thread has just spawned keeps that listener open until it runs its program.
+        if is_free && TcpStream::connect(("127.0.0.1", port)).is_err() {
             ports.push(port);
         }
     }

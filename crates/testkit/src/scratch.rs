@@ -2,8 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-/// A unique directory below the target directory, on a real disk. It is removed when dropped, unless the test is
-/// failing: then it is kept, and its path is printed.
+/// Linux's file system in memory, and the room that a cluster needs there. Containers often have only 64 MiB.
+const MEMORY: &str = "/dev/shm";
+const MEMORY_BYTES_MIN: u64 = 4 << 30;
+
+/// A unique directory. It is removed when dropped, unless the test is failing: then it is kept, and its path is printed.
 #[derive(Debug)]
 pub struct Scratch {
     /// `None` once the directory is to be kept.
@@ -12,7 +15,7 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Creates an empty directory whose name starts with `name`.
+    /// Creates an empty directory whose name starts with `name`, below the target directory: on a real disk.
     ///
     /// # Panics
     ///
@@ -20,9 +23,21 @@ impl Scratch {
     pub fn new(name: &str) -> Scratch {
         let parent = target_directory().join("scratch");
         std::fs::create_dir_all(&parent).expect("the target directory can be written");
-        let directory =
-            tempfile::Builder::new().prefix(name).tempdir_in(&parent).expect("the target directory can be written");
-        Scratch { path: directory.path().to_path_buf(), directory: Some(directory) }
+        Scratch::below(&parent, name).expect("the target directory can be written")
+    }
+
+    /// The same in memory, where no sync stalls. On a machine without room there, it is [`Scratch::new`].
+    pub(crate) fn in_memory(name: &str) -> Scratch {
+        let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|it| it.f_bavail * it.f_frsize >= MEMORY_BYTES_MIN);
+        if has_room && let Ok(scratch) = Scratch::below(Path::new(MEMORY), &format!("dstore-{name}")) {
+            return scratch;
+        }
+        Scratch::new(name)
+    }
+
+    fn below(parent: &Path, name: &str) -> std::io::Result<Scratch> {
+        let directory = tempfile::Builder::new().prefix(name).tempdir_in(parent)?;
+        Ok(Scratch { path: directory.path().to_path_buf(), directory: Some(directory) })
     }
 
     /// The path of the directory.

@@ -23,6 +23,7 @@ pub struct Plan {
     flags: Vec<String>,
     cuts: Option<String>,
     is_watched: bool,
+    is_in_memory: bool,
     pub(super) network: Option<Arc<Network>>,
     /// `None` for [`crate::process::dstore_program`].
     program: Option<PathBuf>,
@@ -37,6 +38,7 @@ impl Plan {
             flags: Vec::new(),
             cuts: None,
             is_watched: false,
+            is_in_memory: false,
             network: None,
             program: None,
         }
@@ -72,6 +74,13 @@ impl Plan {
         self
     }
 
+    /// Keeps the nodes' files in memory. For tests that need the default timeouts, and expect an answer in time or the same
+    /// leader throughout: a real disk can stand still for seconds, and then the leader rightly hands over.
+    pub fn in_memory(mut self) -> Plan {
+        self.is_in_memory = true;
+        self
+    }
+
     /// Runs each node in its own namespace of this network.
     pub fn in_network(mut self, network: Arc<Network>) -> Plan {
         self.network = Some(network);
@@ -103,7 +112,7 @@ impl Plan {
     ///
     /// If the scratch directory cannot be written.
     pub fn prepare(self) -> Cluster {
-        let scratch = Scratch::new(&self.name);
+        let scratch = if self.is_in_memory { Scratch::in_memory(&self.name) } else { Scratch::new(&self.name) };
         let secret = write_secret(&scratch, "secret", "a secret for the nodes of one test");
         let at = |base: u16| -> Vec<SocketAddr> {
             match &self.network {
