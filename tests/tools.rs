@@ -2,11 +2,13 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use dstore_e2e::connect;
-use dstore_testkit::cluster::write_secret;
-use dstore_testkit::process::{Dstore, Server, Signal, dstore_program, run_to_end, send, until};
+use dstore_e2e::{ask, connect};
+use dstore_testkit::client::Reply;
+use dstore_testkit::cluster::{Plan, write_secret};
+use dstore_testkit::process::{Dstore, STEADY, Server, Signal, dstore_program, run_to_end, send, until};
 use dstore_testkit::scratch::Scratch;
 
 fn keys(server: &Server) -> usize {
@@ -98,6 +100,27 @@ fn an_interrupted_benchmark_removes_its_keys() {
     assert_eq!(keys(&server), 0);
 }
 
+/// Large writes through followers are under way for longer than the removal of the keys takes.
+#[test]
+fn a_benchmark_that_is_interrupted_in_its_load_leaves_no_key_in_a_cluster() {
+    let cluster = Plan::new("tools").flags(&STEADY).in_memory().start();
+    let nodes: Vec<String> = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
+    let mut bench = Command::new(dstore_program())
+        .args(["bench", "--connect", &nodes.join(","), "--load", "mix", "--seconds", "3600"])
+        .args(["--keys", "2000", "--value-bytes", "30000", "--connections", "12"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(bench.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.split_whitespace().nth(1) == Some("s")), "no second was measured");
+    send(Signal::INT, bench.id());
+    let rest: Vec<String> = lines.collect();
+    assert_eq!(bench.wait().unwrap().code(), Some(0), "{rest:#?}");
+    for node in cluster.nodes() {
+        assert_eq!(ask(&cluster, node, &["DBSIZE"]), Reply::Integer(0));
+    }
+}
+
 #[test]
 fn the_doctor_looks_at_a_node_that_runs_and_changes_nothing() {
     let scratch = Scratch::new("tools");
@@ -105,7 +128,10 @@ fn the_doctor_looks_at_a_node_that_runs_and_changes_nothing() {
     let server = Dstore::on(&data).start(&scratch).unwrap();
     let config = scratch.path().join("dstore.toml");
     std::fs::write(&config, format!("data_dir = {data:?}\nlisten = \"{}\"\n", server.address())).unwrap();
-    let output = run_to_end(Command::new(dstore_program()).arg("doctor").arg("--config").arg(&config), b"");
+    let output = until("the disk answers the doctor in time", || {
+        let output = run_to_end(Command::new(dstore_program()).arg("doctor").arg("--config").arg(&config), b"");
+        (!String::from_utf8_lossy(&output.stdout).contains("no answer within")).then_some(output)
+    });
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("a synced write takes") && text.contains("the node runs"), "{text}");
     assert!(text.contains("priority of the log's writer") && text.contains("io_uring"), "{text}");

@@ -32,14 +32,15 @@ pub trait Player {
     /// The run is worth nothing with it, and ends.
     fn refused(&mut self, reply: &str) -> anyhow::Result<()>;
 
-    /// A connection broke before so many requests were answered. It is opened again.
+    /// So many requests get no reply: their connection broke and is opened again, or the run has ended.
     ///
     /// # Errors
     ///
     /// The run is worth nothing with it, and ends.
     fn lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()>;
 
-    /// Asked many times a second, also if no server answers. After `false`, the run ends at once.
+    /// Asked many times a second, also if no server answers. After `false`, the run ends at once, and requests without a
+    /// reply are [lost](Player::lost).
     fn goes_on(&mut self) -> bool;
 }
 
@@ -68,7 +69,10 @@ pub fn drive(target: &Target, connections: usize, pipeline: usize, player: &mut 
             run.next_group(at, player)?;
         }
     }
-    Ok(())
+    match run.connections.iter().flatten().map(|connection| connection.owed).sum() {
+        0 => Ok(()),
+        owed => player.lost(anyhow::anyhow!("no reply in time"), owed),
+    }
 }
 
 struct Connection {
@@ -202,5 +206,49 @@ impl Connection {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error.into()),
             _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// Waits for no reply.
+    struct Impatient {
+        lost: usize,
+    }
+
+    impl Player for Impatient {
+        fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
+            output.extend(b"PING\r\n".repeat(most));
+            most
+        }
+
+        fn answered(&mut self, _: Duration, _: usize) {}
+
+        fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
+            bail!("{reply}")
+        }
+
+        fn lost(&mut self, _: anyhow::Error, requests: usize) -> anyhow::Result<()> {
+            self.lost += requests;
+            Ok(())
+        }
+
+        fn goes_on(&mut self) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn requests_without_a_reply_at_the_end_are_lost() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let target =
+            Target { addresses: vec![silent.local_addr().unwrap().to_string()], tls: None, greeting: Vec::new() };
+        let mut player = Impatient { lost: 0 };
+        drive(&target, 2, 3, &mut player).unwrap();
+        assert_eq!(player.lost, 6);
     }
 }

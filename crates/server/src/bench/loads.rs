@@ -173,7 +173,11 @@ impl Player for Run {
     fn goes_on(&mut self) -> bool {
         let now = Instant::now();
         self.live.look(now);
-        !self.stops.load(Ordering::Relaxed) && now < self.until + LAST_REPLIES
+        // A stop waits for the replies too: a SET that is still under way would outlive the removal of the keys.
+        if self.stops.load(Ordering::Relaxed) {
+            self.until = self.until.min(now);
+        }
+        now < self.until + LAST_REPLIES
     }
 }
 
@@ -259,7 +263,7 @@ impl Player for Chore {
     }
 
     fn goes_on(&mut self) -> bool {
-        !self.is_stopped() && !self.is_silent()
+        !self.is_silent()
     }
 }
 
