@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use dstore_load::{Histogram, Player, Target, Zipf, drive};
 use dstore_testkit::client::pack;
 use dstore_testkit::powerloss::{Choose, Seeded};
@@ -117,7 +117,6 @@ impl Load {
         let target = Target { addresses: vec![server.to_string()], tls: tls.cloned(), greeting: Vec::new() };
         let mut run = Run::new(*self, during, seed);
         drive(&target, self.connections, self.pipeline, &mut run)?;
-        ensure!(!run.is_silent(), "no reply for {PATIENCE:?}");
         let Run { latencies, begun, .. } = run;
         let figures = Figures {
             requests: latencies.total(),
@@ -162,10 +161,6 @@ impl Run {
             value,
             latencies: Histogram::default(),
         }
-    }
-
-    fn is_silent(&self) -> bool {
-        self.heard.elapsed() > PATIENCE
     }
 
     fn set_distinct(&mut self, output: &mut Vec<u8>, key: &str, bytes: usize) {
@@ -237,7 +232,7 @@ impl Player for Run {
     }
 
     fn goes_on(&mut self) -> bool {
-        !self.is_silent()
+        self.heard.elapsed() < PATIENCE
     }
 }
 

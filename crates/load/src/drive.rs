@@ -164,7 +164,7 @@ impl Run {
             // The player has nothing more to ask on it.
             return Ok(());
         }
-        player.lost(why, owed)?;
+        player.lost(anyhow::anyhow!("connection lost: {why:#}"), owed)?;
         self.connector.want(at);
         Ok(())
     }

@@ -166,7 +166,7 @@ impl Player for Run {
     }
 
     fn lost(&mut self, why: anyhow::Error, requests: usize) -> anyhow::Result<()> {
-        self.live.failed(&format!("connection lost: {why}"), requests);
+        self.live.failed(&why.to_string(), requests);
         Ok(())
     }
 
@@ -220,6 +220,11 @@ impl Chore {
         self.is_stopped() || self.next == self.count && !self.is_torn && !self.is_silent()
     }
 
+    /// Whether it was stopped with writes whose replies never came.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.is_stopped() && self.is_torn
+    }
+
     fn is_silent(&self) -> bool {
         self.heard.elapsed() > CHORE_TIMEOUT
     }
@@ -270,6 +275,18 @@ impl Player for Chore {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stopped_fill_waits_for_its_replies_and_notices_lost_ones() {
+        let (keys, stops) = (Keys { prefix: "k".to_owned(), count: 9 }, Arc::<AtomicBool>::default());
+        let mut fill = Chore::fill(Kind::Cache, &keys, 1, stops.clone()).unwrap();
+        assert_eq!(fill.ask(&mut Vec::new(), 2), 2);
+        stops.store(true, Ordering::Relaxed);
+        assert_eq!(fill.ask(&mut Vec::new(), 2), 0);
+        assert!(fill.goes_on() && !fill.is_abandoned());
+        fill.lost(anyhow::anyhow!("no reply"), 2).unwrap();
+        assert!(fill.is_abandoned());
+    }
 
     #[test]
     fn every_key_is_written_and_removed_once() {

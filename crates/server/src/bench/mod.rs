@@ -124,6 +124,9 @@ impl Bench {
         for _ in 0..CHORE_ATTEMPTS {
             let mut chore = new()?;
             drive(target, self.connections.into(), CHORE_PIPELINE, &mut chore)?;
+            if chore.is_abandoned() {
+                bail!("some writes got no reply, so their keys may be left");
+            }
             if chore.is_done() {
                 return Ok(());
             }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use dstore_load::{Histogram, Player, Target, drive};
 use dstore_testkit::client::pack;
 use dstore_testkit::process::PATIENCE;
@@ -32,7 +32,6 @@ impl Clients {
         }
         let mut run = Run { request, latencies: Histogram::default(), heard: Instant::now() };
         drive(&target, self.connections, self.pipeline, &mut run)?;
-        ensure!(run.goes_on(), "no reply for {PATIENCE:?}");
         Ok(run.latencies)
     }
 }
