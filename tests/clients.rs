@@ -66,8 +66,9 @@ fn redis_cli_talks_to_it() {
         let arguments: Vec<&str> = arguments.split(' ').collect();
         assert_eq!(cli(&server, &arguments), expected, "{arguments:?}");
     }
+    assert_eq!(cli(&server, &["set", "c", "3"]), "OK");
     let begun = Instant::now();
-    assert_eq!(cli(&server, &["set", "c", "3", "ex", "100"]), "OK");
+    assert_eq!(cli(&server, &["expire", "c", "100"]), "1");
     let left: u64 = cli(&server, &["ttl", "c"]).parse().unwrap();
     // TTL rounds, so it is 100 unless the two calls take half a second.
     let passed = (begun.elapsed() + Duration::from_millis(510)).as_secs();

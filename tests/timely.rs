@@ -59,7 +59,7 @@ fn a_node_without_a_quorum_says_so_in_time_for_reads_too() {
 #[test]
 fn a_node_with_another_secret_gets_nowhere() {
     let _alone = alone();
-    let mut cluster = plan("stranger").flags(&["--request-timeout-ms", "1000"]).start();
+    let mut cluster = plan("stranger").flags(&["--request-timeout-ms", "1000", "--disk-stall-ms", "60000"]).start();
     cluster.wait("a write", |it| (ask(it, 0, &["SET", "k", "v"]) == Reply::Simple("OK".into())).then_some(()));
     let leader = cluster.leader();
     let [stranger, other] = cluster.others(leader)[..] else { panic!("three nodes") };

@@ -17,7 +17,7 @@ fn keys(server: &Server) -> usize {
 
 #[test]
 fn a_benchmark_tells_what_it_measured_and_leaves_no_keys() {
-    let scratch = Scratch::new("tools");
+    let scratch = Scratch::in_memory("tools");
     let server = Dstore::on(&scratch.directory("data")).flags(&["--requirepass", "pw"]).start(&scratch).unwrap();
     let address = server.address().to_string();
     let bench = |flags: &[&str]| {
@@ -45,7 +45,7 @@ fn a_benchmark_tells_what_it_measured_and_leaves_no_keys() {
 
 #[test]
 fn a_benchmark_writes_values_of_the_length_that_was_asked_for() {
-    let scratch = Scratch::new("tools");
+    let scratch = Scratch::in_memory("tools");
     let server = Dstore::on(&scratch.directory("data")).start(&scratch).unwrap();
     let mut command = Command::new(dstore_program());
     command.args(["bench", "--connect", &server.address().to_string(), "--load", "write", "--value-bytes", "1234"]);
@@ -87,7 +87,7 @@ fn info_tells_whether_the_data_fits_into_the_cache() {
 
 #[test]
 fn an_interrupted_benchmark_removes_its_keys() {
-    let scratch = Scratch::new("tools");
+    let scratch = Scratch::in_memory("tools");
     let server = Dstore::on(&scratch.directory("data")).start(&scratch).unwrap();
     let mut bench = Command::new(dstore_program())
         .args(["bench", "--connect", &server.address().to_string(), "--seconds", "3600", "--connections", "4"])

@@ -8,12 +8,12 @@ mod common;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use common::{Clocked, STACK_BYTES, run, world};
 use dstore_resp::Reply;
 use dstore_script::{Halt, Interpreter, Limits, Script};
+use dstore_testkit::process::alone;
 
 /// Counts what is in use: the interpreter allocates here too.
 struct Counting;
@@ -39,13 +39,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// One test at a time: they measure time and memory.
-fn alone() -> MutexGuard<'static, ()> {
-    static ALONE: Mutex<()> = Mutex::new(());
-    ALONE.lock().unwrap_or_else(|failed| failed.into_inner())
-}
-
-/// Runs something alone, on a thread with a small stack.
+/// Runs something on a thread with a small stack. It runs alone, because tests measure time and memory.
 fn on_a_small_stack(test: impl FnOnce() + Send + 'static) {
     let _alone = alone();
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(test).expect("threads can be started");

@@ -27,7 +27,7 @@ impl Scratch {
     }
 
     /// The same in memory, where no sync stalls. On a machine without room there, it is [`Scratch::new`].
-    pub(crate) fn in_memory(name: &str) -> Scratch {
+    pub fn in_memory(name: &str) -> Scratch {
         let has_room = rustix::fs::statvfs(MEMORY).is_ok_and(|it| it.f_bavail * it.f_frsize >= MEMORY_BYTES_MIN);
         if has_room && let Ok(scratch) = Scratch::below(Path::new(MEMORY), &format!("dstore-{name}")) {
             return scratch;
