@@ -19,13 +19,21 @@ fn check(name: &str, directory: &Path) {
     run(python.arg(dstore_program()).arg(scratch.path()).arg(directory), b"");
 }
 
-fn check_every_release(name: &str) {
+/// The release from before there were several ranges.
+const UNSHARDED: &str = "ebbe970b";
+
+fn check_releases_but(left_out: Option<&str>, name: &str) {
     let entries = std::fs::read_dir(Path::new(HERE).join("releases")).unwrap();
-    let releases: Vec<_> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
+    let mut releases: Vec<_> = entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).collect();
+    releases.retain(|path| left_out.is_none_or(|release| !path.ends_with(release)));
     assert!(!releases.is_empty(), "no release is recorded");
     for release in releases {
         check(name, &release);
     }
+}
+
+fn check_every_release(name: &str) {
+    check_releases_but(None, name);
 }
 
 #[test]
@@ -40,7 +48,17 @@ fn the_data_directories_of_a_released_cluster_open_whole() {
 
 #[test]
 fn a_released_cluster_is_split_after_consent_and_stays_whole() {
-    check("sharding", &Path::new(HERE).join("releases/ebbe970b"));
+    check("sharding", &Path::new(HERE).join("releases").join(UNSHARDED));
+}
+
+#[test]
+fn a_released_cluster_with_several_ranges_finishes_its_transactions_and_its_move() {
+    check_releases_but(Some(UNSHARDED), "sharded");
+}
+
+#[test]
+fn the_backups_and_the_archived_logs_of_several_ranges_are_restored_whole() {
+    check_releases_but(Some(UNSHARDED), "sharded-backup");
 }
 
 #[test]

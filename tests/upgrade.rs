@@ -2,7 +2,7 @@
 //! `DSTORE_OLD_BIN`.
 //!
 //! In every mix of versions, each node leads once. So old nodes apply what new ones log and forward to them, and the other way round.
-//! Then the cluster is told to shard, and grows to six nodes.
+//! The release has cut the keys into several ranges, so they also share transactions. Then the cluster grows to six nodes.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking, as tests do
 
@@ -19,7 +19,7 @@ use dstore_testkit::client::Client;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, run, run_to_end, until};
 use dstore_testkit::seed::seed;
-use dstore_testkit::{ranges, spread};
+use dstore_testkit::spread;
 use redis::{Connection, cmd};
 
 /// Members that one round adds to each collection. They start in their head records, and outgrow them.
@@ -88,13 +88,17 @@ impl Collections {
     }
 }
 
-/// Makes `node` the leader, with the command of `program`.
+/// Makes `node` the leader of all ranges, with the command of `program`.
 fn lead(cluster: &Cluster, node: usize, program: &Path) {
-    let mut transfer = Command::new(program);
-    transfer.args(["cluster", "transfer-leader", "--to", &cluster.id(node), "--peer", &cluster.peer(node).to_string()]);
-    transfer.arg("--cluster-secret-file").arg(cluster.scratch().path().join("secret"));
+    let id = cluster.id(node);
     until("leadership is transferred", || {
-        (cluster.leader() == node || run_to_end(&mut transfer, b"").status.success()).then_some(())
+        // Each node hands over only what it leads. One that leads nothing may refuse.
+        for other in cluster.nodes().filter(|other| *other != node) {
+            let mut transfer = Command::new(program);
+            transfer.args(["cluster", "transfer-leader", "--to", &id, "--peer", &cluster.peer(other).to_string()]);
+            run_to_end(transfer.arg("--cluster-secret-file").arg(cluster.scratch().path().join("secret")), b"");
+        }
+        spread::list(cluster, node).iter().all(|range| range.leader == id).then_some(())
     });
 }
 
@@ -107,13 +111,16 @@ fn follow(cluster: &Cluster, program: &Path, backup: &Path) -> Server {
     Server::start(command, cluster.scratch(), "backup.stderr", archives).unwrap()
 }
 
-/// Turns sharding on and adds three nodes, under load. Waits until each node has its share.
-fn shard_and_grow(cluster: &mut Cluster, collections: &mut Collections) {
-    assert_eq!(spread::list(cluster, 0).len(), 1);
+/// Cuts the database of the collections with the command of `program`. Each [`ADD`] is then a transaction over both ranges.
+fn split_collections(address: SocketAddr, program: &Path, key: &str) {
+    run(Command::new(program).args(["cluster", "split", key, "--db", "1", "--connect", &address.to_string()]), b"");
+}
+
+/// Adds three nodes, under load. Waits until each node has its share.
+fn grow(cluster: &mut Cluster, collections: &mut Collections) {
     // The loads expect an empty database.
     cmd("FLUSHDB").exec(&mut connect(cluster.address(0))).unwrap();
     let (retriers, recorder) = (Retriers::start(cluster, 3, 100, seed()), Recorder::start(cluster, 1, seed()));
-    run(&mut ranges::command(&[cluster.address(0)], &["enable-sharding"]), b"");
     spread::administer(cluster, 0, &["placement", "--range-bytes-min", "256KiB"]);
     for via in 0..3 {
         let node = cluster.prepare_to_join(via);
@@ -148,6 +155,7 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     let (nodes, addresses) = (cluster.living(), cluster.addresses(cluster.nodes()));
     let mut old_keys = Dataset::new(seed());
     (0..80).for_each(|_| old_keys.add(&mut connect_to_old_keys(addresses[0]), 100, 1000).unwrap());
+    split_collections(addresses[0], &old, "list");
     let backup = cluster.scratch().path().join("backup");
     let archiver = follow(&cluster, &old, &backup);
     let mut collections = Collections::default();
@@ -171,6 +179,11 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
             collections.assert_whole(&addresses);
         }
         cluster.check();
+        // This mix of versions also splits and merges.
+        split_collections(addresses[node], program, "stream");
+        collections.grow(addresses[node]);
+        let mut merge = Command::new(program);
+        run(merge.args(["cluster", "merge", "stream", "--db", "1", "--connect", &addresses[node].to_string()]), b"");
     }
 
     finish_loads(&cluster, recorder, retriers);
@@ -188,7 +201,7 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     collections.assert_whole(&addresses);
     cluster.check();
 
-    shard_and_grow(&mut cluster, &mut collections);
+    grow(&mut cluster, &mut collections);
     cluster.kill_all();
     cluster.start_all();
     let addresses = cluster.addresses(cluster.nodes());

@@ -1,10 +1,8 @@
 """Finds subcommands, flags, settings, metrics and make targets that a page names, but that do not exist."""
 
-import json
 import re
 
 import interface
-from nodes import until
 
 HOST = "127.0.77.3"
 FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
@@ -93,19 +91,8 @@ MISTAKES = [(2, "--data-folder"), (2, "clients_most"), (2, "dstore cluster state
 MISTAKES += [(4, "dstore restore --follow"), (9, "port")]
 
 
-def with_cuts(program):
-    """Some fields and metrics exist only with several ranges."""
-    admin = f"{HOST}:13424"
-    node = program.node("cuts", f"--listen 127.0.0.1:0 --admin-listen {admin}")
-    client = node.connect()
-    program.run(f"cluster split m --connect {node.address()}")
-    until("the metrics show the split", lambda: "dstore_ranges" in " ".join(interface.routes(admin)))
-    [first, _] = json.loads(program.run(f"cluster ranges --json --connect {node.address()}"))
-    return {*interface.reply_fields(client), *interface.routes(admin), *first}
-
-
 def check(program, root):
-    names = Names(interface.offered(program, lambda *_: True, HOST) | with_cuts(program), root)
+    names = Names(interface.offered(program, lambda *_: True, HOST), root)
     assert list(names.unknown(EXAMPLE)) == MISTAKES, list(names.unknown(EXAMPLE))
     complaints = []
     for path in sorted([*root.glob("*.md"), *root.glob("docs/**/*.md")]):

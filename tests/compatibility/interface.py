@@ -9,15 +9,12 @@ import re
 import time
 from pathlib import Path
 
-from nodes import PATIENCE, Cluster
+from nodes import PATIENCE, Cluster, until
 
 HOST = "127.0.77.2"
 # `--help` does not show these.
-HIDDEN = [
-    "flag dstore start --stop-with-stdin",
-    "flag dstore cluster status --peer VALUE",
-    *(f"flag dstore cluster {name} --node VALUE" for name in ("check", "invite", "remove", "transfer-leader")),
-]
+HIDDEN = ["flag dstore start --stop-with-stdin", "flag dstore import --to VALUE"]
+OTHER_NAMES_OF_CONNECT = ["--node", "--peer"]
 ROUTES = ["GET /", "GET /metrics", "GET /healthz", "GET /readyz", "GET /status", "GET /console/state"]
 ROUTES += ["POST /console/login", "POST /console/logout"]
 # Commands that answer with names and values.
@@ -157,20 +154,49 @@ def with_tls(program, admin):
     return [*reply_fields(client), *(item for item in routes(admin) if not item.startswith("route "))]
 
 
+def start_with_cuts(program, admin):
+    """Some fields and metrics exist only with several ranges."""
+    node = program.node("cuts", f"--listen 127.0.0.1:0 --admin-listen {admin}")
+    node.connect()("ACL SETUSER operator on >password +@all ~*")
+    program.run(f"cluster split m --connect {node.address()}")
+    until("the metrics show the split", lambda: "dstore_ranges" in " ".join(routes(admin)))
+    return node
+
+
+def look_with_cuts(program, node, admin):
+    client = node.connect()
+    client("MSET a 1 z 1")
+    yield from reply_fields(client)
+    yield from routes(admin)
+    for name in ("status", "ranges", "placement"):
+        printed = program.run(f"cluster {name} --json --connect {node.address()}")
+        yield from json_fields(f"cluster-{name} ", json.loads(printed))
+    program.run(f"backup backup-with-cuts --keep 1 --connect {node.address()}")
+    yield from manifest_fields("backup-with-cuts")
+
+
+def manifest_fields(backup):
+    [manifest] = Path(backup, "backups").iterdir()
+    return json_fields("backup-manifest ", json.loads(manifest.read_text().splitlines()[0]))
+
+
 def offered(program, is_enough, host=HOST):
     """All items. Some appear only after a while, so it looks until `is_enough(items, seconds)`."""
-    items = {*command_line(program), *settings(program), *(item for item in HIDDEN if accepts(program, item))}
+    items = {*command_line(program), *settings(program)}
+    connecting = [item for item in items if item.endswith(" --connect VALUE")]
+    hidden = HIDDEN + [item.replace("--connect", name) for item in connecting for name in OTHER_NAMES_OF_CONNECT]
+    items.update(item for item in hidden if accepts(program, item))
     cluster = Cluster(program, host)
     cluster.start()
     items.update(commands(cluster.nodes[0].connect()("COMMAND DOCS")), look(cluster))
     items.update(with_tls(program, cluster.admin(3)))
     program.run(f"backup backup --connect {cluster.nodes[0].address()}")
-    [manifest] = Path("backup/backups").iterdir()
-    items.update(json_fields("backup-manifest ", json.loads(manifest.read_text().splitlines()[0])))
+    with_cuts = start_with_cuts(program, cluster.admin(4))
+    items.update(manifest_fields("backup"), look_with_cuts(program, with_cuts, cluster.admin(4)))
     began = time.monotonic()
     while not is_enough(items, time.monotonic() - began):
         time.sleep(0.3)
-        items.update(look(cluster))
+        items.update(look(cluster), look_with_cuts(program, with_cuts, cluster.admin(4)))
     return items
 
 

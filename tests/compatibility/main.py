@@ -5,6 +5,7 @@ import contextlib
 from pathlib import Path
 
 import interface
+import sharded
 import stored
 from nodes import Program
 
@@ -14,6 +15,8 @@ CHECKS = {
     "node": stored.check_node,
     "cluster": stored.check_cluster,
     "backup": stored.check_backup,
+    "sharded": sharded.check,
+    "sharded-backup": sharded.check_backup,
     "interface": interface.check,
 }
 STEPS = {
@@ -21,7 +24,7 @@ STEPS = {
     "sharding": [stored.check_sharding],
     "docs": [docs.check],
     # A release must pass the checks against its own record.
-    "record": [stored.record_cluster, stored.record_node, interface.record, *CHECKS.values()],
+    "record": [stored.record_cluster, stored.record_node, sharded.record, interface.record, *CHECKS.values()],
 }
 
 
@@ -34,7 +37,7 @@ def main():
     arguments = parser.parse_args()
     path, directory = arguments.program.resolve(), arguments.directory.resolve()
     for step in STEPS[arguments.task]:
-        scratch = arguments.scratch / step.__name__
+        scratch = arguments.scratch / f"{step.__module__}.{step.__name__}"
         scratch.mkdir(parents=True)
         with contextlib.chdir(scratch), Program(path) as program:
             step(program, directory)

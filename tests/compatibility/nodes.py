@@ -28,10 +28,13 @@ class Client:
         host, port = address.split(":")
         self.stream = socket.create_connection((host, int(port)), PATIENCE).makefile("rwb")
 
-    def ask(self, *words):
+    def send(self, *words):
         request = f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in map(str, words))
         self.stream.write(request.encode("latin-1"))
         self.stream.flush()
+
+    def ask(self, *words):
+        self.send(*words)
         return self.read()
 
     def __call__(self, line, *more):
@@ -149,9 +152,12 @@ class Cluster:
         )
         return self.program.node(f"node{node}", f"{listen} --audit-log node{node}.audit {entry}")
 
-    def start(self):
+    def launch(self, flags=""):
         peers = ",".join(map(self.peer, range(3)))
-        self.nodes = [self.node(node, f"--peers {peers} {SECRET}") for node in range(3)]
+        self.nodes = [self.node(node, f"--peers {peers} {SECRET} {flags}") for node in range(3)]
+
+    def start(self):
+        self.launch()
         self.status()
 
     def status(self):

@@ -10,6 +10,8 @@ FAR = 7_258_118_400_000
 DATABASES = (0, 3, 15)
 # Members of a collection that fits its head record, and of one that needs records and a tree of counts.
 SIZES = {"small": 6, "large": 3000}
+SETTINGS = ["maxmemory", "maxmemory-policy", "notify-keyspace-events", "acl-pubsub-default"]
+SETTINGS += ["protected-mode", "maxmemory-samples", "stream-idmp-maxsize"]
 
 
 def flat(rows):
@@ -37,6 +39,7 @@ def write(client, name):
         write_stream(client, f"{name}:{size}:stream", min(count, 250))
     client(f"XADD {name}:tail 1-1 field value")
     client(f"XGROUP CREATE {name}:no-entries group $ MKSTREAM")
+    write_level_8(client, name)
     loaded, evaluated = scripts(name)
     client("SCRIPT LOAD", loaded)
     client("EVAL", evaluated, 0)
@@ -44,9 +47,10 @@ def write(client, name):
         f"function_name='{name}', callback=function() return '{name}' end, flags={{'no-writes'}}, description='d'"
     )
     client("FUNCTION LOAD", f"#!lua name={name}\nredis.register_function{{{function}}}")
-    client(f"ACL SETUSER {name} on >password ~{name}:* resetchannels &news +@read +publish", "(%W~other +set)")
+    client(f"ACL SETUSER {name} on >password ~{name}:* resetchannels &news +@read +publish +delex", "(%W~other +set)")
     client(f"CONFIG SET maxmemory {10**9 + len(name)} maxmemory-policy volatile-ttl")
-    client("CONFIG SET notify-keyspace-events Ex acl-pubsub-default allchannels")
+    client("CONFIG SET notify-keyspace-events Exo acl-pubsub-default allchannels")
+    client(f"CONFIG SET protected-mode no maxmemory-samples {len(name)} stream-idmp-maxsize {len(name)}")
     # FLUSHDB is a deletion of a span, and leaves stale records in the expiry index.
     for line in ("SELECT 3", f"SET flushed 1 PXAT {FAR}", "FLUSHDB", f"SET {name} 3", "SELECT 15"):
         client(line)
@@ -83,10 +87,33 @@ def write_stream(client, key, count):
     client(f"XDEL {key} 5-1")
 
 
+def write_level_8(client, name):
+    # The hash outgrows its head but is still a listpack, so ranks keep the order of its fields.
+    client(f"HSET {name}:ranked", *flat((f"m{number}", "." * 20) for number in reversed(range(100))))
+    # The removal leaves whole pages to the sweep.
+    client(f"ZADD {name}:detached", *flat((number, f"m{number}") for number in range(1000)))
+    client(f"ZREMRANGEBYRANK {name}:detached 100 899")
+    # An idempotent id expires by the time in its entry's id.
+    client(f"XADD {name}:idempotent {FAR}-1 field 0")
+    client(f"XCFGSET {name}:idempotent IDMP-DURATION 86400 IDMP-MAXSIZE 3")
+    for message in range(5):
+        client(f"XADD {name}:idempotent IDMP producer message{message} * field {message}")
+    client(f"XADD {name}:idempotent IDMPAUTO other * field content")
+    # The first CLAIM builds the order of pending entries, and XNACK puts one in front.
+    key = f"{name}:claimed:stream"
+    write_stream(client, key, 9)
+    client(f"XREADGROUP GROUP group first CLAIM {FAR} COUNT 2 STREAMS {key} >")
+    client(f"XNACK {key} group FAIL IDS 1 4-1")
+
+
 def changes(name):
     """Commands that change what `write` has written."""
     lines = [f"INCR {name}:number", f"SETRANGE {name}:chunks 16380 across-two-chunks", f"PFADD {name}:hll:sparse d"]
     lines += [f"PERSIST {name}:expires", f"DEL {name}:string"]
+    lines += [f"HSET {name}:ranked last 1", f"ZADD {name}:detached 500 m500 0.5 m501"]
+    lines += [f"XADD {name}:idempotent IDMP producer message{message} * field again" for message in (4, 0)]
+    lines += [f"XADD {name}:idempotent IDMPAUTO other * field content"]
+    lines += [f"XREADGROUP GROUP group third CLAIM 0 COUNT 2 STREAMS {name}:claimed:stream >"]
     for prefix in (f"{name}:{size}" for size in SIZES):
         lines += [f"LPOP {prefix}:list", f"LSET {prefix}:list -2 changed", f"SREM {prefix}:set m1 absent"]
         lines += [f"HSET {prefix}:hash m1 changed added 1", f"HPERSIST {prefix}:expiring-fields FIELDS 1 m1"]
@@ -115,13 +142,14 @@ def questions(client):
         for key in client("KEYS *"):
             lines = ["TYPE KEY", "PEXPIRETIME KEY", "KV.VERSION KEY", *READS[client("TYPE", key)]]
             lines += GROUP_READS if key.endswith(":stream") else ["PFCOUNT KEY KEY"] if ":hll:" in key else []
+            lines += ["HKEYS KEY", "OBJECT ENCODING KEY"] if key.endswith(":ranked") else []
             asked += [[key if word == "KEY" else word for word in line.split()] for line in lines]
-    for setting in ("maxmemory", "maxmemory-policy", "notify-keyspace-events", "acl-pubsub-default"):
-        asked.append(["CONFIG", "GET", setting])
+    asked += [["CONFIG", "GET", setting] for setting in SETTINGS]
     for name in sorted(set(client("ACL USERS")) - {"default"}):
         asked += [["EVALSHA", hashlib.sha1(script.encode()).hexdigest(), 0] for script in scripts(name)]
         lines = [f"FCALL_RO {name} 0", f"FUNCTION LIST LIBRARYNAME {name} WITHCODE", f"ACL DRYRUN {name} SET other 1"]
         lines += [
+            f"ACL DRYRUN {name} DELEX {name}:number",
             f"AUTH {name} password",
             f"GET {name}:number",
             "GET other",

@@ -16,6 +16,7 @@ from nodes import Cluster, Process, until
 
 HOST = "127.0.77.1"
 NODES = ["node0", "node1", "node2"]
+BACKUP = ["backup", "time", "at-backup.jsonl", "at-time.jsonl", "all.jsonl"]
 
 
 def answer(client, words):
@@ -34,6 +35,8 @@ def answer(client, words):
             return [consumer[:4] for consumer in found]
         case ["XINFO", "GROUPS", _]:
             return [group[:10] for group in found]
+        case ["XREADGROUP", "GROUP", _, _, "CLAIM", *_]:
+            return [[entry, fields, deliveries] for entry, fields, _idle, deliveries in found[0][1]]
     return found
 
 
@@ -72,17 +75,27 @@ def unpack(archive):
         tar.extractall()
 
 
+def lasting_questions(client):
+    """The removal of an expired field gives its hash a new version, which differs from run to run."""
+    return [words for words in sample.questions(client) if words != ["KV.VERSION", "partly-expired"]]
+
+
 def write_last(client):
     """Changes flushed data, and leaves a key and a field that expire while no node runs."""
     for words in sample.changes("flushed"):
         client(*words)
     client("HSET partly-expired stays 1")
-    # The removal of the field will give the hash a new version.
-    transcribe(
-        client, "all", [words for words in sample.questions(client) if words != ["KV.VERSION", "partly-expired"]]
-    )
+    transcribe(client, "all", lasting_questions(client))
     client("SET expired 1 EX 10")
     client("HSETEX partly-expired EX 10 FIELDS 1 expired 1")
+
+
+def note_time(client):
+    """Notes a time for `restore --to`, and the data at that time."""
+    transcribe(client, "at-time")
+    time.sleep(1)  # `restore --to` gets whole seconds
+    Path("time").write_text(f"{datetime.now(UTC):%F %T}")
+    time.sleep(1)
 
 
 def record_changes(program):
@@ -128,17 +141,14 @@ def record_cluster(program, release):
     archiver.wait_for("archiving")
     client = follower.connect()
     sample.write(client, "logged")
-    transcribe(client, "at-time")
-    time.sleep(1)  # `restore --to` gets whole seconds
-    Path("time").write_text(f"{datetime.now(UTC):%F %T}")
-    time.sleep(1)
+    note_time(client)
     lagging.kill()
     write_last(client)
     archiver.stop()
     for node in cluster.nodes:
         node.kill()
     pack(release / "cluster.tar.xz", [*NODES, "all.jsonl"])
-    pack(release / "backup.tar.xz", ["backup", "time", "at-backup.jsonl", "at-time.jsonl", "all.jsonl"])
+    pack(release / "backup.tar.xz", BACKUP)
 
 
 def connect_when_swept(node):
@@ -204,14 +214,14 @@ def check_sharding(program, release):
     program.run(f"cluster check {cluster.access}")
 
 
-def check_backup(program, release):
+def check_backup(program, release, archive="backup.tar.xz"):
     def restore(transcript, directory, *flags):
         program.run(f"restore backup --data-dir {directory}", *flags)
         node = program.node(directory)
         replay(connect_when_swept(node), transcript)
         return node
 
-    unpack(release / "backup.tar.xz")
+    unpack(release / archive)
     program.run("backup verify backup")
     [name] = [manifest.name for manifest in Path("backup/backups").iterdir()]
     assert name in program.run("backup list backup")

@@ -9,4 +9,8 @@
 #[path = "ebbe970b/libraries/mod.rs"]
 mod ebbe970b;
 
+#[rustfmt::skip]
+#[path = "98191cd9/libraries/mod.rs"]
+mod release_98191cd9;
+
 mod macros;
