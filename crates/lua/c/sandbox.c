@@ -15,7 +15,7 @@
 __thread Sandbox sandbox = {.fuel = INT64_MAX, .bytes_max = SIZE_MAX};
 
 void sandbox_begin(size_t bytes_max, bool (*report)(uint64_t)) {
-  /* Lengths are kept in 32 bits, and the compiler counts in `int` (CVE-2025-46819). */
+  /* Lengths are kept in 32 bits, and the compiler counts in `int`. */
   const size_t most = 1 << 30;
   sandbox = (Sandbox){.fuel = REPORT_WORK, .bytes_max = bytes_max < most ? bytes_max : most, .report = report};
 }
