@@ -1,5 +1,6 @@
 //! From Redis 8.8 into a cluster, and by `dstore export` back to Redis and on to Valkey.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -66,4 +67,68 @@ fn a_file_has_the_oldest_version_that_holds_all_data() {
     send(pair.redis.address(), &[b"RESTORE", b"h", b"0", &payload]);
     let deadlines = "HPEXPIRETIME h FIELDS 3 f g kept";
     assert_eq!(pair.source(deadlines), pair.node(deadlines));
+}
+
+/// Loads a library that has this code, and a function of its name. Returns whether the server takes it.
+fn load_library(address: SocketAddr, name: &str, code: &str) -> bool {
+    let source = format!("#!lua name={name}{code}\nredis.register_function('{name}', function() return 1 end)");
+    let reply = Client::connect(address, PATIENCE).unwrap().call(&[b"FUNCTION", b"LOAD", source.as_bytes()]);
+    // An error of Lua may quote half a letter, which the client takes for a broken reply.
+    matches!(reply, Ok(Reply::Bulk(_)))
+}
+
+fn has_library(server: &Server, name: &str) -> bool {
+    !call(server.address(), &format!("FUNCTION LIST LIBRARYNAME {name}")).is_empty()
+}
+
+#[test]
+fn a_library_is_left_out_and_named_if_and_only_if_the_server_would_refuse_it() {
+    let libraries = [
+        "\nlocal x = 1_000",
+        "\nlocal x = 0b101",
+        "\nlocal x = 0x1.8p1",
+        "\nlocal x = 0x1p-1",
+        "\nlocal größe = 1",
+        "\nlocal function f() for i = 1, 2 do continue end end",
+        "\nconst x = 1",
+        "\nlocal x = 1;;",
+        "\nlocal x = 'a\\z\n b'",
+        "\nredis.register_function('a\\u{41}', function() end)",
+        "\nlocal x = ('%s'):format(true)",
+        "\nlocal x = ('%a'):format(1)",
+        "\nlocal x = ('a'):match('[^\\0]')",
+        "\nserver.register_function('of_valkey', function() return server.call('PING') end)",
+        "\nlocal x = redis.SERVER_NAME .. server.VALKEY_VERSION .. redis.VALKEY_VERSION_NUM",
+        "\nlocal x = 'a\0b'",
+        "\x0c",
+        "\r\nlocal continue, const = '1_000 \\\\x41', [[a[[b]]; const = 0x1p4 -- größe;;",
+        "\nlocal function f() return ('%a'):format(1) end",
+    ];
+    let pair = Pair::new("libraries", &[], &[]);
+    pair.node("SET a 1");
+    let name = |at: usize| format!("library{at:02}");
+    for (at, code) in libraries.iter().enumerate() {
+        assert!(load_library(pair.cluster.address(0), &name(at), code), "{code}");
+    }
+    assert_eq!(pair.node("FCALL of_valkey 0"), "PONG");
+    for (loader, program) in [("redis", redis8_server as fn(&Path) -> PathBuf), ("valkey", valkey_server)] {
+        let output = export(&pair, loader, &["--for", loader], 1);
+        let server = load(program, &pair, loader);
+        assert_eq!(call(server.address(), "GET a"), "1");
+        for (at, code) in libraries.iter().enumerate() {
+            let is_named = output.contains(&format!("{}: ", name(at)));
+            assert_eq!(has_library(&server, &name(at)), !is_named, "{code}\n{output}");
+            assert!(!is_named || !load_library(server.address(), &name(at), code), "{loader} takes {code}");
+        }
+    }
+}
+
+#[test]
+fn a_library_whose_strings_change_is_exported_with_a_warning() {
+    let pair = Pair::new("escapes", &[], &[]);
+    assert!(load_library(pair.cluster.address(0), "plain", ""));
+    assert_has(&export(&pair, "plain", &[], 0), "Redis and Valkey load it");
+    assert!(load_library(pair.cluster.address(0), "escaped", "\nlocal x = '\\x41'"));
+    assert_has(&export(&pair, "escaped", &[], 1), "1 libraries work DIFFERENTLY");
+    assert!(has_library(&load(redis8_server, &pair, "escaped"), "escaped"));
 }

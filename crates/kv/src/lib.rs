@@ -104,6 +104,7 @@ pub use change::{Change, Changes, Owner, key_count, settle};
 pub use collection::members::NamedMember;
 pub use context::{Context, Features, Limits, Mode, Outcome, RangeState};
 pub use cursors::{CursorTable, Cursors};
+pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
 pub use error::{CorruptReason, ViewError};
 pub use errors::NO_REDIS_8;
 pub use evaluate::{evaluate, evaluates};

@@ -25,6 +25,7 @@ enum {
 /* The same numbers as in lib.rs. */
 enum { STAGE_ENVIRONMENT, STAGE_LIBRARY, STAGE_RUN };
 enum { END_NONE, END_HALTED, END_OUT_OF_MEMORY };
+enum { DIALECT_OWN, DIALECT_REDIS, DIALECT_VALKEY };
 
 /* An object's serial has its stage above this many bits. */
 #define SERIAL_BITS 30
@@ -71,6 +72,10 @@ unsigned sandbox_serial(const void *object);
 void sandbox_refuse_write(struct lua_State *L);
 void sandbox_write_first_argument(struct lua_State *L);
 void sandbox_write_own_upvalue(struct lua_State *L);
+
+/* dialect.c */
+bool sandbox_extends(void);
+bool sandbox_drops_escape(void);
 
 /* text.c */
 unsigned sandbox_intern_hash(const char *text, size_t len, uint64_t seed);

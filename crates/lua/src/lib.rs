@@ -31,6 +31,9 @@ unsafe extern "C" {
     safe fn sandbox_end(why: c_int);
     safe fn sandbox_ended() -> c_int;
     safe fn sandbox_has_changed_library() -> bool;
+    safe fn sandbox_set_dialect(dialect: c_int);
+    safe fn sandbox_dialect() -> c_int;
+    safe fn sandbox_has_dropped_escape() -> bool;
 }
 
 unsafe extern "C-unwind" {
@@ -53,6 +56,35 @@ pub enum End {
     Halted = 1,
     /// It has reached the limit of memory.
     OutOfMemory = 2,
+}
+
+/// Another server whose Lua is imitated: the extensions of `patches/5-extensions.patch` that a loading library can reach are off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// Redis.
+    Redis = 1,
+    /// Valkey.
+    Valkey = 2,
+}
+
+/// Runs `run` in a dialect. Also returns whether the compiler has dropped the backslash of an escape that it otherwise knows.
+///
+/// An interpreter that `run` uses must not be used outside of it: it keeps the code that it has compiled.
+pub fn in_dialect<R>(dialect: Dialect, run: impl FnOnce() -> R) -> (R, bool) {
+    struct Restore;
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            sandbox_set_dialect(0);
+        }
+    }
+    let _restore = Restore;
+    sandbox_set_dialect(dialect as c_int);
+    (run(), sandbox_has_dropped_escape())
+}
+
+/// The dialect of this thread, within [`in_dialect`].
+pub fn dialect() -> Option<Dialect> {
+    [Dialect::Redis, Dialect::Valkey].into_iter().find(|dialect| *dialect as c_int == sandbox_dialect())
 }
 
 /// Creates an interpreter with the libraries `string`, `table`, `math`, `coroutine` and `bit`, and `os.clock`. Nothing is limited until [`begin`].

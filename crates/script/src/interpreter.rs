@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use dstore_lua::{End, Entry, Returned, Stage};
+use dstore_lua::{Dialect, End, Entry, Returned, Stage};
 use dstore_resp::Reply;
 use mlua::chunk::ChunkMode;
 use mlua::{Lua, RegistryKey, Table, Value};
@@ -274,7 +274,7 @@ impl World {
         self.lua.expire_registry_values();
         self.state.spend(START_NS)?;
         dstore_lua::enter(Stage::Library);
-        let loaded = self.load_library.call(&*chunk);
+        let loaded = self.load_library.call((&*chunk, dstore_lua::dialect() == Some(Dialect::Redis)));
         let registered = self.state.registered.take();
         let callbacks = match loaded? {
             (true, _) if registered.is_empty() => return Err(Failure(Reply::error("ERR No functions registered"))),

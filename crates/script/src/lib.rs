@@ -15,6 +15,7 @@
 //!
 //! Read [`Host`] and [`Interpreter`] first, then `prelude.lua`.
 
+mod elsewhere;
 mod header;
 mod host;
 mod interpreter;
@@ -32,6 +33,8 @@ mod reply;
 mod source;
 mod state;
 
+pub use dstore_lua::Dialect;
+pub use elsewhere::{LoadedElsewhere, load_elsewhere};
 pub use header::{Flags, Header, LibraryHeader};
 pub use host::{Halt, Host, LogLevel};
 pub use interpreter::{Function, Interpreter, Library, Limits, Script};

@@ -93,6 +93,8 @@ local redis = {
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
   REDIS_VERSION = native.version, REDIS_VERSION_NUM = native.version_number,
   SERVER_NAME = "redis", SERVER_VERSION = native.version, SERVER_VERSION_NUM = native.version_number,
+  -- The last Valkey whose commands are all those of Redis.
+  VALKEY_VERSION = "7.2.5", VALKEY_VERSION_NUM = 0x070205,
 }
 redis.call = tools.with_shortcut(native.finish_call, nil, native.command)
 redis.pcall = tools.with_shortcut(native.finish_pcall, nil, native.command)
@@ -140,7 +142,13 @@ loading.register_function = checked(function(...)
   return true
 end, as_reply)
 
-local seen_by_loading = setmetatable({ redis = freeze(setmetatable(loading, strict)) }, strict)
+-- Valkey has more constants, and a second name for the table. Only a load in the dialect of Redis lacks them.
+local wider = {}
+for name, value in pairs(loading) do wider[name] = value end
+for _, name in ipairs({ "SERVER_NAME", "VALKEY_VERSION", "VALKEY_VERSION_NUM" }) do wider[name] = redis[name] end
+freeze(setmetatable(wider, strict))
+local seen_by_loading = setmetatable({ redis = wider, server = wider }, strict)
+local seen_by_loading_in_redis = setmetatable({ redis = freeze(setmetatable(loading, strict)) }, strict)
 local of_functions = { __index = globals }
 local environment_of_functions = freeze(setmetatable({}, of_functions))
 
@@ -172,8 +180,8 @@ local function run(script, keys, args)
   return xpcall(script, located)
 end
 
-local function load_library(chunk)
-  begin(seen_by_loading)
+local function load_library(chunk, is_redis)
+  begin(is_redis and seen_by_loading_in_redis or seen_by_loading)
   registering = {}
   local ok, err = xpcall(chunk, located)
   return ok, ok and registering or err

@@ -141,10 +141,16 @@ fn report(written: &Written) -> ExitCode {
     for (listing, what) in [
         (&written.reduced, "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK"),
         (&written.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
+        (&written.refused_libraries, "libraries are NOT in the file: the server would refuse them, and not start"),
+        (
+            &written.changed_libraries,
+            "libraries work DIFFERENTLY there: the server drops the backslash of \\x, \\u and \\z",
+        ),
     ] {
         if listing.count > 0 {
             say(&format!("{} {what}\n  {}\n", listing.count, listing.lines.join("\n  ")));
         }
     }
-    if written.left_out.count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let losses = [&written.left_out, &written.refused_libraries, &written.changed_libraries];
+    if losses.iter().all(|listing| listing.count == 0) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

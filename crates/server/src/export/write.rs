@@ -1,5 +1,6 @@
 //! Writes restored records as an `.rdb` file. Each key is evaluated as by DUMP, whose payload is what such a file has for the key.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -7,7 +8,9 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_import::Listing;
-use dstore_kv::{Context, Cursors, Direction, Limits, Meter, Mode, View, ViewError, Visitor, evaluate};
+use dstore_kv::{
+    Context, Cursors, Direction, Limits, LuaDialect, Meter, Mode, View, ViewError, Visitor, evaluate, load_elsewhere,
+};
 use dstore_node::DATABASES;
 use dstore_rdb::{Dialect, FileWriter, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, rewrite_hash};
 use dstore_resp::{CommandId, CommandSpec, Reply};
@@ -45,6 +48,15 @@ impl Format {
         }
     }
 
+    /// The servers that are promised to load a file of this format.
+    fn loaders(self) -> &'static [LuaDialect] {
+        match self {
+            Format::Common => &[LuaDialect::Redis, LuaDialect::Valkey],
+            Format::Redis74 | Format::Redis88 => &[LuaDialect::Redis],
+            Format::Valkey => &[LuaDialect::Valkey],
+        }
+    }
+
     fn writer(self) -> FileWriter {
         match self {
             Format::Common => FileWriter::new(Dialect::Common, Packing::default()),
@@ -63,6 +75,17 @@ pub(super) struct Written {
     pub(super) left_out: Listing,
     /// Streams that are written in an older form.
     pub(super) reduced: Listing,
+    /// Libraries that are left out because they would keep the server from starting, each with the reason.
+    pub(super) refused_libraries: Listing,
+    /// Libraries that the server loads with other bytes in some strings.
+    pub(super) changed_libraries: Listing,
+}
+
+impl Written {
+    fn new(format: Format) -> Written {
+        let (left_out, reduced, refused_libraries, changed_libraries) = Default::default();
+        Written { format, keys: 0, left_out, reduced, refused_libraries, changed_libraries }
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +102,7 @@ pub(super) fn write(
 ) -> anyhow::Result<Written> {
     let mut format = chosen.unwrap_or(Format::Common);
     loop {
-        let written = Written { format, keys: 0, left_out: Listing::default(), reduced: Listing::default() };
+        let written = Written::new(format);
         let writing =
             Writing { engine, rdb: format.writer(), file: File::create(path)?, may_upgrade: chosen.is_none(), written };
         match writing.write_all(last, line) {
@@ -89,10 +112,10 @@ pub(super) fn write(
     }
 }
 
-fn list(listing: &mut Listing, key: &[u8]) {
+fn list(listing: &mut Listing, line: impl std::fmt::Display) {
     listing.count += 1;
     if listing.lines.len() < LISTED_MAX {
-        listing.lines.push(key.escape_ascii().to_string());
+        listing.lines.push(line.to_string());
     }
 }
 
@@ -123,11 +146,44 @@ impl Writing<'_> {
     fn write_functions(&mut self) -> anyhow::Result<()> {
         let span = library::span(Table::Libraries);
         let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
-        while let Some((_, hash)) = cursor.entry() {
+        let mut functions = BTreeSet::new();
+        while let Some((name_key, hash)) = cursor.entry() {
             let text = self.engine.get(&library::key(Table::Texts, hash))?;
-            self.rdb.functions(&text.context("the text of a library is missing")?[..]);
+            let text = text.context("the text of a library is missing")?;
+            self.write_library(library::name(name_key), &text, &mut functions)?;
             cursor.advance()?;
         }
+        Ok(())
+    }
+
+    /// Writes a library, unless a server would refuse it. `taken` has the names of the functions in the file.
+    fn write_library(&mut self, name: &[u8], text: &[u8], taken: &mut BTreeSet<String>) -> anyhow::Result<()> {
+        let (name, mut loaded) = (name.escape_ascii(), None);
+        for &dialect in self.written.format.loaders() {
+            let why = match load_elsewhere(text, dialect) {
+                Ok(library) => match library.functions.iter().find(|function| taken.contains(*function)) {
+                    Some(function) => format!("another library has a function {function}"),
+                    None => {
+                        loaded = Some(library);
+                        continue;
+                    }
+                },
+                // Only Valkey refuses it, and the file need not be for Valkey.
+                Err(_) if self.may_upgrade && loaded.is_some() => return Err(Needs(Format::Redis74).into()),
+                Err(why) => why.replace(char::is_control, " "),
+            };
+            let is_for_valkey = dialect == LuaDialect::Redis && load_elsewhere(text, LuaDialect::Valkey).is_ok();
+            let hint = if is_for_valkey { " (--for valkey keeps it)" } else { "" };
+            list(&mut self.written.refused_libraries, format_args!("{name}: {why}{hint}"));
+            return Ok(());
+        }
+        if let Some(library) = loaded {
+            if library.has_other_strings {
+                list(&mut self.written.changed_libraries, name);
+            }
+            taken.extend(library.functions);
+        }
+        self.rdb.functions(text);
         Ok(())
     }
 
@@ -184,13 +240,13 @@ impl Writing<'_> {
         match (Format::needed_for(&payload), self.written.format) {
             (needed, format) if self.may_upgrade && needed > format => Err(Needs(needed).into()),
             (Format::Redis74, Format::Common) => {
-                list(&mut self.written.left_out, name);
+                list(&mut self.written.left_out, name.escape_ascii());
                 Ok(None)
             }
             (Format::Redis74, Format::Valkey) => hash(Dialect::Valkey, u64::MAX),
             (Format::Redis74, _) => hash(Dialect::Redis, REDIS_FIELD_DEADLINE_MS_MAX),
             (Format::Redis88, format) if format != Format::Redis88 => {
-                list(&mut self.written.reduced, name);
+                list(&mut self.written.reduced, name.escape_ascii());
                 Ok(Some(payload))
             }
             _ => Ok(Some(payload)),
