@@ -36,5 +36,6 @@ mod stock;
 mod tls;
 mod tools;
 mod transfers;
+mod unix_socket;
 mod upgrade;
 mod waiting;

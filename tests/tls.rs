@@ -55,6 +55,23 @@ fn wait_for_line(server: &Server, text: &str) {
 }
 
 #[test]
+fn tls_1_2_can_be_refused() {
+    let script = "import socket, ssl, sys\n\
+        context = ssl.create_default_context(cafile=sys.argv[1])\n\
+        context.maximum_version = ssl.TLSVersion.TLSv1_2\n\
+        context.wrap_socket(socket.create_connection(('127.0.0.1', sys.argv[2])), server_hostname='localhost')";
+    for (only, is_accepted) in [("false", true), ("true", false)] {
+        let scratch = Scratch::new("tls");
+        let dir = certificates(&scratch, "certificates");
+        let server = start(&scratch, &dir, &["--tls-auth-clients", "no", "--tls13-only", only]);
+        assert_eq!(cli(&server, &dir, &["ping"]), "PONG");
+        let old =
+            run_to_end(Command::new("python3").args(["-c", script]).arg(dir.join("ca.crt")).arg(server.port()), b"");
+        assert_eq!(old.status.success(), is_accepted, "{old:?}");
+    }
+}
+
+#[test]
 fn stock_clients_talk_to_it() {
     let scratch = Scratch::new("tls");
     let dir = certificates(&scratch, "certificates");

@@ -25,6 +25,7 @@ const CONSTANT: &[(&str, &str)] = &[
     ("stop-writes-on-bgsave-error", "yes"),
     ("tls-port", "0"),
     ("unixsocket", ""),
+    ("unixsocketperm", "0"),
 ];
 /// Settings that tune what does not exist here. Any value's promise to clients is kept, so they are accepted: name, default, form.
 const IDLE: [(&str, i64, NumberForm); 3] = [

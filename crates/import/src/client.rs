@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,6 +60,17 @@ impl Stream for TcpStream {
     fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         TcpStream::set_read_timeout(self, Some(timeout))
     }
+}
+
+impl Stream for UnixStream {
+    fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
+        UnixStream::set_read_timeout(self, Some(timeout))
+    }
+}
+
+/// The path in an address of the form `unix:path`. It has a slash, which tells it from the port of a host that is called `unix`.
+pub fn socket_path(address: &str) -> Option<&str> {
+    address.strip_prefix("unix:").filter(|path| path.contains('/'))
 }
 
 /// A stream that goes on reading when a signal has interrupted it. The system does so itself only without a timeout.
@@ -119,13 +131,17 @@ pub fn dial(address: &str, timeout: Duration) -> anyhow::Result<TcpStream> {
 }
 
 impl Client {
-    /// Connects to `address`, `host:port`, without TLS. Connecting and each reply must complete within `timeout`.
+    /// Connects to `address`, `host:port` or `unix:path`, without TLS. Connecting and each reply must complete within `timeout`.
     ///
     /// # Errors
     ///
     /// The connection failed.
     pub fn connect(address: &str, timeout: Duration) -> anyhow::Result<Client> {
-        Ok(Client::over(dial(address, timeout)?))
+        let Some(path) = socket_path(address) else { return Ok(Client::over(dial(address, timeout)?)) };
+        let stream = UnixStream::connect(path)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        Ok(Client::over(stream))
     }
 
     /// Uses an existing connection.

@@ -6,15 +6,16 @@ use std::str::FromStr;
 use anyhow::{Context, bail, ensure};
 use percent_encoding::percent_decode_str;
 
-use crate::client::Login;
+use crate::client::{Login, socket_path};
 
 const DEFAULT_PORT: u16 = 6379;
 /// Errors never repeat the text, which may contain a password.
 const FORMS: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password";
 
-/// `host[:port]`, or a URL: `redis[s]://[user[:password]@]host[:port][/database]`.
+/// `host[:port]`, the path of a Unix socket, or a URL: `redis[s]://[user[:password]@]host[:port][/database]` or
+/// `unix://[user[:password]@]/path`.
 pub struct Endpoint {
-    /// `host:port`
+    /// `host:port`, or `unix:path`: see [`socket_path`].
     pub address: String,
     /// The user and the password, as far as they are given.
     pub login: Login,
@@ -29,21 +30,31 @@ impl FromStr for Endpoint {
 
     fn from_str(text: &str) -> anyhow::Result<Endpoint> {
         let Some((scheme, rest)) = text.trim().split_once("://") else {
-            let address = address(text.trim())?;
+            let text = text.trim();
+            let path = socket_path(text).or((text.starts_with(['/', '.']) && text.contains('/')).then_some(text));
+            let address = path.map_or_else(|| address(text), |path| Ok(format!("unix:{path}")))?;
             return Ok(Endpoint { address, login: Login::default(), has_tls: None, database: None });
         };
-        let has_tls = match &*scheme.to_ascii_lowercase() {
-            "redis" | "valkey" => Some(false),
-            "rediss" | "valkeys" => Some(true),
-            _ => bail!("a URL begins with redis://, or with rediss:// for TLS"),
+        let (has_tls, is_socket) = match &*scheme.to_ascii_lowercase() {
+            "redis" | "valkey" => (Some(false), false),
+            "rediss" | "valkeys" => (Some(true), false),
+            "unix" | "redis+unix" | "valkey+unix" => (Some(false), true),
+            _ => bail!("a URL begins with redis://, with rediss:// for TLS, or with unix://"),
         };
-        let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
+        // A path may contain an @.
+        let with_login = rest.rsplit_once('@').filter(|_| !(is_socket && rest.starts_with('/')));
+        let (login, rest) = with_login.unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let login = Login {
             user: (!user.is_empty()).then(|| percent_decode_str(user).decode_utf8_lossy().into_owned()),
             password: (!password.is_empty()).then(|| percent_decode_str(password).collect()),
         };
         ensure!(!rest.contains('?'), "the options after ? in a URL belong to a client library: remove them");
+        if is_socket {
+            ensure!(rest.starts_with('/'), "write unix:///PATH or unix://USER:PASSWORD@/PATH");
+            let address = format!("unix:{}", percent_decode_str(rest).decode_utf8_lossy());
+            return Ok(Endpoint { address, login, has_tls, database: None });
+        }
         let (host, path) = rest.trim_end_matches('/').split_once('/').unwrap_or((rest.trim_end_matches('/'), ""));
         let database = (!path.is_empty()).then(|| path.parse().ok().context(FORMS)).transpose()?;
         Ok(Endpoint { address: address(host)?, login, has_tls, database })
@@ -72,6 +83,11 @@ mod tests {
             (" db ", "db:6379 / None"),
             ("[::1]", "[::1]:6379 / None"),
             ("::1:7001", "[::1]:7001 / None"),
+            ("unix:7001", "unix:7001 / None"),
+            ("/run/a.sock", "unix:/run/a.sock / None"),
+            ("unix:./a", "unix:./a / None"),
+            ("unix:///run/a@b%2C", "unix:/run/a@b, / Some(false)"),
+            ("redis+unix://me:p@/a", "unix:/a me/p Some(false)"),
             ("redis://db:1/", "db:1 / Some(false)"),
             ("REDISS://:a%2Cb@[::1]:2/0", "[::1]:2 /a,b Some(true)"),
             ("valkey://me%40work:p@s:/?@db", "db:6379 me@work/p@s:/? Some(false)"),

@@ -57,7 +57,7 @@ mod verify;
 use std::sync::Arc;
 
 pub use self::applier::MARK;
-pub use self::client::{Client, Dial, Login, Stream, dial};
+pub use self::client::{Client, Dial, Login, Stream, dial, socket_path};
 pub use self::endpoint::Endpoint;
 pub use self::options::{Existing, Options, Source};
 pub use self::progress::{Following, Listing, Observer, Operator, Progress, Snapshot, Summary};

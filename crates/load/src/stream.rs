@@ -2,31 +2,45 @@
 
 use std::io::{self, Read, Write};
 use std::net::ToSocketAddrs;
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use mio::net::TcpStream;
+use mio::event::Source;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
 /// The longest reply to a greeting.
 const GREETING_REPLY_BYTES_MAX: usize = 512;
 
+/// A socket of TCP, or a Unix socket.
+pub(crate) trait Socket: Read + Write + Source + Send {}
+
+impl<S: Read + Write + Source + Send> Socket for S {}
+
 /// A connection.
 pub(crate) struct Stream {
-    pub(crate) socket: TcpStream,
+    pub(crate) socket: Box<dyn Socket>,
     tls: Option<ClientConnection>,
 }
 
 impl Stream {
-    /// Connects to `host:port`, completes the handshake, and sends a greeting, which may be empty. Blocks.
+    /// Connects to `host:port` or `unix:path`, completes the handshake, and sends a greeting, which may be empty. Blocks.
     pub(crate) fn connect(
         address: &str,
         tls: Option<&Arc<ClientConfig>>,
         greeting: &[u8],
         timeout: Duration,
     ) -> anyhow::Result<Stream> {
+        if let Some(path) = address.strip_prefix("unix:").filter(|path| path.contains('/')) {
+            let mut socket = UnixStream::connect(path)?;
+            socket.set_read_timeout(Some(timeout))?;
+            socket.set_write_timeout(Some(timeout))?;
+            greet(&mut socket, greeting)?;
+            socket.set_nonblocking(true)?;
+            return Ok(Stream { socket: Box::new(mio::net::UnixStream::from_std(socket)), tls: None });
+        }
         let mut socket = dial(address, timeout)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(timeout))?;
@@ -43,7 +57,7 @@ impl Stream {
             None => greet(&mut socket, greeting)?,
         }
         socket.set_nonblocking(true)?;
-        Ok(Stream { socket: TcpStream::from_std(socket), tls })
+        Ok(Stream { socket: Box::new(mio::net::TcpStream::from_std(socket)), tls })
     }
 
     /// Whether a read that returns less than was asked for has emptied the socket.

@@ -50,6 +50,7 @@ mod run;
 mod scratch;
 mod secret_text;
 mod secrets;
+mod socket_file;
 mod space;
 mod tls;
 mod token;

@@ -43,6 +43,7 @@ use crate::reclaim::Reclaimer;
 use crate::restart::Phases;
 use crate::scratch::DiskScratch;
 use crate::secrets;
+use crate::socket_file;
 use crate::space::{self, Watch, Watcher};
 use crate::tls::Certificates;
 use crate::workers::{SharedEngine, Workers};
@@ -70,7 +71,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let huge_pages = HugePages::put_off();
     let config = &mut Config { clients_max: shares.clients, ..config.clone() };
     let dir = DataDir::open(&config.data_dir)?;
-    listeners(config).into_iter().try_for_each(|(_, address)| check_port(address))?;
+    check_listeners(config)?;
     let certificates = config.tls.as_ref().map(|tls| Certificates::open(&tls.files)).transpose()?;
     let watchers = open_admin(config, certificates.as_ref())?;
     let (pod, (mut dir, founded)) = become_member(dir, config)?;
@@ -350,9 +351,12 @@ fn open_rpc(
     Ok((Rpc::new(rpc_config, admission.shared(), random::bytes()?, Instant::now()), admission))
 }
 
-/// Report a port in use at once, not after the data was opened and the log replayed.
-fn check_port(address: SocketAddr) -> anyhow::Result<()> {
-    TcpListener::bind(address).map(drop).with_context(|| format!("cannot listen on {address}"))
+/// Reports a port or a socket in use at once, not after the data was opened and the log replayed.
+fn check_listeners(config: &Config) -> anyhow::Result<()> {
+    for (_, address) in listeners(config) {
+        TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?;
+    }
+    config.socket.as_ref().map_or(Ok(()), |socket| socket_file::make_way(&socket.path))
 }
 
 /// The part of the memory for the cache of records, and for clients, whose memory is taken from it. A record is found there with
@@ -476,6 +480,8 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
             ("tls-cert-file", file(tls.map(|tls| &*tls.files.certificate))),
             ("tls-key-file", file(tls.map(|tls| &*tls.files.key))),
             ("tls-port", port(tls.and_then(|tls| tls.listen))),
+            ("unixsocket", file(config.socket.as_ref().map(|socket| &*socket.path))),
+            ("unixsocketperm", config.socket.as_ref().map(|socket| socket.mode).unwrap_or_default().to_string()),
         ],
         clients_max: config.clients_max,
         io_threads: config.io_threads,
@@ -489,7 +495,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
     })
 }
 
-/// Starts the I/O threads, and listens for clients at every configured address. Returns the actual ones.
+/// Starts the I/O threads, and listens for clients at every configured address. Returns the actual ports.
 fn open_client_ports(
     event_loop: &mut EventLoop<Driver<Machine>>,
     config: &Config,
@@ -508,6 +514,12 @@ fn open_client_ports(
         Ok((name, local.unwrap_or(address)))
     };
     let open = listeners(config).into_iter().map(open).collect::<anyhow::Result<Vec<_>>>()?;
+    // It comes last, because other nodes and their clients are told the first address.
+    if let Some(socket) = &config.socket {
+        listen_for_clients(event_loop, &Address::Unix(socket.path.clone()), None)
+            .with_context(|| format!("cannot listen on {}", socket.path.display()))?;
+        socket_file::permit(socket)?;
+    }
     let bound = |wanted| open.iter().find(|(name, _)| *name == wanted).map(|(_, address)| *address);
     event_loop.app().announce(config.announce.of(bound(PLAIN), bound(WITH_TLS)));
     Ok(open)
@@ -561,19 +573,24 @@ fn greet(config: &Config, dir: &DataDir, founded: &Founded, open: &[(&str, Socke
         WITH_TLS => format!("{local} (TLS)"),
         _ => local.to_string(),
     };
-    let Some((name, local)) = open.first() else { return };
-    let ip = if local.ip().is_unspecified() { "127.0.0.1".to_owned() } else { local.ip().to_string() };
-    let tls =
-        config.tls.as_ref().filter(|_| *name == WITH_TLS).map(|tls| how_to_use_tls(&tls.files)).unwrap_or_default();
+    let socket = config.socket.as_ref().map(|socket| socket.path.display().to_string());
+    let way = match open.first() {
+        Some((name, local)) => {
+            let ip = if local.ip().is_unspecified() { "127.0.0.1".to_owned() } else { local.ip().to_string() };
+            let tls = config.tls.as_ref().filter(|_| *name == WITH_TLS).map(|tls| how_to_use_tls(&tls.files));
+            format!("{} -h {ip} -p {}", tls.unwrap_or_default(), local.port())
+        }
+        None => format!(" -s {}", socket.as_deref().unwrap_or_default()),
+    };
     say(&format!(
         "dstore {version} listens on {addresses}\n  data  {dir} (node {node})\n  pid   {pid}\n  \
-         try   redis-cli{tls} -h {ip} -p {port} set greeting hello\n",
+         try   redis-cli{way} set greeting hello\n",
         version = env!("CARGO_PKG_VERSION"),
-        addresses = open.iter().map(shown).collect::<Vec<_>>().join(" and "),
+        addresses =
+            open.iter().map(shown).chain(socket.map(|path| format!("unix:{path}"))).collect::<Vec<_>>().join(" and "),
         dir = dir.path().display(),
         node = node_text(founded.identity.node),
         pid = std::process::id(),
-        port = local.port(),
     ));
 }
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use dstore_net::{Application, CloseReason, ConnectionConfig, ConnectionId, Context, Net};
+use dstore_net::{Address, Application, CloseReason, ConnectionConfig, ConnectionId, Context, Net};
 use dstore_node::{ClientAddress, SessionId};
 use dstore_resp::Reply;
 
@@ -93,7 +93,10 @@ impl RedisConnection {
 }
 
 /// Both ends of a connection, for its session.
-pub(crate) fn address_of(cx: &Context<'_, impl Application>) -> ClientAddress {
+pub(crate) fn address_of(clients: &Clients, cx: &Context<'_, impl Application>) -> ClientAddress {
+    if let (Some(Address::Unix(_)), Some(path)) = (cx.net.peer(cx.id()), &clients.socket_path) {
+        return ClientAddress::of_socket(path);
+    }
     let remote = cx.net.peer(cx.id()).map(ToString::to_string).unwrap_or_default();
     ClientAddress {
         remote,

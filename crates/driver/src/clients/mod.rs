@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dstore_net::{
-    Application, ConnectionConfig, ConnectionId, ListenOptions, ListenerConfig, ListenerId, Net, Protocol, TlsServer,
+    Address, Application, ConnectionConfig, ConnectionId, ListenOptions, ListenerConfig, ListenerId, Net, Protocol,
+    TlsServer,
 };
 use dstore_node::{ReplyBudget, SessionId, Traffic};
 use dstore_resp::{LINE_BYTES_MAX, ProtocolVersion, Reply};
@@ -91,6 +92,8 @@ pub(crate) struct Clients {
     unauthenticated: Rc<ConnectionConfig>,
     /// Further listeners share the places of this one.
     first_listener: Option<ListenerId>,
+    /// The Unix socket, if the node listens on one. Its clients have no names of their own.
+    socket_path: Option<String>,
     /// The port for other nodes.
     peer_port: Option<u16>,
     /// The connection of each session, by session slot. With I/O threads, its stub.
@@ -109,6 +112,7 @@ impl Clients {
             limits,
             unauthenticated: Rc::new(unauthenticated_limits()),
             first_listener: None,
+            socket_path: None,
             peer_port,
             connections: Vec::new(),
             throttled: Vec::new(),
@@ -130,7 +134,10 @@ impl Clients {
     }
 
     /// Returns whether this is the first listener.
-    pub(crate) fn add_listener(&mut self, id: ListenerId) -> bool {
+    pub(crate) fn add_listener(&mut self, id: ListenerId, address: &Address) -> bool {
+        if let Address::Unix(path) = address {
+            self.socket_path = Some(path.display().to_string());
+        }
         *self.first_listener.get_or_insert(id) == id
     }
 

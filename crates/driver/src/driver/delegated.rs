@@ -163,7 +163,7 @@ impl<P: Platform> Protocol<Driver<P>> for Stub {
     type Error = Infallible;
 
     fn on_open(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
-        let (id, address, is_plain) = (cx.id(), address_of(cx), self.tls.is_none());
+        let (id, address, is_plain) = (cx.id(), address_of(&driver.clients, cx), self.tls.is_none());
         let Some(socket) = cx.net.delegate(id) else { return cx.abort() };
         let key = *self.key.insert(driver.io.add(id, address, (socket, self.tls.take())));
         driver.limit_sockets(cx.net);

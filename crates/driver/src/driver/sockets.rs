@@ -49,7 +49,7 @@ pub fn listen_for_peers<P: Platform>(event_loop: &mut EventLoop<Driver<P>>, addr
 
 /// Listens for clients, with TLS if `tls` is given. Returns the local address if it is a TCP port.
 ///
-/// A node can have several such listeners, which share the places for clients. The first one is the node's address for clients.
+/// A node can have several such listeners, which share the places for clients, and at most one of them is a Unix socket. The first one is the node's address for clients.
 ///
 /// # Errors
 ///
@@ -72,11 +72,14 @@ pub fn listen_for_clients<P: Platform>(
     };
     let local = event_loop.net().listener_address(id).and_then(Address::tcp);
     let driver = event_loop.app();
-    if driver.clients.add_listener(id)
-        && let Some(local) = local
-    {
-        driver.peers.rpc().set_answer_to_others(ports::clients_belong_to(local.port()));
-        driver.node.set_client_address(local);
+    let is_first = driver.clients.add_listener(id, address);
+    match (local, address) {
+        (Some(local), _) if is_first => {
+            driver.peers.rpc().set_answer_to_others(ports::clients_belong_to(local.port()));
+            driver.node.set_client_address(local);
+        }
+        (None, Address::Unix(path)) if is_first => driver.node.set_client_socket(&path.to_string_lossy()),
+        _ => {}
     }
     Ok(local)
 }
@@ -86,7 +89,7 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
     type Error = Infallible;
 
     fn on_open(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
-        let session = driver.node.connect(driver.platform.now(), address_of(cx));
+        let session = driver.node.connect(driver.platform.now(), address_of(&driver.clients, cx));
         #[cfg(feature = "planted")]
         let session = driver.planted.take_session().inspect(|_| driver.node.disconnect(session)).unwrap_or(session);
         self.open(&mut driver.clients, cx, session, driver.node.is_authenticated(session));

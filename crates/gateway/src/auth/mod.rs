@@ -162,7 +162,7 @@ impl Auth {
 
     /// Whether protected mode keeps a client out.
     pub(crate) fn denies(&self, address: &ClientAddress, settings: &Settings) -> bool {
-        self.is_protected && !settings.trusts(&address.remote, &address.local)
+        self.is_protected && address.socket().is_none() && !settings.trusts(&address.remote, &address.local)
     }
 
     /// Until when a request waits because the users are not known.

@@ -105,6 +105,7 @@ impl Clients<'_> {
             (session.transaction.is_open(), 'x'),
             (self.is_blocked(session), 'b'),
             (session.is_closing(), 'c'),
+            (session.client.address.socket().is_some(), 'U'),
         ];
         let flags: String = flags.iter().filter(|(set, _)| *set).map(|(_, flag)| *flag).collect();
         if flags.is_empty() { "N".to_owned() } else { flags }

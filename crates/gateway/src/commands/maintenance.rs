@@ -156,6 +156,7 @@ impl Request {
         };
         // A client that comes by loopback to a node with other addresses probably uses a tunnel.
         is_loopback == here.is_some_and(|here| here.ip().to_canonical().is_loopback())
+            && client.address.socket().is_none()
             && !(is_private && self.reach == Reach::External)
             && (client.library != Library::RedisPy || here.is_some_and(|here| here.port() == port))
     }

@@ -70,6 +70,8 @@ impl<'a> Topology<'a> {
 
     /// The host and the port that a client is told for a node with this address.
     fn host_and_port(&self, client: &Client, node: u64, address: &str) -> Option<(String, u16)> {
+        // The Unix socket of a node without a port is of no use to the clients of other nodes.
+        let address = if address.starts_with("unix:") && address.contains('/') { "" } else { address };
         let is_vague = address.is_empty() || address.parse::<SocketAddr>().is_ok_and(|all| all.ip().is_unspecified());
         let address = if is_vague && node == self.me { &client.address.local } else { address };
         let (host, port) = address.rsplit_once(':')?;

@@ -271,7 +271,9 @@ impl Gateway {
             && let Some(Session { client, .. }) = self.sessions.get(id)
         {
             let shown = redacted(spec.id, args);
-            self.tell_monitors(&monitor::line(now, *db, &client.address.remote, shown.as_deref().unwrap_or(args)));
+            let socket = client.address.socket().map(|path| format!("unix:{path}"));
+            let from = socket.as_ref().unwrap_or(&client.address.remote);
+            self.tell_monitors(&monitor::line(now, *db, from, shown.as_deref().unwrap_or(args)));
         }
     }
 

@@ -94,6 +94,18 @@ pub struct ClientAddress {
     pub local: String,
 }
 
+impl ClientAddress {
+    /// The addresses of a client of this Unix socket. As in Redis, both are its path and the port 0.
+    pub fn of_socket(path: &str) -> ClientAddress {
+        ClientAddress { remote: format!("{path}:0"), local: format!("{path}:0") }
+    }
+
+    /// The path of the Unix socket, if the client has come by one. No connection over TCP has the port 0.
+    pub(crate) fn socket(&self) -> Option<&str> {
+        self.local.strip_suffix(":0").filter(|_| self.remote == self.local)
+    }
+}
+
 /// The attributes of a client, as CLIENT LIST shows them. Any combination of values is valid.
 #[derive(Debug, Default)]
 pub(crate) struct Client {

@@ -26,6 +26,11 @@ impl<E: Engine> Node<E> {
         self.gateway.set_client_address(address);
     }
 
+    /// Sets the Unix socket that clients connect to, on a node that has no port for them. Tools on its machine find it by this.
+    pub fn set_client_socket(&mut self, path: &str) {
+        self.cluster.membership.change_own_record(|own| own.client_address = format!("unix:{path}"));
+    }
+
     /// Sets the addresses that clients are told, once the listeners are open.
     pub fn announce(&mut self, announced: Announced) {
         self.gateway.set_tls_listener(announced.tls.as_ref().map(|(listener, _)| *listener));

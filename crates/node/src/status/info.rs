@@ -267,6 +267,8 @@ fn server_lines(info: &Info<'_>) -> Vec<String> {
     lines.extend(facts.listeners.iter().enumerate().map(|(place, (name, address))| {
         format!("listener{place}:name={name},bind={},port={}", address.ip(), address.port())
     }));
+    let socket = facts.settings.iter().find(|(name, path)| *name == "unixsocket" && !path.is_empty());
+    lines.extend(socket.map(|(_, path)| format!("listener{}:name=unix,bind={path}", facts.listeners.len())));
     lines
 }
 

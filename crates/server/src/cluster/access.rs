@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use dstore_import::{Client, Dial, Endpoint, Login, Target, dial};
+use dstore_import::{Client, Dial, Endpoint, Login, Target, dial, socket_path};
 
 use crate::private::{hide_password, read_private, read_secret};
 use crate::tls::client::{TlsArgs, TlsClient};
@@ -21,7 +21,7 @@ const LOCAL_NODE: &str = "127.0.0.1:6379";
 /// The arguments of every tool that talks to a cluster.
 #[derive(Args)]
 pub struct ConnectArgs {
-    /// Nodes of the cluster, each as HOST:PORT or as a redis:// or rediss:// URL, which may have USER:PASSWORD@ [env: DSTORE_CONNECT]
+    /// Nodes of the cluster, each as HOST:PORT, as the path of a Unix socket, or as a redis:// or rediss:// URL, which may have USER:PASSWORD@ [env: DSTORE_CONNECT]
     /// [default: 127.0.0.1:6379]
     #[arg(long, aliases = ["node", "peer"], value_name = "ADDRESS,...")]
     connect: Vec<String>,
@@ -65,7 +65,7 @@ impl ConnectArgs {
         Ok(Target { addresses: or_local(addresses), login, dial: dialer(tls) })
     }
 
-    /// The addresses for the protocol between nodes. None if they are ports with TLS, where nodes do not speak it.
+    /// The addresses for the protocol between nodes. None if they are Unix sockets or ports with TLS, where nodes do not speak it.
     ///
     /// # Errors
     ///
@@ -73,7 +73,8 @@ impl ConnectArgs {
     pub fn peers(&self) -> anyhow::Result<Option<Vec<String>>> {
         let endpoints = self.endpoints(&variable)?;
         let has_tls = self.tls.tls_ca_cert_file.is_some() || endpoints.iter().any(|it| it.has_tls == Some(true));
-        Ok((!has_tls).then(|| or_local(endpoints.into_iter().map(|it| it.address).collect())))
+        let has_socket = endpoints.iter().any(|it| socket_path(&it.address).is_some());
+        Ok((!has_tls && !has_socket).then(|| or_local(endpoints.into_iter().map(|it| it.address).collect())))
     }
 
     fn endpoints(&self, environment: Environment<'_>) -> anyhow::Result<Vec<Endpoint>> {
@@ -170,7 +171,8 @@ impl Credentials {
     ///
     /// The connection failed.
     pub fn connect(&self, address: &str, timeout: Duration) -> anyhow::Result<Client> {
-        match &self.tls {
+        // A Unix socket never has TLS.
+        match self.tls.as_ref().filter(|_| socket_path(address).is_none()) {
             None => Client::connect(address, timeout),
             Some(tls) => Ok(Client::over(tls.begin(address, dial(address, timeout)?)?)),
         }

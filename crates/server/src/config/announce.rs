@@ -67,6 +67,9 @@ impl AnnounceConfig {
         if tls_announce.is_some() && tls_listen.is_none() {
             bail!("tls_announce has no effect without tls_listen");
         }
+        if announce.is_some() && listen.is_none() && tls_listen.is_none() && settings.unixsocket.is_some() {
+            bail!("announce has no effect on a node that has only unixsocket: give listen too");
+        }
         let name_in = |listen: &Option<ListenAddress>| match listen.as_ref()? {
             ListenAddress::Name(host, _) => host.parse().ok(),
             ListenAddress::Socket(_) => None,

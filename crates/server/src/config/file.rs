@@ -34,14 +34,22 @@ pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     entries.sort_by_key(|(key, _)| key.span().start);
     let mut table = Table::new();
     for (key, value) in entries {
+        let after_key = &text[key.span().end..];
         let (offset, key) =
             (key.span().start, key.get_ref().trim_start_matches('-').to_ascii_lowercase().replace('-', "_"));
+        // A mode is octal with and without `0o`, so its digits count, and not the number that TOML makes of them.
+        let value = if key == "unixsocketperm" && value.is_integer() { written(after_key).into() } else { value };
         let value = fit::<T>(&key, value).map_err(|why| at(offset, &why))?;
         if table.insert(key.clone(), value).is_some() {
             return Err(at(offset, &format!("{key} is set twice; remove one")));
         }
     }
     table.try_into().map_err(|error| error.message().to_owned())
+}
+
+/// The number behind the first `=`, as it is written.
+fn written(text: &str) -> &str {
+    text.split(['=', '#', '\n']).nth(1).unwrap_or_default().trim()
 }
 
 /// The line without its comment. Outside of quotes, the invisible characters of web pages become spaces.

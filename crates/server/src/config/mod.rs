@@ -14,9 +14,12 @@ mod password;
 mod peer;
 mod period;
 mod pod;
+mod redis_access;
 mod redis_conf;
+mod redis_directives;
 mod settings;
 mod size;
+mod socket;
 mod tls;
 
 use std::net::SocketAddr;
@@ -36,6 +39,7 @@ pub use self::redis_conf::RedisConf;
 pub use self::settings::{AuthClients, Reads, Settings};
 use self::settings::{bytes_in, ms_in};
 pub use self::size::ByteSize;
+pub use self::socket::SocketConfig;
 pub use self::tls::{TlsConfig, TlsFiles};
 use crate::memory;
 use crate::space::SpaceConfig;
@@ -45,8 +49,10 @@ use crate::space::SpaceConfig;
 pub struct Config {
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The address for Redis clients without TLS; none if there is only one with TLS.
+    /// The address for Redis clients without TLS; none if there is only one with TLS, or a Unix socket.
     pub listen: Option<SocketAddr>,
+    /// The Unix socket for Redis clients.
+    pub socket: Option<SocketConfig>,
     /// The names and ports that clients are told.
     pub announce: AnnounceConfig,
     /// Whether clients reach all nodes by one address.
@@ -105,8 +111,10 @@ impl Settings {
         let tls = TlsConfig::resolve(&self)?;
         let announce = AnnounceConfig::resolve(&self)?;
         let tls_listen = tls.as_ref().and_then(|tls| tls.listen);
-        // A plain port beside the one with TLS would be a surprise.
-        let usual = || tls_listen.is_none().then(|| SocketAddr::from(([127, 0, 0, 1], 6379)).into());
+        let socket = SocketConfig::resolve(&self)?;
+        // A plain port beside the one with TLS, or beside the socket, would be a surprise.
+        let usual =
+            || (tls_listen.is_none() && socket.is_none()).then(|| SocketAddr::from(([127, 0, 0, 1], 6379)).into());
         let listen = self.listen.clone().or_else(usual).map(|listen| listen.look_up("listen")).transpose()?;
         let requirepass = self.password()?;
         let protected_mode = self.protected_mode.unwrap_or(true);
@@ -124,6 +132,7 @@ impl Settings {
         let config = Config {
             data_dir,
             listen,
+            socket,
             announce,
             behind_proxy: self.behind_proxy.unwrap_or(false),
             tls,

@@ -2,25 +2,20 @@
 //!
 //! Every directive is accounted for: as a setting, in a note, or in the list of those that are left out. Passwords are never printed.
 
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context, anyhow, bail, ensure};
-use dstore_resp::{Decoded, Limits, RequestDecoder, glob_matches};
+use anyhow::ensure;
 use toml::{Table, Value};
 
-use super::file::decode;
+use super::redis_access::Access;
+use super::redis_directives::{Directives, memory};
 use super::size::ByteSize;
 
-/// Ends a file that includes itself.
-const INCLUDE_DEPTH_MAX: usize = 16;
 const NAMES_PER_LINE: usize = 4;
-const PASSWORD_FILE: &str = "/etc/dstore/password";
 
 /// One of these begins a line of nearly every such file.
 const TYPICAL: &str = "bind port dir save appendonly maxmemory maxmemory-policy requirepass daemonize include protected-mode \
-    tls-port loglevel replicaof cluster-enabled aclfile sentinel";
+    tls-port loglevel replicaof cluster-enabled aclfile sentinel unixsocket user rename-command";
 
 /// Settings that keep their names and are set in the running cluster, each group with its heading.
 const BY_CONFIG_SET: [(&str, &str); 2] = [
@@ -38,13 +33,12 @@ const BY_CONFIG_SET: [(&str, &str); 2] = [
 ];
 
 /// Directives, and what takes their place.
-const ADVICE: [(&str, &str); 10] = [
-    ("aclfile user", "the cluster stores its users. Load their lines once: redis-cli -x KV.LOADUSERS < users.acl"),
+const ADVICE: [(&str, &str); 9] = [
     ("save appendfsync", "every acknowledged write is on disk. For copies, use dstore backup or dstore export"),
-    ("replicaof slaveof cluster-enabled", "nodes form a cluster with the settings peers and cluster_secret_file"),
-    ("rename-command", "NOT in effect. Forbid commands with ACL SETUSER"),
+    ("replicaof cluster-enabled", "nodes form a cluster with the settings peers and cluster_secret_file"),
     ("loadmodule", "NOT in effect. There are no modules"),
-    ("unixsocket", "NOT in effect. Clients connect by TCP"),
+    ("tls-ciphers tls-ciphersuites", "NOT in effect. A node takes AES-GCM and ChaCha20, with forward secrecy"),
+    ("tls-auth-clients-user", "NOT in effect. A client logs in with AUTH"),
     ("tls-key-file-pass", "the key must have no password; openssl pkey removes it"),
     ("tls-ca-cert-dir", "put these certificates into one file, and name it in tls_ca_cert_file"),
     ("logfile syslog-enabled", "the log goes to standard error"),
@@ -63,10 +57,8 @@ pub(super) fn is_redis_conf(text: &str) -> bool {
 }
 
 /// See the [module](self).
-#[derive(Default)]
 pub struct RedisConf {
-    /// The last arguments of each directive that is not translated yet.
-    directives: BTreeMap<String, String>,
+    directives: Directives,
     settings: Vec<String>,
     notes: Vec<String>,
 }
@@ -78,15 +70,13 @@ impl RedisConf {
     ///
     /// A file cannot be read, or Redis would refuse it.
     pub fn read(path: &Path) -> anyhow::Result<RedisConf> {
-        let mut conf = RedisConf::default();
-        conf.include(path, 0)?;
-        ensure!(!conf.directives.is_empty(), "{} has no directives", path.display());
+        let mut conf = RedisConf { directives: Directives::read(path)?, settings: Vec::new(), notes: Vec::new() };
         ensure!(
-            conf.take("sentinel").is_none(),
+            conf.directives.take_all("sentinel").is_empty(),
             "{} configures a Sentinel, and none is needed: every node answers its commands",
             path.display()
         );
-        conf.translate_data();
+        conf.translate_data()?;
         conf.translate_access()?;
         conf.translate_limits()?;
         conf.explain_rest();
@@ -104,137 +94,62 @@ impl RedisConf {
         format!("{}\n\n{}", self.settings.join("\n"), notes.collect::<String>())
     }
 
-    fn include(&mut self, path: &Path, depth: usize) -> anyhow::Result<()> {
-        let shown = path.display();
-        ensure!(depth < INCLUDE_DEPTH_MAX, "{shown} includes itself");
-        let bytes = std::fs::read(path).with_context(|| format!("cannot read {shown}"))?;
-        let text = decode(&bytes).map_err(|why| anyhow!("{shown} {why}"))?.replace('\u{a0}', " ");
-        for (line, number) in
-            text.lines().map(str::trim).zip(1..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-        {
-            let Some((name, value)) = directive(line) else {
-                bail!("{shown} line {number}: this is no directive of Redis, which has a name, a space, and values")
-            };
-            if name == "include" {
-                included(&path.with_file_name(value))?.iter().try_for_each(|file| self.include(file, depth + 1))?;
-            } else {
-                self.directives.insert(name, value);
-            }
-        }
-        Ok(())
-    }
-
-    fn take(&mut self, name: &str) -> Option<String> {
-        self.directives.remove(name).filter(|value| !value.is_empty())
-    }
-
-    fn take_word(&mut self, name: &str) -> String {
-        self.take(name).unwrap_or_default().to_ascii_lowercase()
-    }
-
-    fn take_number(&mut self, name: &str) -> anyhow::Result<Option<u32>> {
-        self.take(name)
-            .map(|text| text.parse().ok().with_context(|| format!("{name} {text}: this is no number")))
-            .transpose()
-    }
-
     fn set(&mut self, key: &str, value: impl Into<Value>) {
         self.settings.push(format!("{key} = {}", value.into()));
     }
 
-    fn translate_data(&mut self) {
+    fn translate_data(&mut self) -> anyhow::Result<()> {
         // A node refuses a directory with other files.
-        let dir = PathBuf::from(self.take("dir").unwrap_or_default());
+        let dir = self.directives.dir().to_owned();
         self.set("data_dir", dir.join("dstore").display().to_string());
-        let (dump, log) = (self.take("dbfilename"), self.take("appenddirname"));
-        let file = match &*self.take_word("appendonly") {
-            "yes" => log.as_deref().unwrap_or("appendonlydir"),
+        let (dump, log) = (self.directives.take_text("dbfilename"), self.directives.take_text("appenddirname"));
+        let file = match self.directives.take_choice("appendonly", &["yes", "no"])? {
+            Some("yes") => log.as_deref().unwrap_or("appendonlydir"),
             _ => dump.as_deref().unwrap_or("dump.rdb"),
         };
         self.notes.push(format!(
             "Copy the data: dstore import redis://HOST:PORT, or dstore import {}",
             dir.join(file).display()
         ));
-    }
-
-    fn translate_access(&mut self) -> anyhow::Result<()> {
-        // Until its users are loaded, a node without a password would let everybody in.
-        let has_users =
-            ["aclfile", "user"].iter().any(|name| self.directives.get(*name).is_some_and(|it| !it.is_empty()));
-        let has_password = self.take("requirepass").is_some() || has_users;
-        let is_protected = self.take_word("protected-mode") != "no";
-        let host = self.host(has_password || !is_protected);
-        let (port, tls_port) = (self.take_number("port")?.unwrap_or(6379), self.take_number("tls-port")?.unwrap_or(0));
-        if port != 0 {
-            self.set("listen", format!("{host}:{port}"));
-        }
-        if tls_port != 0 {
-            self.set("tls_listen", format!("{host}:{tls_port}"));
-            for name in ["tls-cert-file", "tls-key-file", "tls-ca-cert-file", "tls-auth-clients"] {
-                if let Some(value) = self.take(name) {
-                    self.set(&name.replace('-', "_"), value);
-                }
-            }
-        }
-        let hosts = ["cluster-announce-hostname", "cluster-announce-ip", "replica-announce-ip"];
-        if let Some(host) = hosts.iter().find_map(|name| self.take(name)) {
-            let port = ["cluster-announce-port", "replica-announce-port"].iter().find_map(|name| self.take(name));
-            let port = port.filter(|port| port != "0").map(|port| format!(":{port}"));
-            self.set("announce", bracketed(&host) + &port.unwrap_or_default());
-        }
-        if has_password {
-            self.set("requirepass_file", PASSWORD_FILE);
-            self.notes.push(format!("Write the password of the user default into {PASSWORD_FILE}, and chmod 600 it"));
-        } else if !is_protected {
-            self.set("protected_mode", false);
-        }
         Ok(())
     }
 
-    /// The one address to listen on. Redis has several.
-    fn host(&mut self, serves_others: bool) -> String {
-        let bind = self.take("bind").unwrap_or_else(|| if serves_others { "*" } else { "127.0.0.1" }.to_owned());
-        let hosts = Vec::from_iter(bind.split(' ').map(|host| match host.trim_start_matches('-') {
-            "*" => "0.0.0.0",
-            "::*" => "::",
-            host => host,
-        }));
-        let is_local = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        if hosts.len() > 1 {
-            self.notes.push(format!("bind {bind}: a node listens on one address; 0.0.0.0 stands for all"));
-        }
-        bracketed(hosts.iter().find(|host| !is_local(host)).unwrap_or(&hosts[0]))
+    fn translate_access(&mut self) -> anyhow::Result<()> {
+        let Access { settings, notes } = Access::translate(&mut self.directives)?;
+        settings.into_iter().for_each(|(key, value)| self.set(&key, value));
+        self.notes.extend(notes);
+        Ok(())
     }
 
     fn translate_limits(&mut self) -> anyhow::Result<()> {
-        match &*self.take_word("loglevel") {
+        match &*self.directives.take_text("loglevel").unwrap_or_default().to_ascii_lowercase() {
             "debug" | "verbose" => self.set("log_level", "debug"),
             "warning" => self.set("log_level", "warn"),
             "nothing" => self.set("log_level", "error"),
             _ => {}
         }
-        if let Some(clients) = self.take_number("maxclients")? {
+        if let Some(clients) = self.directives.take_number::<u32>("maxclients")? {
             self.set("clients_max", clients);
         }
         // Redis counts its main thread.
-        if let Some(threads @ 2..) = self.take_number("io-threads")? {
+        if let Some(threads @ 2..) = self.directives.take_number::<u32>("io-threads")? {
             self.set("io_threads", (threads - 1).min(64));
         }
-        if let Some(text) = self.take("proto-max-bulk-len") {
-            let ByteSize(bytes) = text.parse().map_err(|why| anyhow!("proto-max-bulk-len: {why}"))?;
+        let size = |text: &str| memory(text).or_else(|| Some(text.parse::<ByteSize>().ok()?.0));
+        if let Some(bytes) = self.directives.take_as("proto-max-bulk-len", "a size such as 512mb", size)? {
             let size = ByteSize(bytes.clamp(1 << 20, 512 << 20));
             self.set("value_bytes_max", size.to_string());
             if size.0 > 256 << 20 {
                 self.set("request_bytes_max", size.to_string());
             }
             if size.0 < bytes {
-                self.notes.push(format!("proto-max-bulk-len {text}: a value has at most {size}"));
+                self.notes.push(format!("proto-max-bulk-len {}: a value has at most {size}", ByteSize(bytes)));
             }
         }
-        if let Some(count @ 17..) = self.take_number("databases")? {
+        if let Some(count @ 17..) = self.directives.take_number::<u32>("databases")? {
             self.notes.push(format!("databases {count}: NOT in effect. There are 16"));
         }
-        if self.directives.contains_key("maxmemory") {
+        if self.directives.names().any(|name| name == "maxmemory") {
             self.notes.push(
                 "maxmemory: it limits the data, which is on disk. A node's memory is memory_bytes_max".to_owned(),
             );
@@ -243,16 +158,20 @@ impl RedisConf {
     }
 
     fn explain_rest(&mut self) {
+        let unmatched = self.directives.unmatched().iter();
+        self.notes.extend(unmatched.map(|pattern| format!("include {pattern}: NO file matches on this machine")));
+        let is_on = |value: String| !["no", "off", "no one"].iter().any(|off| value.eq_ignore_ascii_case(off));
         for (names, advice) in ADVICE {
-            let found = Vec::from_iter(names.split(' ').filter(|name| !matches!(&*self.take_word(name), "" | "no")));
+            let found =
+                Vec::from_iter(names.split(' ').filter(|name| self.directives.take_text(name).is_some_and(is_on)));
             self.notes.extend((!found.is_empty()).then(|| format!("{}: {advice}", found.join(", "))));
         }
         for (title, names) in BY_CONFIG_SET {
-            let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.take(name)?));
+            let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.directives.take_text(name)?));
             let commands = names.split(' ').filter_map(command).collect();
             self.note_list(title, commands);
         }
-        let names = Vec::from_iter(self.directives.keys().map(String::as_str));
+        let names = Vec::from_iter(self.directives.names());
         let lines = names.chunks(NAMES_PER_LINE).map(|names| format!("  {}", names.join(" "))).collect();
         self.note_list("Left out:", lines);
     }
@@ -261,36 +180,6 @@ impl RedisConf {
         self.notes.extend((!lines.is_empty()).then(|| title.to_owned()));
         self.notes.extend(lines);
     }
-}
-
-/// The name and the arguments. They are quoted as in an inline command.
-fn directive(line: &str) -> Option<(String, String)> {
-    let decoded = RequestDecoder::new(Limits::default()).decode(format!("{line}\n").as_bytes());
-    let Ok(Decoded::Message(words, _)) = decoded else { return None };
-    let words = Vec::from_iter(words.iter().map(|word| String::from_utf8_lossy(word)));
-    let [name, first, rest @ ..] = &words[..] else { return None };
-    let count = 1 + rest.iter().take_while(|word| !word.starts_with('#')).count();
-    let is_name = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    (is_name && first != "=").then(|| (name.to_ascii_lowercase(), words[1..=count].join(" ")))
-}
-
-/// The files that an `include` names, in order.
-fn included(pattern: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let name = pattern.file_name().unwrap_or_default().as_encoded_bytes();
-    if !name.iter().any(|byte| b"*?[".contains(byte)) {
-        return Ok(vec![pattern.to_owned()]);
-    }
-    let mut files = Vec::new();
-    for entry in pattern.with_file_name(".").read_dir().with_context(|| format!("cannot read {}", pattern.display()))? {
-        let entry = entry?;
-        files.extend(glob_matches(name, entry.file_name().as_encoded_bytes()).then(|| entry.path()));
-    }
-    files.sort();
-    Ok(files)
-}
-
-fn bracketed(host: &str) -> String {
-    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
 }
 
 #[cfg(test)]
@@ -316,9 +205,22 @@ mod tests {
                 r#"listen = "[fd00::1]:6379"; requirepass_file = "/etc/dstore/password""#,
             ),
             ("port 0\ntls-port 1\ntls-key-file \"a b\"", r#"tls_listen = "127.0.0.1:1"; tls_key_file = "a b""#),
-            ("port 0\nloglevel warning\nmaxclients 9", r#"log_level = "warn"; clients_max = 9"#),
-            ("port 0\nio-threads 4", "io_threads = 3"),
-            ("port 0\nproto-max-bulk-len 1gb", r#"value_bytes_max = "512MiB"; request_bytes_max = "512MiB""#),
+            (
+                "port 0\nunixsocket /s\nloglevel warning\nmaxclients 9",
+                r#"unixsocket = "/s"; log_level = "warn"; clients_max = 9"#,
+            ),
+            ("port 0\nunixsocket /s\nio-threads 4", r#"unixsocket = "/s"; io_threads = 3"#),
+            (
+                "port 0\nunixsocket /s\nproto-max-bulk-len 1gb",
+                r#"unixsocket = "/s"; value_bytes_max = "512MiB"; request_bytes_max = "512MiB""#,
+            ),
+            ("port 1\nproto-max-bulk-len 2M", r#"listen = "127.0.0.1:1"; value_bytes_max = "2000000B""#),
+            ("port 1\nslave-announce-ip a\nreplica-announce-port 2", r#"listen = "127.0.0.1:1"; announce = "a:2""#),
+            (
+                "dir /a\ndir b\nunixsocket s\nunixsocketperm 0770",
+                r#"listen = "127.0.0.1:6379"; unixsocket = "/a/b/s"; unixsocketperm = "770""#,
+            ),
+            ("bind 127.0.0.1\nuser default on nopass sanitize-payload ~* &* +@all", r#"listen = "127.0.0.1:6379""#),
         ] {
             let conf = convert(text).unwrap();
             assert!(is_redis_conf(text) && !is_redis_conf(&conf.toml()), "{text}");
@@ -328,11 +230,50 @@ mod tests {
     }
 
     #[test]
+    fn nobody_reaches_the_node_who_could_not_reach_redis() {
+        for (text, expected) in [
+            ("bind ''|unixsocket /s|unixsocketperm 0", "unixsocket /s"),
+            ("bind|unixsocket /s|unixsocketperm 770|unixsocketgroup g", "unixsocket /s|unixsocketperm 700"),
+            ("bind * -::*", "listen 127.0.0.1:6379"),
+            ("bind 10.0.0.1 ::1", "listen [::1]:6379"),
+            ("bind 10.0.0.1|port 0|tls-port 1", "tls_listen 10.0.0.1:1|password"),
+            ("bind 0.0.0.0|port 0|tls-port 1|tls-auth-clients YES", "tls_listen 127.0.0.1:1|tls_auth_clients yes"),
+            ("bind ::*|requirepass a", "listen [::1]:6379|password"),
+            ("bind '-10.0.0.2 :: 10.0.0.1'|requirepass a", "listen 10.0.0.1:6379|password"),
+            ("bind *|bind 127.0.0.2|requirepass a", "listen 127.0.0.2:6379|password"),
+            ("port 0|tls-port 1|tls-protocols TLSv1.3", "tls_listen 127.0.0.1:1|tls13_only true"),
+            ("port 0|tls-port 1|tls-protocols 'TLSv1.2 TLSv1.3'", "tls_listen 127.0.0.1:1"),
+            ("requirepass a", "listen 0.0.0.0:6379|password"),
+            ("requirepass a|requirepass ''", "listen 127.0.0.1:6379"),
+            ("port 1|# a\rprotected-mode no", "listen 127.0.0.1:1"),
+            ("protected-mode no|PROTECTED-MODE Yes", "listen 127.0.0.1:6379"),
+            ("protected-mode no|rename-command flushall ''", "listen 0.0.0.0:6379|password"),
+            ("protected-mode no|user default on nopass ~* &* +get", "listen 0.0.0.0:6379|password"),
+            ("user a on >b", "listen 127.0.0.1:6379|password"),
+            ("requirepass a|user default on >b NOPASS", "listen 127.0.0.1:6379|password"),
+            ("requirepass a|aclfile /absent", "listen 127.0.0.1:6379|password"),
+            ("user default on nopass #5e88", "listen 0.0.0.0:6379|password"),
+        ] {
+            let settings = convert(&text.replace('|', "\n")).unwrap().settings[1..].join("|");
+            let short = settings.replace(" =", "").replace('"', "").replace("requirepass_file /etc/dstore/", "");
+            assert_eq!(short, expected, "{text}");
+        }
+    }
+
+    #[test]
     fn the_rest_is_named_without_passwords() {
-        let text =
-            "requirepass hunter\nmasterauth hunter\nuser a >hunter\nrename-command CONFIG hunter\nmaxmemory 1gb\nhz 10";
+        let text = "requirepass hunter\nmasterauth hunter\nuser a >hunter\nrename-command CONFIG hunter\nmaxmemory 1gb\nhz 10\n\
+            rename-command hunter b\nrename-command KEYS ''\nhash-max-ziplist-value 9\ninclude none/*";
         let toml = convert(text).unwrap().toml();
-        for part in ["KV.LOADUSERS", "rename-command: NOT", "CONFIG SET maxmemory '1gb'", "#   hz masterauth\n"] {
+        for part in [
+            "KV.LOADUSERS",
+            "rename-command: NOT",
+            "NAME -config -keys\n",
+            "listpack-value '9'",
+            "NO file",
+            "CONFIG SET maxmemory '1gb'",
+            "#   hz masterauth\n",
+        ] {
             assert!(toml.contains(part) && !toml.contains("hunter"), "{toml}");
         }
         for (text, cause) in [
@@ -340,6 +281,11 @@ mod tests {
             ("include redis.conf", "itself"),
             ("sentinel x y", "Sentinel"),
             ("\nport = 1", "line 2"),
+            ("port 0", "listen nowhere"),
+            ("port 65536", "line 1: port must be"),
+            ("protected-mode false", "yes or no"),
+            ("requirepass a b", "one value"),
+            ("include absent", "no such file"),
         ] {
             assert!(convert(text).err().unwrap().to_string().contains(cause), "{text}");
         }

@@ -18,6 +18,7 @@ use super::password::Password;
 use super::period::Period;
 use super::redis_conf::{RedisConf, is_redis_conf};
 use super::size::ByteSize;
+use super::socket::SocketMode;
 use crate::private::{check_private, read_secret};
 use crate::token::JoinToken;
 
@@ -38,9 +39,17 @@ pub struct Settings {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// Address for Redis clients; port 0 selects a free port. [default: 127.0.0.1:6379, or none with tls-listen]
+    /// Address for Redis clients; port 0 selects a free port. [default: 127.0.0.1:6379, or none with tls-listen or unixsocket]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<ListenAddress>,
+
+    /// Unix socket for Redis clients, instead of the port, or beside it if listen is given too. [default: none]
+    #[arg(long, value_name = "PATH")]
+    pub unixsocket: Option<PathBuf>,
+
+    /// Permissions of that socket, in octal; clients need the right to write. [default: 700]
+    #[arg(long, value_name = "MODE")]
+    pub unixsocketperm: Option<SocketMode>,
 
     /// Name or address, and port, that clients are told for this node; needed behind mapped ports. [default: those in listen]
     #[arg(long, value_name = "HOST[:PORT]")]
@@ -231,6 +240,10 @@ pub struct Settings {
     #[arg(long, value_name = "WHETHER", ignore_case = true, help_heading = TLS)]
     pub tls_auth_clients: Option<AuthClients>,
 
+    /// Refuse clients that speak only TLS 1.2. [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = TLS)]
+    pub tls13_only: Option<bool>,
+
     /// Use TLS for metrics and health checks too. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = TLS)]
     pub admin_tls: Option<bool>,
@@ -285,7 +298,7 @@ impl Settings {
         let tls = [&mut self.tls_cert_file, &mut self.tls_key_file, &mut self.tls_ca_cert_file];
         let others =
             [&mut self.data_dir, &mut self.cluster_secret_file, &mut self.requirepass_file, &mut self.audit_log];
-        for path in tls.into_iter().chain(others).flatten() {
+        for path in tls.into_iter().chain(others).chain([&mut self.unixsocket]).flatten() {
             *path = expand(path, std::env::home_dir().as_deref())?;
         }
         Ok(())
@@ -314,6 +327,8 @@ impl Settings {
         Settings {
             data_dir: self.data_dir.or(fallback.data_dir),
             listen: self.listen.or(fallback.listen),
+            unixsocket: self.unixsocket.or(fallback.unixsocket),
+            unixsocketperm: self.unixsocketperm.or(fallback.unixsocketperm),
             announce: self.announce.or(fallback.announce),
             behind_proxy: self.behind_proxy.or(fallback.behind_proxy),
             log_level: self.log_level.or(fallback.log_level),
@@ -359,6 +374,7 @@ impl Settings {
             tls_key_file: self.tls_key_file.or(fallback.tls_key_file),
             tls_ca_cert_file: self.tls_ca_cert_file.or(fallback.tls_ca_cert_file),
             tls_auth_clients: self.tls_auth_clients.or(fallback.tls_auth_clients),
+            tls13_only: self.tls13_only.or(fallback.tls13_only),
             admin_tls: self.admin_tls.or(fallback.admin_tls),
             audit_log: self.audit_log.or(fallback.audit_log),
             // Either form of the password replaces both forms of the fallback.

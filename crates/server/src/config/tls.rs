@@ -29,6 +29,8 @@ pub struct TlsFiles {
     pub authority: Option<PathBuf>,
     /// Whether clients need certificates.
     pub auth_clients: AuthClients,
+    /// Whether TLS 1.2 is refused.
+    pub is_tls13_only: bool,
 }
 
 impl TlsConfig {
@@ -40,7 +42,10 @@ impl TlsConfig {
         }
         let given = [&settings.tls_cert_file, &settings.tls_key_file, &settings.tls_ca_cert_file];
         if listen.is_none() && !admin {
-            if given.into_iter().any(Option::is_some) || settings.tls_auth_clients.is_some() {
+            if given.into_iter().any(Option::is_some)
+                || settings.tls_auth_clients.is_some()
+                || settings.tls13_only.is_some()
+            {
                 bail!("there are settings for TLS, but no port uses it: give --tls-listen HOST:PORT");
             }
             return Ok(None);
@@ -59,6 +64,7 @@ impl TlsConfig {
             key: settings.tls_key_file.clone().with_context(|| missing("--tls-key-file FILE"))?,
             authority,
             auth_clients,
+            is_tls13_only: settings.tls13_only.unwrap_or(false),
         };
         Ok(Some(TlsConfig { listen, admin, files }))
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -16,6 +17,7 @@ use crate::cluster::info::NodeInfo;
 use crate::config::{Config, PeerAddress};
 use crate::data_dir::DataDir;
 use crate::ports;
+use crate::socket_file;
 
 /// Time for each question to another node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -125,9 +127,26 @@ pub(super) fn look(config: &Config, peers: &Peers) -> Vec<Finding> {
     let addresses = [config.listen, tls, own, config.admin_listen];
     let mut findings: Vec<Finding> =
         addresses.into_iter().flatten().map(|address| judge_address(address, runs)).collect();
+    findings.extend(config.socket.as_ref().map(|socket| judge_socket(&socket.path, runs)));
     findings.extend(peers.0.iter().map(judge_peer));
     findings.extend(judge_versions(&peers.0));
     findings
+}
+
+fn judge_socket(path: &Path, runs: bool) -> Finding {
+    const WHAT: &str = "address";
+    let (shown, directory) = (path.display(), path.parent().unwrap_or(path));
+    let may_create = |_| Ok(rustix::fs::access(directory, rustix::fs::Access::WRITE_OK)?);
+    match socket_file::is_stale(path).and_then(may_create) {
+        Ok(()) => Finding::good(WHAT, format!("{shown} is free")),
+        Err(error) if error.kind() == ErrorKind::AddrInUse && runs => {
+            Finding::good(WHAT, format!("{shown} is in use, and so is the data directory: the node runs"))
+        }
+        Err(error) => {
+            let advice = "give unixsocket a free path in a directory that this user may write to";
+            Finding::wrong(WHAT, format!("{shown}: {}", brief(&error.to_string())), advice)
+        }
+    }
 }
 
 fn judge_address(address: SocketAddr, runs: bool) -> Finding {

@@ -62,7 +62,9 @@ impl Material {
         let expires_at = validity::not_after(&chain[0]).with_context(|| format!("{certificate} is damaged"))?;
         let private = private_key(&self.key, &files.key)?;
         let provider = provider();
-        let builder = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
+        let only_newest = [&rustls::version::TLS13];
+        let versions = if files.is_tls13_only { &only_newest } else { rustls::DEFAULT_VERSIONS };
+        let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
         let builder = match (&files.authority, files.auth_clients) {
             (Some(path), AuthClients::Optional | AuthClients::Yes) => {
                 let roots = Arc::new(roots(&self.authority, path)?);

@@ -131,6 +131,7 @@ mod tests {
 
     fn files(dir: &Path) -> TlsFiles {
         TlsFiles {
+            is_tls13_only: false,
             certificate: dir.join("node.crt"),
             key: dir.join("node.key"),
             authority: Some(dir.join("ca.crt")),
