@@ -28,6 +28,7 @@ mod messages;
 mod placement;
 mod power_loss;
 mod ranges;
+mod rights;
 mod script_results;
 mod secrets;
 mod space;

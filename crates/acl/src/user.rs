@@ -120,7 +120,11 @@ impl User {
 
     /// Whether a client with this password may become this user.
     pub fn accepts(&self, password: &[u8]) -> bool {
-        let given = PasswordHash::of(password);
+        self.accepts_hash(PasswordHash::of(password))
+    }
+
+    /// The same for the hash of a password.
+    pub fn accepts_hash(&self, given: PasswordHash) -> bool {
         let knows = self.passwords.iter().fold(false, |knows, known| knows | known.is(given));
         self.is_on && (self.takes_any_password || knows)
     }

@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use dstore_kv::Shared;
+use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Reply};
-use dstore_storage::RangeId;
+use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::Awaited;
 use dstore_wire::{Batch, Now};
@@ -37,6 +38,21 @@ pub trait LocalNode {
     /// How often users were changed, as of [`LocalNode::shared`]. None while a node that has joined does not have them yet.
     fn user_changes(&self) -> Option<u64>;
 
+    /// The settings and users as of the end of this node's log, whether that is committed or not. Reads the log from disk.
+    fn logged_shared(&self) -> Shared;
+
+    /// This node's contact with the leader of the range that stores the users, while it lasts.
+    fn library_contact(&self, now: Now) -> Option<LibraryContact>;
+
+    /// Whether this node has applied that range's log up to this index, and as far as it knows it to be committed.
+    fn has_library_entry(&self, index: LogIndex) -> bool;
+
+    /// A leader that can tell how often users were changed. Another `attempt` may name another leader.
+    fn users_witness(&self, now: Now, attempt: usize) -> Option<Witness>;
+
+    /// How often users were changed, if this node leads the range and can prove that no later change is confirmed.
+    fn vouch_for_users(&self, now: Now, range: RangeId) -> Option<u64>;
+
     /// The replication state of a range, as this node knows it.
     fn replication(&self, range: RangeId) -> Replication;
 
@@ -60,6 +76,46 @@ pub trait LocalNode {
 
     /// Whether the cluster is known to have a level from before the commands of Redis 8.
     fn lacks_redis_8(&self) -> bool;
+}
+
+/// A node's contact with the leader of the range that stores the users.
+#[derive(Clone, Copy, Debug)]
+pub enum LibraryContact {
+    /// It is that leader.
+    Leads {
+        /// The end of its lease.
+        certain_until: Time,
+        /// When it must assume that another node leads.
+        until: Time,
+    },
+    /// It hears from that leader.
+    Follows {
+        /// Since when it has done so without a break.
+        since: Time,
+        /// When it last did.
+        heard_at: Time,
+        /// When the contact ends, unless it hears more.
+        until: Time,
+    },
+}
+
+/// A leader that can tell how often users were changed.
+#[derive(Clone, Copy, Debug)]
+pub enum Witness {
+    /// This node.
+    Here {
+        /// Its answer.
+        user_changes: u64,
+    },
+    /// Another node.
+    Peer {
+        /// Its id.
+        node: u64,
+        /// The range that it leads.
+        range: RangeId,
+        /// Whether that range stores the users.
+        is_library: bool,
+    },
 }
 
 /// A member of the cluster, for clients that discover nodes.

@@ -18,7 +18,7 @@
 //! | `router` | the range map, queued work, parts in flight, retries, deadlines, fetches and fences |
 //! | `pubsub` | subscriptions on all nodes, and messages between nodes |
 //! | `tracking` | the keys that clients cache |
-//! | `auth` | users, the backoff after wrong passwords, ACL LOG |
+//! | `auth` | users and whether they are current, the backoff after wrong passwords, ACL LOG |
 //! | `permits` | which sessions may read on their I/O thread |
 //! | `stats` | counters, latencies, the slow log |
 //! | `settings` | limits, and what CONFIG shows |
@@ -50,7 +50,9 @@ mod tracking;
 
 pub use auth::{Attempt, LogIn, Viewer};
 pub use commands::connection::REDIS_VERSION;
-pub use env::{ClientCounts, ClientStats, ClusterNode, Env, LocalNode, Replication, ServerInfo, Traffic};
+pub use env::{
+    ClientCounts, ClientStats, ClusterNode, Env, LibraryContact, LocalNode, Replication, ServerInfo, Traffic, Witness,
+};
 pub use gateway::{Gateway, GatewayParts};
 pub use output::{BackupStep, Notice, OperatorRequest, Output};
 pub use permits::{Permit, ThreadGate};

@@ -42,6 +42,26 @@ impl LocalNode for Alone {
         Some(0)
     }
 
+    fn logged_shared(&self) -> Shared {
+        Shared::default()
+    }
+
+    fn library_contact(&self, _: Now) -> Option<dstore_gateway::LibraryContact> {
+        Some(dstore_gateway::LibraryContact::Leads { certain_until: Time::FAR_FUTURE, until: Time::FAR_FUTURE })
+    }
+
+    fn has_library_entry(&self, _: dstore_storage::LogIndex) -> bool {
+        true
+    }
+
+    fn users_witness(&self, _: Now, _: usize) -> Option<dstore_gateway::Witness> {
+        None
+    }
+
+    fn vouch_for_users(&self, _: Now, _: RangeId) -> Option<u64> {
+        Some(0)
+    }
+
     fn replication(&self, _: RangeId) -> Replication {
         Replication { matched: Some(Vec::new()), ..Replication::default() }
     }

@@ -56,6 +56,7 @@ mod output;
 mod ranges;
 mod status;
 mod transactions;
+mod users;
 
 pub use backup_pieces::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};

@@ -130,7 +130,7 @@ pub(crate) fn unborn(data: &dyn Reader, log: &dyn Log) -> Result<BTreeMap<RangeI
 }
 
 /// Visits the entries with effects behind `applied`. Skips those that this version cannot decode: applying them will report the error.
-fn visit_logged(
+pub(crate) fn visit_logged(
     log: &dyn Log,
     range: RangeId,
     applied: LogIndex,

@@ -68,6 +68,7 @@ pub use replica::RangeCounts;
 pub use replica::applied::Applied;
 pub use replica::boundary::{ops as boundary_ops, retirement};
 pub use replica::commits::Uncommitted;
+pub use replica::contact::Contact;
 pub use replica::date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use replica::departure::{Marker, departed_at};
 pub use replica::leases::Leases;

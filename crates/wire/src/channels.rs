@@ -118,7 +118,7 @@ pub struct ClientsAsked {
     /// The full request.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub args: Vec<Bytes>,
-    /// If that is INFO or ROLE: the ranges to tell about.
+    /// If that is INFO, ROLE or ACL: the ranges to tell about.
     #[prost(uint64, repeated, tag = "2")]
     pub ranges: Vec<u64>,
 }
@@ -135,6 +135,17 @@ pub struct ClientsTold {
     /// Those of the ranges asked for that the node serves.
     #[prost(message, repeated, tag = "3")]
     pub ranges: Vec<RangeTold>,
+    /// The answer to ACL. Older nodes fill `ranges` instead.
+    #[prost(message, optional, tag = "15")]
+    pub users: Option<UsersTold>,
+}
+
+/// What the leader of a range knows of the cluster's users.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct UsersTold {
+    /// How often they were changed; none if the node cannot prove that it knows the latest change.
+    #[prost(uint64, optional, tag = "1")]
+    pub changes: Option<u64>,
 }
 
 /// Figures of a range, from its leader.

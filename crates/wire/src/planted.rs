@@ -131,6 +131,8 @@ planted_bugs! {
     KeepCopies,
     /// A connection changes the path of its messages without waiting for the earlier ones.
     SkipFences,
+    /// A node admits clients by the users that its data has, without asking whether they are the latest.
+    TrustStoredUsers,
     /// Blocked clients time out early.
     EndWaitsEarly,
     /// The members of large collections are not written.

@@ -63,7 +63,7 @@ pub enum LogIn {
     Wait(Duration),
     /// Name or password is wrong.
     Refused,
-    /// This node does not know the users yet.
+    /// No leader has confirmed this node's users.
     TooEarly,
     /// The user.
     Granted(Viewer),

@@ -6,35 +6,43 @@
 //!
 //! The range stores the users, so all nodes have them. A change is confirmed when it is in force on every connected node, or after a second if
 //! one is stalled. Until then the client's later requests wait, since its own rights may have changed.
+//!
+//! A node admits clients only by users that are known to be the latest: `currency` finds that out, and `admission` has the rules until then.
 
 mod acl_log;
+mod admission;
 mod audit;
 mod backoff;
 mod change;
 mod console;
+mod currency;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_acl::{PasswordHash, User, Users, categories, dry_run, password};
+use dstore_kv::Shared;
 use dstore_raft::Time;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, help, resolve, wrong_subcommand};
-use dstore_rpc::Entropy;
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, help, wrong_subcommand};
+use dstore_rpc::{Entropy, Status};
 use dstore_wire::channels::{HEARD, Heard};
 use dstore_wire::{Now, SessionId};
 
 use self::acl_log::AclLog;
 pub(crate) use self::acl_log::Refusal;
+pub(crate) use self::admission::{CANNOT_LOG_IN, Gate, Unwelcome};
 pub(crate) use self::audit::{audit, redacted, text_of};
 use self::backoff::Backoff;
 pub(crate) use self::change::{password_change, settings_change, unpack_change, user_change};
 pub use self::console::{Attempt, LogIn, Viewer};
+use self::currency::Currency;
+pub(crate) use self::currency::USERS_QUESTION;
 use crate::env::{Env, ServerInfo};
 use crate::output::Outbox;
 use crate::pubsub::{PubSub, TopicKind};
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::session::{Blocked, ClientAddress, Session, Sessions};
+use crate::session::{ClientAddress, Login, Session, Sessions};
 use crate::settings::{Config, Settings};
 
 /// The answer to a client that protected mode keeps out.
@@ -48,10 +56,19 @@ pub(crate) struct Auth {
     default: Arc<User>,
     /// This node's own password, which counts for `default` until the cluster stores that user.
     initial_password: Option<PasswordHash>,
-    /// How often users were changed, as of these. None until this node has replayed its log or has joined.
+    /// How often users were changed, as of the applied state. It never falls. None until a node that joins has users.
     version: Option<u64>,
-    /// Until then, requests wait if the users are not known. Afterwards they are refused.
-    grace_until: Time,
+    /// Set while `users` are those at the end of the log instead, before the first confirmation.
+    logged_version: Option<u64>,
+    /// The version that was last known to be the latest; none since the start.
+    confirmed_version: Option<u64>,
+    currency: Currency,
+    /// Whether there may be provisional sessions.
+    has_provisional: bool,
+    /// Since when the requests of sessions have waited for the users to be confirmed.
+    waiting: BTreeMap<SessionId, Time>,
+    /// Sessions that seemed to need no password but do, and by when they must give it.
+    strangers: BTreeMap<SessionId, Time>,
     /// The version on each connected node.
     peer_versions: BTreeMap<u64, u64>,
     /// Replies to changes of users, each with the version that must be in force first.
@@ -67,7 +84,7 @@ pub(crate) struct Auth {
 }
 
 impl Auth {
-    pub(crate) fn new(info: &ServerInfo, grace_until: Time) -> Auth {
+    pub(crate) fn new(info: &ServerInfo, now: Time) -> Auth {
         let initial_password = info.password.as_deref().map(PasswordHash::of);
         let (mut users, default) = (Users::default(), Arc::new(User::default_user(initial_password)));
         users.insert(default.clone());
@@ -76,7 +93,12 @@ impl Auth {
             default,
             initial_password,
             version: None,
-            grace_until,
+            logged_version: None,
+            confirmed_version: None,
+            currency: Currency::new(now),
+            has_provisional: false,
+            waiting: BTreeMap::new(),
+            strangers: BTreeMap::new(),
             peer_versions: BTreeMap::new(),
             unconfirmed: BTreeMap::new(),
             is_protected: false,
@@ -89,6 +111,11 @@ impl Auth {
 
     pub(crate) fn version(&self) -> Option<u64> {
         self.version
+    }
+
+    /// The version of the users by which admitted clients may go on; none if there are no such users.
+    pub(crate) fn usable_version(&self) -> Option<u64> {
+        self.version.filter(|_| self.confirmed_version.is_some() && !self.is_outdated())
     }
 
     pub(crate) fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
@@ -113,31 +140,22 @@ impl Auth {
         sessions: &mut Sessions,
         pubsub: &PubSub,
     ) -> Vec<SessionId> {
-        let is_first = std::mem::replace(&mut self.version, env.node.user_changes()).is_none();
-        let (shared, info) = (env.node.shared(), settings.info());
-        self.users = Users::clone(&shared.users);
-        let stored = self.users.get(b"default").cloned();
-        self.default = stored.clone().unwrap_or_else(|| Arc::new(User::default_user(self.initial_password)));
-        self.users.insert(self.default.clone());
-        // ACL SETUSER with `nopass` alone is an operator's decision to let everybody in.
-        self.is_protected = self.default.is_open()
-            && shared.protected_mode.unwrap_or(info.protected_mode && shared.has_removed_password);
-        let (default, mut expelled) = (&self.default, Vec::new());
-        if is_first && info.password.as_ref().is_some_and(|password| !default.accepts(password)) {
-            tracing::warn!(
-                "the cluster has its own user `default`: the password in this node's settings has no effect"
-            );
+        self.version = env.node.user_changes();
+        if self.version < self.logged_version {
+            return Vec::new();
         }
+        self.take_users(&env.node.shared(), settings);
+        let mut expelled = Vec::new();
         for session in sessions.iter_mut() {
-            if (is_first || !session.is_authenticated()) && self.denies(&session.client.address, settings) {
+            if session.login.is_provisional {
+                self.judge_again(env.now.mono, session);
+                continue;
+            }
+            if !session.is_authenticated() && self.denies(&session.client.address, settings) {
                 expelled.push(session.id());
                 continue;
             }
-            if is_first {
-                // Until now, the password of this node counted.
-                session.set_user(default, default.is_open() || session.is_authenticated() && stored.is_none());
-                continue;
-            }
+            let default = &self.default;
             let may_stay = self.users.get(session.user().name()).is_some_and(|user| {
                 if Arc::ptr_eq(user, session.user()) {
                     return true;
@@ -154,21 +172,47 @@ impl Auth {
                 false => expelled.push(session.id()),
             }
         }
-        for id in sessions.select(|session| session.blocked() == Some(&Blocked::UsersUnknown)) {
-            sessions.block(id, Blocked::UsersUnknown, env.now.mono);
-        }
         expelled
+    }
+
+    fn take_users(&mut self, shared: &Shared, settings: &Settings) {
+        self.users = Users::clone(&shared.users);
+        let stored = self.users.get(b"default").cloned();
+        self.default = stored.unwrap_or_else(|| Arc::new(User::default_user(self.initial_password)));
+        self.users.insert(self.default.clone());
+        // ACL SETUSER with `nopass` alone is an operator's decision to let everybody in.
+        self.is_protected = self.default.is_open()
+            && shared.protected_mode.unwrap_or(settings.info().protected_mode && shared.has_removed_password);
+    }
+
+    /// Finds out whether the users are the latest. When a doubt ends, returns the sessions that must end with it.
+    pub(crate) fn review(
+        &mut self,
+        env: Env<'_>,
+        settings: &Settings,
+        sessions: &mut Sessions,
+        out: &mut Outbox,
+    ) -> Option<Unwelcome> {
+        let suspect_since = self.currency.review(env, self.version?, out);
+        if !self.currency.is_current(env.now.mono) {
+            return None;
+        }
+        let before = std::mem::replace(&mut self.confirmed_version, self.version);
+        let suspect_since = suspect_since.filter(|_| before != self.version);
+        let must_settle = self.has_provisional || suspect_since.is_some() || self.logged_version.is_some();
+        let unwelcome = must_settle.then(|| self.settle(env, settings, sessions, suspect_since));
+        let own_password = settings.info().password.as_ref().filter(|_| before.is_none());
+        if own_password.is_some_and(|password| !self.default.accepts(password)) {
+            tracing::warn!(
+                "the cluster has its own user `default`: the password in this node's settings has no effect"
+            );
+        }
+        unwelcome
     }
 
     /// Whether protected mode keeps a client out.
     pub(crate) fn denies(&self, address: &ClientAddress, settings: &Settings) -> bool {
         self.is_protected && address.socket().is_none() && !settings.trusts(&address.remote, &address.local)
-    }
-
-    /// Until when a request waits because the users are not known.
-    pub(crate) fn waits_for_users(&self, now: Time, args: &[Bytes]) -> Option<Time> {
-        let waits = self.version.is_none() && now < self.grace_until && !resolve(args).is_ok_and(needs_no_users);
-        waits.then_some(self.grace_until)
     }
 
     /// Checks that a client is logged in, if the command needs it. True if its rights must be checked too.
@@ -177,14 +221,9 @@ impl Auth {
         if !session.is_authenticated() {
             return if is_public { Ok(false) } else { fail(NO_AUTH) };
         }
-        if self.version.is_some() {
-            return Ok(!session.user().is_unrestricted());
-        }
-        // EXEC checks the commands of a transaction, so they may be queued meanwhile.
-        if is_public || needs_no_users(spec) || (session.transaction.is_open() && spec.id != CommandId::Exec) {
-            return Ok(false);
-        }
-        fail("NOQUORUM not executed: this node does not know the cluster's users yet")
+        // EXEC checks the commands of a transaction, by users that are confirmed.
+        let is_checked_later = session.login.is_provisional && session.transaction.is_open();
+        Ok(!session.user().is_unrestricted() && !is_checked_later)
     }
 
     /// Until when a request with a password waits, because of wrong ones from the same address. It waits once.
@@ -197,8 +236,25 @@ impl Auth {
         Some(now + pause)
     }
 
+    /// Makes a session this user. False if name or password is wrong.
+    ///
+    /// # Errors
+    ///
+    /// The users are in doubt, so the password can be neither accepted nor refused.
+    pub(crate) fn log_in(&mut self, now: Time, session: &mut Session, name: &[u8], password: &[u8]) -> OrError<bool> {
+        if self.is_in_doubt(now) {
+            self.log_in_provisionally(now, session, name, password);
+            return fail(CANNOT_LOG_IN);
+        }
+        let Some(user) = self.verify(now, &session.client.address.remote, name, password) else { return Ok(false) };
+        session.set_user(&user, true);
+        let credentials = Some((user.name().clone(), PasswordHash::of(password)));
+        session.login = Login { at: now, credentials, is_provisional: false };
+        Ok(true)
+    }
+
     /// The user, if this is its password. A wrong one counts against the address.
-    pub(crate) fn verify(&mut self, now: Time, address: &str, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
+    fn verify(&mut self, now: Time, address: &str, name: &[u8], password: &[u8]) -> Option<Arc<User>> {
         let user = self.users.get(name).filter(|user| user.accepts(password)).cloned();
         if user.is_none() {
             self.backoff.note(now, address);
@@ -207,7 +263,7 @@ impl Auth {
     }
 
     pub(crate) fn log_in_to_console(&mut self, now: Time, attempt: &Attempt) -> LogIn {
-        if self.version.is_none() {
+        if self.is_in_doubt(now) {
             return LogIn::TooEarly;
         }
         let pause = self.backoff.pause(now, &attempt.address);
@@ -274,11 +330,13 @@ impl Auth {
     }
 
     /// The connection to a node is up or down.
-    pub(crate) fn handle_link(&mut self, node: u64, is_up: bool, out: &mut Outbox) {
+    pub(crate) fn handle_link(&mut self, now: Time, node: u64, is_up: bool, out: &mut Outbox) {
         self.peer_versions.remove(&node);
         if is_up {
             self.peer_versions.insert(node, 0);
             self.send_version(node, out);
+        } else {
+            self.currency.handle_link_down(now, node);
         }
     }
 
@@ -286,23 +344,35 @@ impl Auth {
         out.send(node, HEARD.number, &Heard { user_changes: self.version.unwrap_or(0), ..Heard::default() });
     }
 
-    pub(crate) fn handle_version(&mut self, node: u64, version: u64) {
+    pub(crate) fn handle_version(&mut self, now: Time, node: u64, version: u64) {
         self.peer_versions.entry(node).and_modify(|known| *known = version.max(*known));
+        if self.version.is_some_and(|own| own < version) {
+            self.currency.handle_rumor(now, version);
+        }
+    }
+
+    /// Whether this call asks a leader about the users.
+    pub(crate) fn awaits(&self, token: u64) -> bool {
+        self.currency.awaits(token)
+    }
+
+    /// That call has ended.
+    pub(crate) fn handle_reply(&mut self, result: Result<Bytes, Status>) {
+        self.currency.handle_reply(result);
+    }
+
+    #[cfg(feature = "planted")]
+    pub(crate) fn plant(&mut self, bug: dstore_wire::Planted) {
+        self.currency.planted = Some(bug);
     }
 
     /// A session is gone.
     pub(crate) fn remove(&mut self, id: SessionId) {
         self.unconfirmed.remove(&id);
         self.delayed.remove(&id);
+        self.waiting.remove(&id);
+        self.strangers.remove(&id);
     }
-}
-
-/// Whether a command is answered before the users are known: it shows how the node is, or only prepares others.
-fn needs_no_users(spec: &CommandSpec) -> bool {
-    matches!(
-        spec.id,
-        CommandId::Info | CommandId::Ping | CommandId::Quit | CommandId::Multi | CommandId::Select | CommandId::Unwatch
-    )
 }
 
 /// Whether a command contains a password.

@@ -47,18 +47,18 @@ pub(crate) fn authenticate(
     is_replica: bool,
 ) -> (OrError, Option<Refusal>) {
     let (args, default, mut refusal) = (&command.args[..], auth.default_user().clone(), None);
+    let needs_no_password = default.takes_any_password() && !auth.is_in_doubt(now);
     let mut log_in = |session: &mut Session, name: &Bytes, given: &Bytes| {
-        let Some(user) = auth.verify(now, &session.client.address.remote, name, given) else {
+        if !auth.log_in(now, session, name, given)? {
             let context = if session.transaction.is_open() { "multi" } else { "toplevel" };
             refusal = Some(Refusal { reason: "auth", context, object: args[0].clone(), user: name.clone() });
             return fail(WRONG_PASSWORD);
-        };
-        session.set_user(&user, true);
+        }
         Ok(Reply::OK)
     };
     let reply = match args {
         _ if command.spec.id == CommandId::Hello => hello(session, args, is_replica, log_in),
-        [_, _] if default.takes_any_password() => fail(
+        [_, _] if needs_no_password => fail(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
         ),

@@ -6,12 +6,13 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply, answer_command, help, resolve, wrong_subcommand};
 use dstore_rpc::Status;
-use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold};
+use dstore_storage::RangeId;
+use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold, UsersTold};
 use dstore_wire::{Command, SessionId, Work, publishes};
 use prost::Message as _;
 
 use super::Gateway;
-use crate::auth::{audit, script_user, text_of, user_change};
+use crate::auth::{USERS_QUESTION, audit, script_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, is_for_all_nodes};
 use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
@@ -146,6 +147,7 @@ impl Gateway {
             }
             CommandId::Reset => {
                 session.reset(self.auth.default_user());
+                self.auth.begin_session(env.now.mono, session);
                 self.router.order_by_key(id, false);
                 self.stop_messages(id);
                 Reply::Simple("RESET")
@@ -292,13 +294,19 @@ impl Gateway {
         Ok(told)
     }
 
-    /// Runs a command about all clients for another node's client, or tells it figures of ranges.
+    /// Runs a command about all clients for another node's client, or tells it about the users, or figures of ranges.
     ///
     /// # Errors
     ///
     /// The call makes no sense.
     pub fn clients_asked(&mut self, env: Env<'_>, body: Bytes) -> Result<Bytes, Status> {
         let ClientsAsked { args, ranges } = CLIENTS.decode_request(body)?;
+        if args == [USERS_QUESTION] {
+            let changes = ranges.first().and_then(|range| env.node.vouch_for_users(env.now, RangeId(*range)));
+            return Ok(ClientsTold { users: Some(UsersTold { changes }), ..ClientsTold::default() }
+                .encode_to_vec()
+                .into());
+        }
         if args.len() < 2 {
             let ranges = env.node.figures(env.now, &ranges, args == ["INFO"]);
             return Ok(ClientsTold { ranges, ..ClientsTold::default() }.encode_to_vec().into());

@@ -23,7 +23,7 @@ use dstore_wire::overview::Overview;
 use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, client_of};
 use prost::Message as _;
 
-use crate::auth::{Attempt, Auth, DENIED, LogIn, Viewer};
+use crate::auth::{Attempt, Auth, DENIED, LogIn, Unwelcome, Viewer};
 use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
 use crate::commands::leaders::Leaders;
@@ -36,7 +36,7 @@ use crate::output::{Outbox, Output};
 use crate::permits::Permits;
 use crate::pubsub::PubSub;
 use crate::router::{Route, Router};
-use crate::session::{ClientAddress, Session, Sessions};
+use crate::session::{Blocked, ClientAddress, Session, Sessions};
 use crate::settings::Settings;
 use crate::stats::Stats;
 use crate::tracking::Tracking;
@@ -86,7 +86,7 @@ impl Gateway {
             router: Router::new(identity, &limits, spans),
             pubsub: PubSub::default(),
             tracking: Tracking::default(),
-            auth: Auth::new(&facts, now.mono + limits.request_timeout),
+            auth: Auth::new(&facts, now.mono),
             permits: Permits::default(),
             stats: Stats::default(),
             monitors: Monitors::default(),
@@ -103,10 +103,12 @@ impl Gateway {
     /// A client connected.
     pub fn connect(&mut self, now: Now, address: ClientAddress) -> SessionId {
         self.stats.count_connection();
-        let is_denied = self.auth.denies(&address, &self.settings);
+        let is_denied = self.auth.denies(&address, &self.settings) && !self.auth.is_in_doubt(now.mono);
         let id = self.sessions.open(now, address, self.auth.default_user(), &mut self.out);
         if is_denied {
             self.refuse(id, Reply::error(DENIED));
+        } else if let Some(session) = self.sessions.get_mut(id) {
+            self.auth.begin_session(now.mono, session);
         }
         id
     }
@@ -220,6 +222,11 @@ impl Gateway {
     pub fn end_turn(&mut self, env: Env<'_>) -> bool {
         let now = env.now.mono;
         self.load_users(env);
+        for id in self.auth.take_waiting(now) {
+            if self.sessions.is_blocked_by(id, &Blocked::UsersUnknown) {
+                self.wake(env, id);
+            }
+        }
         for fetching in self.router.take_waiting_fetches() {
             let finished = self.router.fetch(now, fetching, &mut self.out);
             self.finish(env, finished);
@@ -255,6 +262,8 @@ impl Gateway {
         self.collect_from_threads();
         self.stats.sample(now);
         self.abort(self.client_view().idle(now, self.settings.config()));
+        let strangers = self.auth.take_strangers(now.mono, &self.sessions);
+        self.abort(strangers);
         self.pubsub.tick(now.mono, &mut self.out);
         self.router.send_forgets(&mut self.out);
     }
@@ -303,7 +312,7 @@ impl Gateway {
         if is_up {
             self.router.next_epoch();
         }
-        self.auth.handle_link(peer, is_up, &mut self.out);
+        self.auth.handle_link(now.mono, peer, is_up, &mut self.out);
         self.pubsub.handle_link(now.mono, peer, is_up, &mut self.out);
     }
 
@@ -321,7 +330,7 @@ impl Gateway {
         } else if method == HEARD.number {
             Heard::decode(body).map(|heard| {
                 self.pubsub.handle_heard(now, node, &heard);
-                self.auth.handle_version(node, heard.user_changes);
+                self.auth.handle_version(now, node, heard.user_changes);
             })
         } else if method == PUBLISHED.number {
             let me = self.settings.identity();
@@ -367,12 +376,20 @@ impl Gateway {
         }
     }
 
-    /// Takes in the users if they have changed, and tells the other nodes.
+    /// Takes in the users if they have changed, tells the other nodes, and finds out whether they are the latest.
     fn load_users(&mut self, env: Env<'_>) {
-        if env.node.user_changes().is_some_and(|version| Some(version) != self.auth.version()) {
+        if env.node.user_changes() > self.auth.version() {
             let expelled = self.auth.load(env, &self.settings, &mut self.sessions, &self.pubsub);
             self.abort(expelled);
             self.pubsub.linked_nodes().for_each(|node| self.auth.send_version(node, &mut self.out));
+        }
+        let unwelcome = self.auth.review(env, &self.settings, &mut self.sessions, &mut self.out);
+        let Some(Unwelcome { denied, stale }) = unwelcome else { return };
+        self.abort(stale);
+        for id in denied {
+            self.sessions.unblock(id);
+            self.sessions.get_mut(id).into_iter().for_each(Session::drop_backlog);
+            self.refuse(id, Reply::error(DENIED));
         }
     }
 
@@ -438,7 +455,7 @@ impl Gateway {
 
     /// Requests that wait for a leader.
     pub fn requests_held(&self) -> usize {
-        self.router.held_len()
+        self.router.held_len() + self.auth.waiting_len()
     }
 
     /// Number of connected clients.
@@ -471,9 +488,9 @@ impl Gateway {
         self.auth.log_in_to_console(now.mono, attempt)
     }
 
-    /// A user as it is now; none if there is no such user, or if this node does not know the users yet.
+    /// A user as it is now; none if there is no such user, or if this node's users are unconfirmed or known to be outdated.
     pub fn viewer(&self, name: &[u8]) -> Option<Viewer> {
-        self.auth.version().and(self.auth.user(name)).cloned().map(Viewer::from)
+        self.auth.usable_version().and(self.auth.user(name)).cloned().map(Viewer::from)
     }
 
     /// Fills in what a gateway knows of a node's overview.
@@ -486,5 +503,6 @@ impl Gateway {
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         (self.router.planted, self.tracking.planted) = (Some(bug), Some(bug));
         self.permits.planted = Some(bug);
+        self.auth.plant(bug);
     }
 }

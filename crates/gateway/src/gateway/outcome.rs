@@ -37,6 +37,8 @@ impl Gateway {
     pub fn handle_reply(&mut self, env: Env<'_>, token: u64, result: Result<Bytes, Status>) {
         if self.leaders.awaits(token) {
             self.leaders.handle_reply(token, result);
+        } else if self.auth.awaits(token) {
+            self.auth.handle_reply(result);
         } else if !self.queries.awaits(token) {
             let finished = self.router.handle_reply(env.now.mono, token, result, &mut self.out);
             if let Some((id, called)) = self.router.take_script_calls() {

@@ -10,7 +10,7 @@ use dstore_storage::RangeId;
 use dstore_wire::{Command, Item, Now, Request, SessionId, Work, bytes_of};
 
 use super::Gateway;
-use crate::auth::{Refusal, may_be_guessing, redacted, script_user};
+use crate::auth::{Gate, Refusal, may_be_guessing, redacted, script_user};
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 use crate::pubsub::ACK_TIMEOUT;
@@ -50,10 +50,18 @@ impl Gateway {
 
     /// Starts a request of a session that is not blocked.
     pub(super) fn start(&mut self, env: Env<'_>, id: SessionId, args: Vec<Bytes>) {
-        if self.auth.version().is_none() {
-            self.load_users(env);
-            if let Some(until) = self.auth.waits_for_users(env.now.mono, &args) {
-                return self.sessions.defer(id, args, Blocked::UsersUnknown, until, &mut self.out);
+        if self.auth.is_in_doubt(env.now.mono) {
+            match self.gate(env, id, &args) {
+                None => return,
+                Some(Gate::Open) => {}
+                Some(Gate::Wait(until)) => {
+                    return self.sessions.defer(id, args, Blocked::UsersUnknown, until, &mut self.out);
+                }
+                Some(Gate::Refuse(error)) => return self.reject(id, &args[0], Reply::error(error)),
+                Some(Gate::Close(error)) => {
+                    self.sessions.get_mut(id).into_iter().for_each(Session::drop_backlog);
+                    return self.refuse(id, Reply::error(error));
+                }
             }
         }
         let spec = match self.admit(env, id, &args) {
@@ -98,6 +106,22 @@ impl Gateway {
         }
         self.show(env.now, id, &command);
         self.submit(env, id, Work::One(command), None, expects);
+    }
+
+    /// Decides on a request while the users may be stale. None if the latest users have just ended its session.
+    #[cold]
+    fn gate(&mut self, env: Env<'_>, id: SessionId, args: &[Bytes]) -> Option<Gate> {
+        let was_closing = self.sessions.get(id)?.is_closing();
+        self.load_users(env);
+        if self.sessions.get(id)?.is_closing() && !was_closing {
+            return None;
+        }
+        Some(match resolve(args) {
+            Ok(spec) if self.auth.is_in_doubt(env.now.mono) => {
+                self.auth.gate(env, &self.settings, &mut self.sessions, id, (spec, args))
+            }
+            _ => Gate::Open,
+        })
     }
 
     /// Looks up a request's command and checks whether the client may run it.

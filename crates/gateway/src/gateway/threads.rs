@@ -19,7 +19,7 @@ impl Gateway {
     pub fn review_permits(&mut self, now: Now) {
         let logs_all = (0..THREAD_READ_US_MAX).contains(&self.settings.config().slow_log_slower_us);
         let sees_all = logs_all || !self.monitors.is_empty() || self.sessions.are_reads_paused(now.mono);
-        self.permits.set_users(self.auth.version().filter(|_| !sees_all));
+        self.permits.set_users(self.auth.usable_version().filter(|_| !sees_all));
     }
 
     /// A permit for the simple reads that follow a session's requests so far.

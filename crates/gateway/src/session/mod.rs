@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_acl::User;
+use dstore_acl::{PasswordHash, User};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply};
 use dstore_wire::messages::Administer;
@@ -53,7 +53,7 @@ pub(crate) enum Blocked {
     Fence,
     /// The next request has a password, and wrong ones have come from the same address.
     Backoff,
-    /// The node has just started and does not know the users yet.
+    /// No leader has confirmed this node's users yet: see [`crate::auth::Gate`].
     UsersUnknown,
     /// Its change of users is not in force on all nodes yet.
     UserChange,
@@ -141,6 +141,17 @@ impl Client {
     }
 }
 
+/// How a session came to be its user.
+#[derive(Debug, Default)]
+pub(crate) struct Login {
+    /// When it connected or last logged in.
+    pub(crate) at: Time,
+    /// The name and the password that it gave, if any.
+    pub(crate) credentials: Option<(Bytes, PasswordHash)>,
+    /// Whether it was judged by users that no leader has confirmed. It may then only ask for the node's status.
+    pub(crate) is_provisional: bool,
+}
+
 /// A reply that is still owed.
 #[derive(Debug)]
 enum Slot {
@@ -221,6 +232,7 @@ pub(crate) struct Session {
     id: SessionId,
     pub(crate) client: Client,
     pub(crate) transaction: Transaction,
+    pub(crate) login: Login,
     user: Arc<User>,
     /// Whether it may send commands: it has authenticated, or needs not.
     is_authenticated: bool,
@@ -249,6 +261,7 @@ impl Session {
             id,
             client,
             transaction: Transaction::default(),
+            login: Login::default(),
             user: user.clone(),
             is_authenticated: user.is_open(),
             phase: Phase::Open,
@@ -311,7 +324,16 @@ impl Session {
     pub(crate) fn is_ordinary(&self) -> bool {
         let starts =
             self.is_authenticated && self.phase == Phase::Open && self.blocked.is_none() && self.backlog.is_empty();
-        starts && !self.transaction.is_open() && self.reply_mode == ReplyMode::On && !self.client.no_touch
+        let is_admitted = !self.login.is_provisional;
+        starts
+            && is_admitted
+            && !self.transaction.is_open()
+            && self.reply_mode == ReplyMode::On
+            && !self.client.no_touch
+    }
+
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
     }
 
     pub(crate) fn replies_owed(&self) -> usize {

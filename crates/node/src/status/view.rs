@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use dstore_gateway::{ClientStats, ClusterNode, LocalNode, Replication};
+use dstore_gateway::{ClientStats, ClusterNode, LibraryContact, LocalNode, Replication, Witness};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_MESSAGES, REDIS_8, Range, RangeCounts, SYSTEM_RANGE};
@@ -19,12 +19,12 @@ use dstore_wire::placement::Reason;
 use super::ranges::{RangeState, share};
 use super::totals::Totals;
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, expires, info, transactions};
-use crate::NodeError;
 use crate::cluster::Controller;
 use crate::cluster::membership::reachable;
 use crate::host::Process;
 use crate::metadata::USER_RANGE;
 use crate::ranges::Ranges;
+use crate::{NodeError, users};
 
 /// See the [module](self). One is built for each request, so it stays small.
 pub(crate) struct NodeView<'a, E> {
@@ -74,6 +74,29 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     fn user_changes(&self) -> Option<u64> {
         let replica = self.ranges.library()?;
         (replica.applied().position.index > LogIndex(0)).then(|| replica.shared().user_changes)
+    }
+
+    fn logged_shared(&self) -> Shared {
+        users::logged(self.ranges).unwrap_or_else(|error| {
+            self.process.fail(error);
+            self.shared()
+        })
+    }
+
+    fn library_contact(&self, now: Now) -> Option<LibraryContact> {
+        users::library_contact(now.mono, self.ranges)
+    }
+
+    fn has_library_entry(&self, index: LogIndex) -> bool {
+        self.ranges.library().is_some_and(|library| library.has_caught_up(index))
+    }
+
+    fn users_witness(&self, now: Now, attempt: usize) -> Option<Witness> {
+        users::witness(now.mono, self.ranges, attempt)
+    }
+
+    fn vouch_for_users(&self, now: Now, range: RangeId) -> Option<u64> {
+        users::vouch(now.mono, self.ranges, range)
     }
 
     fn replication(&self, range: RangeId) -> Replication {

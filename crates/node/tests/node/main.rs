@@ -27,6 +27,7 @@ mod range_operations;
 mod recovery;
 mod scripts;
 mod settings;
+mod stale_users;
 mod sweeps;
 mod thread_reads;
 mod transactions;

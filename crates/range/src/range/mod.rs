@@ -1,9 +1,11 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
 //! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, `reshape.rs` splits and merges,
-//! `load.rs` what the planner asks, `lease.rs` what I/O threads get, and `control.rs` what the node asks and sets besides.
+//! `load.rs` what the planner asks, `lease.rs` what I/O threads get, `currency.rs` how current the state is, and `control.rs` what the
+//! node asks and sets besides.
 
 mod control;
+mod currency;
 mod cut;
 mod lease;
 mod load;

@@ -11,6 +11,7 @@
 pub(crate) mod applied;
 pub(crate) mod boundary;
 pub(crate) mod commits;
+pub(crate) mod contact;
 pub(crate) mod date;
 pub(crate) mod departure;
 pub(crate) mod leases;
@@ -28,9 +29,10 @@ pub(crate) mod validator;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::{Configuration, EntryKind, Message, NodeId, Raft, Restored, Role, Time};
+use dstore_raft::{Body, Configuration, EntryKind, Message, NodeId, Raft, Restored, Role, Time};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::SpanSum;
 use dstore_storage::{Engine, LogIndex, LogOp, Position, RangeId, Term};
@@ -39,6 +41,7 @@ use dstore_wire::{Now, RaftBody, messages, planted};
 use prost::Message as _;
 
 use self::commits::Commits;
+use self::contact::Contact;
 use self::date::Verdict;
 use self::leases::{Lease, Listing};
 use self::log::{RangeLog, entry_id, position, write_ops};
@@ -93,6 +96,9 @@ pub(crate) struct Replica<E> {
     commits: Commits,
     lease_reads: bool,
     pauses: PauseDetector,
+    /// The latest contact with a leader, and the silence that ends it.
+    contact: Option<Contact>,
+    election_timeout: Duration,
     /// Set if the node has I/O threads.
     listing: Option<Listing>,
     /// What the other voters' clocks show.
@@ -135,6 +141,8 @@ impl<E: Engine> Replica<E> {
             commits: Commits::default(),
             lease_reads: limits.lease_reads,
             pauses: PauseDetector::new(now),
+            contact: None,
+            election_timeout: limits.election_timeout,
             listing: None,
             verdict: Verdict::default(),
             opening: None,
@@ -278,12 +286,22 @@ impl<E: Engine> Replica<E> {
 
     /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
     pub(crate) fn handle_message(&mut self, now: Now, message: Message) {
+        let is_of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
+        let (from, term) = (message.from, message.term);
         if !self.ignores(&message)
             && self.validator.accepts(self.state.applied(), &message)
             && let Err(error) = self.raft.step(now.mono, message)
         {
             tracing::warn!("range {}: {error}", self.id());
         }
+        if is_of_leader && self.raft.leader() == Some(from) && self.raft.term() == term {
+            self.contact = Some(Contact::renewed(self.contact, now.mono, term, self.election_timeout));
+        }
+    }
+
+    /// The contact with the leader, if it lasts.
+    pub(crate) fn contact(&self, now: Time) -> Option<Contact> {
+        self.contact.filter(|contact| contact.lasts(now, self.raft.term()))
     }
 
     fn ignores(&self, message: &Message) -> bool {
@@ -346,7 +364,7 @@ impl<E: Engine> Replica<E> {
 
     pub(crate) fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
-            let is_snapshot = matches!(message.body, dstore_raft::Body::Snapshot(_));
+            let is_snapshot = matches!(message.body, Body::Snapshot(_));
             let to = message.to;
             let body = Bytes::from(RaftBody::of(self.id(), message).encode_to_vec());
             if is_snapshot {

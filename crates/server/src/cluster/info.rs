@@ -110,6 +110,11 @@ pub struct Member {
     pub leaving: bool,
 }
 
+/// Passes on the error of a login, unless the node only lacks a quorum to confirm its users. Such a node still tells its status.
+pub(super) fn unless_unconfirmed(error: anyhow::Error) -> anyhow::Result<()> {
+    if error.to_string().starts_with("LOADING") { Ok(()) } else { Err(error) }
+}
+
 impl NodeInfo {
     /// Queries the node at `address`.
     ///
@@ -118,7 +123,7 @@ impl NodeInfo {
     /// It does not answer in time, refuses the password, or is not a dstore node.
     pub fn ask(address: &str, credentials: &Credentials, timeout: Duration) -> anyhow::Result<NodeInfo> {
         let mut client = credentials.connect(address, timeout)?;
-        credentials.log_in(&mut client)?;
+        credentials.log_in(&mut client).or_else(unless_unconfirmed)?;
         let answers = client.call_text(&["INFO", "server"]).and_then(|server| {
             let raft = client.call_text(&["INFO", "raft", "placement"])?;
             let persistence = client.call_text(&["INFO", "persistence"])?;

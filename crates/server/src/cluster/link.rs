@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, bail};
 use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 
-use super::info::NodeInfo;
+use super::info::{NodeInfo, unless_unconfirmed};
 
 /// Time for a node to accept a connection, and for each answer. No request waits for a change.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -45,7 +45,9 @@ impl Link {
             // The next attempt begins with another node, also after this connection is lost.
             self.target.addresses.rotate_left(1);
             let connected = (self.target.dial)(&address, ANSWER_WITHIN);
-            match connected.and_then(|mut client| client.log_in(&self.target.login).map(|()| client)) {
+            match connected
+                .and_then(|mut client| client.log_in(&self.target.login).or_else(unless_unconfirmed).map(|()| client))
+            {
                 Ok(client) => self.client = Some(client),
                 Err(error) => failures.push(format!("{address}: {error:#}")),
             }
@@ -71,7 +73,7 @@ impl Link {
                 client.reply()
             });
             let silence = match reply {
-                Ok(Reply::Error(text)) if text.starts_with(b"NOQUORUM") => {
+                Ok(Reply::Error(text)) if text.starts_with(b"NOQUORUM") || text.starts_with(b"LOADING") => {
                     anyhow!("{}", String::from_utf8_lossy(&text))
                 }
                 Ok(Reply::Error(text)) => bail!("{}", refusal(&String::from_utf8_lossy(&text))),

@@ -40,6 +40,8 @@ const JSON: &str = "application/json";
 const NO_PASSWORD: &str = "Clients need no password here, so this page is only shown on the node's own machine. \
                            Give the user a password to look from elsewhere.";
 
+const NO_USERS: &str = "This node does not know the users yet. Try again.";
+
 /// What to do with a request.
 pub(super) enum Step {
     /// Send this.
@@ -130,6 +132,10 @@ impl Console {
     pub(super) fn show(&mut self, now: Instant, request: &Request, from: IpAddr) -> Response {
         let token = self.token(request);
         let Some((_, cluster)) = &self.cluster else { return error(503, "nothing is known yet") };
+        // `default` always exists, so it is missing only while the node's users may be stale.
+        if matches!(cluster.users.get(&b"default"[..]), Some(None)) {
+            return error(503, NO_USERS);
+        }
         let session = token.and_then(|token| self.sessions.look_up(now, token));
         let has_session = session.is_some();
         let viewer = match session {
@@ -159,7 +165,7 @@ impl Console {
             LogIn::Granted(viewer) if viewer.may_look() => viewer,
             LogIn::Granted(_) => return error(403, "This user may not look: it needs the right to run INFO."),
             LogIn::Refused => return error(403, "Name or password is wrong."),
-            LogIn::Wait(_) | LogIn::TooEarly => return error(503, "This node does not know the users yet. Try again."),
+            LogIn::Wait(_) | LogIn::TooEarly => return error(503, NO_USERS),
         };
         let Ok(token) = random::nonzero_u128() else { return error(503, "no random numbers") };
         self.sessions.begin(now, token, viewer);

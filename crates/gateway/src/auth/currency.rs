@@ -1,0 +1,202 @@
+//! [`Currency`]: whether this node's users are the cluster's latest.
+//!
+//! A node's own state cannot tell: after a crash it is that of the last flush, and the node may have missed changes. So the node
+//! asks a leader with a lease how often users were changed, and compares. It asks again only when it has a reason to doubt.
+//!
+//! ```text
+//!  start, silence of the library's leader, a peer has newer users ──> ask a leader ──> this node has as many changes ──> current
+//! ```
+//!
+//! An answer holds for [`ANSWER_HOLDS`], and beyond that while the contact with the library's leader is unbroken.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_rpc::Status;
+use dstore_storage::LogIndex;
+use dstore_wire::channels::{CLIENTS, ClientsAsked, UsersTold};
+use dstore_wire::planted;
+
+use crate::env::{Env, LibraryContact, Witness};
+use crate::output::Outbox;
+
+/// The argument by which a call about clients asks for the users. Older nodes answer it with the figures of the range.
+pub(crate) const USERS_QUESTION: &str = "ACL";
+
+/// Shorter than the time for which a change of users waits for a silent node.
+const ANSWER_HOLDS: Duration = Duration::from_millis(500);
+/// After this time without an answer, the question is repeated, perhaps to another leader.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const ASK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What this node must have for its users to be current.
+#[derive(Clone, Copy, Debug)]
+enum Need {
+    /// So many changes of users.
+    Changes(u64),
+    /// The library's log up to here. An older leader tells only that.
+    Entry(LogIndex),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Question {
+    node: u64,
+    is_library: bool,
+    asked_at: Time,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Currency {
+    /// The call in flight, with its token.
+    question: Option<(u64, Question)>,
+    answer: Option<(Question, Need)>,
+    tried_at: Time,
+    next_question: Time,
+    attempts: usize,
+    /// The most changes that a leader has vouched for.
+    vouched: u64,
+    /// The most changes that a peer has told since the users were last current.
+    rumored: u64,
+    /// The users count as current before this time, and are in doubt since then.
+    current_until: Time,
+    /// Clients that were admitted from this time on may have come in just after a change that this node has missed.
+    certain_until: Time,
+    #[cfg(feature = "planted")]
+    pub(super) planted: Option<dstore_wire::Planted>,
+}
+
+impl Currency {
+    pub(super) fn new(now: Time) -> Currency {
+        Currency { current_until: now, ..Currency::default() }
+    }
+
+    #[inline]
+    pub(super) fn is_current(&self, now: Time) -> bool {
+        now < self.current_until
+    }
+
+    /// When the doubt began, if the users are not current.
+    pub(super) fn doubted_since(&self) -> Time {
+        self.current_until
+    }
+
+    /// Whether a leader has told of more changes than these.
+    #[inline]
+    pub(super) fn has_outdated(&self, version: u64) -> bool {
+        version < self.vouched
+    }
+
+    /// Whether any node has told of more changes than these.
+    pub(super) fn has_heard_of_more(&self, version: u64) -> bool {
+        version < self.vouched.max(self.rumored)
+    }
+
+    /// Judges the users of this version, and asks a leader if they are in doubt. If they are current again after a break of
+    /// contact, returns the time from which clients may have been admitted by stale ones.
+    pub(super) fn review(&mut self, env: Env<'_>, version: u64, out: &mut Outbox) -> Option<Time> {
+        let (now, contact) = (env.now.mono, env.node.library_contact(env.now));
+        let proof = self.proof(env, contact, version).or_else(|| {
+            self.ask(env, contact, out);
+            self.proof(env, contact, version)
+        });
+        let Some((certain_until, current_until)) = proof else {
+            self.current_until = self.current_until.min(now);
+            return None;
+        };
+        let is_unbroken = matches!(contact, Some(LibraryContact::Follows { since, .. }) if since <= self.certain_until);
+        let suspect_since = (!self.is_current(now) && !is_unbroken).then_some(self.certain_until);
+        (self.certain_until, self.current_until, self.rumored) = (certain_until, current_until, 0);
+        suspect_since
+    }
+
+    /// If the users are current: until when that is certain, and until when it is assumed.
+    fn proof(&self, env: Env<'_>, contact: Option<LibraryContact>, version: u64) -> Option<(Time, Time)> {
+        if planted!(self, TrustStoredUsers) {
+            return Some((Time::FAR_FUTURE, Time::FAR_FUTURE));
+        }
+        if let Some(LibraryContact::Leads { certain_until, until }) = contact {
+            return (!self.has_outdated(version)).then_some((certain_until, until));
+        }
+        let (Question { asked_at, .. }, need) = self.answer?;
+        let is_met = match need {
+            Need::Changes(changes) => version >= changes,
+            Need::Entry(index) => env.node.has_library_entry(index),
+        };
+        let (certain_until, until) = match contact {
+            Some(LibraryContact::Follows { since, heard_at, until }) if since <= asked_at => (heard_at, until),
+            _ => (asked_at, asked_at + ANSWER_HOLDS),
+        };
+        (is_met && env.now.mono < until).then_some((certain_until, until))
+    }
+
+    fn ask(&mut self, env: Env<'_>, contact: Option<LibraryContact>, out: &mut Outbox) {
+        let now = env.now.mono;
+        // An answer that this node has yet to catch up with is not replaced at once: under load, the next would be ahead too.
+        let catches_up = self.answer.is_some_and(|(question, _)| now < question.asked_at + ANSWER_HOLDS);
+        // A leader that has just appeared is asked at once.
+        let is_new = matches!(contact, Some(LibraryContact::Follows { since, .. }) if since > self.tried_at);
+        if !is_new && (catches_up || now < self.next_question) {
+            return;
+        }
+        match env.node.users_witness(env.now, self.attempts) {
+            // The range that stores the users may have got a leader, while the call to another node hangs.
+            Some(Witness::Peer { node, is_library, .. })
+                if self.question.is_some_and(|(_, open)| !is_library || (open.is_library && open.node == node)) => {}
+            Some(Witness::Peer { node, range, is_library }) => {
+                let asked = ClientsAsked { args: vec![USERS_QUESTION.into()], ranges: vec![range.0] };
+                let token = out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN);
+                self.question = Some((token, Question { node, is_library, asked_at: now }));
+            }
+            Some(Witness::Here { user_changes }) => {
+                let question = Question { node: 0, is_library: false, asked_at: now };
+                self.take_answer(question, Need::Changes(user_changes));
+            }
+            None => {}
+        }
+        (self.tried_at, self.next_question) = (now, now + ASK_INTERVAL);
+    }
+
+    fn take_answer(&mut self, question: Question, need: Need) {
+        if let Need::Changes(changes) = need {
+            self.vouched = self.vouched.max(changes);
+        }
+        self.answer = Some((question, need));
+    }
+
+    pub(super) fn awaits(&self, token: u64) -> bool {
+        self.question.is_some_and(|(awaited, _)| awaited == token)
+    }
+
+    /// The call that this node [awaits](Self::awaits) has ended.
+    pub(super) fn handle_reply(&mut self, result: Result<Bytes, Status>) {
+        let Some((_, question)) = self.question.take() else { return };
+        let need = CLIENTS.decode_reply(result).ok().and_then(|told| match told.users {
+            Some(UsersTold { changes }) => changes.map(Need::Changes),
+            None => question.is_library.then(|| Need::Entry(LogIndex(told.ranges.first().map_or(0, |it| it.last)))),
+        });
+        match need {
+            Some(need) => self.take_answer(question, need),
+            None => self.attempts += 1,
+        }
+    }
+
+    /// A peer has more changes than this node. Only a leader's word counts, so this is just a reason to ask again.
+    pub(super) fn handle_rumor(&mut self, now: Time, changes: u64) {
+        self.rumored = self.rumored.max(changes);
+        self.doubt(now);
+    }
+
+    /// The connection to a peer is down. If that has confirmed the users, this node may miss their next change.
+    pub(super) fn handle_link_down(&mut self, now: Time, node: u64) {
+        if self.answer.is_some_and(|(question, _)| question.node == node) {
+            self.doubt(now);
+        }
+    }
+
+    fn doubt(&mut self, now: Time) {
+        (self.question, self.answer, self.next_question) = (None, None, now);
+        self.current_until = self.current_until.min(now);
+    }
+}

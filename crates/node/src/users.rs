@@ -1,0 +1,109 @@
+//! What a node knows of the cluster's users besides its applied state: who can confirm them, and what its log holds.
+//!
+//! The gateway admits clients only by users that a leader has confirmed. This module is the node's side of that.
+
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_gateway::{LibraryContact, Witness};
+use dstore_kv::{Shared, View, ViewError, Visitor};
+use dstore_raft::Time;
+use dstore_range::{LIBRARY_RANGE, NodeError, SYSTEM_RANGE};
+use dstore_storage::layout::library::{self, Table};
+use dstore_storage::{Direction, Engine, RangeId, WriteOp};
+
+use crate::metadata::{self, USER_RANGE};
+use crate::ranges::Ranges;
+
+/// This node's contact with the leader of the range that stores the users.
+pub(crate) fn library_contact(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryContact> {
+    let library = ranges.library()?;
+    if let Some(certain_until) = library.leads_until() {
+        // A follower bears a whole election timeout of silence, and so does the leader.
+        let limits = &ranges.resources().limits;
+        let until = certain_until + limits.election_timeout.saturating_sub(limits.lease);
+        return (now < until).then_some(LibraryContact::Leads { certain_until, until });
+    }
+    let contact = library.contact(now)?;
+    Some(LibraryContact::Follows { since: contact.since, heard_at: contact.heard_at, until: contact.until })
+}
+
+/// The leader to ask how often users were changed. That is the library's, if this node hears from it. Otherwise the leaders
+/// of the other ranges take turns by `attempt`, so that healthy ranges stay usable while the library has no quorum.
+pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -> Option<Witness> {
+    let (library, me) = (ranges.library()?, ranges.me());
+    if let Some((leader, _)) = library.contact(now).and(library.leader()) {
+        return Some(Witness::Peer { node: leader.0, range: library.id(), is_library: true });
+    }
+    if !ranges.is_cut() {
+        return None;
+    }
+    if let Some(user_changes) = ranges.user_ranges().find_map(|replica| vouch(now, ranges, replica.id())) {
+        return Some(Witness::Here { user_changes });
+    }
+    let others = ranges.known().copied().filter(|range| ![SYSTEM_RANGE, LIBRARY_RANGE].contains(range));
+    let led = others.filter_map(|range| Some((ranges.leader(range).filter(|leader| *leader != me)?, range)));
+    // By node, so that one silent leader of many ranges costs one attempt.
+    let mut by_leader = BTreeMap::<u64, Vec<RangeId>>::new();
+    led.for_each(|(leader, range)| by_leader.entry(leader.0).or_default().push(range));
+    let (node, its) = by_leader.iter().nth(attempt.checked_rem(by_leader.len())?)?;
+    Some(Witness::Peer { node: *node, range: its[attempt / by_leader.len() % its.len()], is_library: false })
+}
+
+/// How often users were changed, if this node's lease of the range proves that no later change is confirmed.
+pub(crate) fn vouch(now: Time, ranges: &Ranges<impl Engine>, range: RangeId) -> Option<u64> {
+    let (library, replica) = (ranges.library()?, ranges.get(range)?);
+    let has_lease = replica.leads_until().is_some_and(|until| now < until);
+    (has_lease && (range == library.id() || replica.agrees_with_library(library)))
+        .then(|| library.shared().user_changes)
+}
+
+/// The users and settings as of the end of this node's log. After a crash the data may be much older than that.
+///
+/// # Errors
+///
+/// The data or the log cannot be read.
+pub(crate) fn logged(ranges: &Ranges<impl Engine>) -> Result<Shared, NodeError> {
+    let (engine, log) = (ranges.engine(), &*ranges.resources().log);
+    let span = library::span(Table::Settings).start..library::span(Table::UserChanges).end;
+    let copy = |key: &[u8], value: &[u8]| Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+    let mut records = BTreeMap::from_iter(metadata::scan(engine, span.clone(), usize::MAX, copy)?);
+    let is_wanted = |key: &[u8]| span.start[..] <= *key && *key < span.end[..];
+    // A crash may have undone the first split. The library's log then continues that of the only range.
+    for range in [USER_RANGE, LIBRARY_RANGE].into_iter().skip(ranges.is_cut().into()) {
+        let applied = metadata::applied(engine, range)?.position.index;
+        metadata::visit_logged(log, range, applied, |_, entry| {
+            for op in entry.ops {
+                match op {
+                    WriteOp::Put { key, value } if is_wanted(&key) => drop(records.insert(key, value)),
+                    WriteOp::Delete { key } => drop(records.remove(&key)),
+                    WriteOp::Put { .. } | WriteOp::DeleteRange { .. } => {}
+                }
+            }
+        })?;
+    }
+    Ok(Shared::read(&Shared::default(), &Records(records))?)
+}
+
+/// The records of users and settings.
+struct Records(BTreeMap<Bytes, Bytes>);
+
+impl View for Records {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        Ok(self.0.get(key).cloned())
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let mut within = self.0.iter().filter(|(key, _)| span.contains(&&key[..]));
+        let _: ControlFlow<()> = match direction {
+            Direction::Forward => within.try_for_each(|(key, value)| visit(key, value)),
+            Direction::Backward => within.rev().try_for_each(|(key, value)| visit(key, value)),
+        };
+        Ok(())
+    }
+
+    fn key_count(&self, _: u8) -> Result<u64, ViewError> {
+        Ok(0)
+    }
+}

@@ -1,0 +1,39 @@
+//! What a replica can tell about how current its state is. The node judges by it whether its users may be stale.
+
+use dstore_raft::Time;
+use dstore_storage::layout::library::{self, Table};
+use dstore_storage::{Engine, LogIndex};
+
+use super::Range;
+use crate::replica::contact::Contact;
+
+impl<E: Engine> Range<E> {
+    /// If this node serves: the time until which no other node can lead. It may have passed.
+    pub fn leads_until(&self) -> Option<Time> {
+        let raft = self.replica.raft();
+        let until = self.serving().and_then(|_| raft.lease_until())?;
+        let is_alone = !raft.configuration().is_joint() && raft.configuration().voters() == [raft.id()];
+        Some(if is_alone { Time::FAR_FUTURE } else { until })
+    }
+
+    /// If this node follows: its present contact with the leader.
+    pub fn contact(&self, now: Time) -> Option<Contact> {
+        self.replica.contact(now)
+    }
+
+    /// Whether the log is applied up to this index, up to the commit index, and into the present term.
+    pub fn has_caught_up(&self, index: LogIndex) -> bool {
+        let (applied, raft) = (self.applied().position, self.replica.raft());
+        applied.index >= index.max(raft.commit()) && applied.term == raft.term()
+    }
+
+    /// Whether a replica of the library has every change of users that this range has taken part in. Such a change is a
+    /// transaction over all ranges, so each of them knows the latest one, unless it is sealed or has one in doubt.
+    pub fn agrees_with_library(&self, library: &Range<E>) -> bool {
+        let both = self.replica.state().ownership().zip(library.replica.state().ownership());
+        both.is_some_and(|(own, library)| {
+            let is_in_doubt = own.locked().has(&library::key(Table::UserChanges, b""));
+            !is_in_doubt && !own.shape().is_sealed() && own.library_version() <= library.library_version()
+        })
+    }
+}
