@@ -55,6 +55,18 @@ impl Bug {
         matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::KeepLeftStamp as u32)
     }
 
+    /// Whether it shows only if rights are revoked.
+    pub(crate) fn needs_wardens(self) -> bool {
+        self == Bug::Core(CoreBug::TrustStoredUsers)
+    }
+
+    /// Gives each range one copy, and one node a clock that is far ahead, if it shows only then.
+    pub(crate) fn choose_clock(self, temper: &mut Temper, limits: &mut dstore_node::NodeLimits) {
+        if self == Bug::Core(CoreBug::ServeByUncheckedClock) {
+            (temper.odd_clock, limits.policy.replicas) = (Some((0, crate::run::ODD_CLOCK_US)), 1);
+        }
+    }
+
     fn is_about_invalidations(self) -> bool {
         use CoreBug::{IgnoreInvalidationGap, KeepCachesAtNewLeader, NoRemoteInvalidations};
         matches!(self, Bug::Core(IgnoreInvalidationGap | KeepCachesAtNewLeader | NoRemoteInvalidations))
@@ -83,6 +95,7 @@ impl Bug {
                 | CoreBug::ForgetAtFinish
                 | CoreBug::TrustEndedHold,
             ) => &[Kind::Flush],
+            Bug::Core(CoreBug::TrustStoredUsers | CoreBug::ServeByUncheckedClock) => &[Kind::Crash, Kind::Partition],
             Bug::Core(CoreBug::ForgetPrepared) => &[Kind::HandOver, Kind::Crash],
             Bug::Core(CoreBug::DropOnStaleNews | CoreBug::IgnoreInvalidationGap) => &[Kind::Flush],
             Bug::Core(CoreBug::NoRemoteInvalidations | CoreBug::MixFetchedStates) => &[],

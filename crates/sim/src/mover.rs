@@ -96,8 +96,8 @@ impl Mover {
         *self.random.pick(&[0, 300 * MILLI, 3 * SECOND, 3 * SECOND])
     }
 
-    /// A change of the policy, if that is the next request. A far place or a single copy leaves too few voters to outvote a wrong clock.
-    pub(crate) fn policy_change(&mut self, clocks_agree: bool) -> Option<PolicyChange> {
+    /// A change of the policy, if that is the next request.
+    pub(crate) fn policy_change(&mut self) -> Option<PolicyChange> {
         let (random, mut change) = (&mut self.random, PolicyChange::default());
         if !random.permille(self.policy_permille) {
             return None;
@@ -109,10 +109,9 @@ impl Mover {
             2 => change.range_bytes_max = Some(*random.pick(&RANGE_BYTES_MAX)),
             3 => change.move_bytes_per_second = Some(*random.pick(&[0, 1 << 18, 1 << 20])),
             4 => change.leader_place = Some(label),
-            5 | 6 if self.is_frugal && clocks_agree => {
+            5 | 6 if self.is_frugal => {
                 (change.far_place, change.far_replicas) = (Some(label), Some(*random.pick(&[1, 2])));
             }
-            _ if self.is_frugal && !clocks_agree => change.replicas = Some(*random.pick(&[2, 2, 2, 3])),
             _ => change.replicas = Some(*random.pick(if self.is_frugal { &[1, 2, 2, 3] } else { &[3, 3, 4, 5] })),
         }
         Some(change)

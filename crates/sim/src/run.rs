@@ -65,7 +65,7 @@ const CLOCKS_LIE_DRIFT_PPM: i64 = 200_000;
 const CLOCKS_LIE_WALL_US: i64 = 60_000_000;
 
 /// The date error of one machine, when a majority of correct clocks can detect it.
-const ODD_CLOCK_US: i64 = 3_600_000_000;
+pub(crate) const ODD_CLOCK_US: i64 = 3_600_000_000;
 
 /// Maximum date error of a node that follows the others' clocks: the duration of a message and its answer.
 const ODD_CLOCK_ERROR_MS: u64 = 1500;
@@ -174,7 +174,8 @@ fn run_to_verdict(options: Options) -> Outcome {
     let dates_are_bounded = !clocks_lie && temper.stopped_clocks.is_none();
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
-    let mut habits = draw_habits(&options, &temper, &mut random);
+    let wardens = if dates_are_bounded { choose_wardens(&options, &mut temper) } else { 0 };
+    let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
@@ -199,13 +200,10 @@ fn run_to_verdict(options: Options) -> Outcome {
         #[cfg(feature = "planted")]
         planted: options.planted,
     };
-    if dates_are_bounded && !lives && founders >= 3 && random.one_in(3) {
-        let odd = random.below(founders as u64) as usize;
-        temper.odd_clock = Some((odd, *random.pick(&[ODD_CLOCK_US, ODD_CLOCK_US, -ODD_CLOCK_US])));
-        // After a restart, a single voter leads before it has heard another clock.
-        if settings.limits.policy.replicas == 1 {
-            settings.limits.policy.replicas = 2;
-        }
+    if dates_are_bounded && !lives && founders >= 3 {
+        temper.odd_clock = draw_odd_clock(founders, &mut random);
+        #[cfg(feature = "planted")]
+        options.planted.iter().for_each(|bug| bug.choose_clock(&mut temper, &mut settings.limits));
     }
     let faults_until = temper.faults_until;
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;
@@ -304,6 +302,25 @@ fn has_moves(options: &Options) -> bool {
     }
     // No other choice depends on the remainder by 17.
     moves.unwrap_or(cuts.or(churn).is_none() && options.seed >= CUTS_SEED_MIN && options.seed % 17 >= 12)
+}
+
+/// The machine whose date is far off, if any, and by how much.
+fn draw_odd_clock(founders: usize, random: &mut Random) -> Option<(usize, i64)> {
+    let odd = random.one_in(3).then(|| random.below(founders as u64) as usize)?;
+    Some((odd, *random.pick(&[ODD_CLOCK_US, ODD_CLOCK_US, -ODD_CLOCK_US])))
+}
+
+/// The number of clients that revoke rights during the faults, or try to get in by them. Leaves out the faults that they cannot judge.
+fn choose_wardens(options: &Options, temper: &mut Temper) -> usize {
+    let is_wanted = options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 9..=11);
+    #[cfg(feature = "planted")]
+    let is_wanted = options.planted.map_or(is_wanted, crate::planted::Bug::needs_wardens);
+    if is_wanted {
+        // A node whose link lags without a break learns of a change as late as its messages come, so no time limit would hold.
+        [Kind::Slow, Kind::Clog].into_iter().for_each(|kind| temper.weights[kind as usize] = 0);
+    }
+    // In seeds without faults, pollers log in, and expect no backoff after wrong passwords.
+    if is_wanted && !temper.is_calm() { 6 } else { 0 }
 }
 
 /// The number of I/O threads of each node.

@@ -230,6 +230,8 @@ planted_bugs! {
     KeepDroppedKeys,
     /// A founder that has dropped the first range founds it again at its next start.
     RefoundDroppedRange,
+    /// The only voter of a range serves after a start, before it has compared its clock with another.
+    ServeByUncheckedClock,
     /// Lost invalidations go unnoticed.
     IgnoreInvalidationGap,
     /// Clients keep their caches when a range that their node lacks gets another leader.

@@ -134,7 +134,7 @@ impl<E: Engine> Node<E> {
         let pool = NodePool::new(&limits, replies.clone());
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
-        let ranges = Ranges::open(now, resources, &voters, &parts.cuts)?;
+        let mut ranges = Ranges::open(now, resources, &voters, &parts.cuts)?;
         let own = NodeRecord {
             node: identity.node.0,
             incarnation: identity.incarnation.0,
@@ -149,8 +149,10 @@ impl<E: Engine> Node<E> {
         let mut outputs = Outbox::new();
         let membership = Membership::open(own, &founders, &contacts, parts.pass, &ranges, &mut outputs)?;
         let spans = [(Bytes::new(), USER_RANGE)].into();
+        let mut cluster = Controller::open(membership, voters, &ranges, &mut outputs)?;
+        cluster.health.update_verdicts(now, &mut ranges);
         Ok(Node {
-            cluster: Controller::open(membership, voters, &ranges, &mut outputs)?,
+            cluster,
             transactions: Transactions::new(ranges.resources(), parts.host.scratch()),
             answers: Answers::new(identity, &limits, replies.clone()),
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),

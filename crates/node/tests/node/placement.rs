@@ -305,3 +305,49 @@ fn a_wrong_clock_at_the_only_voter_of_a_range_expires_no_key() {
     cluster.pass(200);
     assert_eq!(ask(&mut cluster, holder, "EXISTS a"), ":1");
 }
+
+/// Gives each range one copy, and returns a key of one holder and a key of another, which expires in ten minutes.
+fn keys_of_two_holders(cluster: &mut Cluster) -> [(&'static str, u64); 2] {
+    assert_eq!(change(cluster, PolicyChange { replicas: Some(1), ..PolicyChange::default() }), "");
+    resume(cluster);
+    cluster.until("one copy is left", |cluster| RANGES.iter().all(|range| holders(cluster, *range).len() == 1));
+    assert_eq!(change(cluster, PolicyChange { is_paused: Some(true), ..PolicyChange::default() }), "");
+    cluster.pass(200);
+    let [odd, mut other] = [USER_RANGE, RangeId(4)].map(|range| holders(cluster, range)[0]);
+    if odd == other {
+        other = *cluster.machines.keys().find(|node| **node != odd).unwrap();
+        relocate(cluster, RangeId(4), odd, other);
+    }
+    assert_eq!(ask(cluster, other, "SET z 1 EX 600"), "+OK");
+    [("a", odd), ("z", other)]
+}
+
+#[test]
+fn a_sole_voter_that_starts_with_its_clock_ahead_expires_no_key_of_another_node() {
+    let two_nodes = || {
+        let mut cluster = Cluster::cut_at(&["h", "p"], &[(1, "one:1")]);
+        cluster.join(2, "two:1");
+        cluster.pass(400);
+        cluster
+    };
+    for mut cluster in [four_nodes(), two_nodes()] {
+        let [(own_key, odd), (other_key, other)] = keys_of_two_holders(&mut cluster);
+        let nodes = Vec::from_iter(cluster.machines.keys().copied());
+        // The other nodes are slow to tell it the time.
+        cluster.withholds = |_, _, method, _| method == dstore_wire::messages::REPORT.number;
+        cluster.flush_all(odd);
+        cluster.restart(odd, ["one:1", "two:1", "three:1", "four:1"][odd as usize - 1], false);
+        cluster.machine(odd).ahead = std::time::Duration::from_secs(3600);
+        nodes.iter().for_each(|node| cluster.back(*node));
+        let client = cluster.connect(odd);
+        cluster.send(odd, client, &format!("SET {own_key} 2"));
+        cluster.pass(200);
+        cluster.withholds = |_, _, _, _| false;
+        cluster.pass(300);
+        assert_eq!(cluster.take_replies(odd), ["+OK"]);
+        for line in [format!("INCR {other_key}"), format!("MSET {own_key} 3 zz 3")] {
+            assert!(!cluster.request(odd, client, &line).starts_with('-'), "{line}");
+        }
+        assert_eq!(ask(&mut cluster, other, &format!("GET {other_key}")), "$1 2", "of {} nodes", nodes.len());
+    }
+}

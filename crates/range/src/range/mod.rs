@@ -245,9 +245,10 @@ impl<E: Engine> Range<E> {
         self.replica.apply(None, &mut None)
     }
 
-    /// Creates the leader once the first entry of this node's term is applied.
+    /// Creates the leader once the first entry of this node's term is applied, and its clock is checked.
     fn maybe_serve(&mut self, now: Time) -> Result<(), NodeError> {
         if self.leader.is_none()
+            && (!self.replica.verdict().is_pending() || dstore_wire::planted!(self.replica, ServeByUncheckedClock))
             && let Some(term) = self.replica.opened_term()
         {
             self.leader = Some(Box::new(Leader::new(now, term, &self.replica, &self.executor)?));

@@ -14,11 +14,13 @@ pub struct Verdict {
     epoch_ms: (i64, i64),
     /// The epochs of the voters heard so far, while another voter has never been heard; else empty.
     heard_ms: Vec<i64>,
+    /// Whether other clocks could correct this one, but none has been heard since the start.
+    is_pending: bool,
 }
 
 impl Default for Verdict {
     fn default() -> Verdict {
-        Verdict { epoch_ms: (i64::MIN, i64::MAX), heard_ms: Vec::new() }
+        Verdict { epoch_ms: (i64::MIN, i64::MAX), heard_ms: Vec::new(), is_pending: false }
     }
 }
 
@@ -37,7 +39,17 @@ impl Verdict {
     /// Creates a verdict. `epoch_ms` bounds the epochs of more than half of the voters; `heard_ms` are the epochs of
     /// the voters heard so far, while another voter has never been heard.
     pub fn new(epoch_ms: (i64, i64), heard_ms: Vec<i64>) -> Verdict {
-        Verdict { epoch_ms, heard_ms }
+        Verdict { epoch_ms, heard_ms, is_pending: false }
+    }
+
+    /// The verdict of a node that waits for the first word on its clock.
+    pub fn pending() -> Verdict {
+        Verdict { is_pending: true, ..Verdict::default() }
+    }
+
+    /// Whether the range must not begin to serve: stamps never fall, and those from a wrong clock would spread to all ranges.
+    pub fn is_pending(&self) -> bool {
+        self.is_pending
     }
 
     /// How far this node's clock is ahead of most voters' clocks; negative if behind. 0 if it agrees or the clocks
@@ -64,7 +76,7 @@ impl Verdict {
         u64::try_from(epoch.saturating_add(monotonic_ms(now.mono))).unwrap_or(0)
     }
 
-    /// Two clocks differ and the third voter was never heard. Then the log decides: clocks before its last stamp are ruled
+    /// Two clocks differ and no third one was heard. Then the log decides: clocks before its last stamp are ruled
     /// out. Of the rest the earliest does the least harm, since stamps can still rise once the third voter is heard.
     fn most_credible(&self, now: Now, last: Stamp) -> i64 {
         let own = own_epoch_ms(now);

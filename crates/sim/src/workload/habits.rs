@@ -66,6 +66,8 @@ pub struct Habits {
     pub trimmers: usize,
     /// Number of clients that compete by the commands of Redis 8.
     pub contenders: usize,
+    /// Number of clients that revoke rights, or try to get in by them.
+    pub wardens: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// Number of transactions that all clients begin before the end of the faults.
@@ -130,6 +132,7 @@ impl Habits {
             bankers: 0,
             trimmers: 0,
             contenders: 0,
+            wardens: 0,
             pollers: Vec::new(),
             transactions_max: usize::MAX,
         }

@@ -7,6 +7,7 @@
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
+//! [`Warden`]s revoke rights, and try to get in by them.
 //! Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
@@ -31,6 +32,7 @@ mod tenures;
 mod trimmer;
 mod values;
 mod visitor;
+mod warden;
 mod watcher;
 mod worker;
 
@@ -48,5 +50,6 @@ pub use sightings::Sightings;
 pub use trimmer::{Trim, Trimmer};
 pub use values::Values;
 pub use visitor::{ClientAction, Visitor};
+pub use warden::{Ward, Warden};
 pub use watcher::{Watch, Watcher};
 pub use worker::{Work, Worker};

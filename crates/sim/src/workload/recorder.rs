@@ -22,6 +22,7 @@ pub struct Recorder {
     /// The writes and observations of watchers.
     pub sightings: Sightings,
     pub(super) polls: super::poller::Polls,
+    pub(super) revocations: super::warden::Revocations,
     pub(super) contest: super::contender::Contest,
     /// The stream of each connection.
     pub(crate) streams: BTreeMap<u64, StreamId>,

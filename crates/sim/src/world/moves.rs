@@ -60,7 +60,7 @@ impl World {
     pub(super) fn relocate(&mut self) {
         let Some(Moves { mut mover, .. }) = self.moves.take() else { return };
         let (stage, change) = if self.now < self.temper.faults_until {
-            (Stage::Asking(self.now + mover.timeout()), mover.policy_change(self.temper.odd_clock.is_none()))
+            (Stage::Asking(self.now + mover.timeout()), mover.policy_change())
         } else {
             (Stage::Resuming, Some(PolicyChange { is_paused: Some(false), ..PolicyChange::default() }))
         };

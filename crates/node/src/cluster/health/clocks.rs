@@ -16,6 +16,8 @@
 //! 1. A clock strays if the clocks of more than half of the voters are certainly more than [`BOUND_MS`] behind it, or
 //!    more than [`BOUND_MS`] ahead. So at least one voter never strays, and in a cluster of one or two no node does.
 //! 2. A node whose clock strays stamps its entries by the other clocks, and does not lead while another node can.
+//! 3. A range with fewer than three voters cannot outvote a clock, and may have a leader before any report has come. So other nodes
+//!    [judge](Clocks::verdict_for_few) for it, and it serves only after one of them was heard.
 
 use std::collections::BTreeMap;
 
@@ -115,6 +117,20 @@ impl Clocks {
         let is_silent = voters.len() > 2 && latest.len() + 1 < voters.len();
         let heard_ms = if is_silent { latest } else { Vec::new() };
         Verdict::new(epoch_ms, heard_ms)
+    }
+
+    /// The verdict for a range with fewer than three voters, by the clocks of `judges`. With `may_wait`, it is pending until one is heard.
+    pub(super) fn verdict_for_few(&self, now: Time, judges: &[NodeId], me: u64, may_wait: bool) -> Verdict {
+        let others = judges.iter().filter(|judge| judge.0 != me).filter_map(|judge| self.peers.get(&judge.0));
+        let heard_ms = Vec::from_iter(others.map(|other| other.epoch_at(now).1).filter(|epoch| *epoch < i64::MAX));
+        if heard_ms.is_empty() && may_wait {
+            Verdict::pending()
+        } else if judges.len() == 2 {
+            // Neither of two clocks strays. If they differ, the log decides, so that the later one cannot expire the other's keys.
+            Verdict::new((i64::MIN, i64::MAX), heard_ms)
+        } else {
+            self.verdict(now, judges, me)
+        }
     }
 
     /// Logs when this node's clock begins or ceases to stray. `stray_ms` is its deviation, 0 if it does not stray.

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use dstore_kv::Growth;
 use dstore_raft::{NodeId, PeerStatus, Time};
-use dstore_range::{Range, SYSTEM_RANGE};
+use dstore_range::{Range, SYSTEM_RANGE, Verdict};
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::{REPORT, Report};
@@ -45,6 +45,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 const HAND_OVER_INTERVAL: Duration = Duration::from_secs(10);
 /// A replica that lacks more entries, or has not applied them, gets no leadership for the sake of balance.
 const BALANCE_LAG_MAX: u64 = 100;
+/// How long the only voter of the system range waits for another node's clock after its start. Then it trusts its own.
+const CLOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -52,6 +54,9 @@ pub(crate) struct Health {
     disks: Disks,
     clocks: Clocks,
     balance: Balance,
+    /// When the clocks were first judged, and whether the log says that ranges wait for them.
+    started_at: Option<Time>,
+    has_told_of_wait: bool,
     next_check: Time,
     next_report: Time,
     /// When the last handover of each range began.
@@ -194,19 +199,51 @@ impl Health {
         status.peers.iter().filter(is_fit).map(|peer| peer.id).collect()
     }
 
-    /// Gives each range the verdict of its voters' clocks. Fewer than three cannot outvote a clock, so the system range's voters judge for them.
-    fn update_verdicts(&self, now: Now, ranges: &mut Ranges<impl Engine>) {
-        let (me, mut verdicts) = (ranges.me().0, BTreeMap::new());
-        let core =
-            ranges.get(SYSTEM_RANGE).filter(|_| ranges.is_cut()).map(|system| system.members().voters().to_vec());
+    /// Gives each range the verdict of its voters' clocks. Fewer than three cannot outvote a clock, so other nodes judge for them.
+    pub(crate) fn update_verdicts(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) {
+        let (me, mut verdicts, mut released) = (ranges.me().0, BTreeMap::new(), Vec::new());
+        let for_few = self.verdict_for_few(now.mono, ranges);
         for replica in ranges.iter_mut() {
             let voters = replica.members().voters();
-            let voters = core.as_deref().filter(|_| voters.len() < 3).unwrap_or(voters);
-            if !verdicts.contains_key(voters) {
-                verdicts.insert(voters.to_vec(), self.clocks.verdict(now.mono, voters, me));
-            }
-            replica.set_verdict(verdicts[voters].clone());
+            let verdict = match &for_few {
+                // The stamps of the system range reach no key.
+                Some(few) if voters.len() < 3 && !(few.is_pending() && replica.id() == SYSTEM_RANGE) => few.clone(),
+                _ => {
+                    if !verdicts.contains_key(voters) {
+                        verdicts.insert(voters.to_vec(), self.clocks.verdict(now.mono, voters, me));
+                    }
+                    verdicts[voters].clone()
+                }
+            };
+            released.extend((replica.verdict().is_pending() && !verdict.is_pending()).then_some(replica.id()));
+            replica.set_verdict(verdict);
         }
+        for range in released {
+            ranges.get_mut(range);
+        }
+    }
+
+    /// The verdict of the system range's voters, or of all nodes if those are fewer than three. None if no other node can judge.
+    fn verdict_for_few(&mut self, now: Time, ranges: &Ranges<impl Engine>) -> Option<Verdict> {
+        let waited = now.since(*self.started_at.get_or_insert(now));
+        let (me, core) = (ranges.me(), ranges.get(SYSTEM_RANGE)?.members());
+        let judges = if core.voters().len() >= 3 { core.voters().to_vec() } else { Vec::from_iter(core.members()) };
+        // With one range, a second node has no keys of its own to protect.
+        if judges.len() < if ranges.is_cut() { 2 } else { 3 } {
+            return None;
+        }
+        // A node that decides alone on the members must come up in the end, so that the others can be removed if they are lost.
+        let may_wait = core.voters() != [me] || waited < CLOCK_WAIT_MAX;
+        let verdict = self.clocks.verdict_for_few(now, &judges, me.0, may_wait);
+        let waits =
+            |replica: &Range<_>| replica.verdict().is_pending() && replica.leads() && replica.serving().is_none();
+        if verdict.is_pending() && waited >= REPORT_INTERVAL && !self.has_told_of_wait && ranges.iter().any(waits) {
+            self.has_told_of_wait = true;
+            tracing::warn!(
+                "ranges with fewer than three voters wait until this node has compared its clock with another node's"
+            );
+        }
+        Some(verdict)
     }
 
     /// A range has another leader, which needs a report. Those that change at the same moment share one.
