@@ -60,6 +60,11 @@ impl Auth {
         self.has_provisional || !self.currency.is_current(now)
     }
 
+    /// Whether the doubt dates from the start, or has lasted longer than a question to a leader takes.
+    pub(crate) fn is_unconfirmed(&self, now: Time) -> bool {
+        self.confirmed_version.is_none() || now >= self.currency.doubted_since() + STATUS_WAIT
+    }
+
     /// Whether a leader has told of a change of users that is not in force here.
     #[inline]
     pub(super) fn is_outdated(&self) -> bool {

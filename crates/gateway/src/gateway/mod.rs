@@ -483,6 +483,11 @@ impl Gateway {
         self.settings.set_tls_listener(address);
     }
 
+    /// Whether new clients are kept out, because no leader has confirmed the users.
+    pub fn are_users_unconfirmed(&self, now: Now) -> bool {
+        self.auth.is_unconfirmed(now.mono)
+    }
+
     /// Checks a password for the web console. Wrong ones count as those of clients do.
     pub fn log_in(&mut self, now: Now, attempt: &Attempt) -> LogIn {
         self.auth.log_in_to_console(now.mono, attempt)

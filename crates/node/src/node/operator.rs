@@ -170,7 +170,15 @@ impl<E: Engine> Node<E> {
         let ClientCounts { connections, commands, errors, .. } = self.gateway.counts();
         let stats = Stats { connections, commands, errors, ..status.stats };
         let (requests_held, clients) = (self.gateway.requests_held(), self.gateway.clients());
-        Ok(NodeStatus { requests_held, clients, stats, command_us: *self.gateway.command_times(), ..status })
+        let are_users_unconfirmed = self.gateway.are_users_unconfirmed(self.now);
+        Ok(NodeStatus {
+            are_users_unconfirmed,
+            requests_held,
+            clients,
+            stats,
+            command_us: *self.gateway.command_times(),
+            ..status
+        })
     }
 
     /// This node's overview, with the samples that begin after `after_s`.

@@ -40,6 +40,8 @@ pub struct NodeStatus {
     pub requests_held: usize,
     /// Whether this node is being removed and disconnects its clients.
     pub is_leaving: bool,
+    /// Whether it admits no new clients, because no leader has confirmed its users.
+    pub are_users_unconfirmed: bool,
     /// Number of connected clients.
     pub clients: usize,
     /// The cluster's keys per database, including expired keys that are not deleted yet.

@@ -203,6 +203,7 @@ impl<E: Engine> NodeView<'_, E> {
             requests_held: 0,
             clients: 0,
             is_leaving: self.cluster.membership.is_leaving(),
+            are_users_unconfirmed: false,
             keys: Totals::of(self.ranges)?.keys,
             stats,
             transactions: transactions::status(self),

@@ -112,11 +112,13 @@ fn the_console_waits_for_the_latest_users_too() {
     };
     assert_eq!(log_in(&mut cluster, "old"), LogIn::TooEarly);
     assert_eq!(cluster.machine(3).node.viewer(b"default"), None);
+    assert!(cluster.machine(3).node.status().unwrap().are_users_unconfirmed);
     reconnect(&mut cluster);
     cluster.pass(100);
     assert_eq!(log_in(&mut cluster, "old"), LogIn::Refused);
     assert!(matches!(log_in(&mut cluster, "new"), LogIn::Granted(_)));
     assert!(!cluster.machine(3).node.viewer(b"default").unwrap().is_open());
+    assert!(!cluster.machine(3).node.status().unwrap().are_users_unconfirmed);
 }
 
 #[test]

@@ -32,6 +32,8 @@ pub struct Snapshot {
     pub fatal: Option<String>,
     /// Whether it is being removed from its cluster: it disconnects its clients and stops soon.
     pub leaving: bool,
+    /// Whether it admits no new clients, because no leader has confirmed its users.
+    pub users_unconfirmed: bool,
     /// Connected clients.
     pub clients: u64,
     /// Client requests that wait for a leader.
@@ -217,6 +219,9 @@ impl Snapshot {
         if behind > BEHIND_MAX {
             return Err(format!("{behind} entries are still to be applied"));
         }
+        if self.users_unconfirmed {
+            return Err("no leader has confirmed this node's users".to_owned());
+        }
         Ok(())
     }
 }
@@ -264,6 +269,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
     let NodeStatus { stats, usage, log, cache, .. } = status;
     Snapshot {
         leaving: status.is_leaving,
+        users_unconfirmed: status.are_users_unconfirmed,
         clients: status.clients as u64,
         requests_held: status.requests_held as u64,
         connections_total: stats.connections,
@@ -349,6 +355,7 @@ pub fn sample() -> Snapshot {
         client_address: format!("10.0.0.{node}:6379"),
         connected: node != 3,
         leaving: false,
+        users_unconfirmed: false,
     };
     let mut command_us = [PowerHistogram::default(); Kind::ALL.len()];
     [20, 90, 3_000, 40_000_000].into_iter().for_each(|us| command_us[Kind::Write as usize].record(us));
@@ -405,6 +412,7 @@ mod tests {
         assert_eq!(with(|it| it.ranges[1].applied = 3999), Err("1001 entries are still to be applied".to_owned()));
         assert_eq!(with(|it| (it.ranges[1].applied, it.ranges[1].is_in_use) = (0, false)), Ok(()), "it arrives");
         assert_eq!(with(|it| it.ranges.truncate(1)), Err("there is no range of user data yet".to_owned()));
+        assert!(with(|it| it.users_unconfirmed = true).is_err_and(|why| why.contains("users")));
         assert_eq!(with(|it| it.fatal = Some("disk".to_owned())), Err("stopping: disk".to_owned()));
     }
 }
