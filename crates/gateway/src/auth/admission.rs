@@ -160,7 +160,8 @@ impl Auth {
             || self.denies(&session.client.address, settings);
         // Somebody on its machine must be able to stop the last node of a cluster.
         let address = &session.client.address;
-        let stops = spec.id == CommandId::Shutdown && settings.trusts(&address.remote, &address.local);
+        let is_trusted = address.socket().is_some() || settings.trusts(&address.remote, &address.local);
+        let stops = spec.id == CommandId::Shutdown && is_trusted;
         if only_prepares(session, spec) || ((shows_status(spec, args) || stops) && !(is_suspect && *is_provisional)) {
             return Gate::Open;
         }
