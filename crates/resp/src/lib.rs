@@ -13,6 +13,7 @@ mod encode;
 mod glob;
 mod pieces;
 mod reply;
+mod slot;
 
 pub use command::{
     Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, Group, KeyFlags, KeyPositions, Kind,
@@ -28,3 +29,4 @@ pub use encode::{ArrayEncoder, HAND_OVER_BYTES_MIN, ProtocolVersion, ReplySink, 
 pub use glob::{glob_matches, glob_matches_nocase};
 pub use pieces::PieceEncoder;
 pub use reply::Reply;
+pub use slot::{HASH_SLOTS, hash_slot};

@@ -4,27 +4,11 @@
 //! one primary. No node redirects: a client with an old map gets right answers.
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, Reply, help};
+use dstore_resp::{CommandId, HASH_SLOTS as SLOTS, Reply, hash_slot, help};
 
 use super::topology::{Endpoint, Roles, id_of, text};
 use crate::reply::{OrError, fail, one_line};
 use crate::session::Client;
-
-/// Number of hash slots in a Redis Cluster.
-const SLOTS: u16 = 16384;
-
-/// The hash slot of a key: of the part within the first braces if it is not empty, else of the whole key.
-fn slot_of(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
-        let rest = &key[open + 1..];
-        rest.iter().position(|byte| *byte == b'}').filter(|close| *close > 0).map(|close| &rest[..close])
-    });
-    // CRC16 (XMODEM).
-    let crc = tag.unwrap_or(key).iter().fold(0u16, |crc, byte| {
-        (0..8).fold(crc ^ u16::from(*byte) << 8, |crc, _| if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 })
-    });
-    crc % SLOTS
-}
 
 /// Answers a subcommand. `shard` is the cluster's id.
 pub(crate) fn answer(roles: &Roles, shard: u128, client: &Client, command: CommandId, args: &[Bytes]) -> OrError {
@@ -34,7 +18,7 @@ pub(crate) fn answer(roles: &Roles, shard: u128, client: &Client, command: Comma
         node.ok_or_else(|| Reply::error(format!("ERR Unknown node {}", one_line(&args[2]))))
     };
     Ok(match command {
-        CommandId::ClusterKeySlot => Reply::Integer(slot_of(&args[2]).into()),
+        CommandId::ClusterKeySlot => Reply::Integer(hash_slot(&args[2]).into()),
         _ if client.library.probes_for_cluster() => return fail("ERR This instance has cluster support disabled"),
         CommandId::ClusterMyId => text(id_of(roles.me)),
         CommandId::ClusterMyShardId => text(format!("{shard:040x}")),
@@ -99,18 +83,4 @@ fn info(nodes: usize) -> String {
          cluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:1\r\ncluster_current_epoch:1\r\n\
          cluster_my_epoch:1\r\n"
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::slot_of;
-
-    #[test]
-    fn keys_have_the_slots_of_a_redis_cluster() {
-        assert_eq!(slot_of(b"123456789"), 0x31c3);
-        assert_eq!(slot_of(b"foo"), 12182);
-        assert_eq!(slot_of(b"x{foo}y{bar}"), 12182);
-        assert_eq!(slot_of(b"foo{}{bar}"), 8363);
-        assert_ne!(slot_of(b"foo{}{bar}"), slot_of(b"bar"), "empty braces are no tag");
-    }
 }
