@@ -14,6 +14,7 @@
 //!       F5 | string                                    the code of a library of functions
 //!       F7 | module id | 2 | when | parts              what a module keeps beside the keys
 //!       F4 | slot | keys | keys that expire            how many a slot of a cluster has
+//!       F3 | string: job | n | (first | last) ...      Valkey: slots that were moving to the node
 //!       type | string: key | value                     see `value/mod.rs`
 //! ```
 

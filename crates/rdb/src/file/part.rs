@@ -2,6 +2,8 @@
 
 /// Lower numbers are types of values.
 pub(super) const TYPES_END: u8 = 0xF1;
+/// Only in Valkey's versions.
+pub(super) const SLOT_IMPORT: u8 = 0xF3;
 pub(super) const SLOT: u8 = 0xF4;
 pub(super) const FUNCTIONS: u8 = 0xF5;
 pub(super) const MODULE: u8 = 0xF7;

@@ -7,12 +7,16 @@ use crate::error::{ModuleName, RdbError};
 use crate::listpack::Entry;
 use crate::value::{Element, Kind, ModuleReader, StreamExtras, VALKEY_VERSION_MIN, ValueReader, is_known};
 
+/// A cluster has so many slots.
+const SLOT_RANGES_MAX: u64 = 16384;
+
 /// What a file tells. A key is followed by the elements of its value, and those by [`Event::ValueEnd`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Event<'a> {
     /// The version in the file's first bytes: 1 to 14 of Redis, 80 and 81 of Valkey.
     Version(u16),
     /// Something about the file: `redis-ver`, `ctime`, and in what a replica gets `repl-id`, `repl-offset`, `repl-stream-db`.
+    /// `slot-import` names a job that was moving slots to this node of a Valkey cluster.
     About {
         /// What it is.
         name: Entry<'a>,
@@ -243,6 +247,14 @@ impl FileReader {
             part::DATABASE => Event::Database(input.length()?),
             part::SIZES => Event::Sizes { keys: input.length()?, expiring: input.length()? },
             part::FUNCTIONS => Event::Functions(input.string()?.unpack(first_scratch)?),
+            part::SLOT_IMPORT if self.version >= VALKEY_VERSION_MIN => {
+                let (job, ranges) = (input.string()?, input.length()?);
+                if ranges > SLOT_RANGES_MAX {
+                    return Err(RdbError::Malformed("more ranges of slots than there are slots").into());
+                }
+                (0..2 * ranges).try_for_each(|_| input.length().map(drop))?;
+                Event::About { name: Entry::Bytes(b"slot-import"), value: job.unpack(first_scratch)? }
+            }
             number if number < part::TYPES_END => {
                 let value = ValueReader::new(number, self.version)?;
                 let (key, kind) = (input.string()?.unpack(first_scratch)?, value.kind());
