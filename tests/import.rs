@@ -3,8 +3,11 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was compared is printed
 
+mod claims;
+mod clusters;
 mod deadlines;
 mod files;
+mod redis_cluster;
 mod round_trip;
 mod sources;
 mod switch;

@@ -1,5 +1,6 @@
 """Compares two local servers with ordinary commands, deadlines to the millisecond: compare_exactly.py PORT PORT
 
+The first one may be any node of a Redis Cluster, which stands for all its primaries.
 Keys and fields may expire meanwhile. Those whose deadline has passed after both sides were read count as absent.
 """
 
@@ -53,13 +54,25 @@ def living(kind, deadline, value, now):
     return (kind, deadline, value) if value is not None and (deadline == -1 or deadline > now) else None
 
 
+def connect(port, database):
+    return redis.Redis(host="127.0.0.1", port=int(port), db=database, socket_timeout=120)
+
+
+def all_keys(client):
+    if isinstance(client, redis.RedisCluster):
+        return client.keys(target_nodes=client.PRIMARIES)
+    return client.keys()
+
+
 def main():
     counts = collections.Counter()
-    for database in range(2):
-        clients = [
-            redis.Redis(host="127.0.0.1", port=int(port), db=database, socket_timeout=120) for port in sys.argv[1:]
-        ]
-        keys = set().union(*(client.keys() for client in clients)) - {b"dstore:import"}
+    source, copy = sys.argv[1:]
+    if connect(source, 0).info("cluster").get("cluster_enabled"):
+        pairs = [(redis.RedisCluster(host="127.0.0.1", port=int(source), socket_timeout=120), connect(copy, 0))]
+    else:
+        pairs = [(connect(source, database), connect(copy, database)) for database in range(2)]
+    for database, clients in enumerate(pairs):
+        keys = set().union(*map(all_keys, clients)) - {b"dstore:import"}
         # The keys that expire first are compared first.
         for key in sorted(keys, key=lambda key, source=clients[0]: source.pexpiretime(key) % 2**64):
             sides = [read(client, key) for client in clients]

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use dstore_testkit::process::{run, until};
+use dstore_testkit::process::{SMALL, run, until};
 
 use super::{Import, Pair, assert_has};
 
@@ -138,4 +138,32 @@ fn a_huge_value_passes_through_in_little_memory() {
     drop(input);
     import.ends_with(Some(1));
     assert_eq!(pair.node("GET a"), "v");
+}
+
+#[test]
+fn zeros_after_a_dump_are_padding() {
+    let pair = Pair::new("padded", &[], &SMALL);
+    pair.source("SET k v EX 3600; SAVE");
+    run(Command::new("gzip").args(["--keep", &pair.file("dump.rdb")]), b"");
+    let pad = |name: &str, block: usize, end: &[u8]| {
+        let mut content = fs::read(pair.file(name)).unwrap();
+        content.resize((content.len() + 1).next_multiple_of(block), 0);
+        fs::write(pair.file("padded"), [&content, end].concat()).unwrap();
+    };
+    for (name, block) in [("dump.rdb", 1), ("dump.rdb", 512), ("dump.rdb", 1 << 20), ("dump.rdb.gz", 512)] {
+        pad(name, block, b"");
+        import(&pair, "padded", 0);
+        pair.compare();
+    }
+    pad("dump.rdb", 512, b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n");
+    assert_has(&import(&pair, "padded", 1), "damaged");
+}
+
+#[test]
+fn a_dump_of_a_valkey_that_was_getting_slots_is_loaded_with_a_warning() {
+    let pair = Pair::new("getting", &[], &SMALL);
+    let rdb = [&b"VALKEY080\xF3\x28"[..], &[b'a'; 40], b"\x01\x05\x7F\xFF\xFE\0\0\x01k\x01v\xFF\0\0\0\0\0\0\0\0"];
+    fs::write(pair.file("file"), rdb.concat()).unwrap();
+    assert_has(&import(&pair, "file", 0), "slots were moving to this node");
+    assert_eq!(pair.node("GET k"), "v");
 }

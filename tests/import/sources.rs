@@ -4,9 +4,10 @@ use std::process::Command;
 
 use dstore_testkit::client::Client;
 use dstore_testkit::ports::free_ports;
-use dstore_testkit::process::{PATIENCE, SMALL, dstore_program, run};
+use dstore_testkit::process::{PATIENCE, SMALL, dstore_program, run, start_redis_like};
+use dstore_testkit::python::valkey_server;
 
-use super::{Pair, assert_has};
+use super::{Pair, assert_has, requirements};
 
 /// Values of 1.2 MB. The stream has a pending entry whose message is deleted, and one without a consumer.
 const FILL: &str = "for i = 1, 300 do
@@ -105,5 +106,17 @@ fn a_source_that_wants_a_certificate_and_cannot_write_to_its_disk_is_imported() 
     import.wait_for("following");
     pair.wait_applied();
     import.switch();
+    pair.compare();
+}
+
+#[test]
+fn a_valkey_without_a_disk_sends_fields_that_expire() {
+    let mut pair = Pair::new("diskless", &[], &SMALL);
+    let (directory, flags) = (pair.scratch.directory("valkey"), ["--save", "", "--repl-diskless-sync-delay", "0"]);
+    pair.redis = start_redis_like(&valkey_server(&requirements()), &pair.scratch, &directory, &flags);
+    pair.source("HSET hash a 1 b 2; HEXPIRE hash 3600 FIELDS 1 a");
+    std::fs::remove_dir_all(directory).unwrap();
+    let output = pair.follow().switch();
+    assert!(!output.contains("repaired"), "{output}");
     pair.compare();
 }

@@ -4,10 +4,13 @@
 //! come into one key ([`MARK`]), and watches that key. Whatever happens, the key tells what was executed. A transaction that is still on
 //! its way through the cluster when it is repeated fails, because the key has changed by then.
 //!
+//! Each run numbers its transactions from a random start, so it never takes another import's mark for its own.
+//!
 //! ```text
 //! state #number of the transaction
 //! ```
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
@@ -15,14 +18,17 @@ use dstore_resp::Reply;
 
 use crate::client::Client;
 use crate::command::{Command, number};
-use crate::connection::{Connection, string, unexpected};
+use crate::connection::{Connection, Scan, string, unexpected};
 use crate::options::Existing;
+use crate::presence::Presence;
 use crate::report::Report;
 use crate::target::{Databases, FIRST_PATIENCE, PATIENCE, RETRY_INTERVAL, Target, is_final};
 
 /// The key in database 0 that says how far the copy has come. It is deleted at the end.
 pub const MARK: &str = "dstore:import";
 
+const OVERTAKEN: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
+    import may be missing or overwritten: run one import at a time, and begin anew";
 /// The state of a copy that cannot be continued.
 const LOADING: &str = "loading";
 /// Size at which a transaction ends, so that none holds other clients up.
@@ -35,6 +41,11 @@ pub(crate) struct Applier {
     target: Target,
     report: Report,
     client: Client,
+    /// For reads, which leave the watch of `client` alone.
+    reader: Connection,
+    presence: Presence,
+    /// The number of the last transaction.
+    count: u64,
     /// The value of [`MARK`] after the last transaction, which the connection watches.
     mark: Option<String>,
     databases: Databases,
@@ -67,12 +78,18 @@ impl Applier {
         if !client.call_text(&["INFO", "server"])?.contains("dstore_version:") {
             bail!("{} is no node of dstore: give the cluster's nodes with --connect", target.addresses.join(","));
         }
-        let limit = Connection::to_cluster(target).setting("proto-max-bulk-len")?;
+        let presence = Presence::announce(target);
+        presence.check_alone(&mut client)?;
+        let mut reader = Connection::to_cluster(target);
+        let limit = reader.setting("proto-max-bulk-len")?;
         Ok(Applier {
             target: target.clone(),
             report: report.clone(),
             mark: watch(&mut client)?,
             client,
+            reader,
+            presence,
+            count: RandomState::new().hash_one(std::process::id()),
             databases: Databases::default(),
             value_bytes_max: limit.and_then(|limit| number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
             keeps_keys: false,
@@ -114,22 +131,44 @@ impl Applier {
 
     /// Begins a copy: checks that the cluster is empty, or deletes what it has.
     pub(crate) fn begin(&mut self, existing: Existing) -> anyhow::Result<()> {
-        let databases = Connection::to_cluster(&self.target).databases()?;
-        // An import that was interrupted at its very beginning has left nothing but its mark.
-        let has_keys = databases.iter().map(|(_, keys)| keys).sum::<u64>() > u64::from(self.mark.is_some());
+        // The source may have taken minutes to prepare its data.
+        self.check_mark()?;
         match existing {
-            Existing::Keep => self.keeps_keys = has_keys,
+            Existing::Keep => self.keeps_keys = self.has_keys()?,
             Existing::Delete => {
                 self.client = self.target.connect()?;
                 self.client.call(&["FLUSHALL"])?;
-                self.mark = watch(&mut self.client)?;
+                self.mark = None;
+                ensure!(watch(&mut self.client)?.is_none(), OVERTAKEN);
             }
             Existing::Refuse => ensure!(
-                !has_keys,
+                !self.has_keys()?,
                 "the cluster has keys already: choose what happens to them with --existing delete or --existing keep"
             ),
         }
         self.apply(Vec::new(), Some(LOADING))
+    }
+
+    /// Whether the cluster has more than the mark, which an import leaves that was interrupted at its very beginning.
+    fn has_keys(&mut self) -> anyhow::Result<bool> {
+        let mut scan = Scan::of_cluster();
+        while let Some((database, names)) = scan.next(&mut self.reader)? {
+            if names.iter().any(|name| database != 0 || name != MARK) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fails if somebody else has changed the mark. Transactions check that themselves, but the keys of an RDB are written without one.
+    pub(crate) fn check_mark(&mut self) -> anyhow::Result<()> {
+        let mark = self.reader.run(0, |client| mark_in(&client.call(&["GET", MARK])?))?;
+        // A cluster that evicts may also evict the mark.
+        if mark != self.mark && (mark.is_some() || !self.reader.evicts()?) {
+            (self.owns_mark, self.is_overtaken) = (false, true);
+        }
+        ensure!(!self.is_overtaken, OVERTAKEN);
+        Ok(())
     }
 
     /// Executes a command, at the latest with the next [`Applier::flush`].
@@ -146,7 +185,17 @@ impl Applier {
     }
 
     /// Executes `commands` in one transaction, or in several if they are too large. The last one stores `state`, if there is a new one.
-    pub(crate) fn apply(&mut self, mut commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
+    pub(crate) fn apply(&mut self, commands: Vec<Command>, state: Option<&str>) -> anyhow::Result<()> {
+        self.apply_tolerating(commands, state, &|_| false)
+    }
+
+    /// Like [`Applier::apply`], but does not report a command that is executed with an error if `may_fail` says so.
+    pub(crate) fn apply_tolerating(
+        &mut self,
+        mut commands: Vec<Command>,
+        state: Option<&str>,
+        may_fail: &dyn Fn(&Command) -> bool,
+    ) -> anyhow::Result<()> {
         commands.iter().try_for_each(|command| self.databases.check(&self.target, command))?;
         // A node would close the connection.
         let limit = self.value_bytes_max;
@@ -158,7 +207,9 @@ impl Applier {
         loop {
             let invalid = match self.execute(&commands, state)? {
                 Outcome::Executed(errors) => {
-                    errors.iter().for_each(|(at, error)| self.report.refuse(&commands[*at], error));
+                    for (at, error) in errors.iter().filter(|(at, _)| !may_fail(&commands[*at])) {
+                        self.report.refuse(&commands[*at], error);
+                    }
                     return Ok(());
                 }
                 Outcome::Invalid(errors) => errors,
@@ -166,8 +217,8 @@ impl Applier {
                 Outcome::Refused(error) if commands.len() == 1 => vec![(0, error)],
                 Outcome::Refused(_) => {
                     let second_half = commands.split_off(commands.len() / 2);
-                    self.apply(commands, None)?;
-                    return self.apply(second_half, state);
+                    self.apply_tolerating(commands, None, may_fail)?;
+                    return self.apply_tolerating(second_half, state, may_fail);
                 }
             };
             invalid.iter().for_each(|(at, error)| self.report.refuse(&commands[*at], error));
@@ -177,9 +228,9 @@ impl Applier {
 
     /// Sends one transaction until its outcome is known.
     fn execute(&mut self, commands: &[Command], state: Option<&str>) -> anyhow::Result<Outcome> {
-        ensure!(!self.is_overtaken, "another import writes to the same cluster");
-        let count = self.mark.as_deref().and_then(|mark| mark.split_once(" #")?.1.parse::<u64>().ok());
-        let next = format!("{} #{}", state.or(self.state()).unwrap_or(LOADING), count.unwrap_or(0).wrapping_add(1));
+        ensure!(!self.is_overtaken, OVERTAKEN);
+        self.count = self.count.wrapping_add(1);
+        let next = format!("{} #{}", state.or(self.state()).unwrap_or(LOADING), self.count);
         let mut failed_at = None;
         let mut result = attempt(&mut self.client, commands, &next);
         loop {
@@ -197,7 +248,7 @@ impl Applier {
                 }
                 Ok((outcome, mark)) if mark != self.mark || matches!(outcome, Some(Outcome::Executed(_))) => {
                     (self.owns_mark, self.is_overtaken) = (false, true);
-                    bail!("another import writes to the same cluster: the key {MARK} has changed")
+                    bail!(OVERTAKEN)
                 }
                 Ok((Some(outcome), _)) => return Ok(outcome),
                 Ok((None, _)) => result = attempt(&mut self.client, commands, &next),
@@ -208,6 +259,7 @@ impl Applier {
                     self.report.retry(&error);
                     std::thread::sleep(RETRY_INTERVAL);
                     self.client = self.target.connect()?;
+                    self.presence = Presence::announce(&self.target);
                     result = watch(&mut self.client).map(|mark| (None, mark));
                 }
             }
@@ -216,14 +268,16 @@ impl Applier {
 
     /// Tries to delete the mark of a failed copy that cannot be continued.
     pub(crate) fn abandon(mut self) {
-        if self.owns_mark && self.state() == Some(LOADING) {
+        let is_own = |reply: Reply| mark_in(&reply).is_ok_and(|mark| mark == self.mark);
+        if self.owns_mark && self.state() == Some(LOADING) && self.client.call(&["GET", MARK]).is_ok_and(is_own) {
             let _ = self.client.call(&["DEL", MARK]);
         }
     }
 
-    /// Deletes the mark: the copy is complete.
-    pub(crate) fn finish(self) -> anyhow::Result<()> {
-        let deleted = Connection::to_cluster(&self.target).run(0, |client| client.call(&["DEL", MARK]));
+    /// Deletes the mark: the copy is complete, unless another import has come between.
+    pub(crate) fn finish(mut self) -> anyhow::Result<()> {
+        self.check_mark()?;
+        let deleted = self.reader.run(0, |client| client.call(&["DEL", MARK]));
         deleted.map(drop).context("the copy is complete, but its mark could not be deleted")
     }
 }
@@ -296,8 +350,13 @@ fn watch(client: &mut Client) -> anyhow::Result<Option<String>> {
 /// Reads the replies to WATCH and GET.
 fn watched(client: &mut Client) -> anyhow::Result<Option<String>> {
     string(&client.reply()?)?;
-    match client.reply()? {
+    mark_in(&client.reply()?)
+}
+
+/// Reads the reply to GET.
+fn mark_in(reply: &Reply) -> anyhow::Result<Option<String>> {
+    match reply {
         Reply::Null => Ok(None),
-        reply => Ok(Some(String::from_utf8_lossy(&string(&reply)?).into_owned())),
+        reply => Ok(Some(String::from_utf8_lossy(&string(reply)?).into_owned())),
     }
 }

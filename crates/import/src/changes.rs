@@ -64,6 +64,11 @@ impl Changes {
         self.offset
     }
 
+    /// The database of the next command.
+    pub(crate) fn database(&self) -> u64 {
+        self.database
+    }
+
     /// The next change. None if that takes more bytes.
     ///
     /// # Errors

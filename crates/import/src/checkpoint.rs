@@ -1,45 +1,101 @@
 //! [`Checkpoint`]: what an interrupted import needs to continue.
 //!
 //! ```text
-//! history offset database [switched] [keeps=true|false] [lost=count]
+//! history offset database [switched] [keeps=true|false] [lost=count] [more=history:offset:database,...] [moved=slots]
 //! ```
 
 use anyhow::ensure;
 
 use crate::applier::MARK;
+use crate::slots::{self, Slots};
 use crate::source::Position;
 
 /// How far a copy has come, as the mark stores it.
+#[derive(Default)]
 pub(crate) struct Checkpoint {
-    pub(crate) position: Position,
-    pub(crate) database: u64,
+    /// One for each server of the source.
+    pub(crate) cursors: Vec<Cursor>,
     /// Whether applications may have moved to the cluster. Then its keys may be newer than the source's.
     pub(crate) is_switched: bool,
     /// Whether the cluster has kept keys of its own. Marks of earlier versions do not say.
     pub(crate) keeps_keys: Option<bool>,
     /// Refused commands that a continued import cannot make up for.
     pub(crate) lost: u64,
+    pub(crate) moved: Moved,
+}
+
+/// Where the changes of one server go on.
+#[derive(Clone)]
+pub(crate) struct Cursor {
+    pub(crate) position: Position,
+    pub(crate) database: u64,
+}
+
+/// The slots of a Redis Cluster that have moved, and their text, which each transaction stores.
+#[derive(Default)]
+pub(crate) struct Moved {
+    slots: Slots,
+    text: String,
+}
+
+impl Moved {
+    pub(crate) fn slots(&self) -> &Slots {
+        &self.slots
+    }
+
+    /// `slots` has at least the present ones.
+    pub(crate) fn update(&mut self, slots: &Slots) {
+        if slots.len() != self.slots.len() {
+            *self = Moved { slots: slots.clone(), text: slots::text(slots) };
+        }
+    }
+}
+
+impl Cursor {
+    fn parse(words: &[&str]) -> Option<Cursor> {
+        let [history, offset, database] = words else { return None };
+        let position = Position { history: (*history).to_owned(), offset: offset.parse().ok()? };
+        Some(Cursor { position, database: database.parse().ok()? })
+    }
+
+    fn text(&self, between: char) -> String {
+        format!("{}{between}{}{between}{}", self.position.history, self.position.offset, self.database)
+    }
 }
 
 impl Checkpoint {
     pub(crate) fn parse(state: &str) -> Option<Checkpoint> {
         let words: Vec<&str> = state.split(' ').collect();
-        let [history, offset, database, rest @ ..] = &words[..] else { return None };
+        let (first, rest) = words.split_at_checked(3)?;
         let value = |name: &str| rest.iter().find_map(|word| word.strip_prefix(name));
+        let mut cursors = vec![Cursor::parse(first)?];
+        for more in value("more=").unwrap_or_default().split_terminator(',') {
+            cursors.push(Cursor::parse(&more.split(':').collect::<Vec<_>>())?);
+        }
+        let moved = value("moved=").unwrap_or_default();
         Some(Checkpoint {
-            position: Position { history: (*history).to_owned(), offset: offset.parse().ok()? },
-            database: database.parse().ok()?,
+            cursors,
             is_switched: rest.contains(&"switched"),
             keeps_keys: value("keeps=").map(str::parse).transpose().ok()?,
             lost: value("lost=").unwrap_or("0").parse().ok()?,
+            moved: Moved { slots: slots::parse(moved)?, text: moved.to_owned() },
         })
     }
 
     pub(crate) fn text(&self) -> String {
-        let Checkpoint { position: Position { history, offset }, database, is_switched, keeps_keys, lost } = self;
+        let Checkpoint { cursors, is_switched, keeps_keys, lost, moved } = self;
+        let first = cursors.first().map(|cursor| cursor.text(' ')).unwrap_or_default();
         let switched = if *is_switched { " switched" } else { "" };
         let keeps = keeps_keys.map(|keeps| format!(" keeps={keeps}")).unwrap_or_default();
-        format!("{history} {offset} {database}{switched}{keeps} lost={lost}")
+        let mut text = format!("{first}{switched}{keeps} lost={lost}");
+        let more = cursors.iter().skip(1).map(|cursor| cursor.text(':')).collect::<Vec<_>>().join(",");
+        for (name, value) in [(" more=", &more), (" moved=", &moved.text)] {
+            if !value.is_empty() {
+                text.push_str(name);
+                text.push_str(value);
+            }
+        }
+        text
     }
 }
 
@@ -64,6 +120,7 @@ mod tests {
             ("ab 7 3 switched", (true, None, 0)),
             ("ab 7 3 keeps=false lost=2", (false, Some(false), 2)),
             ("ab 7 3 switched keeps=true lost=0", (true, Some(true), 0)),
+            ("ab 7 3 keeps=false lost=0 more=cd:8:0,ef:9:1 moved=1-5,9", (false, Some(false), 0)),
         ] {
             let read = Checkpoint::parse(state).unwrap();
             assert_eq!((read.is_switched, read.keeps_keys, read.lost), expected);

@@ -40,7 +40,7 @@ impl Command {
 
     /// The keys that it may change. None if that can be any key.
     pub(crate) fn written_keys(&self) -> Option<Vec<Key>> {
-        if self.is(&["SWAPDB", "FLUSHDB", "FLUSHALL", "EVAL", "EVALSHA", "TRIMSLOTS"]) {
+        if self.is(&["SWAPDB", "FLUSHDB", "FLUSHALL", "EVAL", "EVALSHA", "TRIMSLOTS", "SFLUSH", "CLUSTER"]) {
             return None;
         }
         let key = |database, name: &Bytes| Key { database, name: name.clone() };

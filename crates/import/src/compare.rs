@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{Seek, Write};
 use std::ops::Range;
 
+use anyhow::Context;
 use bytes::Bytes;
 use dstore_rdb::{Event, FileReader, Kind, RdbError};
 use dstore_resp::Reply;
@@ -14,20 +15,21 @@ use dstore_resp::Reply;
 use crate::applier::MARK;
 use crate::client::Client;
 use crate::command::Key;
-use crate::connection::{Connection, integer, unexpected};
+use crate::connection::{Connection, integer, is_redirect, unexpected};
 use crate::deadlines::{real, storable};
 use crate::digest::Digest;
 use crate::pages::Pages;
+use crate::primaries::{Lookup, Primaries};
 use crate::source::Server;
 use crate::survey::{cluster_time_ms, local_time_ms, source_time_ms};
-use crate::target::{PATIENCE, Target};
+use crate::target::Target;
 
 /// Deadlines that are computed from PTTL count as equal within this time.
 const TTL_TOLERANCE_MS: u64 = 2_000;
 
 /// Connections to both sides.
 pub(crate) struct Sides {
-    pub(crate) source: Connection,
+    pub(crate) source: Primaries,
     pub(crate) cluster: Connection,
     /// Whether the source knows and allows PEXPIRETIME.
     has_exact_deadlines: bool,
@@ -49,6 +51,12 @@ pub(crate) struct Fetched {
     pub(crate) deadline_ms: Option<i64>,
 }
 
+/// The answer to the question when a key expires.
+enum Deadline {
+    Read(Option<i64>),
+    Redirected,
+}
+
 /// A key on one side.
 struct Seen {
     digest: Digest,
@@ -65,10 +73,9 @@ impl std::fmt::Display for Difference {
 
 impl Sides {
     pub(crate) fn new(server: &Server, target: &Target, string_bytes_max: usize) -> anyhow::Result<Sides> {
-        // A wrong address or password is no reason to wait.
-        server.connect()?.call(&["PING"]).map_err(|error| error.context(format!("the source {}", server.address)))?;
-        let mut source = Connection::to_source(server, PATIENCE);
-        let has_exact_deadlines = source.ask(&["PEXPIRETIME", MARK])?.is_some();
+        let mut source = Primaries::find(server)?;
+        let lacks = source.find_map(|server| Ok(server.ask(&["PEXPIRETIME", MARK])?.is_none().then_some(())))?;
+        let has_exact_deadlines = lacks.is_none();
         Ok(Sides { source, cluster: Connection::to_cluster(target), has_exact_deadlines, string_bytes_max })
     }
 
@@ -80,15 +87,18 @@ impl Sides {
         allows_postponed: bool,
     ) -> anyhow::Result<Vec<Difference>> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
-        let theirs = self.source.run(database, |client| {
-            let seen = look(client, names, is_exact, (now_ms, storable), limit)?;
-            match seen.iter().find_map(|seen| seen.refusal.as_ref()) {
+        let theirs = self.source.read(database, names, |client, lookup| {
+            let seen = look(client, lookup, is_exact, (now_ms, storable), limit)?;
+            match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
                 Some(refusal) => Err(unexpected(refusal)),
                 None => Ok(seen),
             }
         })?;
         let deadline: fn(i64) -> i64 = if allows_postponed { |ms| real(ms).unwrap_or(ms) } else { |ms| ms };
-        let mut ours = self.cluster.run(database, |client| look(client, names, true, (now_ms, deadline), limit))?;
+        let lookup = Lookup { names, is_asking: false };
+        let ours = self.cluster.run(database, |client| look(client, lookup, true, (now_ms, deadline), limit))?;
+        let mut ours: Vec<Seen> =
+            ours.into_iter().collect::<Option<_>>().context("the cluster has redirected a key")?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
         for (name, seen) in names.iter().zip(&mut ours).filter(|(_, seen)| seen.refusal.is_some()) {
             Pages::new(&mut self.cluster, &key(name)).digest(&mut seen.digest)?;
@@ -107,23 +117,40 @@ impl Sides {
         if differences_at(0).is_empty() {
             return Ok(Vec::new());
         }
-        let source_ms = self.source.run(database, source_time_ms)?;
+        // The clock of one primary must not hide a key of another.
+        let mut source_ms = i64::MAX;
+        for member in self.source.members() {
+            source_ms = source_ms.min(member.connection.run(database, source_time_ms)?);
+        }
         Ok(differences_at(source_ms.max(self.cluster.run(database, cluster_time_ms)?)))
     }
 
     /// Writes the values of the source into `file`.
     pub(crate) fn fetch(&mut self, database: u64, names: &[Bytes], mut file: &File) -> anyhow::Result<Vec<Fetched>> {
-        self.source.run(database, |client| {
-            file.rewind()?;
-            let deadlines = ask_values(client, names, self.has_exact_deadlines)?;
-            let fetch = |deadline_ms| {
+        let is_exact = self.has_exact_deadlines;
+        self.source.read(database, names, |client, lookup| {
+            let deadlines = ask_values(client, lookup, is_exact)?;
+            let fetch = |deadline: Deadline| {
                 let start = file.stream_position()?;
-                match client.reply_in_pieces(&mut |piece| Ok(file.write_all(piece)?))? {
-                    None | Some(Reply::Null) => Ok(Fetched { span: start..file.stream_position()?, deadline_ms }),
-                    Some(other) => Err(unexpected(&other)),
+                lookup.skip_to_reply(client)?;
+                let other = client.reply_in_pieces(&mut |piece| Ok(file.write_all(piece)?))?;
+                let span = start..file.stream_position()?;
+                match (other, deadline) {
+                    (Some(other), _) if is_redirect(&other) => Ok(None),
+                    (None | Some(Reply::Null), Deadline::Redirected) => Ok(None),
+                    (None | Some(Reply::Null), Deadline::Read(deadline_ms)) => Ok(Some(Fetched { span, deadline_ms })),
+                    (Some(other), _) => Err(unexpected(&other)),
                 }
             };
             deadlines.into_iter().map(fetch).collect()
+        })
+    }
+
+    /// For each key, whether the source has it.
+    pub(crate) fn exist(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Vec<bool>> {
+        self.source.read(database, names, |client, lookup| {
+            lookup.put(client, "EXISTS");
+            lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map(|count| count > 0))).collect()
         })
     }
 }
@@ -159,24 +186,32 @@ pub(crate) fn version_for(type_number: u8) -> u16 {
 }
 
 /// Asks for the deadlines and values of keys. Returns the deadlines; the replies to DUMP are still to be read.
-fn ask_values(client: &mut Client, names: &[Bytes], is_exact: bool) -> anyhow::Result<Vec<Option<i64>>> {
+fn ask_values(client: &mut Client, lookup: Lookup<'_>, is_exact: bool) -> anyhow::Result<Vec<Deadline>> {
     let (command, from_ms) = if is_exact { ("PEXPIRETIME", 0) } else { ("PTTL", source_time_ms(client)?) };
-    for command in [command, "DUMP"] {
-        names.iter().for_each(|name| client.put(&[command.as_bytes(), name]));
-    }
-    let deadline = |ms: i64| (ms >= 0).then(|| ms.saturating_add(from_ms));
-    names.iter().map(|_| integer(&client.reply()?).map(deadline)).collect()
+    lookup.put(client, command);
+    lookup.put(client, "DUMP");
+    let deadline = |ms: i64| Deadline::Read((ms >= 0).then(|| ms.saturating_add(from_ms)));
+    lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map_or(Deadline::Redirected, deadline))).collect()
 }
 
+/// The reply for the next key; none if that is redirected.
+fn next_integer(client: &mut Client, lookup: Lookup<'_>) -> anyhow::Result<Option<i64>> {
+    lookup.skip_to_reply(client)?;
+    let reply = client.reply()?;
+    if is_redirect(&reply) { Ok(None) } else { integer(&reply).map(Some) }
+}
+
+/// Reads keys on one side. None for each one that is redirected.
 fn look(
     client: &mut Client,
-    names: &[Bytes],
+    lookup: Lookup<'_>,
     is_exact: bool,
     (now_ms, deadline): (i64, fn(i64) -> i64),
     string_bytes_max: usize,
-) -> anyhow::Result<Vec<Seen>> {
+) -> anyhow::Result<Vec<Option<Seen>>> {
     let mut seen = Vec::new();
-    for deadline_ms in ask_values(client, names, is_exact)? {
+    for answer in ask_values(client, lookup, is_exact)? {
+        lookup.skip_to_reply(client)?;
         let (mut digest, mut reader, mut is_over) = (Digest::new(now_ms, deadline), None, false);
         let other = client.reply_in_pieces(&mut |piece| {
             is_over = is_over || add_piece(&mut digest, &mut reader, piece, string_bytes_max)?;
@@ -185,10 +220,13 @@ fn look(
         if other.is_none() && !is_over {
             return Err(RdbError::Cut.into());
         }
-        seen.push(Seen {
-            digest,
-            deadline_ms: deadline_ms.map(deadline),
-            refusal: other.filter(|reply| *reply != Reply::Null),
+        seen.push(match answer {
+            Deadline::Read(deadline_ms) if !other.as_ref().is_some_and(is_redirect) => Some(Seen {
+                digest,
+                deadline_ms: deadline_ms.map(deadline),
+                refusal: other.filter(|reply| *reply != Reply::Null),
+            }),
+            _ => None,
         });
     }
     Ok(seen)

@@ -13,9 +13,25 @@ use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
 
 const UNKNOWN_FORM: &str = "ERR a reply has an unknown form";
 
+/// The context of an error that says whose it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Source,
+    Cluster,
+}
+
+impl std::fmt::Display for Side {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Side::Source => "the source",
+            Side::Cluster => "the cluster",
+        })
+    }
+}
+
 /// A connection to the source or the cluster.
 pub(crate) struct Connection {
-    name: &'static str,
+    side: Side,
     open: Box<dyn Fn() -> anyhow::Result<Client> + Send>,
     patience: Duration,
     /// With its selected database. No reply is pending.
@@ -26,13 +42,13 @@ impl Connection {
     /// Commands are tried for `patience`, and at least twice.
     pub(crate) fn to_source(server: &Server, patience: Duration) -> Connection {
         let server = server.clone();
-        Connection { name: "the source", open: Box::new(move || server.connect()), patience, client: None }
+        Connection { side: Side::Source, open: Box::new(move || server.connect()), patience, client: None }
     }
 
     pub(crate) fn to_cluster(target: &Target) -> Connection {
         let target = target.clone();
         let open = Box::new(move || target.connect_within(Duration::ZERO));
-        Connection { name: "the cluster", open, patience: PATIENCE, client: None }
+        Connection { side: Side::Cluster, open, patience: PATIENCE, client: None }
     }
 
     /// Runs `dialogue` in a database, again and again until it succeeds or fails for good. It must read all its replies.
@@ -50,7 +66,7 @@ impl Connection {
                     return Ok(result);
                 }
                 Err(error) if is_permanent(&error) || failed_at.is_some_and(|at| at.elapsed() >= self.patience) => {
-                    return Err(error.context(self.name));
+                    return Err(error.context(self.side));
                 }
                 Err(_) => failed_at = failed_at.or(Some(Instant::now())),
             }
@@ -76,7 +92,8 @@ impl Connection {
             match client.reply()? {
                 Reply::Error(text) if is_final(&text) => Ok(None),
                 // A node of a Redis Cluster redirects only commands that it knows and allows.
-                Reply::Error(text) if text.starts_with(b"MOVED ") => Ok(Some(Reply::Null)),
+                reply if is_redirect(&reply) => Ok(Some(Reply::Null)),
+                Reply::Error(text) if text.starts_with(b"CLUSTERDOWN Hash slot not served") => Ok(Some(Reply::Null)),
                 reply @ Reply::Error(_) => Err(unexpected(&reply)),
                 reply => Ok(Some(reply)),
             }
@@ -94,7 +111,13 @@ impl Connection {
         Ok(reply.and_then(|reply| strings(&reply).ok()?.pop()))
     }
 
-    /// The databases that have keys, and how many.
+    /// Whether the server deletes keys by itself when it is full.
+    pub(crate) fn evicts(&mut self) -> anyhow::Result<bool> {
+        Ok(self.setting("maxmemory")?.is_some_and(|bytes| bytes != "0")
+            && self.setting("maxmemory-policy")?.is_some_and(|policy| policy != "noeviction"))
+    }
+
+    /// The databases of a source that have keys, and how many. A node's figures lag, so a cluster is scanned instead.
     pub(crate) fn databases(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
         let line = |line: &str| {
             let (database, about) = line.trim().strip_prefix("db")?.split_once(":keys=")?;
@@ -137,6 +160,11 @@ impl Scan {
 /// Whether another attempt would fail in the same way.
 pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
     error.is::<RdbError>() || error.is::<ReplyError>() || is_final(error.root_cause().to_string().as_bytes())
+}
+
+/// Whether a node of a Redis Cluster says that another one has the key.
+pub(crate) fn is_redirect(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(b"MOVED ") || text.starts_with(b"ASK "))
 }
 
 /// The error for a reply of the wrong type.

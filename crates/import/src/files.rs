@@ -9,14 +9,14 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{Cursor, Read};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::{CommandSpec, Decoded, Limits, RequestDecoder};
-use flate2::read::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 
 const BOM: &[u8] = b"\xEF\xBB\xBF";
 const GZIP: &[u8] = b"\x1F\x8B";
@@ -30,6 +30,30 @@ const PACKED: [(&[u8], &str); 5] = [
 ];
 /// A manifest has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
+
+/// So many zeros at the end of a file are looked through. With more, deadlines are postponed without need.
+const PADDING_BYTES_MAX: u64 = 64 << 10;
+
+/// Unpacks all members of a gzip file. Like gzip itself, it ignores zeros after them.
+struct Gunzip<R>(Option<GzDecoder<R>>);
+
+impl<R: BufRead> Read for Gunzip<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.0 {
+            let count = member.read(buffer)?;
+            if count > 0 || buffer.is_empty() {
+                return Ok(count);
+            }
+            let packed = member.get_mut();
+            while packed.fill_buf()?.first() == Some(&0) {
+                packed.consume(1);
+            }
+            let has_more = !packed.fill_buf()?.is_empty();
+            self.0 = self.0.take().filter(|_| has_more).map(|member| GzDecoder::new(member.into_inner()));
+        }
+        Ok(0)
+    }
+}
 
 /// An open file: an RDB, commands, or an RDB and then commands.
 pub(crate) struct Part {
@@ -66,16 +90,13 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
     if path != Path::new("-") {
         let file = File::open(path)?;
         bytes = Some(file.metadata()?).filter(|about| about.is_file()).map(|about| about.len());
-        // An RDB ends with FF and a checksum, and a command with a line break.
-        let mut end = [0; 9];
-        let is_read = bytes.is_some_and(|bytes| file.read_exact_at(&mut end, bytes.saturating_sub(9)).is_ok());
-        ends_as_rdb = is_read && end[0] == 0xFF && end[8] != b'\n';
+        ends_as_rdb = bytes.is_some_and(|bytes| has_rdb_end(&file, bytes));
         content = Box::new(file);
     }
     let mut start = read_up_to(&mut content, 9)?;
     if start.starts_with(GZIP) {
         (bytes, ends_as_rdb) = (None, false);
-        content = Box::new(MultiGzDecoder::new(Cursor::new(start).chain(content)));
+        content = Box::new(Gunzip(Some(GzDecoder::new(BufReader::new(Cursor::new(start).chain(content))))));
         start = read_up_to(&mut content, 9)?;
     }
     let start = start.strip_prefix(BOM).unwrap_or(&start).to_vec();
@@ -98,6 +119,15 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
     })
 }
 
+/// An RDB ends with FF, a checksum, and perhaps padding. A command ends with a line break.
+fn has_rdb_end(file: &File, bytes: u64) -> bool {
+    let mut end = vec![0; bytes.min(PADDING_BYTES_MAX) as usize];
+    let is_read = file.read_exact_at(&mut end, bytes.saturating_sub(PADDING_BYTES_MAX)).is_ok();
+    let Some(last) = end.iter().rposition(|byte| *byte != 0).filter(|_| is_read) else { return false };
+    // The checksum may itself end with zeros.
+    end[last] != b'\n' && (last.saturating_sub(8)..=last).any(|at| end[at] == 0xFF && at + 9 <= end.len())
+}
+
 /// What to do with a file of another kind, as the end of a sentence.
 fn remedy(path: &Path, start: &[u8]) -> String {
     let first_word = start.split(u8::is_ascii_whitespace).next().unwrap_or_default();
@@ -114,7 +144,7 @@ fn remedy(path: &Path, start: &[u8]) -> String {
     }
 }
 
-fn read_up_to(content: impl Read, bytes: u64) -> std::io::Result<Vec<u8>> {
+fn read_up_to(content: impl Read, bytes: u64) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     content.take(bytes).read_to_end(&mut start)?;
     Ok(start)
@@ -177,7 +207,7 @@ fn or_gzipped(path: PathBuf) -> PathBuf {
     if !path.exists() && packed.exists() { packed } else { path }
 }
 
-fn list(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     directory.read_dir()?.map(|entry| Ok(entry?.path())).collect()
 }
 

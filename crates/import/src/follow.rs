@@ -1,20 +1,20 @@
 //! [`Follower`]: applies the changes of a source as they come, and knows which keys they write.
 
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::time::{Duration, Instant};
 
-use crate::applier::{Applier, BATCH_BYTES};
-use crate::changes::{Change, Changes};
+use anyhow::{anyhow, ensure};
+
+use crate::applier::{Applier, BATCH_BYTES, MARK};
 use crate::checkpoint::Checkpoint;
 use crate::command::{Command, Key};
+use crate::connection::Side;
 use crate::deadlines::Deadlines;
-use crate::key_set::KeySet;
+use crate::moves::{allow_replacing, fails_if_repeated};
 use crate::progress::Following;
-use crate::snapshot::READ_BYTES;
-use crate::source::Link;
-use crate::survey::SENTINEL_CHANNEL;
-use crate::translate::translate;
+use crate::translate::{DELETES_KEPT_KEYS, translate};
+use crate::unverified::Unverified;
+use crate::upstream::Upstream;
 
 /// Commands after which a transaction ends, once the source's transaction does.
 const BATCH_COMMANDS: usize = 256;
@@ -22,79 +22,72 @@ const BATCH_COMMANDS: usize = 256;
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The cluster is close behind the source if no more than this has to be applied: then a comparison finds few differences.
 const CLOSE_BYTES: u64 = 64 << 10;
-/// A Sentinel publishes every two seconds.
-const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
+/// A primary of a Redis Cluster that owes changes and is silent for this time may have been replaced.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The keys that have to be compared: they were written, or they differed, after their last comparison.
-pub(crate) struct Unverified {
-    pub(crate) keys: KeySet,
-    /// Whether that may be any key.
-    pub(crate) is_all: bool,
-}
-
-/// A copy that has everything up to some offset.
+/// A copy that has everything up to some offset of each server.
+///
+/// After an error with [`Side::Source`], every change that was taken is applied, and the follower can go on.
 pub(crate) struct Follower<'a> {
-    link: Link,
-    changes: Changes,
+    upstreams: Vec<Upstream>,
+    /// As it was last stored.
     checkpoint: Checkpoint,
     applier: &'a mut Applier,
     deadlines: &'a Deadlines,
     applied: u64,
-    /// None until the switch begins.
-    unverified: Option<Unverified>,
+    unverified: Unverified,
     /// A command removes the keys that it writes.
     unwritten: BTreeSet<Key>,
-    sentinel_heard_at: Option<Instant>,
 }
 
 impl<'a> Follower<'a> {
-    /// Begins at a checkpoint, and stores it. `received` are bytes after it that were already read from the link.
+    /// Begins where the upstreams are, and stores that. `is_switched` says whether applications may have moved.
     pub(crate) fn new(
-        link: Link,
-        checkpoint: Checkpoint,
-        received: &[u8],
+        upstreams: Vec<Upstream>,
+        unverified: Unverified,
+        is_switched: bool,
         applier: &'a mut Applier,
         deadlines: &'a Deadlines,
     ) -> anyhow::Result<Follower<'a>> {
-        applier.apply(Vec::new(), Some(&checkpoint.text()))?;
-        let mut changes = Changes::new(checkpoint.position.offset, checkpoint.database, applier.string_bytes_max());
-        changes.feed(received);
-        Ok(Follower {
-            link,
-            changes,
-            checkpoint,
-            applier,
-            deadlines,
-            applied: 0,
-            unverified: None,
-            unwritten: BTreeSet::new(),
-            sentinel_heard_at: None,
-        })
+        let checkpoint = Checkpoint { is_switched, keeps_keys: Some(applier.keeps_keys()), ..Checkpoint::default() };
+        let mut follower =
+            Follower { upstreams, checkpoint, applier, deadlines, applied: 0, unverified, unwritten: BTreeSet::new() };
+        follower.store(Vec::new())?;
+        Ok(follower)
     }
 
     pub(crate) fn applier(&mut self) -> &mut Applier {
         self.applier
     }
 
+    pub(crate) fn unverified(&mut self) -> &mut Unverified {
+        &mut self.unverified
+    }
+
+    /// What a load needs.
+    pub(crate) fn parts(&mut self) -> (&mut Applier, &'a Deadlines, &mut Unverified) {
+        (self.applier, self.deadlines, &mut self.unverified)
+    }
+
+    /// One for each member of `Primaries`, in the same order.
+    pub(crate) fn upstreams(&mut self) -> &mut Vec<Upstream> {
+        &mut self.upstreams
+    }
+
     pub(crate) fn progress(&self) -> Following {
         Following {
             changes: self.applied,
-            bytes_behind: self.link.stream.waiting(),
+            bytes_behind: self.upstreams.iter().map(Upstream::waiting).sum(),
             refused: self.applier.report().refused().count,
         }
     }
 
     pub(crate) fn is_close(&self) -> bool {
-        self.link.stream.waiting() <= CLOSE_BYTES
-    }
-
-    /// The id of the history that is followed.
-    pub(crate) fn history(&self) -> String {
-        self.link.history()
+        self.upstreams.iter().all(|upstream| upstream.waiting() <= CLOSE_BYTES)
     }
 
     pub(crate) fn hears_sentinel(&self) -> bool {
-        self.sentinel_heard_at.is_some_and(|at| at.elapsed() < SENTINEL_SILENCE)
+        self.upstreams.iter().any(Upstream::hears_sentinel)
     }
 
     pub(crate) fn is_switched(&self) -> bool {
@@ -107,115 +100,155 @@ impl<'a> Follower<'a> {
         self.store(Vec::new())
     }
 
-    /// From now on, adds every written key to `unverified`.
-    pub(crate) fn track(&mut self, unverified: Unverified) {
-        self.unverified = Some(unverified);
-    }
-
-    pub(crate) fn unverified(&mut self) -> Option<&mut Unverified> {
-        self.unverified.as_mut()
-    }
-
     /// Applies a part of what has come. Waits for `patience` if nothing has.
     pub(crate) fn step(&mut self, patience: Duration) -> anyhow::Result<()> {
-        self.receive(patience)?;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some(change) = self.next_change()? {
-            self.applied += 1;
-            (self.checkpoint.position.offset, self.checkpoint.database) = (change.end, change.database);
-            for command in change.commands {
-                self.note_written(&command)?;
-                let command = translate(command, self.deadlines, self.applier);
-                bytes += command.as_ref().map_or(0, Command::bytes);
-                batch.extend(command);
-            }
-            if batch.len() >= BATCH_COMMANDS || bytes >= BATCH_BYTES {
-                self.execute(std::mem::take(&mut batch))?;
-                bytes = 0;
-            }
+        self.step_awaiting(0, patience)
+    }
+
+    fn step_awaiting(&mut self, awaited: usize, patience: Duration) -> anyhow::Result<()> {
+        self.applier.report().check_interrupt()?;
+        let is_idle = self.upstreams.iter().all(|upstream| upstream.waiting() == 0);
+        for (at, upstream) in self.upstreams.iter_mut().enumerate() {
+            match upstream.receive(if is_idle && at == awaited { patience } else { Duration::ZERO }) {
+                Err(error) if self.unverified.moves.is_some() => return Err(error.context(Side::Source)),
+                received => received?,
+            };
         }
-        if !batch.is_empty() {
-            self.execute(batch)?;
+        self.apply_received()
+    }
+
+    /// Applies what has come from one server so far, also if its link has ended.
+    pub(crate) fn drain(&mut self, at: usize) -> anyhow::Result<()> {
+        let mut left = self.upstreams[at].waiting();
+        self.apply_received()?;
+        while left > 0 {
+            self.applier.report().check_interrupt()?;
+            left = left.saturating_sub(self.upstreams[at].receive(Duration::ZERO)?);
+            self.apply_received()?;
         }
-        self.link.applied(self.changes.offset());
         Ok(())
     }
 
-    /// Applies everything up to `offset`. Returns those of `keys` that were not written on the way.
-    pub(crate) fn catch_up(&mut self, offset: u64, keys: BTreeSet<Key>) -> anyhow::Result<BTreeSet<Key>> {
+    fn apply_received(&mut self) -> anyhow::Result<()> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for at in 0..self.upstreams.len() {
+            while let Some(change) = self.upstreams[at].next()? {
+                self.applied += 1;
+                for command in change.commands {
+                    let command = self.adapt(at, command)?;
+                    bytes += command.as_ref().map_or(0, Command::bytes);
+                    batch.extend(command);
+                }
+                if batch.len() >= BATCH_COMMANDS || bytes >= BATCH_BYTES {
+                    self.store(std::mem::take(&mut batch))?;
+                    bytes = 0;
+                }
+            }
+        }
+        if !batch.is_empty() {
+            self.store(batch)?;
+        }
+        self.upstreams.iter().for_each(Upstream::acknowledge);
+        Ok(())
+    }
+
+    /// Applies everything up to the offset of each server. Returns those of `keys` that were not written on the way.
+    pub(crate) fn catch_up(&mut self, offsets: &[u64], keys: BTreeSet<Key>) -> anyhow::Result<BTreeSet<Key>> {
         self.unwritten = keys;
-        while self.changes.offset() < offset {
-            self.step(LOOK_INTERVAL)?;
+        // Its link ends soon. Until then, no repair may copy what it has lost.
+        if self.unverified.moves.is_some()
+            && self.upstreams.iter().zip(offsets).any(|(upstream, sent)| upstream.offset() > *sent)
+        {
+            return Err(anyhow!("a primary has lost changes that it had sent").context(Side::Source));
+        }
+        let began = Instant::now();
+        for (at, offset) in offsets.iter().enumerate() {
+            while self.upstreams[at].offset() < *offset {
+                let is_silent = began.elapsed() >= SILENCE_MAX && self.upstreams[at].is_silent_for(SILENCE_MAX);
+                if is_silent && self.unverified.moves.is_some() {
+                    return Err(anyhow!("a primary does not send its changes").context(Side::Source));
+                }
+                self.step_awaiting(at, LOOK_INTERVAL)?;
+            }
         }
         Ok(std::mem::take(&mut self.unwritten))
     }
 
-    /// Reads what has come, and at least up to `offset`, without applying it. Returns the first write.
-    pub(crate) fn find_write(&mut self, offset: u64) -> anyhow::Result<Option<Command>> {
-        while self.changes.offset() < offset || self.link.stream.waiting() > 0 {
-            self.receive(LOOK_INTERVAL)?;
-            if let Some(change) = self.next_change()? {
-                return Ok(change.commands.into_iter().next());
-            }
-        }
-        Ok(None)
-    }
-
-    fn receive(&mut self, patience: Duration) -> anyhow::Result<()> {
-        self.applier.report().check_interrupt()?;
-        if self.link.stream.wait(patience)? {
-            let mut chunk = vec![0; self.link.stream.waiting().min(READ_BYTES as u64) as usize];
-            let count = self.link.stream.read(&mut chunk)?;
-            self.changes.feed(&chunk[..count]);
-        }
-        Ok(())
-    }
-
-    /// The next change that is not a message between Sentinels.
-    fn next_change(&mut self) -> anyhow::Result<Option<Change>> {
-        while let Some(change) = self.changes.next()? {
-            match &change.commands[..] {
-                [command]
-                    if command.is(&["PUBLISH"]) && command.args.get(1).is_some_and(|name| name == SENTINEL_CHANNEL) =>
-                {
-                    self.sentinel_heard_at = Some(Instant::now());
+    /// Reads what has come, and at least up to the offset of each server, without applying it. Returns the first write.
+    pub(crate) fn find_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
+        for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
+            while upstream.offset() < *offset || upstream.waiting() > 0 {
+                self.applier.report().check_interrupt()?;
+                upstream.receive(LOOK_INTERVAL)?;
+                if let Some(change) = upstream.next()? {
+                    return Ok(change.commands.into_iter().next());
                 }
-                _ => return Ok(Some(change)),
             }
         }
         Ok(None)
     }
 
-    fn note_written(&mut self, command: &Command) -> anyhow::Result<()> {
-        if self.unverified.is_none() && self.unwritten.is_empty() {
+    /// Notes what a server's command writes. Returns the command for the cluster, if there is one.
+    fn adapt(&mut self, at: usize, command: Command) -> anyhow::Result<Option<Command>> {
+        let Some(moves) = &mut self.unverified.moves else {
+            if self.unverified.is_switching() || !self.unwritten.is_empty() {
+                self.note_written(at, &command)?;
+            }
+            return Ok(translate(command, self.deadlines, self.applier));
+        };
+        // Its key may be moving, and no repair may follow.
+        ensure!(
+            !self.checkpoint.is_switched,
+            "the source has accepted writes since an earlier import was ready, and applications may have moved to the cluster. The \
+             first one is {command}. To begin anew, delete the key {MARK} in the cluster, and use --existing delete"
+        );
+        if let Some(slots) = moves.emptied_by(at, &command) {
+            if self.applier.keeps_keys() && !command.is(&["TRIMSLOTS"]) {
+                self.applier.report().refuse(&command, DELETES_KEPT_KEYS);
+            } else {
+                moves.doubt(slots);
+            }
+            self.unwritten.clear();
+            return Ok(None);
+        }
+        self.note_written(at, &command)?;
+        let mut command = translate(command, self.deadlines, self.applier);
+        command.iter_mut().for_each(allow_replacing);
+        Ok(command)
+    }
+
+    fn note_written(&mut self, at: usize, command: &Command) -> anyhow::Result<()> {
+        let Some(keys) = command.written_keys() else {
+            self.unwritten.clear();
+            self.unverified.is_all |= self.unverified.is_switching();
             return Ok(());
-        }
-        let keys = command.written_keys();
-        match &keys {
-            Some(keys) => keys.iter().for_each(|key| _ = self.unwritten.remove(key)),
-            None => self.unwritten.clear(),
-        }
-        if let Some(unverified) = &mut self.unverified {
-            unverified.is_all |= keys.is_none();
-            keys.into_iter().flatten().try_for_each(|key| unverified.keys.insert(key))?;
+        };
+        for key in &keys {
+            self.unwritten.remove(key);
+            self.unverified.note_written(at, key)?;
         }
         Ok(())
     }
 
-    /// Executes `batch` together with the checkpoint.
-    fn store(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
+    /// Executes `batch`, which has all changes that were taken, together with the checkpoint.
+    pub(crate) fn store(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
+        self.checkpoint.cursors = self.upstreams.iter().map(Upstream::cursor).collect();
         self.checkpoint.lost = self.applier.report().lost_for_good();
-        self.applier.apply(batch, Some(&self.checkpoint.text()))
-    }
-
-    fn execute(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
-        self.checkpoint.position.history = self.link.history();
-        self.store(batch)?;
+        let unverified = &self.unverified;
+        if let Some(moves) = &unverified.moves {
+            self.checkpoint.moved.update(moves.moved());
+        }
+        // A key that moves is missing or outdated at times. It is compared anyway.
+        let may_fail = |command: &Command| {
+            let has_moved = |keys: Vec<Key>| keys.iter().any(|key| unverified.has_moved(key));
+            unverified.moves.is_some() && (fails_if_repeated(command) || command.written_keys().is_some_and(has_moved))
+        };
+        self.applier.apply_tolerating(batch, Some(&self.checkpoint.text()), &may_fail)?;
         // The cluster's refusals are known only afterwards.
         if self.checkpoint.lost != self.applier.report().lost_for_good() {
-            self.store(Vec::new())?;
+            return self.store(Vec::new());
         }
-        self.link.applied(self.checkpoint.position.offset);
+        self.upstreams.iter().for_each(Upstream::acknowledge);
         Ok(())
     }
 }

@@ -1,35 +1,44 @@
-//! [`Hold`]: makes the source hold back writes.
+//! [`Hold`]: makes all servers of the source hold back writes.
 
+use std::collections::VecDeque;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use anyhow::anyhow;
+
 use crate::connection::Connection;
-use crate::source::Server;
+use crate::primaries::Primaries;
 
 /// The source holds writes back for this time, and is told so again before it is over: if this program dies, the source serves again.
 pub(crate) const HOLD: Duration = Duration::from_secs(20);
+/// Time after which a primary that does not confirm its pause is taken to wait for another one. It doubles with each attempt.
+const CONFIRMATION: Duration = Duration::from_millis(250);
 
-/// A pause of writes, which a thread renews until it is dropped. It lapses if this process is stopped, so only the replication link tells
+/// A pause of writes, which threads renew until it is dropped. It lapses if this process is stopped, so only the replication links tell
 /// whether the source has accepted a write.
 pub(crate) struct Hold {
     since: Instant,
-    /// Dropping the sender ends the thread.
-    renewer: Option<(Sender<()>, JoinHandle<()>)>,
+    /// One for each server. Dropping the sender ends the thread.
+    renewers: Vec<(Sender<()>, JoinHandle<Connection>)>,
 }
 
 impl Hold {
-    pub(crate) fn begin(server: &Server) -> anyhow::Result<Hold> {
-        let (since, mut source) = (Instant::now(), Connection::to_source(server, Duration::ZERO));
-        pause(&mut source)?;
-        let (sender, receiver) = channel();
-        let thread = std::thread::Builder::new().name("hold".to_owned()).spawn(move || {
-            while receiver.recv_timeout(HOLD / 4) == Err(RecvTimeoutError::Timeout) {
-                // The main thread notices a source that is gone.
-                let _ = pause(&mut source);
-            }
-        })?;
-        Ok(Hold { since, renewer: Some((sender, thread)) })
+    pub(crate) fn begin(source: &mut Primaries) -> anyhow::Result<Hold> {
+        let mut hold = Hold { since: Instant::now(), renewers: Vec::new() };
+        let servers = source.members().iter().map(|member| Connection::to_source(&member.server, Duration::ZERO));
+        for mut server in pause_all(servers.collect())? {
+            let (sender, receiver) = channel();
+            let thread = std::thread::Builder::new().name("hold".to_owned()).spawn(move || {
+                while receiver.recv_timeout(HOLD / 4) == Err(RecvTimeoutError::Timeout) {
+                    // The main thread notices a source that is gone.
+                    let _ = pause(&mut server);
+                }
+                server
+            })?;
+            hold.renewers.push((sender, thread));
+        }
+        Ok(hold)
     }
 
     /// Time since writes are held back.
@@ -38,17 +47,52 @@ impl Hold {
     }
 
     /// Lets the source accept writes at once.
-    pub(crate) fn lift(mut self, source: &mut Connection) {
-        if let Some((sender, thread)) = self.renewer.take() {
+    pub(crate) fn lift(self) {
+        for (sender, thread) in self.renewers {
             drop(sender);
-            let _ = thread.join();
+            if let Ok(mut server) = thread.join() {
+                unpause(&mut server);
+            }
         }
-        // Otherwise the pause lapses by itself.
-        let _ = source.ask(&["CLIENT", "UNPAUSE"]);
     }
+}
+
+/// Pauses all servers, or none.
+///
+/// A primary that sends a key with MIGRATE does nothing else until the other one has taken it, and a paused primary takes none. So if a
+/// server does not answer, those before it are released, and paused again after it.
+fn pause_all(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection>> {
+    let (mut paused, mut patience) = (Vec::new(), CONFIRMATION);
+    while let Some(mut server) = waiting.pop_front() {
+        let (sender, receiver) = channel::<()>();
+        let result = std::thread::scope(|scope| {
+            let asking = std::thread::Builder::new().name("hold".to_owned()).spawn_scoped(scope, || {
+                let result = pause(&mut server);
+                drop(sender);
+                result
+            })?;
+            if receiver.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+                paused.iter_mut().for_each(unpause);
+                waiting.extend(paused.drain(..));
+                patience = patience.saturating_mul(2);
+            }
+            asking.join().map_err(|_| anyhow!("a thread has panicked"))?
+        });
+        if let Err(error) = result {
+            paused.iter_mut().for_each(unpause);
+            return Err(error);
+        }
+        paused.push(server);
+    }
+    Ok(paused)
 }
 
 /// Holds writes back for [`HOLD`] from now.
 pub(crate) fn pause(source: &mut Connection) -> anyhow::Result<()> {
     source.run(0, |client| client.call(&["CLIENT", "PAUSE", &HOLD.as_millis().to_string(), "WRITE"]).map(drop))
+}
+
+fn unpause(source: &mut Connection) {
+    // Otherwise the pause lapses by itself.
+    let _ = source.ask(&["CLIENT", "UNPAUSE"]);
 }

@@ -1,4 +1,4 @@
-//! Copies a running Redis or Valkey, or its files, into a cluster.
+//! Copies a running Redis or Valkey, a whole Redis Cluster of them, or their files, into a cluster.
 //!
 //! The program is a client of both sides. To the source it is a replica: it gets an RDB with all keys, and then every change, for as long as
 //! applications still use the source.
@@ -10,18 +10,21 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `live`, `replay` | the steps of an import from a server, and from files (which `files` finds) |
-//! | `source`, `spool` | the replication link, and the queue on disk between it and the cluster |
+//! | `live`, `ready`, `replay` | the steps of an import from a server, and from files (which `files` finds) |
+//! | `primaries`, `layout`, `attach` | the servers of the source, which of them has a key, and a link to each |
+//! | `source`, `spool`, `upstream` | a replication link, and the queue on disk between it and the cluster |
 //! | `snapshot`, `value`, `load`, `pieces` | keys of the RDB: small ones restored as they are, large collections piece by piece |
 //! | `changes`, `translate`, `follow` | commands after the RDB |
-//! | `applier`, `checkpoint` | execute each transaction exactly once, also when nodes fail or the import is interrupted |
+//! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
+//! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, also when nodes fail or the import is interrupted; one import at a time |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
-//! | `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
+//! | `unverified`, `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
 //! | `hold`, `survey` | hold back writes at the source; find out whether that is safe |
 //!
 //! Start with [`import`].
 
 mod applier;
+mod attach;
 mod changes;
 mod checkpoint;
 mod client;
@@ -36,21 +39,29 @@ mod files;
 mod follow;
 mod hold;
 mod key_set;
+mod layout;
 mod live;
 mod load;
+mod moves;
 mod options;
 mod pages;
 mod pieces;
+mod presence;
+mod primaries;
 mod progress;
+mod ready;
 mod records;
 mod replay;
 mod report;
+mod slots;
 mod snapshot;
 mod source;
 mod spool;
 mod survey;
 mod target;
 mod translate;
+mod unverified;
+mod upstream;
 mod value;
 mod verify;
 

@@ -1,4 +1,4 @@
-//! The import of a running server, step by step.
+//! The import of a running server or Redis Cluster, step by step.
 //!
 //! | step | the source | deadlines in the cluster |
 //! |---|---|---|
@@ -9,29 +9,32 @@
 //!
 //! All work that grows with the data is done while the source serves. Once deadlines are real, the cluster may expire a key whose renewal is
 //! on its way. The renewal writes that key, so it is compared again, and repaired.
+//!
+//! If a primary of a Redis Cluster fails or is new, the step begins again with the present primaries. After `ready`, that is an error.
 
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 
 use crate::applier::Applier;
-use crate::checkpoint::{Checkpoint, check_not_switched};
-use crate::client::CLOSED;
+use crate::attach;
+use crate::checkpoint::Checkpoint;
+use crate::command::Command;
 use crate::compare::Sides;
-use crate::connection::{Connection, field, is_permanent};
+use crate::connection::{Side, is_permanent};
 use crate::deadlines::{Deadlines, Postponed};
 use crate::expiry::{Restorer, restore_all};
-use crate::follow::{Follower, LOOK_INTERVAL, Unverified};
-use crate::hold::{HOLD, Hold, pause};
+use crate::follow::{Follower, LOOK_INTERVAL};
+use crate::hold::{Hold, pause};
 use crate::key_set::KeySet;
-use crate::options::{Existing, Options};
-use crate::progress::{Listing, Operator, Progress, Snapshot, Summary};
+use crate::options::Options;
+use crate::progress::{Listing, Operator, Progress, Summary};
+use crate::ready::await_move;
 use crate::report::Report;
-use crate::snapshot::load;
-use crate::source::{Begin, DELIMITER_BYTES, End, Link, Server};
+use crate::source::Server;
 use crate::survey;
+use crate::target::PATIENCE;
 use crate::verify::Round;
 
 /// So many keys are compared in a moment, while writes are held back.
@@ -40,10 +43,13 @@ const FEW_KEYS: u64 = 200;
 const LAPSES_MAX: usize = 5;
 /// Time between two attempts at a switch that is blocked.
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(500);
+/// Time between two looks at the primaries of a Redis Cluster.
+const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
+/// A step that fails after this time has met new trouble, and not the same again.
+const CALM: Duration = Duration::from_secs(150);
 
 struct Live<'a> {
     options: &'a Options,
-    server: &'a Server,
     deadlines: &'a Deadlines,
     operator: &'a mut dyn Operator,
     report: Report,
@@ -65,8 +71,9 @@ pub(crate) fn import(
 ) -> anyhow::Result<Summary> {
     let report = applier.report().clone();
     let mut sides = Sides::new(server, &options.target, applier.string_bytes_max())?;
-    let missing_right = survey::missing_right(&mut sides.source)?;
+    let missing_right = sides.source.find_map(survey::missing_right)?;
     if let Some(command) = missing_right {
+        ensure!(!sides.source.is_cluster(), "the source refuses {command}, which the import of a Redis Cluster needs");
         ensure!(
             !options.compares,
             "the source refuses {command}, which the comparison needs: allow it, or use --no-compare"
@@ -75,127 +82,173 @@ pub(crate) fn import(
         ensure!(!may_continue, "the source refuses {command}, which an interrupted import needs to continue");
     }
     tell_about(&mut sides, &report)?;
-    let (follower, loaded_keys) = connect(options, server, applier, deadlines, operator)?;
+    let (follower, loaded_keys) = attach::start(options, &mut sides.source, applier, deadlines, operator)?;
     let (extra, can_compare) = (KeySet::new(&options.directory)?, missing_right.is_none());
-    let mut live = Live { options, server, deadlines, operator, report, sides, follower, extra, can_compare };
+    let mut live = Live { options, deadlines, operator, report, sides, follower, extra, can_compare };
     let is_continued = loaded_keys.is_none();
     if is_continued && !live.follower.is_switched() {
-        // The earlier run may have been refused a library. One that is missing before and after catching up is not just on its way.
-        let functions = survey::missing_functions(&mut live.sides.source, &mut live.sides.cluster)?;
-        live.catch_up()?;
-        let still_missing = survey::missing_functions(&mut live.sides.source, &mut live.sides.cluster)?;
-        live.follower
-            .applier()
-            .apply(functions.into_iter().filter(|load| still_missing.contains(load)).collect(), None)?;
+        // The earlier run may have been refused a library.
+        live.persist(Live::load_missing_functions)?;
     }
-    live.follow()?;
-    let has_doubts = is_continued || live.report.refused().count + live.report.lost_replies() > 0;
-    let summary = live.switch(can_compare && (options.compares || has_doubts))?;
-    Ok(Summary { keys: loaded_keys.unwrap_or(0), ..summary })
+    // One comparison on the way finds faults early.
+    live.follower.unverified().is_all |= options.compares;
+    live.persist(Live::follow)?;
+    let has_doubts = is_continued
+        || live.report.refused().count + live.report.lost_replies() > 0
+        || live.follower.unverified().has_any_moved();
+    let compares_all = can_compare && (options.compares || has_doubts);
+    let (hold, summary) = live.persist(|live| live.switch(compares_all))?;
+    let source = &mut live.sides.source.impatient();
+    let source_goes_on =
+        await_move(source, &mut live.follower, &hold, &summary, live.operator).inspect_err(|error| {
+            live.report.tell(&format!("not ready: {error:#}"));
+        })?;
+    Ok(Summary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
 }
 
-/// Says at the start what is not copied, and what would block the switch.
+/// Says at the start what is copied, what is not, and what would block the switch.
 fn tell_about(Sides { source, cluster, .. }: &mut Sides, report: &Report) -> anyhow::Result<()> {
-    for obstacle in [survey::other_primary(source)?, survey::clock_lead(source, cluster)?].into_iter().flatten() {
+    if source.is_cluster() {
+        report.tell(&format!("the source is a Redis Cluster. All its primaries are imported: {}", source.addresses()));
+    }
+    let obstacles =
+        [source.find_map(survey::other_primary)?, source.find_map(|server| survey::clock_lead(server, cluster))?];
+    for obstacle in obstacles.into_iter().flatten() {
         report.tell(&format!("warning: {obstacle}"));
     }
     survey::warn_of_eviction(cluster, report)?;
-    if let Some(line) = survey::missing_users(source, cluster)? {
+    if let Some(line) = source.find_map(|server| survey::missing_users(server, cluster))? {
         report.tell(&line);
     }
-    survey::tell_not_copied(source, cluster, report)
-}
-
-/// Becomes a replica and loads the keys. Returns their number; none if an earlier import is continued.
-fn connect<'a>(
-    options: &Options,
-    server: &Server,
-    applier: &'a mut Applier,
-    deadlines: &'a Deadlines,
-    operator: &mut dyn Operator,
-) -> anyhow::Result<(Follower<'a>, Option<u64>)> {
-    let (was_interrupted, earlier) = (applier.state().is_some(), applier.state().and_then(Checkpoint::parse));
-    operator.show(&Progress::Waiting);
-    let (mut link, begin) = Link::open(server, earlier.as_ref().map(|earlier| &earlier.position), &options.directory)?;
-    let Begin::Snapshot { end, position } = begin else {
-        let earlier = earlier.context("the source continues a replication that was not begun")?;
-        operator.show(&Progress::Continuing);
-        applier.resume(earlier.keeps_keys.unwrap_or(options.existing == Existing::Keep));
-        applier.report().recall_lost(earlier.lost);
-        if earlier.is_switched {
-            applier
-                .report()
-                .tell("warning: applications may have moved to the cluster, so keys that differ are not repaired");
-        } else {
-            deadlines.set_postpones(true);
-            deadlines.set_postponed(Postponed::KeysAndFields);
-        }
-        return Ok((Follower::new(link, earlier, &[], applier, deadlines)?, None));
-    };
-    check_not_switched(applier.state())?;
-    applier.begin(options.existing)?;
-    deadlines.set_postpones(true);
-    if was_interrupted && applier.keeps_keys() {
-        deadlines.set_postponed(Postponed::KeysAndFields);
-    }
-    let bytes = if let End::After(bytes) = end { Some(bytes) } else { None };
-    let mut progress = Snapshot { bytes_total: bytes.unwrap_or(0), ..Snapshot::default() };
-    let mut rdb = link.stream.by_ref().take(bytes.unwrap_or(u64::MAX));
-    let mut loaded = load(&mut rdb, &mut progress, options, applier, deadlines, operator)?;
-    if bytes.is_some() {
-        ensure!(rdb.limit() == 0 && loaded.rest.is_empty(), "the RDB is shorter than the source has announced");
-    } else {
-        let read = loaded.rest.drain(..loaded.rest.len().min(DELIMITER_BYTES)).count();
-        rdb.read_exact(&mut [0; DELIMITER_BYTES][read..])?;
-    }
-    let (keeps_keys, lost) = (Some(applier.keeps_keys()), applier.report().lost_for_good());
-    let checkpoint = Checkpoint { position, database: loaded.database, is_switched: false, keeps_keys, lost };
-    Ok((Follower::new(link, checkpoint, &loaded.rest, applier, deadlines)?, Some(progress.keys)))
+    survey::tell_not_copied(&mut source.members()[0].connection, cluster, report)
 }
 
 impl Live<'_> {
-    /// Applies changes until the operator asks for the switch. One comparison on the way finds faults early.
+    /// Runs a step, and again while it fails because a Redis Cluster changes.
+    fn persist<T>(&mut self, mut step: impl FnMut(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut failing_since = None;
+        loop {
+            let began = Instant::now();
+            let error = match step(self) {
+                Err(error) if self.sides.source.is_cluster() && is_passing(&error) => error,
+                result => return result,
+            };
+            let since = failing_since.filter(|_| began.elapsed() < CALM).unwrap_or_else(Instant::now);
+            let has_changed = self.recover(error, since + PATIENCE)?;
+            failing_since = (!has_changed).then_some(since);
+        }
+    }
+
+    /// Waits until all primaries answer, and follows them. Whether they are other ones than before.
+    fn recover(&mut self, error: anyhow::Error, until: Instant) -> anyhow::Result<bool> {
+        let mut found = self.sides.source.discover();
+        while let Err(why) = &found {
+            self.report.wait_for_source(why);
+            self.report.check_interrupt()?;
+            if Instant::now() >= until {
+                break;
+            }
+            std::thread::sleep(LAYOUT_INTERVAL);
+            found = self.sides.source.discover();
+        }
+        let mut found = found?;
+        let has_changed = !found.has_same_members(&self.sides.source);
+        if has_changed {
+            self.report.tell(&format!("the primaries of the source have changed: {}", found.addresses()));
+        } else {
+            self.follower.upstreams().iter().try_for_each(|upstream| upstream.check_link())?;
+            if Instant::now() >= until {
+                return Err(error);
+            }
+            self.report.wait_for_source(&error);
+            std::thread::sleep(LAYOUT_INTERVAL);
+        }
+        attach::adjust(&mut self.follower, &mut found, self.options, self.operator)?;
+        self.sides.source = found;
+        Ok(has_changed)
+    }
+
+    /// Applies changes until the operator asks for the switch.
     fn follow(&mut self) -> anyhow::Result<()> {
-        let mut compares = self.options.compares;
+        let mut refreshed_at = Instant::now();
         loop {
             self.operator.show(&Progress::Following(self.follower.progress()));
             if self.operator.wants_next_step() {
-                return self.catch_up();
+                return Ok(());
             }
             self.follower.step(LOOK_INTERVAL)?;
-            if self.follower.is_close() && std::mem::take(&mut compares) {
+            if refreshed_at.elapsed() >= LAYOUT_INTERVAL {
+                self.sides.source.refresh()?;
+                refreshed_at = Instant::now();
+            }
+            if self.follower.is_close() && self.follower.unverified().take_due() {
                 self.round(true)?;
             }
         }
     }
 
-    fn switch(mut self, compares_all: bool) -> anyhow::Result<Summary> {
+    /// Returns when the source holds back writes, and the cluster has all that it has accepted.
+    fn switch(&mut self, compares_all: bool) -> anyhow::Result<(Hold, Summary)> {
+        self.catch_up()?;
         if self.can_compare {
             self.prepare(compares_all)?;
         }
         let hold = self.hold()?;
-        // From here on, a source that is gone is not waited for.
-        let mut source = Connection::to_source(self.server, Duration::ZERO);
-        let mut summary = match self.settle() {
-            Ok(summary) => Summary { is_compared: compares_all, ..summary },
+        match self.settle() {
+            Ok(summary) => Ok((hold, summary)),
             Err(error) => {
-                hold.lift(&mut source);
-                return Err(error);
+                hold.lift();
+                Err(error)
             }
-        };
-        summary.source_goes_on = self.await_move(&mut source, &hold, &summary).inspect_err(|error| {
-            self.report.tell(&format!("not ready: {error:#}"));
-        })?;
-        Ok(summary)
+        }
+    }
+
+    /// Loads the libraries that the cluster lacks. One that is missing before and after catching up is not just on its way.
+    fn load_missing_functions(&mut self) -> anyhow::Result<()> {
+        let functions = self.missing_functions()?;
+        self.catch_up()?;
+        let still_missing = self.missing_functions()?;
+        self.follower.applier().apply(functions.into_iter().filter(|load| still_missing.contains(load)).collect(), None)
+    }
+
+    fn missing_functions(&mut self) -> anyhow::Result<Vec<Command>> {
+        let mut missing = Vec::new();
+        for member in self.sides.source.members() {
+            for load in survey::missing_functions(&mut member.connection, &mut self.sides.cluster)? {
+                if !missing.contains(&load) {
+                    missing.push(load);
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Each primary of a Redis Cluster has libraries of its own. One may have deleted or replaced a library that another still has.
+    fn unite_functions(&mut self) -> anyhow::Result<()> {
+        if self.sides.source.is_cluster() && !self.follower.is_switched() && !self.missing_functions()?.is_empty() {
+            self.load_missing_functions()?;
+            if !self.missing_functions()?.is_empty() {
+                self.report.tell_once(
+                    "warning: the cluster lacks a library of functions as one primary has it. The primaries may differ",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn clock_lead(&mut self) -> anyhow::Result<Option<String>> {
+        let Sides { source, cluster, .. } = &mut self.sides;
+        source.find_map(|server| survey::clock_lead(server, cluster))
     }
 
     /// Does the long work while the source still serves.
     fn prepare(&mut self, compares_all: bool) -> anyhow::Result<()> {
         // A wrong clock would expire keys that no command writes again.
-        while let Some(obstacle) = survey::clock_lead(&mut self.sides.source, &mut self.sides.cluster)? {
+        while let Some(obstacle) = self.clock_lead()? {
             self.wait_blocked(obstacle)?;
         }
-        self.follower.track(Unverified { keys: KeySet::new(&self.options.directory)?, is_all: compares_all });
+        self.follower.unverified().begin_switch();
+        self.follower.unverified().is_all |= compares_all;
         self.deadlines.set_postpones(false);
         let mut restorer = Restorer::new(&self.options.target, self.deadlines.postponed());
         while restorer.step(self.follower.applier(), self.operator)? {
@@ -210,7 +263,7 @@ impl Live<'_> {
         while self.can_compare {
             self.round(true)?;
             self.catch_up()?;
-            let left = self.follower.unverified().map_or(0, |unverified| unverified.keys.count());
+            let left = self.follower.unverified().keys.count();
             if left <= FEW_KEYS || left > before - before / 4 {
                 break;
             }
@@ -222,11 +275,11 @@ impl Live<'_> {
     /// Holds back writes, as soon as that is safe.
     fn hold(&mut self) -> anyhow::Result<Hold> {
         loop {
-            let Sides { source, cluster, .. } = &mut self.sides;
+            self.sides.source.refresh()?;
             let heard = self.follower.hears_sentinel().then(|| survey::SENTINEL_WATCHES.to_owned());
-            let obstacle = match survey::other_primary(source)?.or(heard).or(survey::clock_lead(source, cluster)?) {
+            let obstacle = match self.sides.source.find_map(survey::other_primary)?.or(heard).or(self.clock_lead()?) {
                 Some(obstacle) => obstacle,
-                None => match Hold::begin(self.server) {
+                None => match Hold::begin(&mut self.sides.source) {
                     Err(error) if is_permanent(&error) => format!(
                         "the source cannot hold back writes (Redis 6.2 or later can): stop its clients, then end this program ({error:#})"
                     ),
@@ -259,8 +312,11 @@ impl Live<'_> {
             self.catch_up()?;
             let changes = self.follower.progress().changes;
             let different = self.last_rounds()?;
-            let missing_users = survey::missing_users(&mut self.sides.source, &mut self.sides.cluster)?;
-            pause(&mut self.sides.source)?;
+            self.unite_functions()?;
+            let Sides { source, cluster, .. } = &mut self.sides;
+            let missing_users = source.find_map(|server| survey::missing_users(server, cluster))?;
+            source.members().iter_mut().try_for_each(|member| pause(&mut member.connection))?;
+            source.refresh()?;
             self.catch_up()?;
             if self.follower.progress().changes != changes {
                 ensure!(self.can_compare, "the source has accepted writes while deadlines were restored");
@@ -291,85 +347,33 @@ impl Live<'_> {
             std::thread::sleep(BLOCKED_INTERVAL);
             different = self.round(true)?;
         }
-        if survey::evicts(&mut self.sides.cluster)?
-            && let Some(unverified) = self.follower.unverified()
-        {
+        if self.sides.cluster.evicts()? {
             // Any write, also a repair, may have evicted any key.
-            unverified.is_all = true;
+            self.follower.unverified().is_all = true;
             different = self.round(false)?;
         }
         Ok(different)
     }
 
-    /// Shows the result until the operator ends the import, and checks each time that it is still true. Whether the source still answers.
-    fn await_move(&mut self, source: &mut Connection, hold: &Hold, summary: &Summary) -> anyhow::Result<bool> {
-        let (mut confirmed_at, mut is_over) = (None::<Instant>, false);
-        let is_complete = summary.different.count + summary.refused.count == 0;
-        loop {
-            let asked_at = Instant::now();
-            let state = pause(source).and_then(|()| {
-                if is_over {
-                    // Otherwise the source would accept the writes that it holds back when it goes on, and the cluster lacks them.
-                    source.ask(&["CLIENT", "KILL", "TYPE", "normal"])?;
-                }
-                Ok((survey::other_primary(source)?, source.info("replication")?, survey::offset(source)?))
-            });
-            if let Ok((obstacle, info, _)) = &state {
-                obstacle.as_ref().map_or(Ok(()), |obstacle| bail!("{obstacle}"))?;
-                let is_same = field(info, "master_replid").is_none_or(|history| history == self.follower.history());
-                ensure!(is_same, "the source was restarted or replaced, and may have accepted writes");
-            }
-            // Such a write is not applied: it could undo a later one that an application has made in the cluster.
-            if let Some(write) = self.follower.find_write(state.as_ref().map_or(0, |(.., offset)| *offset))? {
-                bail!("the source has accepted writes again, and the cluster lacks them. The first one is {write}");
-            }
-            match state {
-                Ok(_) if is_over => return Ok(true),
-                Ok(_) if is_complete && !self.follower.is_switched() => {
-                    // This may wait for the cluster, so the source is checked again before `ready`.
-                    self.follower.set_switched()?;
-                    continue;
-                }
-                Ok(_) => confirmed_at = Some(asked_at),
-                // The operator has stopped it while it held back writes. A broken tunnel looks the same.
-                Err(error) if is_stopped(&error) && confirmed_at.is_some_and(|at| at.elapsed() < HOLD) => {
-                    self.report.tell(&format!(
-                        "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would \
-                         not reach the cluster{}",
-                        HOLD.as_secs(),
-                        if is_complete { ": stop the source now, unless you have" } else { "" }
-                    ));
-                    return Ok(false);
-                }
-                Err(error) => return Err(error.context("the source may have accepted writes again")),
-            }
-            self.operator.show(&match (summary.different.count, summary.refused.count) {
-                (0, 0) => Progress::Ready { held: hold.age(), lacks_users: summary.missing_users.is_some() },
-                (different, refused) => Progress::Incomplete { different, refused },
-            });
-            std::thread::sleep(LOOK_INTERVAL);
-            self.report.check_interrupt()?;
-            is_over = self.operator.wants_next_step();
-        }
-    }
-
     /// Applies everything that the source has accepted so far.
     fn catch_up(&mut self) -> anyhow::Result<()> {
-        self.follower.catch_up(survey::offset(&mut self.sides.source)?, BTreeSet::new()).map(drop)
+        self.follower.catch_up(&self.sides.source.offsets()?, BTreeSet::new()).map(drop)
     }
 
     fn round(&mut self, repairs: bool) -> anyhow::Result<Listing> {
         let Live { sides, follower, extra, deadlines, options, operator, .. } = self;
         let repairs = repairs && !follower.is_switched();
-        Round { sides, follower, deadlines, directory: &options.directory, operator: *operator, extra, repairs }.run()
+        let result =
+            Round { sides, follower, deadlines, directory: &options.directory, operator: *operator, extra, repairs }
+                .run();
+        if result.is_err() {
+            follower.unverified().forget();
+        }
+        result
     }
 }
 
-/// Whether a server, or a tunnel to it, has ended. One that is only silent may still serve its clients.
-fn is_stopped(error: &anyhow::Error) -> bool {
-    match error.root_cause().downcast_ref::<io::Error>() {
-        Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
-        // A proxy in front of it still accepts connections.
-        None => error.root_cause().to_string() == CLOSED,
-    }
+/// Whether a server of the source has failed in a way that may pass.
+fn is_passing(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Side>() == Some(&Side::Source) && !is_permanent(error)
 }

@@ -8,7 +8,7 @@ use crate::target::Target;
 /// Where data comes from.
 #[derive(Clone)]
 pub enum Source {
-    /// A server that applications still use.
+    /// A server that applications still use. A node of a Redis Cluster stands for all its primaries.
     Server(Server),
     /// An `.rdb` file, an append-only file, a manifest or its directory; `-` for standard input.
     File(PathBuf),

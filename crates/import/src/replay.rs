@@ -1,5 +1,6 @@
 //! The import of files: loads an RDB, and replays the commands of an append-only file to their end.
 
+use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -70,7 +71,14 @@ fn replay(
 ) -> anyhow::Result<u64> {
     let (start, mut rest) = (progress.bytes, Vec::new());
     if part.has_rdb {
-        rest = load(&mut part.content, progress, options, applier, deadlines, operator)?.rest;
+        rest = load(&mut part.content, progress, options, applier, deadlines, operator, &mut |_| Ok(()))?.rest;
+        if rest.is_empty() {
+            part.content.by_ref().take(1).read_to_end(&mut rest)?;
+            progress.bytes += rest.len() as u64;
+        }
+        if rest.first() == Some(&0) {
+            return skip_padding(rest.as_slice().chain(&mut part.content), applier).map(|()| 0);
+        }
     }
     let mut changes = Changes::new(progress.bytes - start - rest.len() as u64, 0, applier.string_bytes_max());
     changes.feed(&rest);
@@ -101,4 +109,20 @@ fn replay(
         "replies were lost when a node failed, so commands may have been refused unnoticed: import it again"
     );
     Ok(count)
+}
+
+/// Reads the zeros with which some stores fill a dump's last block.
+fn skip_padding(mut padding: impl Read, applier: &Applier) -> anyhow::Result<()> {
+    let mut chunk = vec![0; READ_BYTES];
+    loop {
+        applier.report().check_interrupt()?;
+        let count = padding.read(&mut chunk)?;
+        if count == 0 {
+            return Ok(());
+        }
+        ensure!(
+            chunk[..count].iter().all(|byte| *byte == 0),
+            "zeros follow the RDB, and then other bytes: the file is damaged"
+        );
+    }
 }

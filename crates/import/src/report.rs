@@ -28,9 +28,11 @@ struct State {
     /// How many of those load a library. A continued import tries them again.
     lost_libraries: u64,
     lost_replies: u64,
+    told: Vec<&'static str>,
     refusal_lines: Quota,
     repair_lines: Quota,
     retry_lines: Quota,
+    source_lines: Quota,
 }
 
 #[derive(Default)]
@@ -62,6 +64,14 @@ impl Report {
 
     pub(crate) fn tell(&self, line: &str) {
         self.observer.tell(line);
+    }
+
+    pub(crate) fn tell_once(&self, line: &'static str) {
+        let mut state = self.state();
+        if !state.told.contains(&line) {
+            state.told.push(line);
+            self.observer.tell(line);
+        }
     }
 
     pub(crate) fn set_postponing(&self, is_postponing: bool) {
@@ -113,6 +123,11 @@ impl Report {
     /// Notes that the cluster takes no commands at the moment.
     pub(crate) fn retry(&self, error: &anyhow::Error) {
         self.state().retry_lines.tell(1, &*self.observer, &format!("waiting for the cluster: {error:#}"));
+    }
+
+    /// Notes that a primary of the source does not serve at the moment.
+    pub(crate) fn wait_for_source(&self, error: &anyhow::Error) {
+        self.state().source_lines.tell(1, &*self.observer, &format!("waiting for the source's primaries: {error:#}"));
     }
 
     /// Notes an executed transaction whose reply was lost. Some of its commands may have failed.

@@ -2,20 +2,23 @@
 
 use std::cell::Cell;
 use std::io::Read;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
-use dstore_rdb::{Event, FileReader};
+use dstore_rdb::{Entry, Event, FileReader};
 
 use crate::applier::Applier;
 use crate::command::{Command, Key};
 use crate::deadlines::Deadlines;
 use crate::load::{COMMAND_BYTES_MAX, Loader};
-use crate::options::Options;
+use crate::options::{Options, Source};
 use crate::progress::{Operator, Progress, Snapshot};
 use crate::value::Value;
 
 pub(crate) const READ_BYTES: usize = 256 << 10;
+/// Time between two checks that no other import has taken over.
+const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of a load.
 pub(crate) struct Loaded {
@@ -25,7 +28,7 @@ pub(crate) struct Loaded {
     pub(crate) database: u64,
 }
 
-/// Loads the RDB at the start of `source`, and adds its keys and bytes to `progress`.
+/// Loads the RDB at the start of `source`, and adds its keys and bytes to `progress`. Passes each key to `note`.
 pub(crate) fn load(
     source: &mut dyn Read,
     progress: &mut Snapshot,
@@ -33,6 +36,7 @@ pub(crate) fn load(
     applier: &mut Applier,
     deadlines: &Deadlines,
     operator: &mut dyn Operator,
+    note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
 ) -> anyhow::Result<Loaded> {
     let report = applier.report().clone();
     let mut loader = Loader::new(&options.target, options.connections, &report)?;
@@ -49,6 +53,7 @@ pub(crate) fn load(
         Ok(())
     };
     let (mut version, mut database, mut stream_database) = (0, 0, 0);
+    let mut checked_at = Instant::now();
     loop {
         match reader.next().context("the RDB cannot be read")? {
             None => feed(&mut reader)?,
@@ -58,10 +63,7 @@ pub(crate) fn load(
             Some(Event::About { name, value }) if name.is(b"repl-stream-db") => {
                 stream_database = value.integer().and_then(|number| number.try_into().ok()).unwrap_or(0);
             }
-            // Before Redis 7, the commands that follow may call these scripts by their hashes.
-            Some(Event::About { name, value }) if name.is(b"lua") => {
-                applier.put(Command::new(0, &[b"SCRIPT", b"LOAD", &value.text()]))?;
-            }
+            Some(Event::About { name, value }) => take_about(name, value, options, applier)?,
             Some(Event::Functions(code)) => {
                 applier.put(Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", &code.text()]))?
             }
@@ -78,14 +80,36 @@ pub(crate) fn load(
                     Some(command) => applier.put(command)?,
                     None => {}
                 }
+                note(key)?;
                 keys.set(keys.get() + 1);
             }
-            Some(Event::Element(_) | Event::ValueEnd | Event::About { .. } | Event::Sizes { .. }) => {}
+            Some(Event::Element(_) | Event::ValueEnd | Event::Sizes { .. }) => {}
         }
         applier.flush()?;
+        if checked_at.elapsed() >= MARK_INTERVAL {
+            applier.check_mark()?;
+            checked_at = Instant::now();
+        }
     }
     progress.keys = keys.get();
     operator.show(&Progress::Loading(*progress));
     loader.finish()?;
     Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database })
+}
+
+/// Acts on what an RDB says about itself.
+fn take_about(name: Entry<'_>, value: Entry<'_>, options: &Options, applier: &mut Applier) -> anyhow::Result<()> {
+    // Redis describes its migration as `id:from:to:import:state:slots`.
+    let is_importing = |task: &str| task.contains(":import:") && !task.contains(":completed:");
+    let has_foreign_keys = name.is(b"slot-import")
+        || name.is(b"cluster-asm-task") && is_importing(&String::from_utf8_lossy(&value.text()));
+    if name.is(b"lua") {
+        // Before Redis 7, the commands that follow may call these scripts by their hashes.
+        applier.put(Command::new(0, &[b"SCRIPT", b"LOAD", &value.text()]))?;
+    } else if has_foreign_keys && matches!(options.source, Source::File(_)) {
+        applier.report().tell(
+            "warning: slots were moving to this node when it saved the file. Their keys may be outdated or incomplete",
+        );
+    }
+    Ok(())
 }

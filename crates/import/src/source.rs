@@ -14,7 +14,7 @@
 //!
 //! The link does not announce a port, so that Sentinel never takes this program for a replica that could be promoted. It offers `eof`
 //! only to a source that fails without it, such as one that cannot write to its disk: with `eof`, the length of the RDB is unknown, and a
-//! delimiter follows it.
+//! delimiter follows it. Only then does it name a version, too: Valkey makes CLUSTER SETSLOT wait for every replica that has named one.
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::path::Path;
@@ -34,6 +34,8 @@ use crate::spool::{Reader, Writer, spool};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval of acknowledgements.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
+/// The same if the cluster has come further: the source may wait for that.
+const PROGRESS_ACK_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause of reading after which it is checked whether an acknowledgement is due.
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
 /// Time for which a lost link is restored.
@@ -43,6 +45,12 @@ const READ_BYTES: usize = 256 << 10;
 const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Length of the delimiter after an RDB of unknown length.
 pub(crate) const DELIMITER_BYTES: usize = 40;
+
+/// What a link says about itself with REPLCONF.
+const PLAIN: &[[&str; 2]] = &[["capa", "psync2"]];
+/// Without a disk, Valkey writes the RDB for the replica's version. For an unknown one it cannot write fields that expire. This is the
+/// newest version whose RDB is read.
+const DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version", "9.2.0"]];
 
 /// A Redis or Valkey server.
 #[derive(Clone)]
@@ -165,8 +173,7 @@ impl Link {
     pub(crate) fn open(server: &Server, from: Option<&Position>, directory: &Path) -> anyhow::Result<(Link, Begin)> {
         let queue = spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
         let (writer, stream) = queue?;
-        let (connection, begin) =
-            synchronize(server, from, &["psync2"]).or_else(|_| synchronize(server, from, &["psync2", "eof"]))?;
+        let (connection, begin) = synchronize(server, from, PLAIN).or_else(|_| synchronize(server, from, DISKLESS))?;
         let (position, snapshot_end) = match (&begin, from) {
             (Begin::Snapshot { end, position }, _) => (position.clone(), end.clone()),
             (Begin::Commands { history }, Some(from)) => {
@@ -184,6 +191,7 @@ impl Link {
             server: server.clone(),
             connection,
             snapshot_end,
+            acknowledged: position.offset,
             received: position,
             acknowledged_at: Instant::now(),
             shared: shared.clone(),
@@ -219,6 +227,7 @@ struct Receiver {
     connection: BufReader<Box<dyn Stream>>,
     snapshot_end: End,
     received: Position,
+    acknowledged: u64,
     acknowledged_at: Instant,
     shared: Arc<Shared>,
 }
@@ -242,13 +251,12 @@ impl Receiver {
         let mut chunk = vec![0; READ_BYTES];
         self.connection.get_ref().set_read_timeout(READ_TIMEOUT)?;
         while !self.shared.is_over.load(Ordering::Relaxed) {
-            if self.acknowledged_at.elapsed() >= ACK_INTERVAL && matches!(self.snapshot_end, End::After(_)) {
-                self.acknowledged_at = Instant::now();
+            let applied = self.shared.applied.load(Ordering::Relaxed);
+            let interval = if applied > self.acknowledged { PROGRESS_ACK_INTERVAL } else { ACK_INTERVAL };
+            if self.acknowledged_at.elapsed() >= interval && matches!(self.snapshot_end, End::After(_)) {
+                (self.acknowledged, self.acknowledged_at) = (applied, Instant::now());
                 let mut ack = Vec::new();
-                encode_request(
-                    &["REPLCONF", "ACK", &self.shared.applied.load(Ordering::Relaxed).to_string()],
-                    &mut ack,
-                );
+                encode_request(&["REPLCONF", "ACK", &applied.to_string()], &mut ack);
                 self.connection.get_mut().write_all(&ack).context("the source has left")?;
             }
             match self.connection.read(&mut chunk) {
@@ -267,7 +275,7 @@ impl Receiver {
     fn reconnect(&mut self) -> anyhow::Result<()> {
         let until = Instant::now() + RECONNECT_MAX;
         loop {
-            match synchronize(&self.server, Some(&self.received), &["psync2"]) {
+            match synchronize(&self.server, Some(&self.received), PLAIN) {
                 Ok((connection, Begin::Commands { history })) => {
                     self.connection = connection;
                     if let Some(history) = history {
@@ -306,14 +314,14 @@ impl std::fmt::Display for Full {
 fn synchronize(
     server: &Server,
     from: Option<&Position>,
-    capabilities: &[&str],
+    options: &[[&str; 2]],
 ) -> anyhow::Result<(BufReader<Box<dyn Stream>>, Begin)> {
     let context = || format!("the source {}", server.address);
     let stream = server.connect()?.into_stream()?;
     let mut connection = BufReader::with_capacity(READ_BYTES, stream);
-    // Sources of before Redis 4 do not know these, and answer with an error.
-    for capability in capabilities {
-        ask(&mut connection, &["REPLCONF", "capa", capability]).with_context(context)?;
+    // A source answers those that it does not know with an error.
+    for [name, value] in options {
+        ask(&mut connection, &["REPLCONF", name, value]).with_context(context)?;
     }
     let answer = match from {
         // PSYNC wants the first byte that is missing.

@@ -124,9 +124,6 @@ pub(crate) fn tell_not_copied(
     report: &Report,
 ) -> anyhow::Result<()> {
     let info = source.info("default")?;
-    if field(&info, "cluster_enabled") == Some("1") {
-        report.tell("not copied: the keys of other primaries of this Redis Cluster. Import each with --existing keep");
-    }
     if field(&info, "number_of_cached_scripts").is_some_and(|count| count != "0") {
         report.tell("not copied: the cache of scripts. Clients get NOSCRIPT and load them again, as after a restart");
     }
@@ -140,14 +137,8 @@ pub(crate) fn tell_not_copied(
     Ok(())
 }
 
-/// Whether the cluster deletes keys by itself when it is full.
-pub(crate) fn evicts(cluster: &mut Connection) -> anyhow::Result<bool> {
-    Ok(cluster.setting("maxmemory")?.is_some_and(|bytes| bytes != "0")
-        && cluster.setting("maxmemory-policy")?.is_some_and(|policy| policy != "noeviction"))
-}
-
 pub(crate) fn warn_of_eviction(cluster: &mut Connection, report: &Report) -> anyhow::Result<()> {
-    if evicts(cluster)? {
+    if cluster.evicts()? {
         report.tell("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0 until the import is over");
     }
     Ok(())

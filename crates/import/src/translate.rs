@@ -1,11 +1,14 @@
 //! Turns a command of the source into the one that the cluster gets.
 
 use bytes::Bytes;
+use dstore_rdb::seal_payload;
 use dstore_resp::{CommandFlags, Group, resolve};
 
 use crate::applier::Applier;
 use crate::command::{Command, is_any, number};
 use crate::deadlines::Deadlines;
+
+pub(crate) const DELETES_KEPT_KEYS: &str = "it would delete the keys that --existing keep keeps";
 
 /// The command for the cluster. None, and a report, if there is none.
 pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &Applier) -> Option<Command> {
@@ -16,7 +19,7 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
     let result = if is_about_server {
         Err("it is about the server, and not copied".to_owned())
     } else if applier.keeps_keys() && command.is(&["FLUSHALL", "FLUSHDB"]) {
-        Err("it would delete the keys that --existing keep keeps".to_owned())
+        Err(DELETES_KEPT_KEYS.to_owned())
     } else if applier.keeps_keys() && command.is(&["SWAPDB"]) {
         Err("it would move the keys that --existing keep keeps".to_owned())
     } else {
@@ -30,9 +33,16 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
 fn rewrite_payload(command: &mut Command, deadlines: &Deadlines, bytes_max: usize) -> Result<(), String> {
     if command.is(&["RESTORE"])
         && let Some(payload) = command.args.get_mut(3)
-        && let Some(postponed) = deadlines.of_payload(payload, bytes_max).map_err(|error| error.to_string())?
     {
-        *payload = postponed.into();
+        // An atomic slot migration leaves the checksum out, which only a replica accepts.
+        if let Some((value, [low, high, 0, 0, 0, 0, 0, 0, 0, 0])) = payload.split_last_chunk::<10>() {
+            let mut sealed = value.to_vec();
+            seal_payload(&mut sealed, u16::from_le_bytes([*low, *high]));
+            *payload = sealed.into();
+        }
+        if let Some(postponed) = deadlines.of_payload(payload, bytes_max).map_err(|error| error.to_string())? {
+            *payload = postponed.into();
+        }
     }
     Ok(())
 }

@@ -5,7 +5,8 @@
 //! - A key that was found equal stays equal until a command writes it. The follower collects such keys for the next round.
 //! - A key really differs if no command writes it up to an offset that was read after its value. Only then is it repaired.
 //!
-//! If the source changes nothing during a round, that round has seen every difference.
+//! If the source changes nothing during a round, that round has seen every difference. All this also holds for a Redis Cluster, with one
+//! offset for each primary: a key that moves is written by both primaries.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -16,18 +17,19 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use dstore_rdb::{FileReader, Kind};
+use dstore_resp::hash_slot;
 
 use crate::applier::MARK;
 use crate::command::Key;
 use crate::compare::{Difference, Fetched, Sides, version_for};
-use crate::connection::{Scan, integer};
+use crate::connection::Scan;
 use crate::deadlines::Deadlines;
 use crate::follow::Follower;
 use crate::key_set::{BATCH_KEYS, KeySet};
+use crate::moves::Moves;
 use crate::progress::{Listing, Operator, Progress};
 use crate::records::scratch_file;
 use crate::snapshot::READ_BYTES;
-use crate::survey::offset;
 use crate::value::Value;
 
 /// One pass over some keys, or all.
@@ -43,21 +45,18 @@ pub(crate) struct Round<'r, 'a> {
 }
 
 impl Round<'_, '_> {
-    /// Compares the unverified keys; all keys before the follower tracks them. Returns those that still differ.
+    /// Compares the unverified keys. Returns those that still differ.
     pub(crate) fn run(mut self) -> anyhow::Result<Listing> {
+        self.sweep()?;
         let mut different = Listing::default();
-        let (mut is_all, mut written) = (true, None);
-        if let Some(unverified) = self.follower.unverified() {
-            is_all = std::mem::take(&mut unverified.is_all);
-            written = Some(unverified.keys.take()?);
-        }
-        for batch in written.into_iter().flatten() {
+        let is_all = std::mem::take(&mut self.follower.unverified().is_all);
+        for batch in self.follower.unverified().keys.take()? {
             let (database, names) = batch?;
             different.append(self.check(database, &names)?);
         }
         if is_all {
             different = self.check_all()?;
-            if self.follower.unverified().is_some() && !self.follower.applier().keeps_keys() {
+            if self.follower.unverified().is_switching() && !self.follower.applier().keeps_keys() {
                 self.find_extra()?;
             }
         }
@@ -72,16 +71,44 @@ impl Round<'_, '_> {
         Ok(different)
     }
 
+    /// Adds the keys that the cluster has in doubted slots to the unverified ones.
+    fn sweep(&mut self) -> anyhow::Result<()> {
+        let slots = self.follower.unverified().moves.as_mut().map(Moves::take_doubted).unwrap_or_default();
+        if slots.is_empty() {
+            return Ok(());
+        }
+        if self.follower.applier().keeps_keys() {
+            // They cannot be told from kept ones.
+            self.follower.applier().report().tell_once(
+                "warning: with --existing keep, a key that the source has deleted while its slot moved may remain in the cluster",
+            );
+            return Ok(());
+        }
+        let mut scan = Scan::of_cluster();
+        while let Some((database, names)) = scan.next(&mut self.sides.cluster)? {
+            for name in
+                names.into_iter().filter(|name| slots.contains(&hash_slot(name)) && (database != 0 || name != MARK))
+            {
+                self.follower.unverified().add(&Key { database, name })?;
+            }
+            self.follower.step(Duration::ZERO)?;
+        }
+        Ok(())
+    }
+
     fn check_all(&mut self) -> anyhow::Result<Listing> {
-        let databases = self.sides.source.databases()?;
-        let keys_total = databases.iter().fold(0, |sum: u64, (_, keys)| sum.saturating_add(*keys));
+        let members = self.sides.source.members().iter_mut();
+        let databases = members.map(|member| member.connection.databases()).collect::<anyhow::Result<Vec<_>>>()?;
+        let keys_total = databases.iter().flatten().fold(0, |sum: u64, (_, keys)| sum.saturating_add(*keys));
         let (mut keys, mut different) = (0, Listing::default());
-        let mut scan = Scan::new(databases.iter().map(|(database, _)| *database));
-        while let Some((database, names)) = scan.next(&mut self.sides.source)? {
-            keys += names.len() as u64;
-            self.operator.show(&Progress::Comparing { keys, keys_total });
-            for names in names.chunks(BATCH_KEYS) {
-                different.append(self.check(database, names)?);
+        for (at, databases) in databases.iter().enumerate() {
+            let mut scan = Scan::new(databases.iter().map(|(database, _)| *database));
+            while let Some((database, names)) = scan.next(&mut self.sides.source.members()[at].connection)? {
+                keys += names.len() as u64;
+                self.operator.show(&Progress::Comparing { keys, keys_total });
+                for names in names.chunks(BATCH_KEYS) {
+                    different.append(self.check(database, names)?);
+                }
             }
         }
         Ok(different)
@@ -94,11 +121,8 @@ impl Round<'_, '_> {
             if names.is_empty() {
                 continue;
             }
-            let counts: Vec<i64> = self.sides.source.run(database, |client| {
-                names.iter().for_each(|name| client.put(&[&b"EXISTS"[..], name]));
-                names.iter().map(|_| integer(&client.reply()?)).collect()
-            })?;
-            for (name, _) in names.into_iter().zip(counts).filter(|(_, count)| *count == 0) {
+            let exist = self.sides.exist(database, &names)?;
+            for (name, _) in names.into_iter().zip(exist).filter(|(_, exists)| !exists) {
                 self.extra.insert(Key { database, name })?;
             }
             self.follower.step(Duration::ZERO)?;
@@ -115,7 +139,14 @@ impl Round<'_, '_> {
             let copied = self.repair(database, &differences)?;
             let remaining = self.sides.compare(database, &copied, self.deadlines.postpones())?;
             for was in differences.extract_if(.., |was| copied.contains(&was.key.name)) {
-                if remaining.iter().all(|difference| difference.key != was.key) {
+                let has_moved = self.follower.unverified().has_moved(&was.key);
+                if has_moved {
+                    // A primary answers reads until it hears that it has lost a slot. The next round reads the key once more.
+                    self.follower.unverified().add(&was.key)?;
+                }
+                // It is no fault that a moved key needs a copy. A deletion is always named.
+                let is_expected = has_moved && was.kind.is_some();
+                if !is_expected && remaining.iter().all(|difference| difference.key != was.key) {
                     self.follower.applier().report().repair(&was.to_string());
                 }
             }
@@ -124,9 +155,7 @@ impl Round<'_, '_> {
         let mut different = Listing::default();
         for difference in differences {
             different.push(difference.to_string());
-            if let Some(unverified) = self.follower.unverified() {
-                unverified.keys.insert(difference.key)?;
-            }
+            self.follower.unverified().add(&difference.key)?;
         }
         Ok(different)
     }
@@ -137,7 +166,7 @@ impl Round<'_, '_> {
             differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();
         let keys: BTreeSet<Key> = wanted.iter().map(|difference| difference.key.clone()).collect();
         // Most differences are changes on their way.
-        let keys = self.follower.catch_up(offset(&mut self.sides.source)?, keys)?;
+        let keys = self.follower.catch_up(&self.sides.source.offsets()?, keys)?;
         wanted.retain(|difference| keys.contains(&difference.key));
         if wanted.is_empty() {
             return Ok(Vec::new());
@@ -145,7 +174,7 @@ impl Round<'_, '_> {
         let names: Vec<Bytes> = wanted.iter().map(|difference| difference.key.name.clone()).collect();
         let file = scratch_file(self.directory)?;
         let fetched = self.sides.fetch(database, &names, &file)?;
-        let keys = self.follower.catch_up(offset(&mut self.sides.source)?, keys)?;
+        let keys = self.follower.catch_up(&self.sides.source.offsets()?, keys)?;
         for (difference, fetched) in wanted.into_iter().zip(fetched).filter(|(found, _)| keys.contains(&found.key)) {
             self.copy(difference, fetched, &file).with_context(|| format!("the key {}", difference.key))?;
         }

@@ -26,7 +26,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Args)]
 #[command(mut_arg("connect", |connect| connect.alias("to")))]
 pub struct Import {
-    /// What to copy: redis://host:port, redis://user@host:port, an .rdb file, an append-only file or its directory, or - for standard input
+    /// What to copy: redis://host:port or redis://user@host:port (of a Redis Cluster: any node), an .rdb file, an append-only file or its directory, or - for standard input
     #[arg(required_unless_present = "restore_deadlines")]
     source: Option<String>,
 

@@ -1,0 +1,252 @@
+//! Makes the import a replica of each server of its source: at the start, and when the primaries of a Redis Cluster have changed.
+//!
+//! | a primary | what happens |
+//! |---|---|
+//! | has a history that the import has followed, also after a failover | its link continues there |
+//! | is new | its RDB is loaded, and the cluster's keys in its slots are compared |
+//! | has left | the cluster's keys in its former slots are compared |
+//!
+//! If one has left and another is new, the second has probably replaced the first without its data. The import does not follow that: the
+//! cluster may have the only copy.
+
+use std::io::Read;
+
+use anyhow::{Context, bail, ensure};
+use dstore_resp::HASH_SLOTS;
+
+use crate::applier::Applier;
+use crate::checkpoint::{Checkpoint, Cursor, check_not_switched};
+use crate::command::Key;
+use crate::connection::field;
+use crate::deadlines::{Deadlines, Postponed};
+use crate::follow::Follower;
+use crate::moves::Moves;
+use crate::options::{Existing, Options};
+use crate::primaries::{Primaries, Primary};
+use crate::progress::{Operator, Progress, Snapshot};
+use crate::snapshot::load;
+use crate::source::{Begin, DELIMITER_BYTES, End, Link, Position};
+use crate::unverified::Unverified;
+use crate::upstream::Upstream;
+
+/// A link that begins with an RDB.
+struct Transfer {
+    id: String,
+    link: Link,
+    end: End,
+    position: Position,
+}
+
+/// The links to some primaries.
+#[derive(Default)]
+struct Links {
+    continued: Vec<Upstream>,
+    /// For each of those, the number that it had before.
+    numbers: Vec<usize>,
+    transfers: Vec<Transfer>,
+    /// The earlier cursors that no link continues, with their numbers.
+    unused: Vec<(usize, Cursor)>,
+}
+
+impl Links {
+    /// Opens the links that are missing.
+    fn open(&mut self, source: &mut Primaries, options: &Options, string_bytes_max: usize) -> anyhow::Result<()> {
+        let is_cluster = source.is_cluster();
+        for primary in source.members() {
+            let id = primary.id.clone();
+            if self.continued.iter().any(|upstream| upstream.id == id)
+                || self.transfers.iter().any(|open| open.id == id)
+            {
+                continue;
+            }
+            let at = if is_cluster { self.find_cursor(primary)? } else { (self.unused.len() == 1).then_some(0) };
+            let from = at.map(|at| &self.unused[at].1.position);
+            match Link::open(&primary.server, from, &options.directory)? {
+                (link, Begin::Snapshot { end, position }) => self.transfers.push(Transfer { id, link, end, position }),
+                (link, Begin::Commands { .. }) => {
+                    let (number, cursor) =
+                        self.unused.remove(at.context("the source continues a replication that was not begun")?);
+                    self.continued.push(Upstream::new(id, link, cursor, &[], string_bytes_max));
+                    self.numbers.push(number);
+                }
+            }
+        }
+        source.arrange(
+            self.continued.iter().map(|upstream| &upstream.id).chain(self.transfers.iter().map(|open| &open.id)),
+        );
+        Ok(())
+    }
+
+    /// The unused cursor in a primary's history. A promoted replica also knows that of its former primary.
+    fn find_cursor(&self, primary: &mut Primary) -> anyhow::Result<Option<usize>> {
+        let info = primary.connection.info("replication")?;
+        let histories = ["master_replid", "master_replid2"].map(|name| field(&info, name));
+        Ok(self.unused.iter().position(|(_, cursor)| histories.contains(&Some(&cursor.position.history[..]))))
+    }
+
+    /// Whether the copy can go on with these links.
+    fn can_continue(&self) -> bool {
+        !self.continued.is_empty() && (self.transfers.is_empty() || self.unused.is_empty())
+    }
+}
+
+/// Becomes a replica and loads the keys. Returns their number; none if an earlier import is continued.
+pub(crate) fn start<'a>(
+    options: &Options,
+    source: &mut Primaries,
+    applier: &'a mut Applier,
+    deadlines: &'a Deadlines,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<(Follower<'a>, Option<u64>)> {
+    let (was_interrupted, earlier) = (applier.state().is_some(), applier.state().and_then(Checkpoint::parse));
+    operator.show(&Progress::Waiting);
+    let unused = earlier.iter().flat_map(|earlier| earlier.cursors.clone()).enumerate().collect();
+    let mut links = Links { unused, ..Links::default() };
+    links.open(source, options, applier.string_bytes_max())?;
+    if let Some(earlier) = earlier.filter(|_| links.can_continue()) {
+        return Ok((resume(&earlier, links, options, source, applier, deadlines, operator)?, None));
+    }
+    check_not_switched(applier.state())?;
+    drop(links.continued);
+    let mut links = Links { transfers: links.transfers, ..Links::default() };
+    links.open(source, options, applier.string_bytes_max())?;
+    applier.begin(options.existing)?;
+    deadlines.set_postpones(true);
+    if was_interrupted && applier.keeps_keys() {
+        deadlines.set_postponed(Postponed::KeysAndFields);
+    }
+    let mut unverified = Unverified::new(&options.directory, moves_of(source))?;
+    let bytes_total = links.transfers.iter().map(Transfer::bytes).sum::<Option<u64>>().unwrap_or(0);
+    let (mut progress, mut upstreams) = (Snapshot { bytes_total, ..Snapshot::default() }, Vec::new());
+    for (at, transfer) in links.transfers.into_iter().enumerate() {
+        let note = &mut |key: &Key| Ok(unverified.note_written(at, key)?);
+        upstreams.push(transfer.load(&mut progress, options, applier, deadlines, operator, note)?);
+    }
+    Ok((Follower::new(upstreams, unverified, false, applier, deadlines)?, Some(progress.keys)))
+}
+
+fn moves_of(source: &Primaries) -> Option<Moves> {
+    source.is_cluster().then(|| Moves::new(|slot| source.owner(slot)))
+}
+
+/// Continues an interrupted import.
+fn resume<'a>(
+    earlier: &Checkpoint,
+    links: Links,
+    options: &Options,
+    source: &Primaries,
+    applier: &'a mut Applier,
+    deadlines: &'a Deadlines,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<Follower<'a>> {
+    operator.show(&Progress::Continuing);
+    applier.resume(earlier.keeps_keys.unwrap_or(options.existing == Existing::Keep));
+    applier.report().recall_lost(earlier.lost);
+    if earlier.is_switched {
+        applier
+            .report()
+            .tell("warning: applications may have moved to the cluster, so keys that differ are not repaired");
+    } else {
+        deadlines.set_postpones(true);
+        deadlines.set_postponed(Postponed::KeysAndFields);
+    }
+    let mut unverified = Unverified::new(&options.directory, moves_of(source))?;
+    if let Some(moves) = &mut unverified.moves {
+        // Nobody knows any more which keys were to be compared, nor which slots a primary had that has left.
+        moves.doubt(if links.unused.is_empty() { earlier.moved.slots().clone() } else { (0..HASH_SLOTS).collect() });
+    }
+    let mut follower = Follower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;
+    add(links.transfers, &mut follower, source, options, operator)?;
+    Ok(follower)
+}
+
+/// Goes on with the primaries that a Redis Cluster has now. The follower cannot be used after an error.
+pub(crate) fn adjust(
+    follower: &mut Follower<'_>,
+    source: &mut Primaries,
+    options: &Options,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<()> {
+    for at in 0..follower.upstreams().len() {
+        if source.position(&follower.upstreams()[at].id).is_none() {
+            follower.drain(at)?;
+        }
+    }
+    let mut links = Links::default();
+    for (number, upstream) in follower.upstreams().drain(..).enumerate() {
+        if source.position(&upstream.id).is_some() {
+            links.continued.push(upstream);
+            links.numbers.push(number);
+        } else {
+            links.unused.push((number, upstream.cursor()));
+        }
+    }
+    links.open(source, options, follower.applier().string_bytes_max())?;
+    if !links.can_continue() {
+        bail!(
+            "a primary of the source was replaced by one that cannot continue its changes: it lacks the last writes, or its \
+             repl-backlog-size is too small. Start again with --existing delete"
+        );
+    }
+    *follower.upstreams() = links.continued;
+    if let Some(moves) = &mut follower.unverified().moves {
+        moves.renumber(&links.numbers);
+    }
+    add(links.transfers, follower, source, options, operator)?;
+    follower.store(Vec::new())
+}
+
+/// Loads and follows new primaries.
+fn add(
+    transfers: Vec<Transfer>,
+    follower: &mut Follower<'_>,
+    source: &Primaries,
+    options: &Options,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<()> {
+    for transfer in transfers {
+        check_not_switched(follower.applier().state())?;
+        if let Some(moves) = &mut follower.unverified().moves {
+            moves.doubt(source.slots_of(&transfer.id));
+        }
+        // An import that continues after a part of this load must know of these slots.
+        follower.store(Vec::new())?;
+        let at = follower.upstreams().len();
+        let mut progress = Snapshot { bytes_total: transfer.bytes().unwrap_or(0), ..Snapshot::default() };
+        let (applier, deadlines, unverified) = follower.parts();
+        let note = &mut |key: &Key| Ok(unverified.note_written(at, key)?);
+        let upstream = transfer.load(&mut progress, options, applier, deadlines, operator, note)?;
+        follower.upstreams().push(upstream);
+        follower.store(Vec::new())?;
+    }
+    Ok(())
+}
+
+impl Transfer {
+    fn bytes(&self) -> Option<u64> {
+        if let End::After(bytes) = self.end { Some(bytes) } else { None }
+    }
+
+    /// Loads the RDB, and passes each of its keys to `note`.
+    fn load(
+        mut self,
+        progress: &mut Snapshot,
+        options: &Options,
+        applier: &mut Applier,
+        deadlines: &Deadlines,
+        operator: &mut dyn Operator,
+        note: &mut dyn FnMut(&Key) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Upstream> {
+        let bytes = self.bytes();
+        let mut rdb = self.link.stream.by_ref().take(bytes.unwrap_or(u64::MAX));
+        let mut loaded = load(&mut rdb, progress, options, applier, deadlines, operator, note)?;
+        if bytes.is_some() {
+            ensure!(rdb.limit() == 0 && loaded.rest.is_empty(), "the RDB is shorter than the source has announced");
+        } else {
+            let read = loaded.rest.drain(..loaded.rest.len().min(DELIMITER_BYTES)).count();
+            rdb.read_exact(&mut [0; DELIMITER_BYTES][read..])?;
+        }
+        let cursor = Cursor { position: self.position, database: loaded.database };
+        Ok(Upstream::new(self.id, self.link, cursor, &loaded.rest, applier.string_bytes_max()))
+    }
+}

@@ -1,0 +1,161 @@
+//! [`Layout`]: which node of a Redis Cluster serves which slot, from the answers of several nodes to CLUSTER NODES.
+//!
+//! ```text
+//! id ip:port@bus[,hostname] flags primary ping pong epoch link slots ... [slot->-target]
+//! ```
+//!
+//! Nodes learn of changes at different times. What a node says of itself counts, and what others say of it only if it was not asked.
+//! Of two nodes that claim a slot, the one with the higher epoch has it, as among the nodes themselves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use anyhow::Context;
+use dstore_resp::HASH_SLOTS;
+
+use crate::slots::parse_range;
+
+/// One node's answer.
+pub(crate) struct View {
+    /// The node that has answered.
+    pub(crate) id: String,
+    lines: Vec<Line>,
+}
+
+#[derive(Clone)]
+struct Line {
+    id: String,
+    /// `host:port`, by name first.
+    addresses: Vec<String>,
+    is_own: bool,
+    is_live_primary: bool,
+    epoch: u64,
+    slots: Vec<RangeInclusive<u16>>,
+    /// The slots whose keys move one by one, and where to. Only a node's own line has them.
+    migrating: Vec<(u16, String)>,
+}
+
+/// What the views say together.
+#[derive(Clone)]
+pub(crate) struct Layout {
+    lines: Vec<Line>,
+    /// For each slot, the line of its owner.
+    owners: Vec<Option<usize>>,
+    /// Where the owners send the keys of slots that move.
+    targets: BTreeMap<u16, String>,
+}
+
+impl View {
+    pub(crate) fn parse(text: &str) -> anyhow::Result<View> {
+        const UNKNOWN_FORM: &str = "ERR CLUSTER NODES was answered in an unknown form";
+        let lines: Option<Vec<Line>> = text.lines().filter(|line| !line.trim().is_empty()).map(Line::parse).collect();
+        let lines = lines.context(UNKNOWN_FORM)?;
+        let id = lines.iter().find(|line| line.is_own).context(UNKNOWN_FORM)?.id.clone();
+        Ok(View { id, lines })
+    }
+}
+
+impl Line {
+    fn parse(text: &str) -> Option<Line> {
+        let words: Vec<&str> = text.split_ascii_whitespace().collect();
+        let [id, endpoint, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else { return None };
+        let mut endpoint = endpoint.split(',');
+        let (ip, port) = endpoint.next()?.split('@').next()?.rsplit_once(':')?;
+        let hosts = [endpoint.next().unwrap_or_default(), ip].into_iter().filter(|host| !host.is_empty());
+        let address =
+            |host: &str| if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let has = |flag: &str| flags.split(',').any(|found| found == flag);
+        let migration = |word: &&str| {
+            let (slot, target) = word.trim_matches(['[', ']']).split_once("->-")?;
+            Some((*parse_range(slot)?.start(), target.to_owned()))
+        };
+        Some(Line {
+            id: (*id).to_owned(),
+            addresses: hosts.map(address).collect(),
+            is_own: has("myself"),
+            is_live_primary: has("master") && !has("fail"),
+            epoch: epoch.parse().ok()?,
+            slots: slots
+                .iter()
+                .copied()
+                .filter(|word| !word.starts_with('['))
+                .map(parse_range)
+                .collect::<Option<_>>()?,
+            migrating: slots.iter().filter_map(migration).collect(),
+        })
+    }
+}
+
+impl Layout {
+    pub(crate) fn merge(views: &[View]) -> Layout {
+        let was_asked = |id: &str| views.iter().any(|view| view.id == id);
+        let lines = views.iter().flat_map(|view| &view.lines).filter(|line| line.is_own || !was_asked(&line.id));
+        let mut lines: Vec<Line> = lines.cloned().collect();
+        lines.sort_by_key(|line| (line.epoch, line.is_own));
+        let mut owners = vec![None; HASH_SLOTS.into()];
+        for (at, line) in lines.iter().enumerate() {
+            for slots in &line.slots {
+                owners[usize::from(*slots.start())..=usize::from(*slots.end())].fill(Some(at));
+            }
+        }
+        let mut targets = BTreeMap::new();
+        for (at, line) in lines.iter().enumerate() {
+            for (slot, target) in &line.migrating {
+                let is_there = lines.iter().any(|line| line.id == *target && line.is_live_primary);
+                if owners[usize::from(*slot)] == Some(at) && is_there {
+                    targets.insert(*slot, target.clone());
+                }
+            }
+        }
+        Layout { lines, owners, targets }
+    }
+
+    /// The nodes that clients write to: those that have slots, or are getting one.
+    pub(crate) fn primaries(&self) -> BTreeSet<&str> {
+        let owners = self.owners.chunk_by(|one, next| one == next).filter_map(|run| run[0]);
+        owners.map(|at| &self.lines[at].id[..]).chain(self.targets.values().map(String::as_str)).collect()
+    }
+
+    /// All nodes, also replicas.
+    pub(crate) fn nodes(&self) -> BTreeSet<&str> {
+        self.lines.iter().map(|line| &line.id[..]).collect()
+    }
+
+    pub(crate) fn addresses(&self, id: &str) -> &[String] {
+        self.lines.iter().rfind(|line| line.id == id).map_or(&[], |line| &line.addresses[..])
+    }
+
+    pub(crate) fn owner(&self, slot: u16) -> Option<&str> {
+        self.owners[usize::from(slot)].map(|at| &self.lines[at].id[..])
+    }
+
+    /// The node that has those keys of a slot that its owner lacks.
+    pub(crate) fn target(&self, slot: u16) -> Option<&str> {
+        self.targets.get(&slot).map(String::as_str)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_speaks_for_itself_and_the_higher_epoch_wins() {
+        let views = [
+            "a :1@2 myself,master - 0 0 1 connected 0-9 [5->-n] [20-<-b]\n\
+             b 10.0.0.2:1@2 master - 0 0 2 connected 10-29\n\
+             c 10.0.0.3:1@2 master - 0 0 3 connected 30\n\
+             n ::1:7@8,new.example,shard-id=1 master - 0 0 0 connected\n",
+            "b 10.0.0.2:1@2 myself,master - 0 0 2 connected 9-19\r\n\
+             r 10.0.0.4:1 master - 0 0 4 connected 30\r\n",
+        ];
+        let layout = Layout::merge(&views.map(|text| View::parse(text).unwrap()));
+        assert_eq!([0, 9, 20, 30].map(|slot| layout.owner(slot)), [Some("a"), Some("b"), None, Some("r")]);
+        assert_eq!([5, 20].map(|slot| layout.target(slot)), [Some("n"), None]);
+        assert_eq!(layout.primaries(), ["a", "b", "n", "r"].into());
+        assert_eq!(layout.addresses("n"), ["new.example:7", "[::1]:7"]);
+        for wrong in ["", "a :1@2 myself", "a :1@2 myself,master - 0 0 1 connected 0-16384"] {
+            assert!(View::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

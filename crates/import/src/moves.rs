@@ -1,0 +1,176 @@
+//! [`Moves`]: the slots of a Redis Cluster in which replaying the primaries' commands may give wrong keys.
+//!
+//! The commands of different primaries have no common order. That is harmless while each slot has one writer. When a key moves, the old
+//! primary sends its last writes and a DEL, and the new one a RESTORE and further writes, and they arrive in any order. So a slot counts as
+//! *moved* from the first key that a second primary writes in it. Every key that is written there afterwards is compared with the source,
+//! and copied again if it differs.
+//!
+//! A primary may also delete whole slots without naming their keys. That is never applied, since another primary may have the keys by now.
+//! Such slots are *doubted*: all keys that the cluster has in them are compared.
+
+use std::time::{Duration, Instant};
+
+use dstore_resp::{HASH_SLOTS, hash_slot};
+
+use crate::command::{Command, is_any, number};
+use crate::slots::Slots;
+
+/// Time from a move to the comparison of its keys. It doubles while nothing else moves, so that busy keys are not read all the time.
+const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(600);
+
+pub(crate) struct Moves {
+    /// For each slot, the primary that wrote to it last.
+    writers: Vec<Option<usize>>,
+    /// Only grows.
+    moved: Slots,
+    /// A part of `moved`.
+    doubted: Slots,
+    check_at: Option<Instant>,
+    check_interval: Duration,
+}
+
+impl Moves {
+    /// Begins with the primary that has each slot now.
+    pub(crate) fn new(owner: impl Fn(u16) -> Option<usize>) -> Moves {
+        Moves {
+            writers: (0..HASH_SLOTS).map(owner).collect(),
+            moved: Slots::new(),
+            doubted: Slots::new(),
+            check_at: None,
+            check_interval: CHECK_INTERVAL_MIN,
+        }
+    }
+
+    pub(crate) fn moved(&self) -> &Slots {
+        &self.moved
+    }
+
+    pub(crate) fn has_moved(&self, name: &[u8]) -> bool {
+        !self.moved.is_empty() && self.moved.contains(&hash_slot(name))
+    }
+
+    /// Notes that a primary has written a key.
+    pub(crate) fn note(&mut self, primary: usize, name: &[u8]) {
+        let slot = hash_slot(name);
+        if self.writers[usize::from(slot)].replace(primary).is_some_and(|before| before != primary) {
+            self.moved.insert(slot);
+            self.check_soon();
+        }
+    }
+
+    /// Notes that the cluster may have keys in these slots that the source has deleted.
+    pub(crate) fn doubt(&mut self, slots: Slots) {
+        if !slots.is_empty() {
+            self.moved.extend(&slots);
+            self.doubted.extend(slots);
+            self.check_soon();
+        }
+    }
+
+    pub(crate) fn take_doubted(&mut self) -> Slots {
+        std::mem::take(&mut self.doubted)
+    }
+
+    /// Gives the primaries new numbers: `before` has the old number of each. The slots of those that have left are doubted.
+    pub(crate) fn renumber(&mut self, before: &[usize]) {
+        let mut left = Slots::new();
+        for (slot, writer) in (0..HASH_SLOTS).zip(&mut self.writers) {
+            let Some(old) = *writer else { continue };
+            *writer = before.iter().position(|number| *number == old);
+            if writer.is_none() {
+                left.insert(slot);
+            }
+        }
+        self.doubt(left);
+    }
+
+    /// The slots in which a primary's command deletes all of its keys. None for other commands.
+    pub(crate) fn emptied_by(&self, primary: usize, command: &Command) -> Option<Slots> {
+        let slot = |text: &[u8]| number::<u16>(text).filter(|slot| *slot < HASH_SLOTS);
+        match &command.args[1..] {
+            _ if command.is(&["FLUSHALL", "FLUSHDB"]) => {
+                let may_have =
+                    |slot: &u16| self.writers[usize::from(*slot)] == Some(primary) || self.moved.contains(slot);
+                Some((0..HASH_SLOTS).filter(may_have).collect())
+            }
+            [_, _, bounds @ ..] if command.is(&["TRIMSLOTS"]) => {
+                let ranges: Option<Vec<_>> =
+                    bounds.chunks(2).map(|pair| Some(slot(&pair[0])?..=slot(pair.get(1)?)?)).collect();
+                Some(ranges?.into_iter().flatten().collect())
+            }
+            [_, text, ..] if is_flush_of_slot(command) => Some([slot(text)?].into()),
+            _ => None,
+        }
+    }
+
+    /// Whether it is time to compare the keys of moved slots. Plans the next time.
+    pub(crate) fn take_due(&mut self) -> bool {
+        let is_due = self.check_at.is_some_and(|at| at <= Instant::now());
+        if is_due {
+            self.check_at = Some(Instant::now() + self.check_interval);
+            self.check_interval = (2 * self.check_interval).min(CHECK_INTERVAL_MAX);
+        }
+        is_due
+    }
+
+    fn check_soon(&mut self) {
+        let soon = Instant::now() + CHECK_INTERVAL_MIN;
+        self.check_at = Some(self.check_at.map_or(soon, |at| at.min(soon)));
+        self.check_interval = CHECK_INTERVAL_MIN;
+    }
+}
+
+fn has_subcommand(command: &Command, name: &str, subcommand: &str) -> bool {
+    command.is(&[name]) && command.args.get(1).is_some_and(|word| is_any(word, &[subcommand]))
+}
+
+fn is_flush_of_slot(command: &Command) -> bool {
+    has_subcommand(command, "CLUSTER", "FLUSHSLOT")
+}
+
+/// Whether it only tells replicas how slots move.
+pub(crate) fn is_about_layout(command: &Command) -> bool {
+    command.is(&["CLUSTER"]) && !is_flush_of_slot(command)
+}
+
+/// Whether it fails if another primary has sent the same.
+pub(crate) fn fails_if_repeated(command: &Command) -> bool {
+    has_subcommand(command, "FUNCTION", "DELETE")
+}
+
+/// Lets a command replace what another primary has sent: a key that moves, or a library that each primary gets.
+pub(crate) fn allow_replacing(command: &mut Command) {
+    let has_option = |from: usize, word: &str| command.args.iter().skip(from).any(|arg| is_any(arg, &[word]));
+    if command.is(&["RESTORE"]) && !has_option(4, "REPLACE") {
+        command.args.push("REPLACE".into());
+    } else if has_subcommand(command, "FUNCTION", "LOAD") && command.args.len() == 3 {
+        command.args.insert(2, "REPLACE".into());
+    } else if has_subcommand(command, "FUNCTION", "RESTORE") && !has_option(3, "FLUSH") {
+        command.args.truncate(3);
+        command.args.push("REPLACE".into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::tests::command;
+    use crate::slots::text;
+
+    #[test]
+    fn a_slot_has_moved_when_a_second_primary_writes_to_it() {
+        let mut moves = Moves::new(|slot| Some(usize::from(slot >= 8192)));
+        // These keys are in the slots 3300 and 15495.
+        moves.note(0, b"b");
+        moves.note(0, b"{a}1");
+        assert_eq!([b"a", b"b"].map(|name| moves.has_moved(name)), [true, false]);
+        let emptied = |line| moves.emptied_by(0, &command(line)).as_ref().map(text);
+        assert_eq!(emptied("flushall async").unwrap(), "0-8191,15495");
+        assert_eq!(emptied("TRIMSLOTS RANGES 2 1 3 7 7").unwrap(), "1-3,7");
+        assert_eq!(emptied("cluster flushslot 9 SYNC").unwrap(), "9");
+        assert_eq!(["TRIMSLOTS RANGES 1 1", "CLUSTER FLUSHSLOT 16384", "DEL a"].map(emptied), [None, None, None]);
+        moves.renumber(&[1]);
+        assert_eq!(text(&moves.take_doubted()), "0-8191,15495");
+    }
+}

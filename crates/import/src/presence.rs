@@ -1,0 +1,50 @@
+//! [`Presence`]: keeps a second import from beginning while one runs.
+//!
+//! The mark cannot tell a running import from one that was killed. A connection can, because it ends with its process. So each import
+//! subscribes to a channel, and counts the subscribers at all nodes. This only refuses the second import early. Without the rights for
+//! it, or after the loss of the connection, the mark still makes one of the two fail.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use crate::client::Client;
+use crate::connection::{integer, named};
+use crate::target::{RETRY_INTERVAL, Target};
+
+const CHANNEL: &str = "dstore:import";
+/// Time for the nodes to notice that an import has ended.
+const LINGERING: Duration = Duration::from_secs(3);
+
+/// Shows this import to others until it is dropped.
+pub(crate) struct Presence {
+    subscriber: Option<Client>,
+}
+
+impl Presence {
+    pub(crate) fn announce(target: &Target) -> Presence {
+        let subscriber = target.connect_within(Duration::ZERO).ok().and_then(|mut client| {
+            // The name only helps an operator to find the connection.
+            let _ = client.call(&["CLIENT", "SETNAME", CHANNEL]);
+            client.call(&["SUBSCRIBE", CHANNEL]).ok().map(|_| client)
+        });
+        Presence { subscriber }
+    }
+
+    /// Fails if another import runs.
+    pub(crate) fn check_alone(&self, client: &mut Client) -> anyhow::Result<()> {
+        let until = Instant::now() + LINGERING;
+        loop {
+            let count = client.call(&["PUBSUB", "NUMSUB", CHANNEL]).and_then(|reply| integer(named(&reply, CHANNEL)?));
+            if count.unwrap_or(0) <= i64::from(self.subscriber.is_some()) {
+                return Ok(());
+            }
+            ensure!(
+                Instant::now() < until,
+                "another import into this cluster is running: end it first. One import copies all primaries of a Redis Cluster. If the \
+                 other's machine is gone, close its connection with CLIENT KILL: it has the name {CHANNEL}"
+            );
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! [`Primaries`]: the servers of a source: a single one, or all primaries of a Redis Cluster. Reads each key from the one that has it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use bytes::Bytes;
+use dstore_resp::{HASH_SLOTS, hash_slot};
+
+use crate::client::Client;
+use crate::command::shown;
+use crate::connection::{Connection, Side, field, string};
+use crate::layout::{Layout, View};
+use crate::slots::Slots;
+use crate::source::Server;
+use crate::survey::offset;
+use crate::target::{PATIENCE, RETRY_INTERVAL};
+
+/// Time for which a primary of a Redis Cluster is waited for. Then the import looks for one that has taken its place.
+const PRIMARY_PATIENCE: Duration = Duration::from_secs(2);
+/// Attempts at a key that is redirected. The first two need no pause: they find a slot that has moved, and one that is moving.
+const REDIRECTS_MAX: usize = 50;
+
+/// The servers that an import follows. The follower has their links in the same order.
+pub(crate) struct Primaries {
+    /// The server that the operator has named.
+    named: Server,
+    members: Vec<Primary>,
+    /// None for a single server.
+    layout: Option<Layout>,
+}
+
+pub(crate) struct Primary {
+    /// Its id in a Redis Cluster; empty for a single server.
+    pub(crate) id: String,
+    pub(crate) server: Server,
+    pub(crate) connection: Connection,
+}
+
+/// Keys that one server is asked for.
+#[derive(Clone, Copy)]
+pub(crate) struct Lookup<'a> {
+    pub(crate) names: &'a [Bytes],
+    /// Whether their slots are still moving to this server. It then serves only a command that follows ASKING.
+    pub(crate) is_asking: bool,
+}
+
+/// Where a key is asked for.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    member: usize,
+    is_asking: bool,
+}
+
+impl Lookup<'_> {
+    /// Queues a command for each key.
+    pub(crate) fn put(&self, client: &mut Client, command: &str) {
+        for name in self.names {
+            if self.is_asking {
+                client.put(&["ASKING"]);
+            }
+            client.put(&[command.as_bytes(), name]);
+        }
+    }
+
+    /// Reads what comes before the reply for the next key.
+    pub(crate) fn skip_to_reply(&self, client: &mut Client) -> anyhow::Result<()> {
+        if self.is_asking {
+            string(&client.reply()?)?;
+        }
+        Ok(())
+    }
+}
+
+impl Primary {
+    fn new(id: &str, server: &Server, patience: Duration) -> Primary {
+        Primary { id: id.to_owned(), server: server.clone(), connection: Connection::to_source(server, patience) }
+    }
+
+    pub(crate) fn view(&mut self) -> anyhow::Result<View> {
+        self.connection.run(0, ask_view)
+    }
+}
+
+impl Primaries {
+    /// Finds all primaries if `named` is any node of a Redis Cluster.
+    pub(crate) fn find(named: &Server) -> anyhow::Result<Primaries> {
+        // A wrong address or password is no reason to wait.
+        named.connect()?.call(&["PING"]).with_context(|| format!("the source {}", named.address))?;
+        let mut single = Primary::new("", named, PATIENCE);
+        if field(&single.connection.info("default")?, "cluster_enabled") != Some("1") {
+            return Ok(Primaries { named: named.clone(), members: vec![single], layout: None });
+        }
+        for command in [&["CLUSTER", "NODES"][..], &["ASKING"]] {
+            let is_allowed = single.connection.ask(command)?.is_some();
+            ensure!(is_allowed, "the source refuses {}, which the import of a Redis Cluster needs", command.join(" "));
+        }
+        Primaries { named: named.clone(), members: Vec::new(), layout: None }.discover_from(named)
+    }
+
+    /// The primaries that the same Redis Cluster has now, according to the first of its nodes that answers.
+    pub(crate) fn discover(&self) -> anyhow::Result<Primaries> {
+        let nodes = self.layout.as_ref().map(Layout::nodes).unwrap_or_default();
+        let mut starts: Vec<Server> = self.members.iter().map(|member| member.server.clone()).collect();
+        if let Some(layout) = &self.layout {
+            starts.extend(nodes.iter().flat_map(|id| layout.addresses(id)).map(|address| self.server_at(address)));
+        }
+        let mut first_error = None;
+        for start in starts {
+            match self.discover_from(&start) {
+                // A node that has left may belong to another cluster by now.
+                Ok(found) if found.members.iter().any(|member| nodes.contains(&member.id[..])) => return Ok(found),
+                Ok(_) => {}
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| anyhow!("no node of the Redis Cluster is left")))
+    }
+
+    /// Asks `start`, and then each primary that an answer names.
+    fn discover_from(&self, start: &Server) -> anyhow::Result<Primaries> {
+        let view = ask_view(&mut start.connect()?).with_context(|| format!("the source {}", start.address))?;
+        let (mut servers, mut views) = (BTreeMap::from([(view.id.clone(), start.clone())]), vec![view]);
+        loop {
+            let layout = Layout::merge(&views);
+            let ids = layout.primaries();
+            if let Some(id) = ids.iter().find(|id| !servers.contains_key(**id)) {
+                let (server, view) = self.reach(id, layout.addresses(id))?;
+                servers.insert(view.id.clone(), server);
+                views.push(view);
+                continue;
+            }
+            ensure!(!ids.is_empty(), "the source {} is a node of a Redis Cluster without slots", start.address);
+            let members = ids.into_iter().map(|id| Primary::new(id, &servers[id], PRIMARY_PATIENCE)).collect();
+            return Ok(Primaries { named: self.named.clone(), members, layout: Some(layout) });
+        }
+    }
+
+    /// Asks the node `id` at the first address that leads to it.
+    fn reach(&self, id: &str, addresses: &[String]) -> anyhow::Result<(Server, View)> {
+        let known = self.members.iter().find(|member| member.id == id).map(|member| &member.server.address);
+        let mut last = anyhow!("it has no address");
+        for server in known.into_iter().chain(addresses).map(|address| self.server_at(address)) {
+            match server.connect().and_then(|mut client| ask_view(&mut client)) {
+                Ok(view) if view.id == id => return Ok((server, view)),
+                Ok(_) => last = anyhow!("another node answers at {}", server.address),
+                Err(error) => last = error,
+            }
+        }
+        Err(last.context(format!("cannot reach the primary {id} of the Redis Cluster")))
+    }
+
+    fn server_at(&self, address: &str) -> Server {
+        Server { address: address.to_owned(), ..self.named.clone() }
+    }
+
+    /// The same servers, with connections that do not wait for one that is gone.
+    pub(crate) fn impatient(&self) -> Primaries {
+        let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
+        Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.layout.is_some()
+    }
+
+    /// Never empty.
+    pub(crate) fn members(&mut self) -> &mut [Primary] {
+        &mut self.members
+    }
+
+    pub(crate) fn position(&self, id: &str) -> Option<usize> {
+        self.members.iter().position(|member| member.id == id)
+    }
+
+    pub(crate) fn has_same_members(&self, other: &Primaries) -> bool {
+        self.members.len() == other.members.len()
+            && other.members.iter().all(|member| self.position(&member.id).is_some())
+    }
+
+    /// Puts the members in the order of `ids`.
+    pub(crate) fn arrange<'i>(&mut self, ids: impl Iterator<Item = &'i String>) {
+        let ids: Vec<&String> = ids.collect();
+        self.members.sort_by_key(|member| ids.iter().position(|id| **id == member.id));
+    }
+
+    /// Their addresses, for a message.
+    pub(crate) fn addresses(&self) -> String {
+        self.members.iter().map(|member| &member.server.address[..]).collect::<Vec<_>>().join(", ")
+    }
+
+    /// The member that serves a slot.
+    pub(crate) fn owner(&self, slot: u16) -> Option<usize> {
+        self.position(self.layout.as_ref()?.owner(slot)?)
+    }
+
+    /// The slots that a member has or is getting.
+    pub(crate) fn slots_of(&self, id: &str) -> Slots {
+        let Some(layout) = &self.layout else { return Slots::new() };
+        (0..HASH_SLOTS).filter(|slot| [layout.owner(*slot), layout.target(*slot)].contains(&Some(id))).collect()
+    }
+
+    /// The first answer that `ask` gets from a member.
+    pub(crate) fn find_map<T>(
+        &mut self,
+        mut ask: impl FnMut(&mut Connection) -> anyhow::Result<Option<T>>,
+    ) -> anyhow::Result<Option<T>> {
+        self.members.iter_mut().find_map(|member| ask(&mut member.connection).transpose()).transpose()
+    }
+
+    /// How much each member has sent to its replicas.
+    pub(crate) fn offsets(&mut self) -> anyhow::Result<Vec<u64>> {
+        self.members.iter_mut().map(|member| offset(&mut member.connection)).collect()
+    }
+
+    /// Learns where the slots are now. Fails with [`Side::Source`] if the members are no longer the primaries.
+    pub(crate) fn refresh(&mut self) -> anyhow::Result<()> {
+        if !self.is_cluster() {
+            return Ok(());
+        }
+        let views: anyhow::Result<Vec<View>> = self.members.iter_mut().map(Primary::view).collect();
+        let layout = Layout::merge(&views?);
+        if layout.primaries() != self.members.iter().map(|member| &member.id[..]).collect::<BTreeSet<_>>() {
+            return Err(anyhow!("its primaries have changed").context(Side::Source));
+        }
+        self.layout = Some(layout);
+        Ok(())
+    }
+
+    /// Reads something about each key. `dialogue` returns none for a key that the server has redirected.
+    pub(crate) fn read<T>(
+        &mut self,
+        database: u64,
+        names: &[Bytes],
+        mut dialogue: impl FnMut(&mut Client, Lookup<'_>) -> anyhow::Result<Vec<Option<T>>>,
+    ) -> anyhow::Result<Vec<T>> {
+        let mut found: Vec<Option<T>> = names.iter().map(|_| None).collect();
+        let (mut routes, mut attempts) = (vec![None; names.len()], 0);
+        loop {
+            let mut groups: BTreeMap<Route, Vec<usize>> = BTreeMap::new();
+            for at in (0..names.len()).filter(|at| found[*at].is_none()) {
+                routes[at] = self.route(&names[at], routes[at]);
+                if let Some(route) = routes[at] {
+                    groups.entry(route).or_default().push(at);
+                }
+            }
+            for (Route { member, is_asking }, places) in groups {
+                let names: Vec<Bytes> = places.iter().map(|at| names[*at].clone()).collect();
+                let lookup = Lookup { names: &names, is_asking };
+                let answers = self.members[member].connection.run(database, |client| dialogue(client, lookup))?;
+                for (at, answer) in places.into_iter().zip(answers) {
+                    found[at] = answer;
+                }
+            }
+            let Some(missing) = found.iter().position(Option::is_none) else {
+                return Ok(found.into_iter().flatten().collect());
+            };
+            attempts += 1;
+            if attempts == REDIRECTS_MAX {
+                return Err(anyhow!("no primary serves the key {}", shown(&names[missing])).context(Side::Source));
+            } else if attempts > 2 {
+                std::thread::sleep(RETRY_INTERVAL);
+            }
+            self.refresh()?;
+        }
+    }
+
+    /// Where a key is asked for next. The target of a moving slot is asked only after its owner: both may have the key.
+    fn route(&self, name: &[u8], redirected_by: Option<Route>) -> Option<Route> {
+        let Some(layout) = &self.layout else { return Some(Route { member: 0, is_asking: false }) };
+        let slot = hash_slot(name);
+        let owner = Route { member: self.owner(slot)?, is_asking: false };
+        match layout.target(slot) {
+            Some(target) if redirected_by == Some(owner) => {
+                Some(Route { member: self.position(target)?, is_asking: true })
+            }
+            _ => Some(owner),
+        }
+    }
+}
+
+fn ask_view(client: &mut Client) -> anyhow::Result<View> {
+    View::parse(&client.call_text(&["CLUSTER", "NODES"])?)
+}

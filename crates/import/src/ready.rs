@@ -1,0 +1,127 @@
+//! The last step of a live import: shows the result while the operator moves the applications, and checks each time that it is still true.
+
+use std::io::{self, ErrorKind};
+use std::time::Instant;
+
+use anyhow::{bail, ensure};
+
+use crate::client::CLOSED;
+use crate::connection::field;
+use crate::follow::{Follower, LOOK_INTERVAL};
+use crate::hold::{HOLD, Hold, pause};
+use crate::layout::{Layout, View};
+use crate::primaries::{Primaries, Primary};
+use crate::progress::{Operator, Progress, Summary};
+use crate::survey;
+
+/// A server that has confirmed its pause.
+struct Held {
+    /// Why applications could write elsewhere.
+    obstacle: Option<String>,
+    history: Option<String>,
+    offset: u64,
+}
+
+/// Returns when the operator ends the import: whether the source still answers. `source` must not wait for a server that is gone.
+pub(crate) fn await_move(
+    source: &mut Primaries,
+    follower: &mut Follower<'_>,
+    hold: &Hold,
+    summary: &Summary,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<bool> {
+    let (mut confirmed_at, mut is_over) = (None::<Instant>, false);
+    let (report, is_complete) =
+        (follower.applier().report().clone(), summary.different.count + summary.refused.count == 0);
+    loop {
+        let asked_at = Instant::now();
+        let mut failures = confirm(source, follower, is_over)?;
+        if failures.is_empty() {
+            if is_over {
+                return Ok(true);
+            }
+            if is_complete && !follower.is_switched() {
+                // This may wait for the cluster, so the source is checked again before `ready`.
+                follower.set_switched()?;
+                continue;
+            }
+            confirmed_at = Some(asked_at);
+            operator.show(&match (summary.different.count, summary.refused.count) {
+                (0, 0) => Progress::Ready { held: hold.age(), lacks_users: summary.missing_users.is_some() },
+                (different, refused) => Progress::Incomplete { different, refused },
+            });
+        } else if !failures.iter().all(is_stopped) || confirmed_at.is_none_or(|at| at.elapsed() >= HOLD) {
+            return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
+        } else if failures.len() == source.members().len() {
+            // The operator has stopped it while it held back writes. A broken tunnel looks the same.
+            report.tell(&format!(
+                "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not \
+                 reach the cluster{}",
+                HOLD.as_secs(),
+                if is_complete { ": stop the source now, unless you have" } else { "" }
+            ));
+            return Ok(false);
+        } else {
+            // Either the operator stops the primaries one by one, or one has failed and a replica will take its place.
+            operator.show(&Progress::Blocked("some primaries of the source have stopped, and others run".to_owned()));
+        }
+        std::thread::sleep(LOOK_INTERVAL);
+        report.check_interrupt()?;
+        is_over |= operator.wants_next_step();
+    }
+}
+
+/// Fails if the source may have accepted a write. Returns the errors of the servers that do not answer.
+fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -> anyhow::Result<Vec<anyhow::Error>> {
+    let (is_cluster, mut views) = (source.is_cluster(), Vec::new());
+    let mut ask = |primary: &mut Primary| look(primary, is_over, is_cluster.then_some(&mut views));
+    let states: Vec<anyhow::Result<Held>> = source.members().iter_mut().map(&mut ask).collect();
+    ensure!(
+        views.is_empty() || Layout::merge(&views).primaries().iter().all(|id| source.position(id).is_some()),
+        "the source has a new primary, which may have accepted writes"
+    );
+    let (mut offsets, mut failures) = (Vec::new(), Vec::new());
+    for (state, upstream) in states.into_iter().zip(follower.upstreams().iter()) {
+        offsets.push(state.as_ref().map_or(0, |held| held.offset));
+        match state {
+            Ok(Held { obstacle: Some(obstacle), .. }) => bail!("{obstacle}"),
+            Ok(Held { history, .. }) => ensure!(
+                history.is_none_or(|history| history == upstream.cursor().position.history),
+                "the source was restarted or replaced, and may have accepted writes"
+            ),
+            Err(error) => failures.push(error),
+        }
+    }
+    // Such a write is not applied: it could undo a later one that an application has made in the cluster.
+    if let Some(write) = follower.find_write(&offsets)? {
+        bail!("the source has accepted writes again, and the cluster lacks them. The first one is {write}");
+    }
+    Ok(failures)
+}
+
+/// Renews a server's pause, and asks for its state. A primary of a Redis Cluster adds its view to `views`.
+fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> anyhow::Result<Held> {
+    pause(&mut primary.connection)?;
+    if is_over {
+        // Otherwise the source would accept the writes that it holds back when it goes on, and the cluster lacks them.
+        primary.connection.ask(&["CLIENT", "KILL", "TYPE", "normal"])?;
+    }
+    if let Some(views) = views {
+        views.push(primary.view()?);
+    }
+    let server = &mut primary.connection;
+    Ok(Held {
+        obstacle: survey::other_primary(server)?,
+        history: field(&server.info("replication")?, "master_replid").map(str::to_owned),
+        offset: survey::offset(server)?,
+    })
+}
+
+/// Whether a server, or a tunnel to it, has ended. One that is only silent may still serve its clients.
+fn is_stopped(error: &anyhow::Error) -> bool {
+    match error.root_cause().downcast_ref::<io::Error>() {
+        Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
+        // A proxy in front of it still accepts connections.
+        None => error.root_cause().to_string() == CLOSED,
+    }
+}

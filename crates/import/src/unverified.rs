@@ -1,0 +1,67 @@
+//! [`Unverified`]: the keys that have to be compared. They were written, or they differed, after their last comparison.
+
+use std::io;
+use std::path::Path;
+
+use crate::command::Key;
+use crate::key_set::KeySet;
+use crate::moves::Moves;
+
+/// Until the switch begins, it collects only the keys of slots that have moved.
+pub(crate) struct Unverified {
+    pub(crate) keys: KeySet,
+    /// Whether any key has to be compared.
+    pub(crate) is_all: bool,
+    /// None unless the source is a Redis Cluster.
+    pub(crate) moves: Option<Moves>,
+    is_switching: bool,
+}
+
+impl Unverified {
+    pub(crate) fn new(directory: &Path, moves: Option<Moves>) -> anyhow::Result<Unverified> {
+        Ok(Unverified { keys: KeySet::new(directory)?, is_all: false, moves, is_switching: false })
+    }
+
+    /// From now on, collects every written key.
+    pub(crate) fn begin_switch(&mut self) {
+        self.is_switching = true;
+    }
+
+    pub(crate) fn is_switching(&self) -> bool {
+        self.is_switching
+    }
+
+    pub(crate) fn has_moved(&self, key: &Key) -> bool {
+        self.moves.as_ref().is_some_and(|moves| moves.has_moved(&key.name))
+    }
+
+    pub(crate) fn has_any_moved(&self) -> bool {
+        self.moves.as_ref().is_some_and(|moves| !moves.moved().is_empty())
+    }
+
+    /// Notes a key that a primary has sent or written.
+    pub(crate) fn note_written(&mut self, primary: usize, key: &Key) -> io::Result<()> {
+        if let Some(moves) = &mut self.moves {
+            moves.note(primary, &key.name);
+        }
+        self.add(key)
+    }
+
+    /// Notes a key that may differ.
+    pub(crate) fn add(&mut self, key: &Key) -> io::Result<()> {
+        if self.is_switching || self.has_moved(key) { self.keys.insert(key.clone()) } else { Ok(()) }
+    }
+
+    /// Notes that a round has ended before it had compared the keys that it took.
+    pub(crate) fn forget(&mut self) {
+        self.is_all = true;
+        if let Some(moves) = &mut self.moves {
+            moves.doubt(moves.moved().clone());
+        }
+    }
+
+    /// Whether a round should run while the import follows.
+    pub(crate) fn take_due(&mut self) -> bool {
+        self.moves.as_mut().is_some_and(Moves::take_due) || self.is_all
+    }
+}
