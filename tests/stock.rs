@@ -2,16 +2,19 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
 use dstore_e2e::{ask, call};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan, write_secret};
+use dstore_testkit::namespaces::{Cut, Network};
 use dstore_testkit::ports::free_ports;
-use dstore_testkit::process::{Dstore, PATIENCE, STEADY, dstore_program, run};
+use dstore_testkit::process::{Dstore, PATIENCE, SMALL, STEADY, dstore_program, run};
 use dstore_testkit::scratch::Scratch;
+use dstore_testkit::skipped::skipped;
 use dstore_testkit::{npm, python};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 
@@ -87,6 +90,50 @@ fn sentinel_clients_leave_a_leader_that_is_killed() {
 #[test]
 fn sentinel_clients_leave_a_leader_that_hangs() {
     clients_follow_the_leader_after(Cluster::pause);
+}
+
+/// redis-py and ioredis write in Sentinel and in cluster mode, before and after the first node of their list loses its peers.
+fn clients_go_on_writing_without(choose: fn(&Cluster) -> usize) {
+    let network = match Network::new(3) {
+        Ok(network) => Arc::new(network),
+        Err(why) => return skipped(&format!("this machine or user cannot make network namespaces: {why}")),
+    };
+    let scripts = [("py", script("cut_off.py")), ("js", script("cut_off.js"))];
+    let plan = Plan::new("cut-off").in_memory().in_network(network.clone());
+    let cluster = plan.flags(&SMALL).flags(&["--request-timeout-ms", "1000"]).start();
+    let first = choose(&cluster);
+    let others = cluster.others(first);
+    let list = cluster.addresses([first, others[0], others[1]]);
+    let clients = scripts.map(|(key, script)| {
+        let mut command = network.beside_clients(&script);
+        command.args(list.iter().map(ToString::to_string)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+        assert_eq!(lines.next().unwrap(), "ready");
+        (key, child, lines)
+    });
+    network.cut(first, Cut::Peers).unwrap();
+    cluster.wait("the node knows no leader", |cluster| (cluster.raft(first)?.role == "candidate").then_some(()));
+    clients.iter().for_each(|(_, child, _)| writeln!(child.stdin.as_ref().unwrap(), "go").unwrap());
+    let ends = clients.map(|(key, mut child, lines)| (key, lines.collect::<Vec<_>>(), child.wait().unwrap()));
+    for (key, lines, status) in ends {
+        assert!(status.success() && lines == ["60"], "{key}: {lines:?}");
+        let stored = cluster.wait("the majority answers", |cluster| {
+            let mut client = cluster.dialer().connect(list[1], PATIENCE).ok()?;
+            flat(&client.call(&[b"GET", key.as_bytes()]).ok()?).parse::<u64>().ok()
+        });
+        assert!(stored >= 60, "{key}: {stored}");
+    }
+}
+
+#[test]
+fn clients_go_on_writing_when_the_first_node_is_a_follower_that_is_cut_off() {
+    clients_go_on_writing_without(|cluster| cluster.others(cluster.leader())[0]);
+}
+
+#[test]
+fn clients_go_on_writing_when_the_first_node_is_the_leader_and_is_cut_off() {
+    clients_go_on_writing_without(Cluster::leader);
 }
 
 #[test]

@@ -134,6 +134,8 @@ pub struct ClusterNode {
 pub struct Replication {
     /// Number of replicas besides the leader that certainly have every acknowledged write.
     pub majority: u64,
+    /// The nodes that vote, with the leader.
+    pub voters: Vec<u64>,
     /// The last entry of the leader's log, if `matched` is known.
     pub last: u64,
     /// The last durable log entry of each member besides the leader, if this node leads or was told.
@@ -154,7 +156,11 @@ pub struct ClientStats<'a> {
     pub is_sentinel: bool,
     /// The primary's host and port, if this node calls itself a replica.
     pub replica_of: Option<(String, u16)>,
-    /// The hosts and ports of the other nodes that are up, if this node calls itself the primary.
+    /// Whether this node is cut off from its cluster.
+    pub is_cut_off: bool,
+    /// The version of Redis whose commands work.
+    pub redis_version: &'static str,
+    /// The hosts and ports of as many other nodes as WAIT can count, if this node calls itself the primary.
     pub replicas: Vec<(String, u16)>,
     /// What leaders have told about the ranges of [`LocalNode::lacking_figures`].
     pub told: BTreeMap<RangeId, RangeTold>,

@@ -121,6 +121,40 @@ pub struct ClientsAsked {
     /// If that is INFO, ROLE or ACL: the ranges to tell about.
     #[prost(uint64, repeated, tag = "2")]
     pub ranges: Vec<u64>,
+    /// Without a request: the address of a machine whose Lettuce clients to tell about.
+    #[prost(string, tag = "3")]
+    pub host: String,
+    /// Without a request: invalidations for clients of the receiving node.
+    #[prost(message, repeated, tag = "4")]
+    pub redirected: Vec<Redirected>,
+    /// The node that sends those.
+    #[prost(uint64, tag = "5")]
+    pub from: u64,
+}
+
+/// An invalidation for the target of a CLIENT TRACKING REDIRECT. Without keys and without `all`, it begins the redirection.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Redirected {
+    /// The target's CLIENT ID.
+    #[prost(int64, tag = "1")]
+    pub client: i64,
+    /// The names of the keys.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub keys: Vec<Bytes>,
+    /// Whether all keys are invalid.
+    #[prost(bool, tag = "3")]
+    pub all: bool,
+}
+
+/// What the Lettuce clients of one machine have asked a node with SENTINEL.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct LettuceHost {
+    /// Whether one has asked for the replicas. It then subscribes to the events of all Sentinels.
+    #[prost(bool, tag = "1")]
+    pub watches: bool,
+    /// The last nodes that they were told when they asked for the primary's address.
+    #[prost(uint64, repeated, tag = "2")]
+    pub primaries: Vec<u64>,
 }
 
 /// The result on one node.
@@ -135,6 +169,12 @@ pub struct ClientsTold {
     /// Those of the ranges asked for that the node serves.
     #[prost(message, repeated, tag = "3")]
     pub ranges: Vec<RangeTold>,
+    /// Those targets of the invalidations that are connected.
+    #[prost(int64, repeated, tag = "4")]
+    pub found: Vec<i64>,
+    /// About the host that was asked for.
+    #[prost(message, optional, tag = "5")]
+    pub lettuce: Option<LettuceHost>,
     /// The answer to ACL. Older nodes fill `ranges` instead.
     #[prost(message, optional, tag = "15")]
     pub users: Option<UsersTold>,

@@ -145,7 +145,11 @@ impl Currency {
             Some(Witness::Peer { node, is_library, .. })
                 if self.question.is_some_and(|(_, open)| !is_library || (open.is_library && open.node == node)) => {}
             Some(Witness::Peer { node, range, is_library }) => {
-                let asked = ClientsAsked { args: vec![USERS_QUESTION.into()], ranges: vec![range.0] };
+                let asked = ClientsAsked {
+                    args: vec![USERS_QUESTION.into()],
+                    ranges: vec![range.0],
+                    ..ClientsAsked::default()
+                };
                 let token = out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN);
                 self.question = Some((token, Question { node, is_library, asked_at: now }));
             }

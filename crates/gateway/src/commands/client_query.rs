@@ -89,7 +89,7 @@ impl ClientQueries {
         out: &mut Outbox,
     ) -> Option<Reply> {
         let (mut query, asked) =
-            (Query::new(command, here), ClientsAsked { args: command.args.clone(), ranges: Vec::new() });
+            (Query::new(command, here), ClientsAsked { args: command.args.clone(), ..ClientsAsked::default() });
         query.calls.extend(nodes.map(|node| out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN)));
         if query.calls.is_empty() {
             return Some(query.reply());

@@ -2,6 +2,8 @@
 //!
 //! Clients run SCAN, KEYS and DBSIZE on every primary and add up the results. Every node answers these for all keys, so there must be only
 //! one primary. No node redirects: a client with an old map gets right answers.
+//!
+//! A node that is cut off gives no map, so that libraries ask the next node of their list.
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, HASH_SLOTS as SLOTS, Reply, hash_slot, help};
@@ -22,6 +24,9 @@ pub(crate) fn answer(roles: &Roles, shard: u128, client: &Client, command: Comma
         _ if client.library.probes_for_cluster() => return fail("ERR This instance has cluster support disabled"),
         CommandId::ClusterMyId => text(id_of(roles.me)),
         CommandId::ClusterMyShardId => text(format!("{shard:040x}")),
+        CommandId::ClusterSlots | CommandId::ClusterShards if roles.is_cut_off => {
+            return fail("CLUSTERDOWN This node is cut off from its cluster; ask another node");
+        }
         CommandId::ClusterSlots => {
             Reply::Array(vec![Reply::Array(all_slots.into_iter().chain(roles.all().map(in_slots)).collect())])
         }
@@ -32,7 +37,7 @@ pub(crate) fn answer(roles: &Roles, shard: u128, client: &Client, command: Comma
         CommandId::ClusterNodes => {
             Reply::Text(roles.all().map(|node| line(roles, node) + "\n").collect::<String>().into())
         }
-        CommandId::ClusterInfo => Reply::Text(info(roles.all().count()).into()),
+        CommandId::ClusterInfo => Reply::Text(info(roles).into()),
         CommandId::ClusterReplicas | CommandId::ClusterSlaves => {
             if named()?.node != roles.primary.node {
                 return fail("ERR The specified node is not a master");
@@ -70,17 +75,21 @@ fn in_shard(roles: &Roles, node: &Endpoint) -> Reply {
 /// One line of CLUSTER NODES.
 fn line(roles: &Roles, Endpoint { node, host, port }: &Endpoint) -> String {
     let start = format!("{} {host}:{port}@0 {}", id_of(*node), if *node == roles.me { "myself," } else { "" });
-    if *node == roles.primary.node {
+    if *node == roles.primary.node && roles.is_cut_off {
+        format!("{start}master,fail - 0 0 1 disconnected 0-{}", SLOTS - 1)
+    } else if *node == roles.primary.node {
         format!("{start}master - 0 0 1 connected 0-{}", SLOTS - 1)
     } else {
         format!("{start}slave {} 0 0 1 connected", id_of(roles.primary.node))
     }
 }
 
-fn info(nodes: usize) -> String {
+fn info(roles: &Roles) -> String {
+    let (state, ok, failed) = if roles.is_cut_off { ("fail", 0, SLOTS) } else { ("ok", SLOTS, 0) };
+    let nodes = roles.all().count();
     format!(
-        "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
-         cluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:1\r\ncluster_current_epoch:1\r\n\
+        "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{ok}\r\ncluster_slots_pfail:0\r\n\
+         cluster_slots_fail:{failed}\r\ncluster_known_nodes:{nodes}\r\ncluster_size:1\r\ncluster_current_epoch:1\r\n\
          cluster_my_epoch:1\r\n"
     )
 }

@@ -1,20 +1,27 @@
 //! Connection commands: PING, HELLO, AUTH, SELECT. None of them reads data.
 
 use bytes::Bytes;
-use dstore_raft::Time;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, parse_i64};
 use dstore_wire::{Command, DATABASES};
 
 use crate::auth::{Auth, Refusal, audit, brings_password};
+use crate::env::Env;
 use crate::reply::{OrError, SYNTAX, fail, integer, one_line};
 use crate::session::Session;
 
 /// The Redis version whose behaviour we reproduce, as reported by HELLO and INFO.
 pub const REDIS_VERSION: &str = dstore_resp::REDIS_VERSION;
+/// The version that nodes from before the commands of Redis 8 report.
+const REDIS_7_VERSION: &str = "7.2.4";
 /// The error for a wrong password.
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 /// Maximum length of a client's name, which every CLIENT LIST shows.
 const NAME_BYTES_MAX: usize = 1024;
+
+/// The version that clients are told. They choose their commands by it, so it rises only when all nodes have those of Redis 8.
+pub(crate) fn redis_version(env: Env<'_>) -> &'static str {
+    if env.node.lacks_redis_8() { REDIS_7_VERSION } else { REDIS_VERSION }
+}
 
 /// PING [message]
 pub(crate) fn ping(args: &[Bytes], takes_only_messages: bool) -> Reply {
@@ -40,16 +47,16 @@ pub(crate) fn database(index: &[u8]) -> OrError<u8> {
 
 /// AUTH [username] password, and HELLO. Also returns the refusal for ACL LOG if the password is wrong.
 pub(crate) fn authenticate(
-    now: Time,
+    env: Env<'_>,
     session: &mut Session,
     auth: &mut Auth,
     command: &Command,
     is_replica: bool,
 ) -> (OrError, Option<Refusal>) {
     let (args, default, mut refusal) = (&command.args[..], auth.default_user().clone(), None);
-    let needs_no_password = default.takes_any_password() && !auth.is_in_doubt(now);
+    let needs_no_password = default.takes_any_password() && !auth.is_in_doubt(env.now.mono);
     let mut log_in = |session: &mut Session, name: &Bytes, given: &Bytes| {
-        if !auth.log_in(now, session, name, given)? {
+        if !auth.log_in(env.now.mono, session, name, given)? {
             let context = if session.transaction.is_open() { "multi" } else { "toplevel" };
             refusal = Some(Refusal { reason: "auth", context, object: args[0].clone(), user: name.clone() });
             return fail(WRONG_PASSWORD);
@@ -57,7 +64,7 @@ pub(crate) fn authenticate(
         Ok(Reply::OK)
     };
     let reply = match args {
-        _ if command.spec.id == CommandId::Hello => hello(session, args, is_replica, log_in),
+        _ if command.spec.id == CommandId::Hello => hello(session, args, redis_version(env), is_replica, log_in),
         [_, _] if needs_no_password => fail(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
@@ -76,6 +83,7 @@ pub(crate) fn authenticate(
 fn hello(
     session: &mut Session,
     args: &[Bytes],
+    redis_version: &'static str,
     is_replica: bool,
     mut log_in: impl FnMut(&mut Session, &Bytes, &Bytes) -> OrError,
 ) -> OrError {
@@ -111,10 +119,12 @@ fn hello(
     }
     session.client.name = name.unwrap_or_else(|| session.client.name.clone());
     session.client.resp = wanted;
+    // StackExchange.Redis tells its name only after HELLO. Without INFO it would keep this role, and send no writes to a replica.
+    let is_replica = is_replica && session.may_see_info();
     let field = |name: &'static str, value: Reply| (Reply::bulk_static(name), value);
     Ok(Reply::Map(vec![
         field("server", Reply::bulk_static("redis")),
-        field("version", Reply::bulk_static(REDIS_VERSION)),
+        field("version", Reply::bulk_static(redis_version)),
         field("proto", Reply::Integer(if wanted == ProtocolVersion::Resp3 { 3 } else { 2 })),
         field("id", Reply::Integer(session.id().client().cast_signed())),
         field("mode", Reply::bulk_static("standalone")),

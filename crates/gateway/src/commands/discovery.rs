@@ -1,4 +1,6 @@
 //! SENTINEL: every node answers as a Sentinel that watches the cluster, under any name of a primary.
+//!
+//! A node that is cut off gives no address and calls the primary down. Libraries then ask the next node of their list.
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply, help};
@@ -10,13 +12,14 @@ use super::topology::{Endpoint, Roles, id_of, text};
 pub(crate) fn answer(roles: &Roles, sentinel: &mut Sentinel, command: CommandId, args: &[Bytes]) -> Reply {
     let name = args.get(2).map_or(PRIMARY.into(), |name| String::from_utf8_lossy(name));
     let mut primary = || {
-        sentinel.note_answer(&name, (!roles.has_leader).then_some(roles.me));
+        sentinel.note_answer(&name, (!roles.has_leader && !roles.is_cut_off).then_some(roles.me));
         &roles.primary
     };
     match command {
         CommandId::SentinelGetMasterAddrByName | CommandId::SentinelGetPrimaryAddrByName => {
             let Endpoint { host, port, .. } = primary();
-            Reply::Array(vec![text(host.clone()), text(port.to_string())])
+            let address = Reply::Array(vec![text(host.clone()), text(port.to_string())]);
+            if roles.is_cut_off { Reply::NullArray } else { address }
         }
         CommandId::SentinelMaster | CommandId::SentinelPrimary => describe(roles, primary(), &name, "master"),
         CommandId::SentinelMasters | CommandId::SentinelPrimaries => {
@@ -24,11 +27,14 @@ pub(crate) fn answer(roles: &Roles, sentinel: &mut Sentinel, command: CommandId,
         }
         CommandId::SentinelReplicas | CommandId::SentinelSlaves => {
             let replica = |node: &Endpoint| describe(roles, node, &format!("{}:{}", node.host, node.port), "slave");
-            Reply::Array(roles.replicas.iter().map(replica).collect())
+            Reply::Array(roles.replicas.iter().filter(|_| !roles.is_cut_off).map(replica).collect())
         }
         CommandId::SentinelSentinels => {
             let others = roles.all().filter(|node| node.node != roles.me);
             Reply::Array(others.map(|node| describe(roles, node, &id_of(node.node), "sentinel")).collect())
+        }
+        CommandId::SentinelCkQuorum if roles.is_cut_off => {
+            Reply::error("NOQUORUM 0 usable Sentinels. This node knows no leader that it can reach")
         }
         CommandId::SentinelCkQuorum => {
             let usable = format!("{} usable Sentinels", roles.all().count());
@@ -46,12 +52,13 @@ pub(crate) fn answer(roles: &Roles, sentinel: &mut Sentinel, command: CommandId,
 /// A node in the format of Sentinel. Libraries parse the times too, so these are there, as constants.
 fn describe(roles: &Roles, node: &Endpoint, name: &str, role: &str) -> Reply {
     let others = roles.replicas.len().to_string();
+    let flags = if roles.is_cut_off && role == "master" { "s_down,master,disconnected" } else { role };
     let common = [
         ("name", name),
         ("ip", &node.host),
         ("port", &node.port.to_string()),
         ("runid", &id_of(node.node)),
-        ("flags", role),
+        ("flags", flags),
         ("link-pending-commands", "0"),
         ("link-refcount", "1"),
         ("last-ping-sent", "0"),

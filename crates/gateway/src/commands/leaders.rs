@@ -94,5 +94,6 @@ impl Leaders {
 }
 
 fn ask(leader: u64, command: &'static str, ranges: Vec<u64>, out: &mut Outbox) -> u64 {
-    out.call(leader, CLIENTS.number, &ClientsAsked { args: vec![command.into()], ranges }, ANSWER_WITHIN)
+    let asked = ClientsAsked { args: vec![command.into()], ranges, ..ClientsAsked::default() };
+    out.call(leader, CLIENTS.number, &asked, ANSWER_WITHIN)
 }

@@ -8,7 +8,6 @@ use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::{Command, Now};
 
-use super::connection::REDIS_VERSION;
 use crate::auth::{audit, text_of};
 use crate::output::{BackupStep, Outbox, Output};
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail, one_line};
@@ -127,7 +126,7 @@ pub(crate) fn replica_handshake(args: &[Bytes]) -> OrError {
 }
 
 /// LOLWUT [VERSION version]
-pub(crate) fn lolwut(args: &[Bytes], version: &str) -> Reply {
+pub(crate) fn lolwut(args: &[Bytes], version: &str, redis_version: &str) -> Reply {
     if let [_, option, number, ..] = args
         && option.eq_ignore_ascii_case(b"VERSION")
         && parse_i64(number).is_none()
@@ -135,7 +134,7 @@ pub(crate) fn lolwut(args: &[Bytes], version: &str) -> Reply {
         return Reply::error(NOT_AN_INTEGER);
     }
     let picture = "   o---o---o\n   |\\ /|\\ /|\n   | X | X |    three nodes, or five, and one answer\n   |/ \\|/ \\|\n   o---o---o\n\n";
-    Reply::Text(Bytes::from(format!("{picture}dstore {version}. Redis ver. {REDIS_VERSION}\n")))
+    Reply::Text(Bytes::from(format!("{picture}dstore {version}. Redis ver. {redis_version}\n")))
 }
 
 /// TIME

@@ -9,6 +9,7 @@ use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_wire::SessionId;
 
+use super::contact::{CutOff, is_up};
 use super::sentinel::{Instance, Sentinel};
 use crate::env::{ClusterNode, Env, LocalNode};
 use crate::output::Outbox;
@@ -26,16 +27,22 @@ pub(super) struct Endpoint {
 /// The nodes that are up, as one client is told them.
 pub(crate) struct Roles {
     pub(super) me: u64,
-    /// The leader. While none is known, this node stands in.
+    /// The leader. During an election, this node stands in. A node that is cut off names another one, and calls it down.
     pub(super) primary: Endpoint,
     pub(super) has_leader: bool,
-    /// Ordered by id.
+    pub(super) is_cut_off: bool,
+    /// Ordered by id. A node that is cut off lists all members: its clients may reach them.
     pub(super) replicas: Vec<Endpoint>,
     /// The replication offset of all nodes: no node answers with stale data.
     pub(super) offset: u64,
 }
 
 impl Roles {
+    /// The node that clients are sent to, if there is one.
+    pub(crate) fn usable_primary(&self) -> Option<u64> {
+        (!self.is_cut_off).then_some(self.primary.node)
+    }
+
     /// The primary first.
     pub(super) fn all(&self) -> impl Iterator<Item = &Endpoint> {
         std::iter::once(&self.primary).chain(&self.replicas)
@@ -57,15 +64,21 @@ pub(crate) struct Topology<'a> {
     me: u64,
     settings: &'a Settings,
     pubsub: &'a PubSub,
+    cut_off: Option<CutOff>,
 }
 
 impl<'a> Topology<'a> {
-    pub(crate) fn new(env: Env<'a>, settings: &'a Settings, pubsub: &'a PubSub) -> Topology<'a> {
-        Topology { node: env.node, me: settings.identity().node.0, settings, pubsub }
+    pub(crate) fn new(
+        env: Env<'a>,
+        settings: &'a Settings,
+        pubsub: &'a PubSub,
+        cut_off: Option<CutOff>,
+    ) -> Topology<'a> {
+        Topology { node: env.node, me: settings.identity().node.0, settings, pubsub, cut_off }
     }
 
     fn is_up(&self, node: u64) -> bool {
-        node == self.me || self.pubsub.linked_nodes().any(|linked| linked == node)
+        is_up(self.me, node, self.pubsub)
     }
 
     /// The host and the port that a client is told for a node with this address.
@@ -82,11 +95,20 @@ impl<'a> Topology<'a> {
     pub(crate) fn roles(&self, client: &Client, ranges: &[RangeId]) -> Roles {
         let nodes = self.node.cluster_nodes(self.settings.is_tls_port(&client.address.local));
         let endpoint = |ClusterNode { node, client_address, .. }: &ClusterNode| {
-            let (host, port) = self.host_and_port(client, *node, client_address).filter(|_| self.is_up(*node))?;
+            let is_listed = self.cut_off.is_some() || self.is_up(*node);
+            let (host, port) = self.host_and_port(client, *node, client_address).filter(|_| is_listed)?;
             Some(Endpoint { node: *node, host, port })
         };
-        let leader = nodes.iter().find(|node| node.leads).and_then(endpoint);
-        let has_leader = leader.is_some();
+        let leader = match self.cut_off {
+            None => nodes.iter().find(|node| node.leads).and_then(endpoint),
+            // Some libraries ignore that the primary is down. A node on the other side may serve them; this one cannot.
+            Some(CutOff { last_primary }) => {
+                let others = nodes.iter().filter(|node| node.node != self.me).filter_map(endpoint);
+                others.min_by_key(|other| (self.is_up(other.node), Some(other.node) != last_primary))
+            }
+        };
+        let is_cut_off = self.cut_off.is_some();
+        let has_leader = leader.is_some() && !is_cut_off;
         let primary = leader.unwrap_or_else(|| {
             let own = nodes.iter().find(|node| node.node == self.me).map_or("", |node| &node.client_address);
             let (host, port) = self.host_and_port(client, self.me, own).unwrap_or_default();
@@ -95,27 +117,40 @@ impl<'a> Topology<'a> {
         let mut replicas: Vec<_> = nodes.iter().filter(|node| node.node != primary.node).filter_map(endpoint).collect();
         replicas.sort_by_key(|replica| replica.node);
         let offset = ranges.iter().map(|&range| self.node.replication(range).last).fold(0, u64::saturating_add);
-        Roles { me: self.me, primary, has_leader, replicas, offset }
+        Roles { me: self.me, primary, has_leader, is_cut_off, replicas, offset }
     }
 
     /// The primary, if this node calls itself a replica. It never does where a client may then find no node for its writes.
     pub(crate) fn replica_of(&self, client: &Client) -> Option<(String, u16)> {
-        if self.settings.info().is_behind_proxy || client.library == Library::StackExchange {
+        let needs_primary = client.library == Library::StackExchange && self.cut_off.is_none();
+        if self.settings.info().is_behind_proxy || needs_primary {
             return None;
         }
         let Endpoint { node, host, port } = self.roles(client, &[]).primary;
         (node != self.me).then_some((host, port))
     }
 
-    /// The other nodes that are up. A node that calls itself the primary lists them as its replicas.
-    pub(crate) fn others(&self, client: &Client) -> Vec<(String, u16)> {
-        let roles = self.roles(client, &[]);
-        roles.all().filter(|other| other.node != self.me).map(|other| (other.host.clone(), other.port)).collect()
+    /// The other nodes that are up.
+    fn others(&self, client: &Client) -> Vec<Endpoint> {
+        let Roles { primary, replicas, .. } = self.roles(client, &[]);
+        std::iter::once(primary).chain(replicas).filter(|it| it.node != self.me && self.is_up(it.node)).collect()
+    }
+
+    /// The nodes that INFO and ROLE list as the replicas of a primary. Redisson waits for that many after each write of a lock, so
+    /// they are no more than WAIT can count: the followers of the range that has the fewest. Those of the first range are preferred.
+    pub(crate) fn replicas(&self, client: &Client, ranges: &[RangeId]) -> Vec<(String, u16)> {
+        let voters: Vec<_> = ranges.iter().map(|range| self.node.replication(*range).voters).collect();
+        let followers = |voters: &Vec<u64>| voters.iter().filter(|node| self.is_up(**node)).count().saturating_sub(1);
+        let fewest = voters.iter().filter(|voters| !voters.is_empty()).map(followers).min().unwrap_or(0);
+        let mut others = self.others(client);
+        others.sort_by_key(|other| voters.first().is_some_and(|first| !first.contains(&other.node)));
+        others.into_iter().take(fewest).map(|other| (other.host, other.port)).collect()
     }
 
     /// The nodes that a client can move to.
     pub(super) fn other_addresses(&self, client: &Client) -> Vec<(String, u16)> {
-        if self.settings.info().is_behind_proxy { Vec::new() } else { self.others(client) }
+        let others = if self.settings.info().is_behind_proxy { Vec::new() } else { self.others(client) };
+        others.into_iter().map(|other| (other.host, other.port)).collect()
     }
 
     /// Tells this node's subscribers what has changed in the cluster, as a Sentinel does, each with the addresses that are right for it.
@@ -136,7 +171,9 @@ impl<'a> Topology<'a> {
         let mut subscribing = Vec::new();
         for event in sentinel.observe(instances.collect()) {
             let channel = Topic { kind: TopicKind::Channel, name: event.channel().into() };
-            for (topic, id, is_confirmed) in self.pubsub.subscribers_of(&channel) {
+            for (topic, id, is_confirmed) in
+                self.pubsub.subscribers_of(&channel).chain(self.pubsub.sentinel_listeners())
+            {
                 subscribing.extend((!is_confirmed && *topic == channel).then_some(id));
                 let Some(session) = sessions.get(id).filter(|it| is_confirmed && !it.is_closing()) else { continue };
                 let client = &session.client;
@@ -159,12 +196,12 @@ impl<'a> Topology<'a> {
                 text("slave"),
                 text(host),
                 Reply::Integer(port.into()),
-                text("connected"),
+                text(if roles.is_cut_off { "connect" } else { "connected" }),
                 offset,
             ]);
         }
         let others = self
-            .others(client)
+            .replicas(client, ranges)
             .into_iter()
             .map(|(host, port)| Reply::Array([host, port.to_string(), roles.offset.to_string()].map(text).into()));
         Reply::Array(vec![text("master"), offset, Reply::Array(others.collect())])

@@ -22,7 +22,7 @@ use crate::output::{OperatorRequest, Output};
 use crate::pubsub::{ACK_TIMEOUT, Topic};
 use crate::reply::{OrError, either, error_text, fail, joined};
 use crate::router::leader_publishes_for;
-use crate::session::{Blocked, Expects, Step, Wait};
+use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
 use crate::stats::Answered;
 
 /// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
@@ -61,6 +61,9 @@ impl Gateway {
 
     /// The commands that may block their session or need a range. `None`: there is no reply, or it follows.
     fn run_alone(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError<Option<Reply>> {
+        if command.spec.id == CommandId::PSubscribe && self.subscribes_to_sentinel(id, &command.args) {
+            return Ok(Some(self.pubsub.subscribe_to_sentinel(id)));
+        }
         let (now, name, args, out) = (env.now.mono, command.spec.id, &command.args[..], &mut self.out);
         let Some(session) = self.sessions.get_mut(id) else { return Ok(None) };
         match name {
@@ -128,9 +131,9 @@ impl Gateway {
     /// The commands that are answered at once. Inside EXEC all are: they cannot wait there.
     pub(super) fn run_here(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError {
         let (spec, args) = (command.spec, &command.args[..]);
-        let settings = &self.settings;
+        let (settings, cut_off) = (&self.settings, self.cut_off());
         let Some(session) = self.sessions.get_mut(id) else { return Ok(Reply::Null) };
-        let topology = || Topology::new(env, settings, &self.pubsub);
+        let topology = || Topology::new(env, settings, &self.pubsub, cut_off);
         Ok(match spec.parent.unwrap_or(spec.id) {
             CommandId::Ping => connection::ping(args, self.pubsub.takes_only_messages(session)),
             CommandId::Echo => Reply::Bulk(args[1].clone()),
@@ -140,8 +143,7 @@ impl Gateway {
             }
             CommandId::Auth | CommandId::Hello => {
                 let is_replica = spec.id == CommandId::Hello && topology().replica_of(&session.client).is_some();
-                let (reply, refusal) =
-                    connection::authenticate(env.now.mono, session, &mut self.auth, command, is_replica);
+                let (reply, refusal) = connection::authenticate(env, session, &mut self.auth, command, is_replica);
                 refusal.into_iter().for_each(|refusal| self.log_refusal(env.now, id, refusal));
                 reply?
             }
@@ -197,21 +199,31 @@ impl Gateway {
             self.publish_topology(env);
         }
         let (settings, ranges) = (&self.settings, self.router.map().ranges());
-        let Some(client) = self.sessions.get(id).map(|session| &session.client) else { return Ok(Reply::Null) };
-        let topology = Topology::new(env, settings, &self.pubsub);
+        let Some(session @ Session { client, .. }) = self.sessions.get(id) else { return Ok(Reply::Null) };
+        let topology = Topology::new(env, settings, &self.pubsub, self.cut_off());
+        let redis_version = connection::redis_version(env);
         Ok(match spec.parent.unwrap_or(spec.id) {
             CommandId::Info | CommandId::Memory => {
                 let (replica_of, told) = (topology.replica_of(client), self.leaders.figures().clone());
-                let replicas = if replica_of.is_none() { topology.others(client) } else { Vec::new() };
-                let stats =
-                    ClientStats { replica_of, replicas, told, ..self.stats.report(self.client_view(), settings, id) };
+                let replicas = if replica_of.is_none() { topology.replicas(client, ranges) } else { Vec::new() };
+                let (is_cut_off, stats) = (self.is_cut_off(), self.stats.report(self.client_view(), settings, id));
+                let stats = ClientStats { replica_of, is_cut_off, redis_version, replicas, told, ..stats };
                 env.node.describe(env.now, spec.id, args, &stats)
             }
-            CommandId::Cluster => {
-                cluster::answer(&topology.roles(client, ranges), settings.identity().cluster.0, client, spec.id, args)?
+            // It takes a server that answers for a Sentinel, and sends it no data, until INFO says otherwise.
+            CommandId::Sentinel if client.library == Library::StackExchange && !session.may_see_info() => {
+                return fail("ERR unknown command 'SENTINEL': StackExchange.Redis needs INFO to use a Sentinel");
             }
-            CommandId::Sentinel => {
-                discovery::answer(&topology.roles(client, ranges), &mut self.sentinel, spec.id, args)
+            parent @ (CommandId::Cluster | CommandId::Sentinel) => {
+                let (roles, me) = (topology.roles(client, ranges), settings.identity());
+                if let Some(primary) = roles.usable_primary() {
+                    self.hosts.note(client, spec.id, primary, me.node.0);
+                }
+                if parent == CommandId::Cluster {
+                    cluster::answer(&roles, me.cluster.0, client, spec.id, args)?
+                } else {
+                    discovery::answer(&roles, &mut self.sentinel, spec.id, args)
+                }
             }
             CommandId::Role => topology.role(ranges, client),
             CommandId::ReplicaOf | CommandId::SlaveOf => server::replica_of(args)?,
@@ -224,7 +236,7 @@ impl Gateway {
             // Every node accepts all commands anyway.
             CommandId::ReadOnly | CommandId::ReadWrite | CommandId::Asking => Reply::OK,
             CommandId::Time => server::time(env.now),
-            CommandId::Lolwut => server::lolwut(args, settings.info().version),
+            CommandId::Lolwut => server::lolwut(args, settings.info().version, redis_version),
             CommandId::Wait | CommandId::WaitAof => Wait::parse(env.now.mono, spec.id, args)?.reply(env, ranges, 0),
             CommandId::Debug => Reply::error("ERR DEBUG is not supported inside a transaction"),
             _ => answer_command(spec.id, args)
@@ -242,7 +254,7 @@ impl Gateway {
 
     /// CLIENT, without waiting for other nodes.
     fn run_client(&mut self, env @ Env { now, .. }: Env<'_>, id: SessionId, command: &Command) -> OrError {
-        let (args, limits) = (&command.args[..], &self.settings.limits().commands);
+        let args = &command.args[..];
         match command.spec.id {
             CommandId::ClientInfo => Ok(Reply::Text(self.client_view().describe(now, id, Some(args)).into())),
             name if is_for_all_nodes(name) => {
@@ -251,7 +263,10 @@ impl Gateway {
                 let reply = self.queries.start(id, command, here, others, &mut self.out);
                 Ok(reply.or_else(|| self.queries.finish(id)).unwrap_or(Reply::Null))
             }
-            CommandId::ClientTracking => self.tracking.switch(id, &args[2..], &self.sessions, limits, &mut self.out),
+            CommandId::ClientTracking => {
+                let (elsewhere, limits) = (self.take_redirect(id), &self.settings.limits().commands);
+                self.tracking.switch(id, &args[2..], elsewhere, &self.sessions, limits, &mut self.out)
+            }
             CommandId::ClientCaching => self.tracking.set_caching(id, &args[2]),
             CommandId::ClientTrackingInfo => Ok(self.tracking.info(id)),
             CommandId::ClientGetRedir => Ok(Reply::Integer(self.tracking.redirect(id))),
@@ -294,13 +309,13 @@ impl Gateway {
         Ok(told)
     }
 
-    /// Runs a command about all clients for another node's client, or tells it about the users, or figures of ranges.
+    /// Runs a command about all clients for another node's client, passes on its invalidations, or tells it about users, ranges or hosts.
     ///
     /// # Errors
     ///
     /// The call makes no sense.
     pub fn clients_asked(&mut self, env: Env<'_>, body: Bytes) -> Result<Bytes, Status> {
-        let ClientsAsked { args, ranges } = CLIENTS.decode_request(body)?;
+        let ClientsAsked { args, ranges, host, redirected, from } = CLIENTS.decode_request(body)?;
         if args == [USERS_QUESTION] {
             let changes = ranges.first().and_then(|range| env.node.vouch_for_users(env.now, RangeId(*range)));
             return Ok(ClientsTold { users: Some(UsersTold { changes }), ..ClientsTold::default() }
@@ -309,7 +324,9 @@ impl Gateway {
         }
         if args.len() < 2 {
             let ranges = env.node.figures(env.now, &ranges, args == ["INFO"]);
-            return Ok(ClientsTold { ranges, ..ClientsTold::default() }.encode_to_vec().into());
+            let found = self.tracking.receive(from, redirected, &self.sessions, &self.pubsub, &mut self.out);
+            let lettuce = (!host.is_empty()).then(|| self.hosts.lettuce(&host));
+            return Ok(ClientsTold { ranges, found, lettuce, ..ClientsTold::default() }.encode_to_vec().into());
         }
         let told = resolve(&args).and_then(|spec| self.query_clients(env, None, spec.id, &args));
         Ok(told.unwrap_or_default().encode_to_vec().into())

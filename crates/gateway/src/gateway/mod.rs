@@ -3,6 +3,7 @@
 //! Here are the events of connections, turns, timers and peers. `request` takes a request to the router, `dispatch` to
 //! the function that answers it here, and `outcome` takes outcomes back to their session.
 
+mod discovery;
 mod dispatch;
 mod outcome;
 mod request;
@@ -26,6 +27,9 @@ use prost::Message as _;
 use crate::auth::{Attempt, Auth, DENIED, LogIn, Unwelcome, Viewer};
 use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
+use crate::commands::contact::Contact;
+use crate::commands::hosts::Hosts;
+use crate::commands::inquiries::Inquiries;
 use crate::commands::leaders::Leaders;
 use crate::commands::maintenance::Maintenance;
 use crate::commands::monitor::Monitors;
@@ -70,7 +74,10 @@ pub struct Gateway {
     stats: Stats,
     monitors: Monitors,
     queries: ClientQueries,
+    inquiries: Inquiries,
     sentinel: Sentinel,
+    contact: Contact,
+    hosts: Hosts,
     leaders: Leaders,
     maintenance: Maintenance,
     out: Outbox,
@@ -85,13 +92,16 @@ impl Gateway {
             sessions: Sessions::of_node(identity.node.0),
             router: Router::new(identity, &limits, spans),
             pubsub: PubSub::default(),
-            tracking: Tracking::default(),
+            tracking: Tracking::of_node(identity.node.0),
             auth: Auth::new(&facts, now.mono),
             permits: Permits::default(),
             stats: Stats::default(),
             monitors: Monitors::default(),
             queries: ClientQueries::default(),
+            inquiries: Inquiries::default(),
             sentinel: Sentinel::default(),
+            contact: Contact::default(),
+            hosts: Hosts::default(),
             leaders: Leaders::default(),
             maintenance: Maintenance::default(),
             settings: Settings::new(identity, facts, limits),
@@ -119,6 +129,8 @@ impl Gateway {
         self.router.remove(id, &mut self.out);
         self.auth.remove(id);
         self.queries.finish(id);
+        self.inquiries.take(id);
+        self.tracking.remove_listener(id);
         self.stop_messages(id);
     }
 
@@ -166,7 +178,7 @@ impl Gateway {
 
     /// Tells the clients that can move where to go, and hangs up on the others.
     fn move_clients(&mut self, env: Env<'_>) {
-        let topology = Topology::new(env, &self.settings, &self.pubsub);
+        let topology = Topology::new(env, &self.settings, &self.pubsub, self.cut_off());
         let messages = self.maintenance.messages(env.now, self.client_view(), &topology);
         self.maintenance.begin(env.now.mono, messages, &mut self.sessions, &mut self.out);
     }
@@ -244,6 +256,7 @@ impl Gateway {
         if env.now.mono >= self.next_check {
             self.next_check = env.now.mono + CHECK_INTERVAL;
             self.collect_from_threads();
+            self.check_contact(env);
             for id in self.router.check_deadlines(env, &mut self.out) {
                 let finished = self.router.time_out(id, &mut self.out);
                 self.finish(env, finished);
@@ -311,6 +324,9 @@ impl Gateway {
     pub fn handle_link(&mut self, now: Now, peer: u64, is_up: bool) {
         if is_up {
             self.router.next_epoch();
+        } else {
+            let redirecting = self.tracking.lose_node(peer, &self.sessions, &self.pubsub, &mut self.out);
+            self.abort(redirecting);
         }
         self.auth.handle_link(now.mono, peer, is_up, &mut self.out);
         self.pubsub.handle_link(now.mono, peer, is_up, &mut self.out);
@@ -407,7 +423,7 @@ impl Gateway {
     }
 
     fn publish_topology(&mut self, env: Env<'_>) {
-        let topology = Topology::new(env, &self.settings, &self.pubsub);
+        let topology = Topology::new(env, &self.settings, &self.pubsub, self.cut_off());
         let subscribing = topology.publish_changes(&mut self.sentinel, &self.sessions, &mut self.out);
         self.abort(subscribing);
     }

@@ -39,6 +39,14 @@ impl Gateway {
             self.leaders.handle_reply(token, result);
         } else if self.auth.awaits(token) {
             self.auth.handle_reply(result);
+        } else if self.inquiries.awaits(token) {
+            let answered = self.inquiries.handle_reply(token, result);
+            if let Some(id) = answered.filter(|id| self.sessions.is_blocked_by(*id, &Blocked::ClientQuery)) {
+                self.wake(env, id);
+            }
+        } else if self.tracking.awaits(token) {
+            let redirecting = self.tracking.handle_reply(token, result, &self.sessions, &self.pubsub, &mut self.out);
+            self.abort(redirecting);
         } else if !self.queries.awaits(token) {
             let finished = self.router.handle_reply(env.now.mono, token, result, &mut self.out);
             if let Some((id, called)) = self.router.take_script_calls() {
@@ -170,6 +178,7 @@ impl Gateway {
             },
             (_, Done::Block(_) | Done::Versions(_) | Done::Question(_)) => Reply::error(WRONG_OUTCOME),
         };
+        let reply = if self.is_cut_off() { self.send_elsewhere(id, reply) } else { reply };
         self.send(id, reply, version);
     }
 

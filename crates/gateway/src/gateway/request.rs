@@ -139,7 +139,8 @@ impl Gateway {
         if self.auth.admit(session, spec)? {
             if let Err(denied) = session.user().check(spec, args) {
                 let reply = denied.reply(session.user().name(), spec);
-                self.log_refusal(env.now, id, Refusal::new(denied, (spec, args), session.user().name(), in_multi));
+                let refusal = Refusal::new(denied, (spec, args), session.user().name(), in_multi);
+                self.note_denied(env.now, id, spec, refusal);
                 return Err(reply);
             }
             session.user().refuses_options(spec, args).map_or(Ok(()), Err)?;
@@ -179,6 +180,15 @@ impl Gateway {
         Ok(spec)
     }
 
+    /// Logs a request for which the rights are missing. It counts as the client's last command, by which its library may be known.
+    fn note_denied(&mut self, now: Now, id: SessionId, spec: &'static CommandSpec, refusal: Refusal) {
+        let Some(Session { client, .. }) = self.sessions.get_mut(id) else { return };
+        client.note_command(spec);
+        if !client.library.only_probes(spec.id) {
+            self.log_refusal(now, id, refusal);
+        }
+    }
+
     /// Answers a request that was not admitted.
     fn reject(&mut self, id: SessionId, name: &[u8], refusal: Reply) {
         let Some(session) = self.sessions.get_mut(id) else { return };
@@ -190,9 +200,12 @@ impl Gateway {
         }
         self.stats.count_rejected(name);
         if HTTP_WORDS.iter().any(|word| name.eq_ignore_ascii_case(word)) {
-            self.hang_up(id)
-        } else {
-            self.answer(id, refusal)
+            return self.hang_up(id);
+        }
+        let refusal = if self.is_cut_off() { self.send_elsewhere(id, refusal) } else { refusal };
+        self.answer(id, refusal);
+        if let Some(session) = self.sessions.get_mut(id).filter(|session| session.is_closing()) {
+            session.hang_up(&mut self.out);
         }
     }
 
@@ -204,6 +217,11 @@ impl Gateway {
         spec: &CommandSpec,
         args: &[Bytes],
     ) -> Option<(Blocked, Time)> {
+        if matches!(spec.id, CommandId::ClientTracking | CommandId::PSubscribe)
+            && let Some(until) = self.inquire(env.now.mono, id, spec, args)
+        {
+            return Some((Blocked::ClientQuery, until));
+        }
         let (now, session) = (env.now.mono, self.sessions.get(id)?);
         if let Some(until) = self.sessions.paused_until(env, session, spec, args) {
             return Some((Blocked::Paused, until));

@@ -48,6 +48,9 @@ const STEPS_A_TURN: u64 = 10_000_000;
 /// Maximum number of messages that wait for another turn. More are dropped.
 const DEFERRED_MAX: usize = 100_000;
 
+/// The pattern `*`.
+static ALL_CHANNELS: Topic = Topic { kind: TopicKind::Pattern, name: Bytes::from_static(b"*") };
+
 /// The subscriptions of a session.
 #[derive(Debug, Default)]
 struct Subscriber {
@@ -101,6 +104,8 @@ pub(crate) struct PubSub {
     deferred: VecDeque<(Topic, Bytes)>,
     /// Subscribers that have missed a message. They get no later one, and must be disconnected.
     dropped: BTreeSet<SessionId>,
+    /// Subscribers whose pattern `*` is meant for a Sentinel. It is not in `topics`, so it brings them no message of a client.
+    sentinel_listeners: BTreeSet<SessionId>,
 }
 
 impl PubSub {
@@ -126,12 +131,28 @@ impl PubSub {
         Ok(())
     }
 
+    /// PSUBSCRIBE * as at a Sentinel, for a session without subscriptions. Returns the reply.
+    pub(crate) fn subscribe_to_sentinel(&mut self, id: SessionId) -> Reply {
+        self.sentinel_listeners.insert(id);
+        let subscriber = self.subscribers.get_or_default(id);
+        subscriber.topics.insert(ALL_CHANNELS.clone());
+        subscriber.bytes += ALL_CHANNELS.memory_bytes();
+        subscriber.confirmed[TopicKind::Pattern as usize] += 1;
+        subscriber.confirmation(CommandId::PSubscribe, Reply::Bulk(ALL_CHANNELS.name.clone()))
+    }
+
+    /// Those subscriptions, in the form of [`PubSub::subscribers_of`].
+    pub(crate) fn sentinel_listeners(&self) -> impl Iterator<Item = (&Topic, SessionId, bool)> {
+        self.sentinel_listeners.iter().map(|id| (&ALL_CHANNELS, *id, true))
+    }
+
     /// Confirms a session's subscription: it gets messages from here on.
     pub(crate) fn confirm(&mut self, id: SessionId) -> Vec<Reply> {
         let Some(Unconfirmed { command, topics, .. }) = self.unconfirmed.remove(&id) else { return Vec::new() };
         let (subscriber, mut replies) = (self.subscribers.get_or_default(id), Vec::new());
         for topic in topics {
-            let was_confirmed = self.topics.get_mut(&topic).and_then(|clients| clients.insert(id, true));
+            let is_confirmed = self.topics.get_mut(&topic).and_then(|clients| clients.get_mut(&id));
+            let was_confirmed = is_confirmed.map(|is_confirmed| std::mem::replace(is_confirmed, true));
             subscriber.confirmed[topic.kind as usize] += usize::from(was_confirmed == Some(false));
             replies.push(subscriber.confirmation(command, Reply::Bulk(topic.name)));
         }
@@ -167,6 +188,9 @@ impl PubSub {
     }
 
     fn leave(&mut self, topic: &Topic, id: SessionId) {
+        if *topic == ALL_CHANNELS && self.sentinel_listeners.remove(&id) {
+            return;
+        }
         if self.topics.get_mut(topic).is_some_and(|clients| clients.remove(&id).is_some() && clients.is_empty()) {
             self.topics.remove(topic);
         }

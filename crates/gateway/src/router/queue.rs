@@ -83,7 +83,7 @@ impl RangeMap {
     }
 
     /// The ranges whose leader is known, with that leader and its term.
-    pub(super) fn leaders(&self) -> impl Iterator<Item = (RangeId, (u64, Term))> {
+    pub(crate) fn leaders(&self) -> impl Iterator<Item = (RangeId, (u64, Term))> {
         self.ranges.iter().filter_map(|range| Some((*range, self.route(*range).leader?)))
     }
 

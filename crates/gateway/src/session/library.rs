@@ -20,6 +20,12 @@ pub(crate) enum Library {
     RedisPy,
     /// Follows MOVING between two uses of a connection.
     GoRedis,
+    /// Subscribes to all channels of a Sentinel.
+    Lettuce,
+    /// A fork of redis-py from before MOVING.
+    ValkeyPy,
+    /// Any other that is known to replace a connection that was closed.
+    Reconnecting,
 }
 
 impl Library {
@@ -29,6 +35,9 @@ impl Library {
             b"rueidis" | b"valkey" => Library::Rueidis,
             b"redis-py" => Library::RedisPy,
             b"go-redis" => Library::GoRedis,
+            b"Lettuce" => Library::Lettuce,
+            b"valkey-py" => Library::ValkeyPy,
+            b"ioredis" | b"iovalkey" | b"node-redis" | b"jedis" => Library::Reconnecting,
             _ if name.starts_with(b"SE.Redis") => Library::StackExchange,
             _ => Library::Other,
         }
@@ -41,6 +50,22 @@ impl Library {
             Some(CommandId::ConfigGet) if spec.id == CommandId::SentinelMasters => Library::StackExchange,
             _ => self,
         }
+    }
+
+    /// Whether it replaces a connection that was closed. In Sentinel or cluster mode it may then choose another node.
+    pub(crate) fn reconnects(self) -> bool {
+        !matches!(self, Library::Other | Library::SentinelClient)
+    }
+
+    /// Whether its cluster mode returns to the same node until that says CLUSTERDOWN. In other modes it removes this word from the error.
+    pub(crate) fn needs_cluster_down(self) -> bool {
+        matches!(self, Library::RedisPy | Library::ValkeyPy)
+    }
+
+    /// Whether libraries send this command on each new connection, though Redis does not know it. A refusal then shows no misuse.
+    pub(crate) fn only_probes(self, command: CommandId) -> bool {
+        matches!(command, CommandId::ClientMaintNotifications | CommandId::ClientCapa)
+            || (self == Library::StackExchange && command == CommandId::SentinelMasters)
     }
 
     /// Whether it goes into cluster mode by itself, and then refuses commands with keys of several slots.

@@ -61,7 +61,7 @@ pub(crate) enum Blocked {
     Setting(Box<(Vec<Bytes>, Time)>),
     /// Its subscription is not known to all nodes yet.
     Subscribing,
-    /// Other nodes have not answered its command about all clients yet.
+    /// Other nodes have not answered its command about all clients yet, or the inquiry before its next request.
     ClientQuery,
     /// The next request is an INFO, and leaders have not sent their figures yet.
     Figures,
@@ -103,6 +103,11 @@ impl ClientAddress {
     /// The path of the Unix socket, if the client has come by one. No connection over TCP has the port 0.
     pub(crate) fn socket(&self) -> Option<&str> {
         self.local.strip_suffix(":0").filter(|_| self.remote == self.local)
+    }
+
+    /// The client's address without its port.
+    pub(crate) fn host(&self) -> &str {
+        self.remote.rsplit_once(':').map_or(&self.remote, |(host, _)| host)
     }
 }
 
@@ -286,6 +291,11 @@ impl Session {
     /// The user whose rights it has.
     pub(crate) fn user(&self) -> &Arc<User> {
         &self.user
+    }
+
+    /// Whether its user may run INFO.
+    pub(crate) fn may_see_info(&self) -> bool {
+        self.user.check(CommandSpec::of(CommandId::Info), &[Bytes::from_static(b"INFO")]).is_ok()
     }
 
     pub(crate) fn is_authenticated(&self) -> bool {
@@ -512,6 +522,11 @@ impl Session {
     pub(crate) fn close_after_request(&mut self) {
         self.phase = self.phase.max(Phase::LastRequest);
         self.drop_backlog();
+    }
+
+    /// Accepts no more requests. [`Session::after_replies`] closes it after the last reply.
+    pub(crate) fn close_after_replies(&mut self) {
+        self.phase = Phase::Closing;
     }
 
     /// Hangs up if the current request was the last one.

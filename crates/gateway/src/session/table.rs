@@ -70,6 +70,11 @@ impl Sessions {
         Sessions { last_client: node >> 44 << 32, ..Sessions::default() }
     }
 
+    /// Whether a CLIENT ID may be one of this node.
+    pub(crate) fn is_of_node(client: i64, node: u64) -> bool {
+        client.cast_unsigned() >> 32 == node >> 44
+    }
+
     pub(crate) fn open(&mut self, now: Now, address: ClientAddress, user: &Arc<User>, out: &mut Outbox) -> SessionId {
         self.last_client += 1;
         let entry = self.slots.vacant_entry();

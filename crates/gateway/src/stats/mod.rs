@@ -200,6 +200,8 @@ impl Stats {
             on_tls_port: sessions.get(asker).is_some_and(|asker| settings.is_tls_port(&asker.client.address.local)),
             is_sentinel: sessions.get(asker).is_some_and(|asker| asker.client.library == Library::SentinelClient),
             replica_of: None,
+            is_cut_off: false,
+            redis_version: dstore_resp::REDIS_VERSION,
             replicas: Vec::new(),
             told: Default::default(),
             slow_log_slower_us: settings.config().slow_log_slower_us,

@@ -12,6 +12,7 @@
 
 mod keys;
 mod options;
+mod redirects;
 mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,11 +21,15 @@ use std::ops::Bound;
 use bytes::Bytes;
 use dstore_kv::Limits;
 use dstore_resp::{CommandFlags, Group, ProtocolVersion, Reply};
+use dstore_rpc::Status;
 use dstore_storage::layout::key;
+use dstore_wire::channels::Redirected;
 use dstore_wire::{Command, Done, Item, Origin, SessionId, Touched, planted};
 
 use self::keys::TrackedKeys;
 use self::options::Options;
+pub(crate) use self::options::redirect_of;
+use self::redirects::{Delivery, Redirects};
 use self::scripts::{Reads, RunningScripts};
 use crate::output::{Outbox, Output};
 use crate::pubsub::{PubSub, Topic, TopicKind};
@@ -45,16 +50,22 @@ pub(crate) struct Tracking {
     keys: TrackedKeys,
     scripts: RunningScripts,
     prefixes: BTreeMap<Bytes, BTreeSet<SessionId>>,
+    redirects: Redirects,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
 
 impl Tracking {
-    /// CLIENT TRACKING ON|OFF [options]
+    pub(crate) fn of_node(node: u64) -> Tracking {
+        Tracking { redirects: Redirects::of_node(node), ..Tracking::default() }
+    }
+
+    /// CLIENT TRACKING ON|OFF [options]. `elsewhere` is the target of a REDIRECT that another node has found, and that node.
     pub(crate) fn switch(
         &mut self,
         id: SessionId,
         args: &[Bytes],
+        elsewhere: Option<(i64, u64)>,
         sessions: &Sessions,
         limits: &Limits,
         out: &mut Outbox,
@@ -66,7 +77,10 @@ impl Tracking {
         if args.iter().any(|arg| arg.len() > limits.pattern_bytes_max) {
             return fail(format!("ERR a prefix is longer than {} bytes", limits.pattern_bytes_max));
         }
-        let options = Options::parse(&args[1..], self.clients.get(id), |client| sessions.find(client).is_some())?;
+        let node_of = |client| elsewhere.filter(|(found, _)| *found == client).map(|(_, node)| node);
+        let exists = |client| node_of(client).is_some() || sessions.find(client).is_some();
+        let mut options = Options::parse(&args[1..], self.clients.get(id), exists)?;
+        options.redirect_node = options.redirect.and_then(node_of);
         for prefix in options.prefixes.iter().flatten() {
             self.prefixes.entry(prefix.clone()).or_default().insert(id);
         }
@@ -245,6 +259,9 @@ impl Tracking {
         };
         let word = Reply::bulk_static;
         if let Some(client) = options.redirect {
+            if let Some(node) = options.redirect_node {
+                return self.redirects.send(node, client, keys, out);
+            }
             let Some(other) = sessions.find(client).filter(is_open) else {
                 if !std::mem::replace(&mut options.is_broken, true) && target.client.resp == ProtocolVersion::Resp3 {
                     target.push(Reply::Push(vec![word("tracking-redir-broken"), Reply::Integer(client)]), out);
@@ -253,17 +270,93 @@ impl Tracking {
             };
             target = other;
         }
-        let keys = match keys {
-            Invalidation::Keys(names) => Reply::Array(names.into_iter().map(Reply::Bulk).collect()),
-            Invalidation::All => Reply::Null,
-        };
-        let channel = Topic { kind: TopicKind::Channel, name: Bytes::from_static(CHANNEL) };
-        if target.client.resp == ProtocolVersion::Resp3 {
-            target.push(Reply::Push(vec![word("invalidate"), keys]), out);
-        } else if options.redirect.is_some() && pubsub.has_topic(target.id(), &channel) {
-            // RESP2 has no other push messages.
-            target.push(Reply::Push(vec![word("message"), Reply::Bulk(channel.name), keys]), out);
+        if options.redirect.is_some() || target.client.resp == ProtocolVersion::Resp3 {
+            push(target, keys, pubsub, out);
         }
+    }
+
+    /// Passes on the invalidations of another node. Returns the targets that are connected.
+    pub(crate) fn receive(
+        &mut self,
+        node: u64,
+        redirected: Vec<Redirected>,
+        sessions: &Sessions,
+        pubsub: &PubSub,
+        out: &mut Outbox,
+    ) -> Vec<i64> {
+        let mut found = BTreeSet::new();
+        for Redirected { client, keys, all } in redirected {
+            let begins = keys.is_empty() && !all;
+            if begins && let Some(target) = sessions.find(client) {
+                self.redirects.add_listener(target.id(), node);
+            }
+            let target = self.redirects.listener(client, node).and_then(|id| sessions.get(id));
+            let Some(target) = target.filter(|target| !target.is_closing()) else { continue };
+            found.insert(client);
+            if !begins {
+                push(target, if all { Invalidation::All } else { Invalidation::Keys(keys) }, pubsub, out);
+            }
+        }
+        found.into_iter().collect()
+    }
+
+    /// Whether this call carries invalidations to another node.
+    pub(crate) fn awaits(&self, token: u64) -> bool {
+        self.redirects.node_of(token).is_some()
+    }
+
+    /// Such a call has ended. Returns the sessions to close, as [`Tracking::lose_node`] does.
+    pub(crate) fn handle_reply(
+        &mut self,
+        token: u64,
+        result: Result<Bytes, Status>,
+        sessions: &Sessions,
+        pubsub: &PubSub,
+        out: &mut Outbox,
+    ) -> Vec<SessionId> {
+        match self.redirects.handle_reply(token, result, out) {
+            Some(Delivery::Failed { node }) => return self.lose_node(node, sessions, pubsub, out),
+            Some(Delivery::Done { node, gone }) if !gone.is_empty() => {
+                for id in self.end_redirects(node, |client| gone.contains(&client)) {
+                    // The target is found nowhere now, so the client is told that its redirection is broken.
+                    self.send(id, Invalidation::All, sessions, pubsub, out);
+                }
+            }
+            Some(Delivery::Done { .. }) | None => {}
+        }
+        Vec::new()
+    }
+
+    /// Invalidations from and to a node may be lost. Returns the sessions that redirect to it: they must close, or their clients
+    /// would go on caching.
+    pub(crate) fn lose_node(
+        &mut self,
+        node: u64,
+        sessions: &Sessions,
+        pubsub: &PubSub,
+        out: &mut Outbox,
+    ) -> Vec<SessionId> {
+        for listener in self.redirects.lose(node).into_iter().filter_map(|id| sessions.get(id)) {
+            push(listener, Invalidation::All, pubsub, out);
+        }
+        self.end_redirects(node, |_| true)
+    }
+
+    /// Ends the redirections to some clients of a node. Returns the sessions that had them.
+    fn end_redirects(&mut self, node: u64, is_meant: impl Fn(i64) -> bool) -> Vec<SessionId> {
+        let mut ended = Vec::new();
+        for (id, options) in self.clients.iter_mut() {
+            if options.redirect_node == Some(node) && options.redirect.is_some_and(&is_meant) {
+                options.redirect_node = None;
+                ended.push(id);
+            }
+        }
+        ended
+    }
+
+    /// A session is gone that other nodes may redirect to.
+    pub(crate) fn remove_listener(&mut self, id: SessionId) {
+        self.redirects.remove_listener(id);
     }
 
     pub(crate) fn is_on(&self, id: SessionId) -> bool {
@@ -287,6 +380,22 @@ impl Tracking {
     pub(crate) fn counts(&self) -> [usize; 4] {
         let [keys, copies] = self.keys.counts();
         [self.clients.ids().count(), keys, copies, self.prefixes.len()]
+    }
+}
+
+/// Sends an invalidation to the connection that listens for it.
+fn push(target: &Session, keys: Invalidation, pubsub: &PubSub, out: &mut Outbox) {
+    let word = Reply::bulk_static;
+    let keys = match keys {
+        Invalidation::Keys(names) => Reply::Array(names.into_iter().map(Reply::Bulk).collect()),
+        Invalidation::All => Reply::Null,
+    };
+    let channel = Topic { kind: TopicKind::Channel, name: Bytes::from_static(CHANNEL) };
+    if target.client.resp == ProtocolVersion::Resp3 {
+        target.push(Reply::Push(vec![word("invalidate"), keys]), out);
+    } else if pubsub.has_topic(target.id(), &channel) {
+        // RESP2 has no other push messages.
+        target.push(Reply::Push(vec![word("message"), Reply::Bulk(channel.name), keys]), out);
     }
 }
 

@@ -13,6 +13,8 @@ const PREFIXES_MAX: usize = 1_000;
 pub(super) struct Options {
     /// Send invalidations to this client instead.
     pub(super) redirect: Option<i64>,
+    /// Its node, if that is another one.
+    pub(super) redirect_node: Option<u64>,
     /// Broadcast mode: track all keys with these prefixes, read or not.
     pub(super) prefixes: Option<Vec<Bytes>>,
     /// Track only keys read right after CLIENT CACHING YES.
@@ -27,9 +29,15 @@ pub(super) struct Options {
     pub(super) is_broken: bool,
 }
 
+/// The target in the arguments of CLIENT TRACKING, if they are valid and begin a redirection.
+pub(crate) fn redirect_of(args: &[Bytes]) -> Option<i64> {
+    let (_, options) = args.split_first().filter(|(switch, _)| switch.eq_ignore_ascii_case(b"on"))?;
+    Options::parse(options, None, |_| true).ok()?.redirect
+}
+
 impl Options {
     /// Parses the options after `CLIENT TRACKING ON`.
-    pub(super) fn parse(args: &[Bytes], before: Option<&Options>, is_here: impl Fn(i64) -> bool) -> OrError<Options> {
+    pub(super) fn parse(args: &[Bytes], before: Option<&Options>, exists: impl Fn(i64) -> bool) -> OrError<Options> {
         let (mut tracking, mut prefixes, mut broadcasts) = (Options::default(), Vec::new(), false);
         let mut rest = args.iter();
         while let Some(option) = rest.next() {
@@ -40,7 +48,7 @@ impl Options {
                     }
                     let id = rest.next().and_then(|id| parse_i64(id));
                     let id = id.ok_or_else(|| Reply::error(NOT_AN_INTEGER))?;
-                    if !is_here(id) {
+                    if !exists(id) {
                         return fail("ERR The client ID you want redirect to does not exist");
                     }
                     tracking.redirect = Some(id);

@@ -174,6 +174,7 @@ impl<E: Engine> Node<E> {
         Ok(NodeStatus {
             are_users_unconfirmed,
             requests_held,
+            is_cut_off: self.gateway.is_cut_off(),
             clients,
             stats,
             command_us: *self.gateway.command_times(),

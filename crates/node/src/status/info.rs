@@ -3,7 +3,7 @@
 //! have the constant value of a Redis that does not use them.
 
 use bytes::Bytes;
-use dstore_gateway::{ClientStats, LocalNode, REDIS_VERSION};
+use dstore_gateway::{ClientStats, LocalNode};
 use dstore_kv::Shared;
 use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::library::{self, Table};
@@ -238,7 +238,7 @@ fn cpu_lines(info: &Info<'_>) -> Vec<String> {
 fn server_lines(info: &Info<'_>) -> Vec<String> {
     let (facts, now, uptime) = (info.clients.facts, info.now, info.uptime_s);
     let mut lines = vec![
-        format!("redis_version:{REDIS_VERSION}"),
+        format!("redis_version:{}", info.clients.redis_version),
         "redis_git_sha1:00000000".to_owned(),
         "redis_git_dirty:0".to_owned(),
         "redis_build_id:0".to_owned(),
@@ -404,14 +404,15 @@ fn stats_lines(info: &Info<'_>) -> Vec<String> {
 
 fn replication_lines(info: &Info<'_>) -> Vec<String> {
     let offset = info.totals.applied;
+    let (link, last_io) = if info.clients.is_cut_off { ("down", -1) } else { ("up", 0) };
     let mut lines = match &info.clients.replica_of {
         None => vec!["role:master".to_owned()],
         Some((host, port)) => vec![
             "role:slave".to_owned(),
             format!("master_host:{host}"),
             format!("master_port:{port}"),
-            "master_link_status:up".to_owned(),
-            "master_last_io_seconds_ago:0".to_owned(),
+            format!("master_link_status:{link}"),
+            format!("master_last_io_seconds_ago:{last_io}"),
             "master_sync_in_progress:0".to_owned(),
             format!("slave_read_repl_offset:{offset}"),
             format!("slave_repl_offset:{offset}"),

@@ -38,6 +38,8 @@ pub struct NodeStatus {
     pub removed: Vec<u64>,
     /// Client requests that wait for a leader.
     pub requests_held: usize,
+    /// Whether it reaches too few leaders to serve clients.
+    pub is_cut_off: bool,
     /// Whether this node is being removed and disconnects its clients.
     pub is_leaving: bool,
     /// Whether it admits no new clients, because no leader has confirmed its users.

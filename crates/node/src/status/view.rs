@@ -102,14 +102,17 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     fn replication(&self, range: RangeId) -> Replication {
         let served = self.ranges.get(range).filter(|replica| replica.serving().is_some());
         let (voters, last) = match (served.or(self.ranges.local(range)), self.ranges.atlas().get(range)) {
-            (Some(replica), _) => (replica.members().voters().len(), replica.last_index().0),
-            (None, Some(sighting)) => (sighting.news.voters.len(), sighting.news.index),
-            (None, None) => (0, 0),
+            (Some(replica), _) => {
+                (replica.members().voters().iter().map(|node| node.0).collect(), replica.last_index().0)
+            }
+            (None, Some(sighting)) => (sighting.news.voters.clone(), sighting.news.index),
+            (None, None) => (Vec::new(), 0),
         };
         let matched = served.map(|replica| replica.status().peers.iter().map(|peer| peer.matched.0).collect());
         let told = self.coordinator.followers(range).filter(|_| served.is_none());
         Replication {
-            majority: voters as u64 / 2,
+            majority: voters.len() as u64 / 2,
+            voters,
             last: told.map_or(last, |(_, followers)| followers.last),
             matched: matched.or_else(|| told.map(|(_, followers)| followers.matched.clone())),
             answers: told.map(|(question, _)| *question),
@@ -201,6 +204,7 @@ impl<E: Engine> NodeView<'_, E> {
             members,
             removed,
             requests_held: 0,
+            is_cut_off: false,
             clients: 0,
             is_leaving: self.cluster.membership.is_leaving(),
             are_users_unconfirmed: false,

@@ -23,7 +23,7 @@ pub(crate) fn ask(cluster: &mut Cluster, node: u64, requests: &str) -> String {
 }
 
 #[track_caller]
-fn assert_has(cluster: &mut Cluster, node: u64, requests: &str, part: &str) {
+pub(crate) fn assert_has(cluster: &mut Cluster, node: u64, requests: &str, part: &str) {
     let reply = ask(cluster, node, requests);
     assert!(reply.contains(part), "{requests} at node {node}: no {part:?} in {reply}");
 }

@@ -34,6 +34,8 @@ pub struct Snapshot {
     pub leaving: bool,
     /// Whether it admits no new clients, because no leader has confirmed its users.
     pub users_unconfirmed: bool,
+    /// Whether it reaches too few leaders to serve clients.
+    pub cut_off: bool,
     /// Connected clients.
     pub clients: u64,
     /// Client requests that wait for a leader.
@@ -214,6 +216,9 @@ impl Snapshot {
         if !knows_leaders && self.user_ranges().all(|range| range.leader.is_none()) {
             return Err(format!("no leader is known in term {}", range.term));
         }
+        if self.cut_off {
+            return Err("this node is cut off: it reaches too few leaders of ranges".to_owned());
+        }
         let used = self.user_ranges().filter(|range| range.is_in_use);
         let behind = used.map(|range| range.commit.saturating_sub(range.applied)).max().unwrap_or(0);
         if behind > BEHIND_MAX {
@@ -270,6 +275,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
     Snapshot {
         leaving: status.is_leaving,
         users_unconfirmed: status.are_users_unconfirmed,
+        cut_off: status.is_cut_off,
         clients: status.clients as u64,
         requests_held: status.requests_held as u64,
         connections_total: stats.connections,
@@ -411,6 +417,7 @@ mod tests {
         assert_eq!(with(|it| it.ranges[1].leader = None), Err("no leader is known in term 7".to_owned()));
         assert_eq!(with(|it| it.ranges[1].applied = 3999), Err("1001 entries are still to be applied".to_owned()));
         assert_eq!(with(|it| (it.ranges[1].applied, it.ranges[1].is_in_use) = (0, false)), Ok(()), "it arrives");
+        assert!(with(|it| it.cut_off = true).is_err_and(|why| why.contains("cut off")), "it remembers a leader");
         assert_eq!(with(|it| it.ranges.truncate(1)), Err("there is no range of user data yet".to_owned()));
         assert!(with(|it| it.users_unconfirmed = true).is_err_and(|why| why.contains("users")));
         assert_eq!(with(|it| it.fatal = Some("disk".to_owned())), Err("stopping: disk".to_owned()));
