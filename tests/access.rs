@@ -205,8 +205,9 @@ fn nodes_are_found_by_any_of_their_addresses_and_names() {
     assert!(code == Some(2) && text.contains("or one of its addresses"), "{text}");
     let (code, text) = govern(&["transfer-leader", "--to", &id[..8]], follower);
     assert!(code == Some(0) && text.contains(&format!("to node {id}")), "{text}");
-    let (code, text) = govern(&["remove", &follower.replace("127.0.0.1", "localhost")], other);
-    assert!(code == Some(0) && text.ends_with(&format!("node {id} is removed\n")), "{text}");
+    let (code, text) = govern(&["remove", "--yes", &follower.replace("127.0.0.1", "localhost")], other);
+    assert!(code == Some(0) && text.contains(&format!("node {id} is removed\n")), "{text}");
+    assert!(text.contains("only 1 of 3 voting copies"), "{text}");
 }
 
 #[test]

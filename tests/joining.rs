@@ -97,9 +97,9 @@ fn a_node_joins_another_and_takes_its_place() {
 
     // Asked through the one that leaves.
     let node = field(first.address(), "raft_node");
-    let (code, text) = said(&room.cluster(&["remove", &node], &peers[0]));
+    let (code, text) = said(&room.cluster(&["remove", &node, "--yes"], &peers[0]));
     assert_eq!(code, Some(0), "{text}");
-    assert!(text.ends_with(&format!("node {node} is removed\n")), "{text}");
+    assert!(text.contains(&format!("node {node} is removed\n")) && text.contains("only 1 of 3"), "{text}");
     assert_eq!(first.wait().code(), Some(4));
     wait_for_voters(second.address(), 1);
 

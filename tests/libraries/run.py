@@ -79,7 +79,7 @@ def run(stack: contextlib.ExitStack, dstore: str, fault: str, is_secure: bool) -
         programs.append(spawn(stack, command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
     ready = [program for program in programs if "ready\n" in program.stdout]
     if fault == "remove":
-        remove = f"cluster remove {primary}:{peer_port} --connect {peers} --cluster-secret-file secret"
+        remove = f"cluster remove {primary}:{peer_port} --yes --connect {peers} --cluster-secret-file secret"
         subprocess.run([dstore, *remove.split()], check=True, stdout=subprocess.DEVNULL)
     elif fault == "stop":
         nodes[primary].terminate()

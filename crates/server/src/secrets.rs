@@ -42,6 +42,13 @@ pub fn read(path: &Path) -> anyhow::Result<Secrets> {
     read_all(path).map(Secrets::new)
 }
 
+/// Takes in the file as it is now, for a tool. The secrets stay if it cannot be used, or is a pipe, which can be read only once.
+pub fn read_again(path: &Path, secrets: &Secrets) {
+    if let Some(Ok(now)) = path.is_file().then(|| read_all(path)) {
+        secrets.replace(now);
+    }
+}
+
 fn read_all(path: &Path) -> anyhow::Result<Vec<Secret>> {
     let bytes = private::read_private(path, "cluster secret").map_err(|error| {
         match error.downcast_ref::<std::io::Error>() {

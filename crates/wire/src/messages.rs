@@ -240,6 +240,9 @@ pub struct Remove {
     /// If `node` is 0: the start of its id, or its address in all possible forms.
     #[prost(string, repeated, tag = "3")]
     pub names: Vec<String>,
+    /// Whether the operator accepts fewer copies of the data. None from callers that cannot ask: a pod, or an older tool.
+    #[prost(bool, optional, tag = "4")]
+    pub accepts_fewer_copies: Option<bool>,
 }
 
 /// The address of a member.
@@ -346,6 +349,9 @@ pub struct Administered {
     /// The size of the replicas that a removal, a move or a merge has yet to move.
     #[prost(uint64, tag = "15")]
     pub bytes_left: u64,
+    /// A warning about the result, for people; empty if there is none.
+    #[prost(string, tag = "16")]
+    pub note: String,
 }
 
 /// A replica's checksum at the entry of a check.

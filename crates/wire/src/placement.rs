@@ -113,6 +113,9 @@ pub struct PolicyChange {
     pub far_place: Option<String>,
     #[prost(uint32, optional, tag = "9")]
     pub far_replicas: Option<u32>,
+    /// Whether the operator accepts fewer copies of the data. None from an older tool, which cannot ask.
+    #[prost(bool, optional, tag = "10")]
+    pub accepts_fewer_copies: Option<bool>,
 }
 
 impl PolicyChange {

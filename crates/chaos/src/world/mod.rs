@@ -633,7 +633,7 @@ impl World {
             return;
         }
         removal.tried = Instant::now();
-        let (node, words) = (removal.node, ["remove".to_owned(), removal.id.clone()]);
+        let (node, words) = (removal.node, ["remove".to_owned(), removal.id.clone(), "--yes".to_owned()]);
         match (self.command(&words, Some(node)), &mut self.removal) {
             (Ok(command), Some(removal)) => removal.command = Some(command),
             (Err(error), _) => self.blamed.push(format!("dstore cluster remove: {error}")),

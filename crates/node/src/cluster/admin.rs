@@ -247,7 +247,9 @@ fn remove(
             0 => done(format!("node {node:016x} is removed")),
             left => pending(format!("node {node:016x} leaves, {left} of {} ranges to go", all.len())),
         };
-        return Ok(Administered { members, node, bytes_left, ..progress });
+        let wants_note = !progress.pending && wanted.accepts_fewer_copies.is_some();
+        let note = if wants_note { controller.shortage_of_nodes(ranges)? } else { String::new() };
+        return Ok(Administered { members, node, bytes_left, note, ..progress });
     }
     // Any learner that follows the log counts: it has time to catch up.
     let target = &Target { voters_max: core_voters(ranges), ..Target::default() };
@@ -258,6 +260,12 @@ fn remove(
     }
     if !wanted.force {
         controller.check_removal(now, node, ranges)?;
+    }
+    if let Some(loss) = controller.loss_by_removal(now, node, ranges)? {
+        if wanted.accepts_fewer_copies == Some(false) {
+            return refuse(format!("without node {node:016x}, {loss}: let another node join first, or say --yes"));
+        }
+        tracing::warn!("node {node:016x} is being removed: {loss}");
     }
     let known = record.or_else(|| controller.registry().get(node).cloned()).unwrap_or_default();
     let removed = NodeRecord { node, removed_at_ms: now.wall_ms().max(1), ..known };

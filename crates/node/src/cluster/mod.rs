@@ -1,6 +1,7 @@
 //! [`Controller`]: the cluster controller. It passes events between the parts that look after the cluster, and serves no client.
 
 mod admin;
+mod copies;
 mod event_log;
 mod gossip;
 pub(crate) mod health;

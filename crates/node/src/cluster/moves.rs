@@ -34,6 +34,12 @@ impl Controller {
         } else if self.registry().members().all(|record| new.is_far(&record.place)) {
             return refuse(format!("all nodes are in {}, so none could vote", new.far_place));
         }
+        if let Some(loss) = self.loss_by_policy(&new, ranges)? {
+            if change.accepts_fewer_copies == Some(false) {
+                return refuse(format!("with this change, {loss}: if you mean that, say --yes"));
+            }
+            tracing::warn!("the placement is being changed: {loss}");
+        }
         served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::policy_key(), &new));
         tracing::info!(target: "audit", event = "placement changed", what = format!("{new:?}"));
         Ok(pending(""))

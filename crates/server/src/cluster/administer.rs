@@ -4,7 +4,7 @@
 //! begun, and are polled until they are done. In the meantime nodes may stop answering, including the one being removed.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
@@ -13,11 +13,14 @@ use bytes::Bytes;
 use dstore_node::{
     Administer, Administered, Check, HandOver, Invite, Move, Policy, PolicyChange, Remove, SYSTEM_RANGE, USER_RANGE,
 };
+use dstore_rpc::Secrets;
 
 use super::drain::Drain;
 use super::link::Link;
 use super::relay;
 use crate::config::PeerAddress;
+use crate::console::printable;
+use crate::exit::complain;
 use crate::non_member::{NonMember, Silence};
 use crate::secrets;
 use crate::token::JoinToken;
@@ -67,6 +70,17 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(15);
 /// Maximum number of redirections in a row.
 const HOPS_MAX: usize = 4;
 
+/// The objections that an operator overrules in the removal of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Consent {
+    /// None.
+    Nothing,
+    /// That the data has fewer copies afterwards.
+    FewerCopies,
+    /// That too, and that the remaining nodes seem to lose their quorum.
+    Force,
+}
+
 /// No node answered.
 struct Unanswered {
     why: String,
@@ -85,6 +99,9 @@ enum Route {
 /// The secret of a cluster and the addresses of some of its nodes.
 struct Peers {
     non_member: NonMember,
+    /// The secrets that `non_member` uses, and their file.
+    secrets: Secrets,
+    secret_file: PathBuf,
     /// The given addresses, and those learned since.
     peers: Vec<PeerAddress>,
     /// The node that was responsible last time.
@@ -98,8 +115,9 @@ impl Operator {
     ///
     /// The file contains no secret.
     pub fn new(peers: Vec<PeerAddress>, secret_file: &Path) -> anyhow::Result<Operator> {
-        let non_member = NonMember::new(secrets::read(secret_file)?)?;
-        Ok(Operator(Route::Secret(Box::new(Peers { non_member, peers, at_work: None }))))
+        let (secrets, secret_file) = (secrets::read(secret_file)?, secret_file.to_owned());
+        let non_member = NonMember::new(secrets.clone())?;
+        Ok(Operator(Route::Secret(Box::new(Peers { non_member, secrets, secret_file, peers, at_work: None }))))
     }
 
     /// Creates an operator with the rights of a user.
@@ -125,12 +143,16 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn remove(&mut self, node: &NodeName, force: bool, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
+    pub fn remove(&mut self, node: &NodeName, consent: Consent, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
         if let Route::User(link) = &mut self.0 {
             // The node that is asked may be the one that leaves.
             link.learn_members();
         }
-        let request = |node, names| Administer { remove: Some(Remove { node, force, names }), ..Administer::default() };
+        let (force, accepts_fewer_copies) = (consent == Consent::Force, Some(consent != Consent::Nothing));
+        let request = |node, names| Administer {
+            remove: Some(Remove { node, force, names, accepts_fewer_copies }),
+            ..Administer::default()
+        };
         let (mut last, mut drain, began) = (String::new(), Drain::default(), Instant::now());
         let answer = self.until_done(request(node.id, node.names.clone()), |pending, next| {
             // Once the id is known, use only that: another node may get the same address.
@@ -143,6 +165,9 @@ impl Operator {
             }
             Ok(())
         })?;
+        if !answer.note.is_empty() {
+            complain(&printable(&answer.note));
+        }
         done(&answer)
     }
 
@@ -304,6 +329,7 @@ impl Peers {
     }
 
     fn ask_all(&mut self, request: &Administer) -> anyhow::Result<Result<Administered, Unanswered>> {
+        secrets::read_again(&self.secret_file, &self.secrets);
         let (mut silent, mut names_leader) = (Vec::new(), false);
         let at_work = self.at_work.take();
         for peer in at_work.into_iter().chain(self.peers.clone()) {

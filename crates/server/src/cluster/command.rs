@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use dstore_node::DATABASES;
 
 use super::access::{ConnectArgs, Credentials};
-use super::administer::{NodeName, Operator};
+use super::administer::{Consent, NodeName, Operator};
 use super::churn::Churn;
 use super::link::Link;
 use super::policy::{self, PolicyArgs};
@@ -33,7 +33,7 @@ pub enum ClusterCommand {
         long_about = "Show how each node of a cluster stands, and whether the cluster serves.\n\n\
             Asks the nodes given for the others, and each of those, until nobody names one that was not asked. If none is given, it \
             looks for a local node and for `dstore demo`.",
-        after_help = "Exit codes:\n  0  healthy: every node answers and keeps up with one leader\n  1  degraded, or no \
+        after_help = "Exit codes:\n  0  healthy: every node answers and keeps up with one leader\n  1  degraded, unknown, or no \
             quorum, or nobody answers\n  2  wrong usage\n\nExamples:\n  dstore cluster status\n  \
             dstore cluster status --connect 10.0.0.1:6379,10.0.0.2:6379 --json\n  dstore cluster status --wait"
     )]
@@ -53,8 +53,8 @@ pub enum ClusterCommand {
         long_about = "Take a node out of the cluster, for good.\n\n\
             Moves its replicas to other nodes first, and shows the time left. A node that runs then stops by itself, with exit code 4. Its data \
             directory never starts again: to come back, the machine joins with a new one. The removal goes on by itself if \
-            this command is interrupted. It is refused while the others could not go on without the node, unless --force \
-            is given.",
+            this command is interrupted. It is refused if the data would have fewer copies, unless --yes is given; and \
+            while the others could not go on without the node, unless --force is given.",
         after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
             dstore cluster remove 4be1 --connect 10.0.0.1:6379"
     )]
@@ -207,7 +207,11 @@ pub struct RemoveNode {
     #[command(flatten)]
     access: Access,
 
-    /// Remove the node even if the remaining ones seem to lose their quorum
+    /// Remove the node even if the data then has fewer copies
+    #[arg(long)]
+    yes: bool,
+
+    /// Remove the node even if the remaining ones seem to lose their quorum; implies --yes
     #[arg(long)]
     force: bool,
 }
@@ -304,7 +308,7 @@ impl ClusterCommand {
                 invite.access.operator()?.invite(valid)?.to_string()
             }
             ClusterCommand::Remove(remove) => {
-                remove.access.operator()?.remove(&remove.which, remove.force, progress)?
+                remove.access.operator()?.remove(&remove.which, remove.consent(), progress)?
             }
             ClusterCommand::TransferLeader(transfer) => {
                 transfer.access.operator()?.transfer_leader(transfer.to.as_ref())?
@@ -346,6 +350,16 @@ impl Access {
 
 fn sharding(connect: &ConnectArgs) -> anyhow::Result<Sharding> {
     Sharding::connect(connect.target()?)
+}
+
+impl RemoveNode {
+    fn consent(&self) -> Consent {
+        match (self.force, self.yes) {
+            (true, _) => Consent::Force,
+            (false, true) => Consent::FewerCopies,
+            (false, false) => Consent::Nothing,
+        }
+    }
 }
 
 impl AtKey {

@@ -2,7 +2,7 @@
 //! and placement, and [`ranges`] the cuts; both over a user's [`link`].
 //!
 //! [`command`] is the command line, [`info`] parses a node's answer, [`survey`] queries all nodes, and [`status`]
-//! combines and evaluates their answers. [`placement`] sums up balance and moves.
+//! combines and evaluates their answers, with [`quorum`]. [`placement`] sums up balance and moves.
 
 pub mod access;
 pub mod administer;
@@ -13,6 +13,7 @@ pub mod info;
 pub mod link;
 pub mod placement;
 mod policy;
+mod quorum;
 pub mod ranges;
 mod relay;
 pub mod status;

@@ -21,6 +21,8 @@ pub struct Placement {
     pub paused: bool,
     /// The voting copies that each range should have.
     pub copies: u64,
+    /// Those that the policy asks for. They are more than `copies` if the cluster has too few nodes.
+    pub replicas: u64,
     /// The ranges with keys of clients; 0 if the key space is not cut.
     pub ranges: u64,
     /// Those whose members are not as assigned.
@@ -112,6 +114,7 @@ impl Placement {
         Placement {
             paused: overview.policy.is_paused,
             copies: overview.copies,
+            replicas: overview.policy.replicas.into(),
             ranges: overview.ranges.len() as u64,
             ranges_moving: notable.iter().filter(|range| range.reason.is_some()).count() as u64,
             ranges_short: notable.iter().filter(|range| range.live_copies < overview.copies).count() as u64,
@@ -133,6 +136,13 @@ impl Placement {
         let have = if ranges_short == 1 { "has" } else { "have" };
         let few = if copies == 1 { "no live copy".to_owned() } else { format!("fewer than {copies} live copies") };
         (ranges_short > 0).then(|| format!("{ranges_short} of {ranges} ranges {have} {few}"))
+    }
+
+    /// A line for people if the cluster has too few nodes for its policy.
+    pub fn lack_of_nodes(&self) -> Option<String> {
+        let Placement { copies, replicas, .. } = *self;
+        (copies < replicas)
+            .then(|| format!("\nnote: the data has only {copies} of {replicas} voting copies: let a node join\n"))
     }
 
     /// What happens about the missing copies.

@@ -50,12 +50,16 @@ pub struct PolicyArgs {
     /// End a pause
     #[arg(long)]
     resume: bool,
+
+    /// Make the change even if the data then has fewer copies
+    #[arg(long)]
+    yes: bool,
 }
 
 impl PolicyArgs {
     /// The request to the cluster.
     pub fn change(self) -> PolicyChange {
-        PolicyChange {
+        let change = PolicyChange {
             replicas: self.replicas,
             is_paused: (self.pause || self.resume).then_some(self.pause),
             repair_after_ms: self.repair_after.map(|period| period.0),
@@ -65,7 +69,10 @@ impl PolicyArgs {
             leader_place: self.leader_place,
             far_place: self.far_place,
             far_replicas: self.far_replicas,
-        }
+            accepts_fewer_copies: None,
+        };
+        // An empty request only reads the policy, which takes fewer rights.
+        PolicyChange { accepts_fewer_copies: (change != PolicyChange::default()).then_some(self.yes), ..change }
     }
 }
 

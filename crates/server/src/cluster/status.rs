@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::access::Credentials;
 use super::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
 use super::placement::Placement;
+use super::quorum::{Quorum, unreached};
 use super::survey;
 use crate::console::aligned;
 use crate::identity::node_text;
@@ -22,6 +23,10 @@ const LAG_MAX: u64 = 1000;
 /// How often, and at which interval, nodes are asked that all answer but disagree.
 const LOOKS_MAX: usize = 5;
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// Nodes still name a failed leader for a while. So if the verdict rests on their word, they are asked again after this time: two
+/// election timeouts, and as long as a silent node counts as heard.
+const CONFIRM_AFTER: Duration = Duration::from_secs(2);
 
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -36,6 +41,9 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// Balance, moves and missing copies; none until sharding is allowed.
     pub placement: Option<Placement>,
+    /// Whether some range is judged by what nodes say of others that cannot be reached.
+    #[serde(skip)]
+    is_hearsay: bool,
 }
 
 /// The overall state of a cluster, from best to worst.
@@ -46,6 +54,8 @@ pub enum Verdict {
     Healthy,
     /// A majority works: the cluster is available, but one more failure may stop it.
     Degraded,
+    /// A majority runs but cannot be asked, so the cluster may be available.
+    Unknown,
     /// No majority follows one leader: the cluster is unavailable.
     NoQuorum,
 }
@@ -76,7 +86,7 @@ impl ClusterStatus {
     ///
     /// No node answers.
     pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        let mut looks = 1;
+        let (mut looks, mut is_confirmed) = (1, false);
         loop {
             let survey = survey::gather(addresses, credentials);
             if survey.nodes.is_empty() {
@@ -87,6 +97,10 @@ impl ClusterStatus {
                 bail!("no node answers; name one with --connect HOST:PORT: {why}");
             }
             let status = judge(&survey.nodes);
+            if status.is_hearsay && !std::mem::replace(&mut is_confirmed, true) {
+                std::thread::sleep(CONFIRM_AFTER);
+                continue;
+            }
             // With cuts, leaders move by themselves, and may have done so between the answers of two nodes.
             let may_pass =
                 survey.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
@@ -115,6 +129,7 @@ impl ClusterStatus {
         if other.verdict > self.verdict {
             (self.verdict, self.summary) = (other.verdict, format!("{} (range {range})", other.summary));
         }
+        self.is_hearsay |= other.is_hearsay;
         if range == USER_RANGE.0 {
             self.leader = other.leader;
         }
@@ -159,6 +174,8 @@ impl ClusterStatus {
             text += "a voter votes in the system range; a learner too may vote in other ranges, and lead them\n";
         }
         text.extend(self.placement.as_ref().map(Placement::text));
+        let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
+        text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(Placement::lack_of_nodes));
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
         text
@@ -173,12 +190,13 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
         Some(library) => about_replica(asked, Some(library)),
         None => asked.clone(),
     }));
-    let scene = Scene::of(&core);
-    let mut status = judge_range(&core, &scene);
+    let (scene, overview) = (Scene::of(&core), newest_placement(asked));
+    let heard = overview.iter().flat_map(|it| &it.nodes).filter(|node| node.silent_ms.is_none());
+    let heard = BTreeSet::from_iter(heard.map(|node| node_text(NodeId(node.node))));
+    let mut status = judge_range(&core, &scene, &heard);
     for node in &mut status.nodes {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
     }
-    let overview = newest_placement(asked);
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
     if !placed.is_empty() && status.verdict == Verdict::Healthy && status.nodes.iter().any(|node| node.part != VOTER) {
         status.summary += " in the system range";
@@ -197,7 +215,7 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
             Vec::from_iter(members.iter().map(|asked| about_replica(asked, replicas.get(range, &asked.node))));
         status.add_range(
             range,
-            judge_range(&answers, &Scene { best: scene.best, voters: &voters, ..Scene::of(&answers) }),
+            judge_range(&answers, &Scene { best: scene.best, voters: &voters, ..Scene::of(&answers) }, &heard),
         );
     }
     status.placement = overview.map(Placement::of);
@@ -286,42 +304,43 @@ fn about_replica(asked: &Asked, replica: Option<&RangeInfo>) -> Asked {
     Asked { node: asked.node.clone(), address: asked.address.clone(), answer }
 }
 
-fn judge_range(asked: &[Asked], scene: &Scene<'_>) -> ClusterStatus {
+/// `heard` are the nodes that other nodes hear from.
+fn judge_range(asked: &[Asked], scene: &Scene<'_>, heard: &BTreeSet<String>) -> ClusterStatus {
     let nodes: Vec<&Asked> = asked.iter().filter(|asked| scene.shows(asked)).collect();
     let voters: Vec<&Asked> = nodes.iter().copied().filter(|asked| scene.votes(&asked.node)).collect();
-    let answers = || voters.iter().filter_map(|asked| asked.answer.as_ref().ok());
-    let majority = voters.len() / 2 + 1;
-    // A leader counts only if it reports itself as leader, and a majority including itself follows it in its term.
-    let mut followed: BTreeMap<(u64, &str), usize> = BTreeMap::new();
-    for info in answers() {
-        if let Some(leader) = &info.leader {
-            *followed.entry((info.term, leader)).or_default() += 1;
-        }
-    }
-    let leads = |(term, node): (u64, &str)| {
-        answers().any(|info| info.role == "leader" && info.node == node && info.term == term)
-    };
-    let quorum = followed.iter().rev().find(|(leader, count)| **count >= majority && leads(**leader));
-    let leader = quorum.map(|((term, node), _)| (*term, (*node).to_owned()));
-    let nodes: Vec<NodeStatus> = nodes.iter().map(|asked| scene.status(asked, leader.as_ref())).collect();
+    let (quorum, majority) = (Quorum::of(&voters, heard), voters.len() / 2 + 1);
+    let nodes: Vec<NodeStatus> = nodes.iter().map(|asked| scene.status(asked, quorum.leader())).collect();
 
     let well = nodes.iter().filter(|node| node.state == "ok").count();
-    let (all, voting, answering) = (nodes.len(), voters.len(), answers().count());
+    let (all, voting, answering) =
+        (nodes.len(), voters.len(), voters.iter().filter(|asked| asked.answer.is_ok()).count());
     let who = if voting == all { "nodes" } else { "voters" };
-    let (verdict, summary) = match &leader {
-        Some(_) if well == all && voting == all => (Verdict::Healthy, format!("healthy: {well} of {all}")),
-        Some(_) if well == all => (Verdict::Healthy, format!("healthy: {well} of {all}, {voting} of them vote")),
-        Some(_) => (Verdict::Degraded, format!("degraded: {well} of {all} nodes are well; the cluster serves")),
-        None if all == 0 => {
+    let (verdict, summary) = match &quorum {
+        Quorum::Seen(_) if well == all && voting == all => (Verdict::Healthy, format!("healthy: {well} of {all}")),
+        Quorum::Seen(_) if well == all => {
+            (Verdict::Healthy, format!("healthy: {well} of {all}, {voting} of them vote"))
+        }
+        Quorum::Seen(_) => (Verdict::Degraded, format!("degraded: {well} of {all} nodes are well; the cluster serves")),
+        Quorum::Reported((_, leader)) => {
+            (Verdict::Degraded, format!("degraded: {}; the others say that node {leader} leads", unreached(&voters)))
+        }
+        Quorum::Unknown => {
+            (Verdict::Unknown, format!("unknown: {}; a majority runs, and may serve", unreached(&voters)))
+        }
+        Quorum::Lost if all == 0 => {
             (Verdict::NoQuorum, "no quorum: the range's nodes have not joined, or are unknown".to_owned())
         }
-        None if answering >= majority => (
+        Quorum::Lost if answering >= majority => (
             Verdict::NoQuorum,
             format!("no quorum: {answering} of {voting} {who} answer, but no majority follows one leader"),
         ),
-        None => (Verdict::NoQuorum, format!("no quorum: {answering} of {voting} {who} answer, {majority} are needed")),
+        Quorum::Lost => {
+            (Verdict::NoQuorum, format!("no quorum: {answering} of {voting} {who} answer, {majority} are needed"))
+        }
     };
-    ClusterStatus { verdict, summary, leader: leader.map(|(_, node)| node), nodes, placement: None }
+    let (leader, is_hearsay) =
+        (quorum.leader().map(|(_, node)| node.clone()), matches!(quorum, Quorum::Reported(_) | Quorum::Unknown));
+    ClusterStatus { verdict, summary, leader, nodes, placement: None, is_hearsay }
 }
 
 /// The combined view of all answers.
@@ -427,6 +446,7 @@ mod tests {
 
     const LEADER: Says = Some(("leader", Some(1), 5000));
     const FOLLOWER: Says = Some(("follower", Some(1), 4999));
+    const CANDIDATE: Says = Some(("candidate", None, 5000));
 
     #[test]
     fn three_of_three_are_healthy() {
@@ -539,7 +559,8 @@ healthy: 3 of 3
         assert_eq!((well.verdict, &*well.summary), (Verdict::Healthy, "healthy: 3 of 3, 2 of them vote"));
         assert_eq!((&*well.nodes[2].part, &*well.nodes[2].state), ("learner", "ok"));
         let mut asked = cluster([LEADER, None, FOLLOWER]);
-        let said = text(1, "leader", Some(1), 5000).replace("client=h3:7001", "client=h3:7001,part=learner");
+        // The learner still names the leader, which has stepped down.
+        let said = text(1, "candidate", None, 5000).replace("client=h3:7001", "client=h3:7001,part=learner");
         asked[0].answer = NodeInfo::parse(&said).map_err(|error| error.to_string());
         assert_eq!(judge(&asked).summary, "no quorum: 1 of 2 voters answer, 2 are needed");
     }
@@ -570,11 +591,29 @@ healthy: 3 of 3
     }
 
     #[test]
+    fn a_node_that_cannot_be_reached_does_not_count_against_the_word_of_the_others() {
+        let status = judge(&cluster([None, FOLLOWER, FOLLOWER]));
+        assert_eq!(
+            status.summary,
+            "degraded: cannot reach node 0000000000000001 at h1:7001; the others say that node 0000000000000001 leads"
+        );
+        for nodes in [[LEADER, None, None], [None, FOLLOWER, None], [None, FOLLOWER, CANDIDATE]] {
+            let status = judge(&cluster(nodes));
+            assert_eq!((status.verdict, status.is_hearsay), (Verdict::Degraded, true), "{nodes:?}");
+        }
+        // The node that answers may be the one that is cut off.
+        let mut asked = cluster([None, None, CANDIDATE]);
+        asked[0].answer = Err("ERR max number of clients reached".to_owned());
+        assert_eq!(judge(&asked).verdict, Verdict::NoQuorum);
+        asked[1].answer = Err("the TLS handshake failed: invalid peer certificate".to_owned());
+        assert_eq!(judge(&asked).verdict, Verdict::Unknown);
+    }
+
+    #[test]
     fn without_a_majority_behind_a_leader_there_is_no_quorum() {
-        let status = judge(&cluster([LEADER, None, None]));
+        let status = judge(&cluster([CANDIDATE, None, None]));
         assert_eq!(status.summary, "no quorum: 1 of 3 nodes answer, 2 are needed");
-        // The followers still report a leader that has failed.
-        let headless = judge(&cluster([None, FOLLOWER, FOLLOWER]));
+        let headless = judge(&cluster([None, CANDIDATE, CANDIDATE]));
         assert_eq!(headless.verdict, Verdict::NoQuorum);
         assert_eq!(headless.summary, "no quorum: 2 of 3 nodes answer, but no majority follows one leader");
         // A node believes that it leads, but the others do not follow it.

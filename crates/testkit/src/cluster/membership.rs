@@ -37,6 +37,8 @@ impl Cluster {
         let peer = self.members[via].peer.to_string();
         let mut command = Command::new(dstore_program());
         command.args(["cluster", "remove", id, "--peer", &peer, "--cluster-secret-file"]).arg(&self.secret);
+        // Only the removal of a running node can cost a copy.
+        command.args(self.members[node].server.is_some().then_some("--yes"));
         run(&mut command, b"");
         if let Some(server) = self.members[node].server.take() {
             assert_eq!(server.wait().code(), Some(4), "node {node}:\n{}", self.stderr(node));

@@ -64,6 +64,7 @@ function share(value, all) {
 const VERDICTS = {
   healthy: ["well", "✓", "Healthy"],
   degraded: ["urgent", "!", "Degraded"],
+  unknown: ["urgent", "?", "Unknown"],
   "no-quorum": ["urgent", "✕", "Not serving"],
 };
 const mark = (sign) => h("span", { class: "mark", "aria-hidden": "true" }, sign);
