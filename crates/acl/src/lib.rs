@@ -30,6 +30,7 @@
 mod answers;
 mod denied;
 mod line;
+mod load;
 mod modifiers;
 mod selector;
 mod user;
@@ -37,6 +38,7 @@ mod users;
 
 pub use answers::{categories, dry_run, password};
 pub use denied::{Denied, SCRIPT_REFUSAL};
+pub use load::{guarded, objection_to_loading};
 pub use modifiers::{RuleError, is_name, merge_selectors};
 pub use selector::Selector;
 pub use user::{PasswordHash, User};

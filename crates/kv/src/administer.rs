@@ -1,7 +1,7 @@
 //! Commands that change what the whole cluster shares: KV.SETTING and KV.USER, for CONFIG SET, ACL SETUSER and related commands.
 
 use bytes::Bytes;
-use dstore_acl::{USERS_MAX, User, Users, is_name};
+use dstore_acl::{USERS_MAX, User, Users, is_name, objection_to_loading};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::library::{Table, key};
 
@@ -160,7 +160,11 @@ fn delete(evaluation: &mut Evaluation<'_>, names: &[Bytes]) -> Result<Reply, Sto
 /// Replaces all users. If the text has no `default`, that user stays as it is: nobody is let in, or locked out, by a line that is missing.
 fn load(evaluation: &mut Evaluation<'_>, text: &Bytes) -> Result<Reply, Stop> {
     let new = Users::parse(text).map_err(refuse)?;
-    for old in read(&Users::default(), evaluation.view)?.iter() {
+    let stored = read(&Users::default(), evaluation.view)?;
+    if let Some(why) = objection_to_loading(text, &stored, &new) {
+        return Err(refuse(why));
+    }
+    for old in stored.iter() {
         if new.get(old.name()).is_none() && old.name() != "default" {
             evaluation.changes.push(Change::Sub { key: key(Table::Users, old.name()), record: None });
         }

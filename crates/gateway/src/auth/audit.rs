@@ -20,13 +20,14 @@ pub(crate) fn audit(session: &Session, event: &'static str, what: impl FnOnce() 
 /// since each line may have one.
 pub(crate) fn text_of(args: &[Bytes]) -> String {
     let mut text = String::new();
-    let mut hides_next = args[0].eq_ignore_ascii_case(b"kv.loadusers");
+    let (is_load, mut hides_next) = (args[0].eq_ignore_ascii_case(b"kv.loadusers"), false);
     for arg in args {
         if text.len() > TEXT_BYTES_MAX {
             return text + " ...";
         }
         let is_name = text.is_empty();
-        let is_hidden = !is_name && std::mem::replace(&mut hides_next, is_password_setting(arg));
+        let is_file = is_load && !arg.eq_ignore_ascii_case(b"FORCE");
+        let is_hidden = !is_name && (std::mem::replace(&mut hides_next, is_password_setting(arg)) || is_file);
         let separator = if text.is_empty() { "" } else { " " };
         let shown = match arg.first() {
             _ if is_hidden => "(redacted)".into(),
@@ -75,6 +76,7 @@ mod tests {
         assert_eq!(text("ACL SETUSER ann on >secret #12 +get"), "ACL SETUSER ann on >(redacted) #(redacted) +get");
         assert_eq!(text("CONFIG SET RequirePass secret timeout 5"), "CONFIG SET RequirePass (redacted) timeout 5");
         assert_eq!(text("KV.LOADUSERS user"), "KV.LOADUSERS (redacted)");
+        assert_eq!(text("KV.LOADUSERS FORCE user"), "KV.LOADUSERS FORCE (redacted)");
         assert!(text(&"x ".repeat(10_000)).len() < 5000);
     }
 }

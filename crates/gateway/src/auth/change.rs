@@ -1,7 +1,7 @@
 //! KV.USER: the command with which the range changes users.
 
 use bytes::Bytes;
-use dstore_acl::PasswordHash;
+use dstore_acl::{PasswordHash, guarded};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_wire::Command;
 
@@ -18,7 +18,14 @@ pub(crate) fn user_change(initial: Option<PasswordHash>, spec: &CommandSpec, arg
         (CommandId::AclDelUser, [_, _, names @ ..]) => {
             kv_user(std::iter::once(Bytes::from("DEL")).chain(names.iter().cloned()))
         }
-        (CommandId::KvLoadUsers, [_, text]) => kv_user([Bytes::from("LOAD"), text.clone()]),
+        (CommandId::KvLoadUsers, [_, text]) => kv_user([Bytes::from("LOAD"), guarded(text, initial.is_some())]),
+        (CommandId::KvLoadUsers, [_, force, text]) if force.eq_ignore_ascii_case(b"FORCE") => {
+            kv_user([Bytes::from("LOAD"), text.clone()])
+        }
+        // The range answers these with a syntax error.
+        (CommandId::KvLoadUsers, [_, rest @ ..]) => {
+            kv_user(std::iter::once(Bytes::from("LOAD")).chain(rest.iter().cloned()))
+        }
         _ => return None,
     })
 }

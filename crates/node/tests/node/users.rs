@@ -110,11 +110,33 @@ fn mistakes_are_reported_and_change_nothing() {
     driver.request_args(chief, load("user bob on\nuser bob off\n"));
     driver.end_turn();
     assert!(driver.replies(chief).starts_with("-ERR WARNING: Duplicate user 'bob' found on line 2."));
-    driver.request_args(chief, load("user bob on nopass\n"));
-    driver.end_turn();
-    driver.sync_all();
-    assert_eq!(driver.replies(chief), "+OK");
-    assert_eq!(driver.settle(chief, "ACL USERS"), "*2 $3 bob $7 default");
+}
+
+#[test]
+fn a_file_deletes_users_or_removes_passwords_only_by_force() {
+    let (mut driver, chief, _) = with_ann("");
+    assert_eq!(driver.settle(chief, "ACL SETUSER default >pw"), "+OK");
+    let mut load = |words: &[&'static str]| {
+        let args = ["KV.LOADUSERS"].iter().chain(words).map(|word| Bytes::from_static(word.as_bytes()));
+        driver.request_args(chief, args.collect());
+        driver.end_turn();
+        driver.sync_all();
+        (driver.replies(chief), driver.settle(chief, "ACL USERS"))
+    };
+    for (text, why) in [
+        ("", "has no users, and would delete 'ann'"),
+        ("\u{feff}# nobody\r\n", "has no users"),
+        ("user bob on >pw", "would delete 'ann'"),
+        ("user ann on >pw\nuser default on nopass ~* &* +@all", "would let everybody in as 'default'"),
+        ("user ann on nopass", "would let everybody in as 'ann'"),
+    ] {
+        let (reply, users) = load(&[text]);
+        assert!(reply.starts_with("-ERR nothing was loaded") && reply.contains(why), "{text}: {reply}");
+        assert_eq!(users, "*2 $3 ann $7 default");
+    }
+    assert_eq!(load(&["NOW", "user bob on >pw"]).0, "-ERR syntax error");
+    assert_eq!(load(&["user ann on >other\nuser bob on nopass"]), ("+OK".into(), "*3 $3 ann $3 bob $7 default".into()));
+    assert_eq!(load(&["force", "user bob on nopass\n"]), ("+OK".into(), "*2 $3 bob $7 default".into()));
 }
 
 #[test]

@@ -260,9 +260,9 @@ macro_rules! with_server {
             KvSetting "kv.setting" -3 [WRITE ADMIN NOSCRIPT] @[] by Range
                 in Server("0.1.0", "O(N) in the number of settings", "Changes settings of the whole cluster, for CONFIG SET")
                 args("parameter_value{parameter:string value:string}*");
-            KvLoadUsers "kv.loadusers" 2 [ADMIN NOSCRIPT] @[]
-                in Server("0.1.0", "O(N) in the number of users", "Replaces all users by those of a Redis ACL file, whose text is the argument")
-                args("text:string");
+            KvLoadUsers "kv.loadusers" -2 [ADMIN NOSCRIPT] @[]
+                in Server("0.1.0", "O(N) in the number of users", "Replaces all users by those of a Redis ACL file, whose text is the last argument")
+                args("FORCE? text:string");
             KvUser "kv.user" -3 [WRITE ADMIN NOSCRIPT] @[] by Range
                 in Server("0.1.0", "O(N) in the number of users", "Changes the users of the whole cluster, for ACL SETUSER, ACL DELUSER and KV.LOADUSERS")
                 args("operation(SET|DEL|LOAD) arg:string*");
