@@ -29,6 +29,7 @@ mod placement;
 mod power_loss;
 mod ranges;
 mod rights;
+mod rotation;
 mod safeguards;
 mod script_results;
 mod secrets;

@@ -6,6 +6,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_net::{LoopError, Mailbox, Target};
 use dstore_node::{
     Attempt, BackupDone, BackupRead, LogIn, NodeError, Now, Output, ReadDone, Reading, Space, WriteBack,
@@ -118,6 +119,8 @@ pub enum Mail {
     Io(Result<Events, Box<LoopError>>),
     /// The node was asked to stop.
     Stop,
+    /// The node's password file has this new password.
+    Password(Bytes),
     /// Free space on the disk, as a level and in bytes.
     Space(Space, u64),
     /// Space is short, and a frozen view keeps removed data on the disk.

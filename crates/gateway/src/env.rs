@@ -258,6 +258,8 @@ pub struct ServerInfo {
     pub password: Option<Bytes>,
     /// Whether clients of other machines are kept out if CONFIG SET removes the password.
     pub protected_mode: bool,
+    /// The first values of the settings that CONFIG SET changes for one node, by name. They have passed [`crate::check_setting`].
+    pub config_set: Vec<(String, String)>,
     /// Random and secret: passwords of ACL GENPASS are derived from it. Must differ at every start.
     pub secret: [u8; 32],
 }

@@ -58,3 +58,4 @@ pub use output::{BackupStep, Notice, OperatorRequest, Output};
 pub use permits::{Permit, ThreadGate};
 pub use router::Route;
 pub use session::ClientAddress;
+pub use settings::check_setting;

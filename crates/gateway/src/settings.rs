@@ -129,6 +129,20 @@ impl Config {
     }
 }
 
+/// Checks a value that a node is to start with, for a setting that CONFIG SET changes on one node.
+///
+/// # Errors
+///
+/// It is another kind of setting, or the value is invalid.
+pub fn check_setting(name: &str, value: &str) -> Result<(), String> {
+    if name == "requirepass" || Shared::default().set(name, value.as_bytes()).is_some() {
+        return Err("the cluster stores this setting, so it lasts by itself: send CONFIG SET once".to_owned());
+    }
+    Config::default()
+        .set(name, value.as_bytes())
+        .unwrap_or_else(|| Err("CONFIG SET cannot change a setting of this name".to_owned()))
+}
+
 /// Checks pairs of seconds and changes.
 fn save_points(value: &[u8]) -> Result<String, String> {
     let words: Vec<&[u8]> = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
@@ -164,7 +178,11 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn new(identity: Identity, info: ServerInfo, limits: NodeLimits) -> Settings {
-        Settings { identity, info, limits, config: Config::default() }
+        let mut config = Config::default();
+        for (name, value) in &info.config_set {
+            assert_eq!(config.set(name, value.as_bytes()), Some(Ok(())), "{name} has passed `check_setting`");
+        }
+        Settings { identity, info, limits, config }
     }
 
     pub(crate) fn identity(&self) -> Identity {

@@ -64,7 +64,7 @@ pub use cluster::membership::{Announced, Member};
 pub use cluster::plans::MERGE_DECLINED;
 pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
-pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer};
+pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
 pub use dstore_range::{
     Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, Marker,
     MemoryScratch, NodeError, Phase, ReadDone, Reading, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, decode_level,

@@ -63,7 +63,7 @@ enum Command {
     #[command(
         long_about = "Make certificates for TLS, for those who have none: an authority, and certificates for nodes and \
             clients.\n\nPrints what to copy where. Run it again on the same directory to renew the certificates: the \
-            authority stays.",
+            authority and the names stay.",
         after_help = "Example:\n  dstore cert certs --name db1.example.com --name 10.0.0.1"
     )]
     Cert(Cert),
@@ -198,9 +198,13 @@ struct Cert {
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 
-    /// Name or address by which clients reach a node; repeat it for each. localhost is always included
+    /// Name or address by which clients reach a node; repeat it for each. localhost and the names of an earlier run are included
     #[arg(long, value_name = "HOST")]
     name: Vec<String>,
+
+    /// Name of an earlier run to leave out; repeat it for each
+    #[arg(long, value_name = "HOST")]
+    drop_name: Vec<String>,
 }
 
 #[derive(Args)]
@@ -255,8 +259,8 @@ pub fn main() -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Describe { form, directory } => describe(form, directory).map(|()| ExitCode::SUCCESS),
-        Command::Cert(Cert { dir, name }) => {
-            say(&issue(&dir, &name)?.text());
+        Command::Cert(Cert { dir, name, drop_name }) => {
+            say(&issue(&dir, &name, &drop_name)?.text());
             Ok(ExitCode::SUCCESS)
         }
         Command::Cluster { command } => command.run(),

@@ -15,8 +15,9 @@ use dstore_import::{
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 
-use crate::cluster::access::{ConnectArgs, dialer};
+use crate::cluster::access::{ConnectArgs, Credentials};
 use crate::console::say;
+use crate::password_file::PasswordFile;
 use crate::private::read_secret;
 use crate::tls::client::TlsArgs;
 
@@ -98,8 +99,10 @@ impl Import {
         };
         let source = if source.contains("://") {
             let mut server = Server::parse(&source)?;
-            let password = self.source_password_file.map(|file| read_secret(&file, "source's password"));
-            server.login.password = password.transpose()?;
+            let password =
+                self.source_password_file.as_ref().map(|file| read_secret(file, "source's password")).transpose()?;
+            let password_file =
+                self.source_password_file.zip(password).map(|(file, first)| Arc::new(PasswordFile::new(file, first)));
             let tls = TlsArgs {
                 tls_ca_cert_file: self.source_tls_ca_cert_file,
                 tls_cert_file: self.source_tls_cert_file,
@@ -108,7 +111,8 @@ impl Import {
             if !server.has_tls && tls.client()?.is_some() {
                 bail!("--source-tls-ca-cert-file is for a source with TLS: write rediss://");
             }
-            server.dial = dialer(server.has_tls.then(|| tls.required_client()).transpose()?);
+            let tls = server.has_tls.then(|| tls.required_client()).transpose()?;
+            server.dial = Credentials { login: server.login.clone(), password_file, tls }.dialer();
             Source::Server(server)
         } else {
             let path = PathBuf::from(&source);

@@ -36,6 +36,7 @@ mod kubernetes;
 mod machine;
 mod memory;
 mod non_member;
+mod password_file;
 mod ports;
 mod private;
 mod progress;

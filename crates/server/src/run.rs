@@ -37,6 +37,7 @@ use crate::io_threads;
 use crate::kubernetes::Pod;
 use crate::machine::Machine;
 use crate::memory;
+use crate::password_file;
 use crate::random;
 use crate::realtime;
 use crate::reclaim::Reclaimer;
@@ -107,6 +108,9 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     stop_on_signal(event_loop.mailbox(), pod)?;
     if let Some(path) = config.cluster.secret_file.clone().filter(|_| founded.peer_listen.is_some()) {
         secrets::follow(path, founded.secrets.clone())?;
+    }
+    if let Some((path, password)) = config.requirepass_file.clone().zip(config.requirepass.as_ref()) {
+        password_file::follow(path, password.reveal(), event_loop.mailbox())?;
     }
     // Fails only if the admin thread has ended: then there are no requests.
     let _ =
@@ -491,6 +495,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         system_memory_bytes: crate::memory::available().map_or(0, |available| available.bytes),
         password: config.requirepass.as_ref().map(|password| Bytes::from(password.reveal().to_owned())),
         protected_mode: config.protected_mode,
+        config_set: config.config_set.clone(),
         secret: random::bytes()?,
     })
 }

@@ -456,6 +456,7 @@ impl<P: Platform> Application for Driver<P> {
             Mail::Status(done) => done(self.status(net.now())),
             Mail::Overview(request) => self.collect_overviews(net.now(), *request),
             Mail::LogIn(attempt, done) => done(self.node.log_in(now, &attempt)),
+            Mail::Password(password) => self.drive(net, |node| node.set_password(now, &password)),
             Mail::Read(done) => self.try_drive(net, |node| node.handle_read(now, done)),
             Mail::WrittenBack(result) => self.try_drive(net, |node| node.handle_written_back(now, result)),
             Mail::Checksum(range, result) => self.try_drive(net, |node| node.handle_checksum(range, result)),

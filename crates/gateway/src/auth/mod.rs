@@ -131,6 +131,17 @@ impl Auth {
         self.initial_password
     }
 
+    /// Replaces this node's own password. False if it has no effect, because the cluster stores `default`. Clients that are logged in stay.
+    pub(crate) fn set_initial_password(&mut self, env: Env<'_>, password: &[u8]) -> bool {
+        let before = self.initial_password.replace(PasswordHash::of(password));
+        if env.node.shared().users.get(b"default").is_some() || *self.default != User::default_user(before) {
+            return self.default.accepts(password);
+        }
+        self.default = Arc::new(User::default_user(self.initial_password));
+        self.users.insert(self.default.clone());
+        true
+    }
+
     /// Puts the node's users in force. Returns the sessions to close at once: their user is gone, or has lost the right to
     /// their subscriptions.
     pub(crate) fn load(

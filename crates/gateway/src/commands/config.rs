@@ -1,4 +1,4 @@
-//! CONFIG. Some settings can be changed at runtime; they apply to this node until it restarts. Shared settings
+//! CONFIG. Some settings can be changed at runtime; they apply to this node until it restarts with those of its `config_set`. Shared settings
 //! apply to the whole cluster permanently: a range stores them. So does `requirepass`, the password of the user
 //! `default`. All other settings are fixed at the node's start; setting one to its current value is not an error.
 
@@ -24,7 +24,7 @@ fn failed(name: &str, why: &str) -> Reply {
 
 /// The error of CONFIG REWRITE.
 pub(crate) const NO_FILE: &str = "ERR The server is running without a config file of its own: what CONFIG SET changes \
-    holds until the node is started again; change the file or the flags it is started with";
+    holds until the node is started again; change the file or the flags it is started with (the setting config_set)";
 
 /// CONFIG GET pattern [pattern ...]
 pub(crate) fn get(env: Env<'_>, settings: &Settings, auth: &Auth, patterns: &[Bytes]) -> Reply {

@@ -504,6 +504,18 @@ impl Gateway {
         self.auth.is_unconfirmed(now.mono)
     }
 
+    /// The node's password file has a new password.
+    pub fn set_password(&mut self, env: Env<'_>, password: &[u8]) {
+        if self.auth.set_initial_password(env, password) {
+            tracing::info!("the password for clients has changed");
+            tracing::info!(target: "audit", event = "changed", what = "requirepass_file");
+        } else {
+            tracing::warn!(
+                "the new password in this node's file has no effect: the cluster has its own user `default`; use CONFIG SET requirepass"
+            );
+        }
+    }
+
     /// Checks a password for the web console. Wrong ones count as those of clients do.
     pub fn log_in(&mut self, now: Now, attempt: &Attempt) -> LogIn {
         self.auth.log_in_to_console(now.mono, attempt)

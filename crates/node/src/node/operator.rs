@@ -208,6 +208,11 @@ impl<E: Engine> Node<E> {
         if holders.is_empty() { "a long read".to_owned() } else { holders.join(" and ") }
     }
 
+    /// Replaces the password that `default` has at this node until the cluster stores that user.
+    pub fn set_password(&mut self, now: Now, password: &[u8]) {
+        self.gateway.set_password(at!(self, now), password);
+    }
+
     /// Checks a password for the web console.
     pub fn log_in(&mut self, now: Now, attempt: &Attempt) -> LogIn {
         self.gateway.log_in(now, attempt)

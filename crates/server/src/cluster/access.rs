@@ -12,7 +12,8 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use dstore_import::{Client, Dial, Endpoint, Login, Target, dial, socket_path};
 
-use crate::private::{hide_password, read_private, read_secret};
+use crate::password_file::PasswordFile;
+use crate::private::{hide_password, read_secret};
 use crate::tls::client::{TlsArgs, TlsClient};
 
 /// The address of a node with default settings.
@@ -55,14 +56,14 @@ impl ConnectArgs {
         self.resolve_in(&variable)
     }
 
-    /// The cluster that is named, or else the local node.
+    /// The cluster that is named, or else the local node. Its connections are logged in when they are opened.
     ///
     /// # Errors
     ///
     /// An address or a file cannot be used.
     pub fn target(&self) -> anyhow::Result<Target> {
-        let (addresses, Credentials { login, tls, .. }) = self.resolve()?;
-        Ok(Target { addresses: or_local(addresses), login, dial: dialer(tls) })
+        let (addresses, credentials) = self.resolve()?;
+        Ok(Target { addresses: or_local(addresses), login: Login::default(), dial: credentials.dialer() })
     }
 
     /// The addresses for the protocol between nodes. None if they are Unix sockets or ports with TLS, where nodes do not speak it.
@@ -112,13 +113,10 @@ impl ConnectArgs {
         let user = self.user.clone().or(common(&endpoints, "the user", |it| it.login.user.clone())?);
         let user = user.or_else(|| Some(environment("DSTORE_USER")?.to_string_lossy().into_owned()));
         let in_url = common(&endpoints, "the password", |it| it.login.password.clone())?;
-        let (password, former_password) = match path(&self.password_file, "DSTORE_PASSWORD_FILE") {
+        let (password, password_file) = match path(&self.password_file, "DSTORE_PASSWORD_FILE") {
             Some(file) if self.password_file.is_some() || in_url.is_none() => {
                 let password = read_secret(&file, "password")?;
-                // A pipe can be read only once.
-                let whole = file.is_file().then(|| read_private(&file, "password")).transpose()?;
-                let former = whole.map(|whole| whole.trim_ascii().to_vec()).filter(|whole| *whole != password);
-                (Some(password), former)
+                (Some(password.clone()), Some(Arc::new(PasswordFile::new(file, password))))
             }
             // A secret that was made from a file often ends with a line break.
             _ => (in_url.or_else(|| Some(environment("DSTORE_PASSWORD")?.into_vec().trim_ascii().to_vec())), None),
@@ -127,7 +125,7 @@ impl ConnectArgs {
             user.is_none() || password.is_some(),
             "a user needs a password: give --password-file FILE, DSTORE_PASSWORD, or redis://USER:PASSWORD@HOST:PORT"
         );
-        let credentials = Credentials { login: Login { user, password }, former_password, tls };
+        let credentials = Credentials { login: Login { user, password }, password_file, tls };
         Ok((endpoints.into_iter().map(|it| it.address).collect(), credentials))
     }
 }
@@ -149,8 +147,7 @@ fn common<T: PartialEq>(all: &[Endpoint], what: &str, part: fn(&Endpoint) -> Opt
 
 /// Opens connections, with TLS if it is given.
 pub fn dialer(tls: Option<TlsClient>) -> Dial {
-    let credentials = Credentials { tls, ..Credentials::default() };
-    Arc::new(move |address, timeout| credentials.connect(address, timeout))
+    Credentials { tls, ..Credentials::default() }.dialer()
 }
 
 /// What a tool needs to be let in.
@@ -158,13 +155,22 @@ pub fn dialer(tls: Option<TlsClient>) -> Dial {
 pub struct Credentials {
     /// Who logs in.
     pub login: Login,
-    /// The password's whole file, if it has more than the password. Nodes below feature level 5 take that for the password.
-    pub former_password: Option<Vec<u8>>,
+    /// The file that the password is from. It is read again for each connection.
+    pub password_file: Option<Arc<PasswordFile>>,
     /// TLS, if nodes are to be reached with it.
     pub tls: Option<TlsClient>,
 }
 
 impl Credentials {
+    /// Opens connections, and logs in on them.
+    pub fn dialer(self) -> Dial {
+        Arc::new(move |address, timeout| {
+            let mut client = self.connect(address, timeout)?;
+            self.log_in(&mut client)?;
+            Ok(client)
+        })
+    }
+
     /// Connects to a node. The password is not sent yet.
     ///
     /// # Errors
@@ -184,11 +190,9 @@ impl Credentials {
     ///
     /// The node refuses it.
     pub fn log_in(&self, client: &mut Client) -> anyhow::Result<()> {
-        match client.log_in(&self.login) {
-            Err(error) if self.former_password.is_some() && error.to_string().starts_with("WRONGPASS") => {
-                client.log_in(&Login { password: self.former_password.clone(), ..self.login.clone() })
-            }
-            result => result,
+        match &self.password_file {
+            Some(file) => file.log_in(self.login.user.as_deref(), client),
+            None => client.log_in(&self.login),
         }
     }
 }

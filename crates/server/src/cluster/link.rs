@@ -119,7 +119,7 @@ impl Link {
         self.client.is_some()
     }
 
-    /// Whether a node answers. NOAUTH is an answer too, so no login is needed.
+    /// Whether a node answers. An error such as NOPERM is an answer too.
     pub(super) fn is_up(&self, address: &str) -> bool {
         (self.target.dial)(address, ANSWER_WITHIN).is_ok_and(|mut client| {
             client.put(&["PING"]);

@@ -5,6 +5,7 @@
 
 mod announce;
 mod cluster;
+mod config_set;
 mod file;
 mod home;
 mod io_threads;
@@ -93,6 +94,10 @@ pub struct Config {
     pub admin_listen: Option<SocketAddr>,
     /// The password for clients.
     pub requirepass: Option<Password>,
+    /// The file that it is from.
+    pub requirepass_file: Option<PathBuf>,
+    /// The first values of the settings that CONFIG SET changes for one node, by name.
+    pub config_set: Vec<(String, String)>,
     /// Whether clients of other machines need a password or a certificate.
     pub protected_mode: bool,
     /// File for the audit log.
@@ -170,6 +175,8 @@ impl Settings {
             admin_listen: self.admin_listen.map(|address| address.look_up("admin_listen")).transpose()?,
             audit_log: self.audit_log,
             requirepass,
+            requirepass_file: self.requirepass_file,
+            config_set: config_set::resolve(&self.config_set.unwrap_or_default())?,
             protected_mode,
         };
         config.check()?;

@@ -248,11 +248,16 @@ pub struct Settings {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = TLS)]
     pub admin_tls: Option<bool>,
 
+    /// A setting that CONFIG SET changes for one node, to apply at each start: "timeout 300". Repeat it for each. [default: none]
+    #[arg(long, value_name = "NAME VALUE")]
+    pub config_set: Option<Vec<String>>,
+
     /// File for logins, refused commands and changes of users and settings, as lines of JSON. [default: none]
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 
-    /// File with the password for clients, readable only by its owner. Comment lines and surrounding white space are ignored.
+    /// File with the password for clients, readable only by its owner. Comment lines and surrounding white space are ignored. A new
+    /// password is noticed within seconds.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
 
@@ -376,6 +381,7 @@ impl Settings {
             tls_auth_clients: self.tls_auth_clients.or(fallback.tls_auth_clients),
             tls13_only: self.tls13_only.or(fallback.tls13_only),
             admin_tls: self.admin_tls.or(fallback.admin_tls),
+            config_set: self.config_set.or(fallback.config_set),
             audit_log: self.audit_log.or(fallback.audit_log),
             // Either form of the password replaces both forms of the fallback.
             requirepass_file: self

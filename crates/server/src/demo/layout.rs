@@ -242,7 +242,7 @@ impl Layout {
         fs::create_dir_all(&self.dir).with_context(|| format!("cannot make {}", self.dir.display()))?;
         write_secret(&self.secret).with_context(|| format!("cannot write {}", self.secret.display()))?;
         if let Some(dir) = &self.certificates {
-            issue(dir, &[])?;
+            issue(dir, &[], &[])?;
         }
         for node in &self.nodes {
             let head = "# Made by `dstore demo`, which writes it anew at each start.\n";

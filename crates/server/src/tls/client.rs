@@ -1,9 +1,10 @@
-//! TLS for the command line tools, as clients of a node.
+//! TLS for the command line tools, as clients of a node. Each connection uses the files as they are then.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -34,7 +35,17 @@ pub struct TlsArgs {
 
 /// Makes connections with TLS.
 #[derive(Clone, Debug)]
-pub struct TlsClient(Arc<ClientConfig>);
+pub struct TlsClient {
+    args: TlsArgs,
+    loaded: Arc<Mutex<Loaded>>,
+}
+
+/// The last files that could be used.
+#[derive(Debug)]
+struct Loaded {
+    fingerprint: Option<u64>,
+    config: Arc<ClientConfig>,
+}
 
 impl TlsArgs {
     /// The client, if TLS is asked for.
@@ -55,6 +66,20 @@ impl TlsArgs {
     ///
     /// A file cannot be used.
     pub fn required_client(&self) -> anyhow::Result<TlsClient> {
+        let loaded = Loaded { fingerprint: self.fingerprint(), config: self.load()? };
+        Ok(TlsClient { args: self.clone(), loaded: Arc::new(Mutex::new(loaded)) })
+    }
+
+    /// Differs if a file has changed. None if one cannot be read, or is a pipe, which can be read only once.
+    fn fingerprint(&self) -> Option<u64> {
+        let mut hasher = DefaultHasher::new();
+        for path in [&self.tls_ca_cert_file, &self.tls_cert_file, &self.tls_key_file].into_iter().flatten() {
+            path.is_file().then(|| read(path))?.ok()?.hash(&mut hasher);
+        }
+        Some(hasher.finish())
+    }
+
+    fn load(&self) -> anyhow::Result<Arc<ClientConfig>> {
         let trusted = match &self.tls_ca_cert_file {
             Some(authority) => roots(&read(authority)?, authority)?,
             None => {
@@ -76,7 +101,7 @@ impl TlsArgs {
             (None, None) => builder.with_no_client_auth(),
             _ => bail!("a certificate needs its key: give both --tls-cert-file and --tls-key-file"),
         };
-        Ok(TlsClient(Arc::new(config)))
+        Ok(Arc::new(config))
     }
 }
 
@@ -106,9 +131,17 @@ impl Stream for Secured {
 }
 
 impl TlsClient {
-    /// The settings, for connections that do not block.
-    pub fn config(self) -> Arc<ClientConfig> {
-        self.0
+    /// The settings for a new connection. While changed files cannot be used, as when only one is copied yet, the previous ones stay.
+    pub fn config(&self) -> Arc<ClientConfig> {
+        let fingerprint = self.args.fingerprint();
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if fingerprint.is_some()
+            && fingerprint != loaded.fingerprint
+            && let Ok(config) = self.args.load()
+        {
+            *loaded = Loaded { fingerprint, config };
+        }
+        loaded.config.clone()
     }
 
     /// Starts TLS on a connection to `address`, `host:port`.
@@ -119,7 +152,7 @@ impl TlsClient {
     pub fn begin(&self, address: &str, mut stream: TcpStream) -> anyhow::Result<Secured> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).with_context(|| format!("`{host}` is no name of a host"))?;
-        let mut connection = ClientConnection::new(self.0.clone(), name)?;
+        let mut connection = ClientConnection::new(self.config(), name)?;
         while connection.is_handshaking() {
             connection.complete_io(&mut stream).map_err(explain)?;
         }

@@ -11,7 +11,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{Error, InconsistentKeys, RootCertStore, ServerConfig};
 
 use super::provider::provider;
-use super::validity;
+use super::{names, validity};
 use crate::config::{AuthClients, TlsFiles};
 use crate::private::read_key;
 use crate::secret_text::without_bom;
@@ -28,6 +28,8 @@ pub(super) struct Loaded {
     pub(super) config: ServerConfig,
     /// When the node's certificate expires, in seconds since 1970.
     pub(super) expires_at: u64,
+    /// The names and addresses that it is valid for.
+    pub(super) names: Vec<String>,
 }
 
 impl Material {
@@ -60,6 +62,7 @@ impl Material {
         let (certificate, key) = (files.certificate.display(), files.key.display());
         let chain = certificates(&self.certificate, &files.certificate)?;
         let expires_at = validity::not_after(&chain[0]).with_context(|| format!("{certificate} is damaged"))?;
+        let names = names::of(&chain[0]).unwrap_or_default();
         let private = private_key(&self.key, &files.key)?;
         let provider = provider();
         let only_newest = [&rustls::version::TLS13];
@@ -85,7 +88,7 @@ impl Material {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         config.ignore_client_order = true;
-        Ok(Loaded { config, expires_at })
+        Ok(Loaded { config, expires_at, names })
     }
 }
 

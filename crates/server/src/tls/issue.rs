@@ -1,6 +1,6 @@
 //! `dstore cert`: makes an authority, and certificates for nodes and clients.
 //!
-//! The authority is remade from its key alone, so a later run renews the certificates without reading the old ones.
+//! The authority is remade from its key alone, so a later run can renew the certificates. It keeps the names of the nodes' certificate.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{ErrorKind, Write};
@@ -14,6 +14,8 @@ use rcgen::{
     date_time_ymd,
 };
 
+use super::files::{certificates, read};
+use super::names::{self, is_same};
 use super::watch::date;
 use crate::clock;
 use crate::private::read_key;
@@ -42,14 +44,14 @@ pub struct Issued {
     expires: String,
 }
 
-/// Makes certificates in `dir` for nodes that clients reach as `names`. An authority that is there already is kept.
+/// Makes certificates in `dir` for nodes that clients reach as `added`. An authority that is there already is kept, and so are the names
+/// of the previous certificate, except those in `dropped`.
 ///
 /// # Errors
 ///
 /// A name is invalid, or a file cannot be written or read.
-pub fn issue(dir: &Path, names: &[String]) -> anyhow::Result<Issued> {
-    let mut all: Vec<String> = LOCAL_NAMES.map(str::to_owned).to_vec();
-    all.extend(names.iter().filter(|name| !LOCAL_NAMES.contains(&name.as_str())).cloned());
+pub fn issue(dir: &Path, added: &[String], dropped: &[String]) -> anyhow::Result<Issued> {
+    let all = all_names(&dir.join("node.crt"), added, dropped)?;
     // Checks the names before anything is written.
     let mut node = leaf("dstore node", &all)?;
     node.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
@@ -64,6 +66,30 @@ pub fn issue(dir: &Path, names: &[String]) -> anyhow::Result<Issued> {
         replace(&dir.join(format!("{name}.crt")), &certificate.pem(), PUBLIC)?;
     }
     Ok(Issued { dir: dir.to_owned(), names: all, is_new, expires: date(today() + CERTIFICATE_DAYS * DAY_S) })
+}
+
+/// The names of the certificate that replaces the one at `path`, if there is one.
+fn all_names(path: &Path, added: &[String], dropped: &[String]) -> anyhow::Result<Vec<String>> {
+    let read_names = || names::of(&certificates(&read(path)?, path)?[0]).context("it is damaged");
+    let previous = path.exists().then(read_names).transpose().with_context(|| {
+        format!("cannot read the names in {}: remove the file, and give all names with --name", path.display())
+    })?;
+    let mut kept = previous.unwrap_or_default();
+    for name in dropped {
+        if LOCAL_NAMES.iter().any(|local| is_same(local, name)) {
+            bail!("`{name}` is always included, and cannot be dropped");
+        } else if !kept.iter().any(|old| is_same(old, name)) {
+            bail!("`{name}` cannot be dropped: {} does not have that name", path.display());
+        }
+    }
+    kept.retain(|old| !dropped.iter().any(|name| is_same(old, name)));
+    let mut all: Vec<String> = LOCAL_NAMES.map(str::to_owned).to_vec();
+    for name in kept.iter().chain(added) {
+        if !all.iter().any(|known| is_same(known, name)) {
+            all.push(name.clone());
+        }
+    }
+    Ok(all)
 }
 
 fn today() -> u64 {
@@ -157,7 +183,7 @@ impl Issued {
              dstore start --tls-listen HOST:6379 --tls-cert-file node.crt --tls-key-file node.key --tls-ca-cert-file ca.crt ...\n\
              copy ca.crt, client.crt and client.key to each client:\n  \
              redis-cli --tls --cacert ca.crt --cert client.crt --key client.key -h HOST\n\n\
-             To renew the certificates, run the same command again and copy the new files. Nodes notice them by themselves.\n",
+             To renew the certificates, run `dstore cert {dir}` again and copy the new files. Nodes notice them by themselves.\n",
             dir = self.dir.display(),
             expires = self.expires,
             names = self.names.join(", "),
@@ -174,21 +200,21 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path().join("new");
         let read = |name: &str| fs::read(dir.join(name)).unwrap();
-        let first = issue(&dir, &["db.example".to_owned(), "10.0.0.1".to_owned()]).unwrap();
+        let first = issue(&dir, &["db.example".to_owned(), "10.0.0.1".to_owned()], &[]).unwrap();
         assert!(
             first.text().contains("reached as localhost, 127.0.0.1, ::1, db.example, 10.0.0.1"),
             "{}",
             first.text()
         );
         let (authority, node) = (read("ca.crt"), read("node.crt"));
-        let second = issue(&dir, &[]).unwrap();
+        let second = issue(&dir, &[], &[]).unwrap();
         assert!(first.is_new && !second.is_new);
         let mode = |name: &str| fs::metadata(dir.join(name)).unwrap().permissions().mode() & 0o777;
         assert_eq!(["ca.key", "node.key", "client.key", "ca.crt"].map(mode), [SECRET, SECRET, SECRET, PUBLIC]);
         assert_eq!(read("ca.crt"), authority);
         assert_ne!(read("node.crt"), node);
         fs::remove_file(dir.join("ca.key")).unwrap();
-        assert!(issue(&dir, &[]).err().unwrap().to_string().contains("without its key"));
+        assert!(issue(&dir, &[], &[]).err().unwrap().to_string().contains("without its key"));
     }
 
     #[test]
@@ -196,9 +222,9 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path().join("new");
         for name in ["", "a b", "db:6379", "redis://db", "café"] {
-            assert!(issue(&dir, &[name.to_owned()]).is_err(), "{name}");
+            assert!(issue(&dir, &[name.to_owned()], &[]).is_err(), "{name}");
         }
         assert!(!dir.exists());
-        issue(&dir, &["fe80::1".to_owned()]).unwrap();
+        issue(&dir, &["fe80::1".to_owned()], &[]).unwrap();
     }
 }

@@ -3,6 +3,7 @@
 pub mod client;
 mod files;
 pub mod issue;
+mod names;
 pub mod provider;
 mod validity;
 mod watch;

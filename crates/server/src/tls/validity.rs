@@ -24,7 +24,7 @@ pub(super) fn not_after(certificate: &[u8]) -> Option<u64> {
 }
 
 /// The first DER element of `input`: its tag, its content, and what follows it.
-fn element(input: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+pub(super) fn element(input: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&[tag, first], rest) = input.split_first_chunk()?;
     let (length, rest) = if first < 0x80 {
         (usize::from(first), rest)

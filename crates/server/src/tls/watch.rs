@@ -12,6 +12,7 @@ use dstore_net::TlsServer;
 use dstore_storage::date::time;
 
 use super::files::{Loaded, Material};
+use super::names::is_same;
 use crate::clock;
 use crate::config::TlsFiles;
 
@@ -37,11 +38,16 @@ impl Certificates {
     pub fn open(files: &TlsFiles) -> anyhow::Result<Certificates> {
         let material = Material::read(files)?;
         let fingerprint = material.fingerprint();
-        let Loaded { config, expires_at } = material.load(files)?;
+        let Loaded { config, expires_at, names } = material.load(files)?;
         let certificates =
             Certificates { server: TlsServer::new(config), expires_at: Arc::new(AtomicU64::new(expires_at)) };
-        let mut watch =
-            Watch { files: files.clone(), certificates: certificates.clone(), seen: Ok(fingerprint), warned_at: None };
+        let mut watch = Watch {
+            files: files.clone(),
+            certificates: certificates.clone(),
+            seen: Ok(fingerprint),
+            names,
+            warned_at: None,
+        };
         let run = move || {
             loop {
                 watch.warn_of_expiry();
@@ -72,6 +78,8 @@ struct Watch {
     certificates: Certificates,
     /// The files at the last look, or why they could not be read.
     seen: Result<u64, String>,
+    /// The names of the certificate in use.
+    names: Vec<String>,
     /// When the last warning of the expiry was logged, in seconds since 1970.
     warned_at: Option<u64>,
 }
@@ -86,11 +94,19 @@ impl Watch {
         }
         let loaded = material.and_then(|material| material.load(&self.files).map_err(|error| format!("{error:#}")));
         match loaded {
-            Ok(Loaded { config, expires_at }) => {
+            Ok(Loaded { config, expires_at, names }) => {
                 self.certificates.server.replace(config);
                 self.certificates.expires_at.store(expires_at, Ordering::Relaxed);
                 self.warned_at = None;
                 tracing::info!("the TLS certificates were replaced; the new one is valid until {}", date(expires_at));
+                let mut lost = std::mem::replace(&mut self.names, names);
+                lost.retain(|old| !self.names.iter().any(|new| is_same(old, new)));
+                if !lost.is_empty() {
+                    let lost = lost.join(", ");
+                    tracing::warn!(
+                        "the new TLS certificate lacks names of the previous one, so clients may refuse this node as {lost}"
+                    );
+                }
             }
             Err(why) => {
                 tracing::warn!("the TLS certificates have changed and cannot be used, so the previous ones stay: {why}")
@@ -148,7 +164,7 @@ mod tests {
     fn files_that_cannot_be_used_are_refused_with_the_way_out() {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path();
-        issue::issue(dir, &[]).unwrap();
+        issue::issue(dir, &[], &[]).unwrap();
         Certificates::open(&files(dir)).unwrap();
         let client = dir.join("client.key");
         assert!(refusal(&TlsFiles { key: client, ..files(dir) }).contains("does not belong to the certificate"));
@@ -172,18 +188,18 @@ mod tests {
     fn changed_files_are_used_and_bad_ones_are_not() {
         let scratch = tempfile::tempdir().unwrap();
         let files = files(scratch.path());
-        issue::issue(scratch.path(), &[]).unwrap();
+        issue::issue(scratch.path(), &[], &[]).unwrap();
         let material = Material::read(&files).unwrap();
         let seen = Ok(material.fingerprint());
         let loaded = material.load(&files).unwrap();
         // A marker that a replacement overwrites.
         let expires_at = Arc::new(AtomicU64::new(7));
         let certificates = Certificates { server: TlsServer::new(loaded.config), expires_at };
-        let mut watch = Watch { files: files.clone(), certificates, seen, warned_at: None };
+        let mut watch = Watch { files: files.clone(), certificates, seen, names: loaded.names, warned_at: None };
         watch.look();
         assert_eq!(watch.certificates.expires_at(), 7, "nothing has changed");
         let old_key = std::fs::read(&files.key).unwrap();
-        issue::issue(scratch.path(), &[]).unwrap();
+        issue::issue(scratch.path(), &[], &[]).unwrap();
         let new_key = std::fs::read(&files.key).unwrap();
         std::fs::write(&files.key, old_key).unwrap();
         watch.look();
