@@ -17,20 +17,14 @@ const NAMES_PER_LINE: usize = 4;
 const TYPICAL: &str = "bind port dir save appendonly maxmemory maxmemory-policy requirepass daemonize include protected-mode \
     tls-port loglevel replicaof cluster-enabled aclfile sentinel unixsocket user rename-command";
 
-/// Settings that keep their names and are set in the running cluster, each group with its heading.
-const BY_CONFIG_SET: [(&str, &str); 2] = [
-    (
-        "Run these once the cluster serves, after any import:",
-        "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default maxmemory-samples stream-node-max-entries \
-        stream-node-max-bytes stream-idmp-duration stream-idmp-maxsize hash-max-listpack-entries hash-max-listpack-value \
-        set-max-intset-entries set-max-listpack-entries set-max-listpack-value zset-max-listpack-entries \
-        zset-max-listpack-value list-max-listpack-size hll-sparse-max-bytes",
-    ),
-    (
-        "These hold for one node, until it restarts:",
-        "timeout slowlog-log-slower-than slowlog-max-len latency-monitor-threshold acllog-max-len",
-    ),
-];
+/// Settings that keep their names and are set in the running cluster.
+const OF_CLUSTER: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default maxmemory-samples \
+    stream-node-max-entries stream-node-max-bytes stream-idmp-duration stream-idmp-maxsize hash-max-listpack-entries \
+    hash-max-listpack-value set-max-intset-entries set-max-listpack-entries set-max-listpack-value \
+    zset-max-listpack-entries zset-max-listpack-value list-max-listpack-size hll-sparse-max-bytes";
+
+/// Settings that keep their names in `config_set`.
+const OF_NODE: &str = "timeout slowlog-log-slower-than slowlog-max-len latency-monitor-threshold acllog-max-len";
 
 /// Directives, and what takes their place.
 const ADVICE: [(&str, &str); 9] = [
@@ -166,10 +160,13 @@ impl RedisConf {
                 Vec::from_iter(names.split(' ').filter(|name| self.directives.take_text(name).is_some_and(is_on)));
             self.notes.extend((!found.is_empty()).then(|| format!("{}: {advice}", found.join(", "))));
         }
-        for (title, names) in BY_CONFIG_SET {
-            let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.directives.take_text(name)?));
-            let commands = names.split(' ').filter_map(command).collect();
-            self.note_list(title, commands);
+        let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.directives.take_text(name)?));
+        let commands = OF_CLUSTER.split(' ').filter_map(command).collect();
+        self.note_list("Run these once the cluster serves, after any import:", commands);
+        let entry = |name| Some(format!("{name} {}", self.directives.take_text(name)?));
+        let entries: Vec<String> = OF_NODE.split(' ').filter_map(entry).collect();
+        if !entries.is_empty() {
+            self.set("config_set", entries);
         }
         let names = Vec::from_iter(self.directives.names());
         let lines = names.chunks(NAMES_PER_LINE).map(|names| format!("  {}", names.join(" "))).collect();
@@ -263,7 +260,7 @@ mod tests {
     #[test]
     fn the_rest_is_named_without_passwords() {
         let text = "requirepass hunter\nmasterauth hunter\nuser a >hunter\nrename-command CONFIG hunter\nmaxmemory 1gb\nhz 10\n\
-            rename-command hunter b\nrename-command KEYS ''\nhash-max-ziplist-value 9\ninclude none/*";
+            rename-command hunter b\nrename-command KEYS ''\nhash-max-ziplist-value 9\ninclude none/*\ntimeout 300";
         let toml = convert(text).unwrap().toml();
         for part in [
             "KV.LOADUSERS",
@@ -271,6 +268,7 @@ mod tests {
             "NAME -config -keys\n",
             "listpack-value '9'",
             "NO file",
+            "config_set = [\"timeout 300\"]",
             "CONFIG SET maxmemory '1gb'",
             "#   hz masterauth\n",
         ] {
