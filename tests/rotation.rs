@@ -115,7 +115,7 @@ fn a_node_takes_a_new_password_from_its_file() {
         Dstore::on(&scratch.directory("data")).flags(&SMALL).flags(&["--requirepass-file", file.to_str().unwrap()]);
     let server = node.start(&scratch).unwrap();
     let (address, ok) = (server.address(), Reply::Simple("OK".to_owned()));
-    let mut before = log_in(address, "one").unwrap();
+    let mut before = until("the node knows its users", || log_in(address, "one"));
     let open = call(&mut before, &["KV.LOADUSERS", "user default on nopass ~* &* +@all"]);
     assert!(matches!(&open, Reply::Error(why) if why.contains("without a password")), "{open:?}");
     write_secret(&scratch, "password", "");

@@ -12,6 +12,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use dstore_import::{Client, Dial, Endpoint, Login, Target, dial, socket_path};
 
+use super::info::unless_unconfirmed;
 use crate::password_file::PasswordFile;
 use crate::private::{hide_password, read_secret};
 use crate::tls::client::{TlsArgs, TlsClient};
@@ -64,6 +65,13 @@ impl ConnectArgs {
     pub fn target(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.resolve()?;
         Ok(Target { addresses: or_local(addresses), login: Login::default(), dial: credentials.dialer() })
+    }
+
+    /// The same for `dstore cluster`, which stays connected to a node that cannot confirm its users yet, and asks it again.
+    pub(super) fn patient_target(&self) -> anyhow::Result<Target> {
+        let (addresses, credentials) = self.resolve()?;
+        let dial = credentials.dialer_with(unless_unconfirmed);
+        Ok(Target { addresses: or_local(addresses), login: Login::default(), dial })
     }
 
     /// The addresses for the protocol between nodes. None if they are Unix sockets or ports with TLS, where nodes do not speak it.
@@ -164,9 +172,14 @@ pub struct Credentials {
 impl Credentials {
     /// Opens connections, and logs in on them.
     pub fn dialer(self) -> Dial {
+        self.dialer_with(Err)
+    }
+
+    /// The same; `excuse` decides whether a failed login is an error.
+    fn dialer_with(self, excuse: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
         Arc::new(move |address, timeout| {
             let mut client = self.connect(address, timeout)?;
-            self.log_in(&mut client)?;
+            self.log_in(&mut client).or_else(excuse)?;
             Ok(client)
         })
     }

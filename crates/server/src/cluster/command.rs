@@ -343,13 +343,13 @@ impl Access {
             (Some(secret), Some(peers)) => {
                 Operator::new(peers.iter().map(|peer| peer.parse()).collect::<Result<_, _>>()?, secret)
             }
-            _ => Ok(Operator::of_user(Link::connect(self.connect.target()?)?)),
+            _ => Ok(Operator::of_user(Link::connect(self.connect.patient_target()?)?)),
         }
     }
 }
 
 fn sharding(connect: &ConnectArgs) -> anyhow::Result<Sharding> {
-    Sharding::connect(connect.target()?)
+    Sharding::connect(connect.patient_target()?)
 }
 
 impl RemoveNode {
