@@ -58,7 +58,7 @@ help:
 	@echo "make dist                 build the files of a release: archive, Debian package, Helm chart and checksums"
 	@echo "make test-dist            run a demo from the archive and from the package; make test-install: after cargo install"
 	@echo "make test-helm            as root: install, upgrade and uninstall the chart against a real API server"
-	@echo "make test-kubernetes [PROGRAM=PATH]   as root: run the chart's pods under load; scale, update and kill them, and lose volumes"
+	@echo "make test-kubernetes [PROGRAM=PATH] [PARTS=\"scale repair\"]   as root: run the chart's pods under load; scale, update and kill them, and lose volumes"
 	@echo "make test-workflows       check the workflows for GitHub Actions"
 	@echo "make test-alerts          check the alert rules for Prometheus"
 	@echo "make bench-stock          one node beside Redis 8.8, Valkey 9.1 and Kvrocks, by redis-benchmark and without privileges"
@@ -143,7 +143,7 @@ test-helm:
 test-kubernetes: $(if $(PROGRAM),,packages)
 	@scripts/need python3 iproute2 openssl
 	$(if $(PROGRAM),,cargo build --locked -p dstore-server)
-	python3 tests/kubernetes/main.py pods $(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/debug/dstore))
+	python3 tests/kubernetes/main.py pods $(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/debug/dstore)) $(PARTS)
 
 test-workflows:
 	scripts/tool actionlint -shellcheck "scripts/tool shellcheck"

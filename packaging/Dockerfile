@@ -7,12 +7,13 @@ COPY . .
 RUN make build && strip --strip-debug target/release/dstore
 
 FROM debian:bookworm-slim
+# A container with another user id is in group 0, so that group may write the directories.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends ca-certificates libstdc++6 \
  && rm -rf /var/lib/apt/lists/* \
  && groupadd --system --gid 999 dstore \
  && useradd --system --uid 999 --gid 999 --home-dir /nonexistent --shell /usr/sbin/nologin dstore \
- && install -d -o dstore -g dstore -m 0700 /data /secrets
+ && install -d -o dstore -g root -m 2770 /data /secrets
 COPY --from=build /src/target/release/dstore /usr/bin/dstore
 # By number, so that Kubernetes can tell that it is not root.
 USER 999:999

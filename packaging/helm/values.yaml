@@ -1,4 +1,5 @@
 # Number of nodes. A change grows the cluster, or drains and shrinks it. 0 stops all nodes and keeps their data.
+# An upgrade that does not change this value keeps what `kubectl scale` has set.
 replicas: 3
 # Copies of each range in a new cluster. Later: dstore cluster placement --replicas.
 copies: 3
@@ -45,6 +46,8 @@ zones:
 
 service:
   type: ClusterIP
+  # PreferDualStack gives clients an address of each family.
+  ipFamilyPolicy: ""
   annotations: {}
 
 backup:
@@ -71,6 +74,7 @@ monitoring:
 # A pod stops when the cluster can spare it, usually within seconds. After this time it is killed, even if it has not drained.
 terminationGracePeriodSeconds: 86400
 
+# Any user id works, if fsGroup is set. On OpenShift, ids that are 999 are left out, so that it assigns its own.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 999
@@ -79,8 +83,8 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: { type: RuntimeDefault }
 
-# "[::]" where pods have IPv6 addresses.
-listenAddress: 0.0.0.0
+# For clients and probes. "[::]" stands for all addresses of a pod: IPv4, IPv6 or both.
+listenAddress: "[::]"
 clusterDomain: cluster.local
 fullnameOverride: ""
 podAnnotations: {}

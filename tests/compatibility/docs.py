@@ -7,7 +7,7 @@ import interface
 HOST = "127.0.77.3"
 FLAG = re.compile(r"(?<![\w-])--[a-z][\w-]*")
 # Flags and names of other programs that pages mention without the program.
-FOREIGN = {"--cacert", "--cert", "--key", "--network", "--ulimit"}
+FOREIGN = {"--cacert", "--cert", "--force-conflicts", "--key", "--network", "--ulimit"}
 FOREIGN |= {"idle_timeout", "reconnect_attempts", "slave_for", "total_system_memory"}
 # Keys of ~/.aws/config.
 FOREIGN |= {"ca_bundle", "credential_process", "credential_source", "endpoint_url", "role_arn", "source_profile"}

@@ -198,7 +198,8 @@ def record(program, release):
 
 def check(program, release):
     stored.unpack(release / "sharded.tar.xz")
-    for directory in NODES:
+    # One has dropped a replica, and the other is getting one.
+    for directory in (NODES[0], NODES[3]):
         program.run(f"debug log {directory} --ops")
         program.run(f"debug data {directory} --checksum")
     cluster = Sharded(program)

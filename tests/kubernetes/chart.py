@@ -9,7 +9,8 @@ from control_plane import BATCH, CHART, CORE, NAMESPACE, ROOT, SET, TOOL, Contro
 EVERYTHING = (
     "replicas=5,tls.existingSecret=tls,tls.clientSecret=client,backup.schedule=17 3 * * *,backup.bucket=s3://a/b",
     "backup.envSecret=aws,monitoring.podMonitor=true,monitoring.rules=true,monitoring.dashboard=true",
-    "monitoring.labels.release=p,settings.clients_max=2000000,settings.log_level=debug,listenAddress=[::]",
+    "monitoring.labels.release=p,settings.clients_max=2000000,settings.log_level=debug,listenAddress=0.0.0.0",
+    "service.ipFamilyPolicy=PreferDualStack",
     "podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,tolerations[0].operator=Exists,image.pullSecrets[0].name=a",
 )
 PROMETHEUS = "monitoring.coreos.com"
@@ -24,14 +25,47 @@ def refused(why: str, function: Callable[..., object], *arguments: object) -> No
         raise AssertionError(f"{arguments} was accepted")
 
 
-def define(plane: ControlPlane, kind: str) -> None:
-    """Stands in for a definition of the Prometheus Operator. It checks no fields."""
-    plural = f"{kind.lower()}s"
-    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
-    spec = {"group": PROMETHEUS, "scope": "Namespaced", "names": {"kind": kind, "plural": plural}, "versions": versions}
-    definition = {"metadata": {"name": f"{plural}.{PROMETHEUS}"}, "spec": spec}
-    plane.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+def scale_by_either_tool(plane: ControlPlane) -> None:
+    def upgrade(*words: str) -> int:
+        notes = plane.helm("upgrade", "--reuse-values", *words)
+        wanted = plane.get(SET)
+        value = int(wanted["metadata"]["annotations"]["dstore/replicas-value"])
+        assert ("was NOT applied" in notes) == (wanted["spec"]["replicas"] != value), notes
+        return wanted["spec"]["replicas"]
+
+    plane.scale(5)
+    assert upgrade() == 5
+    assert upgrade("--force-conflicts") == 5
+    refused("conflict", upgrade, "replicas=4")
+    assert upgrade("replicas=4", "--force-conflicts") == 4
+    assert upgrade("replicas=3") == 3
+    # An earlier chart wrote no annotation.
+    as_earlier = {"metadata": {"annotations": {"dstore/replicas-value": None}}}
+    plane.call("PATCH", SET, as_earlier)
+    assert upgrade("replicas=4") == 4
+    plane.call("PATCH", SET, as_earlier)
+    plane.scale(0)
+    assert upgrade() == 0
+    # Helm 3 merges on the client.
+    plane.scale(5)
+    assert upgrade("--server-side=false") == 5
+    assert upgrade("--server-side=false", "replicas=2") == 2
+
+
+def leave_ids_to_openshift(plane: ControlPlane) -> None:
+    def ids() -> dict[str, int]:
+        context = plane.get(SET)["spec"]["template"]["spec"]["securityContext"]
+        return {name: context[name] for name in ("runAsUser", "runAsGroup", "fsGroup") if name in context}
+
+    plane.define("security.openshift.io", "SecurityContextConstraint")
+    plane.helm("upgrade")
+    assert ids() == {"runAsUser": 999, "runAsGroup": 999, "fsGroup": 999}
+    plane.helm("uninstall")
+    until("the StatefulSet is gone", lambda: not plane.get(SET))
+    plane.helm("install")
+    assert ids() == {}
+    plane.helm("upgrade", "podSecurityContext.runAsUser=1000680000")
+    assert ids() == {"runAsUser": 1000680000}
 
 
 def check(plane: ControlPlane) -> None:
@@ -40,8 +74,8 @@ def check(plane: ControlPlane) -> None:
         run(TOOL, "helm", "lint", "--strict", CHART, *(f"--set={value}" for value in values))
     version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
     assert f'version: {version}\nappVersion: "{version}"' in (CHART / "Chart.yaml").read_text()
-    define(plane, "PodMonitor")
-    define(plane, "PrometheusRule")
+    plane.define(PROMETHEUS, "PodMonitor")
+    plane.define(PROMETHEUS, "PrometheusRule")
     lax = {"metadata": {"name": "lax"}, "spec": {"containers": [{"name": "a", "image": "a"}]}}
     refused("violates PodSecurity", plane.call, "POST", f"{CORE}/pods", lax)
     refused("replicaCount", plane.helm, "install", "replicaCount=5")
@@ -72,3 +106,8 @@ def check(plane: ControlPlane) -> None:
     assert len(plane.names(f"{CORE}/persistentvolumeclaims")) == 5
     plane.helm("install")
     assert plane.secret("dstore") == secret
+
+    print("scale with kubectl and with Helm")
+    scale_by_either_tool(plane)
+    print("OpenShift")
+    leave_ids_to_openshift(plane)

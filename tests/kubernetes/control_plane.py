@@ -18,6 +18,7 @@ CHART = ROOT / "packaging/helm"
 PORT = 6443
 # The pods' bridge, where a relay leads to the API server.
 GATEWAY = "10.77.0.1"
+GATEWAY_6 = "fd77::1"
 NAMESPACE = "shop"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
 SET = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets/dstore"
@@ -65,7 +66,7 @@ class ControlPlane:
         self._connections = threading.local()
         request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
         run("openssl", *f"{request} -subj /CN=ca -keyout ca.key -out ca.crt".split(), cwd=scratch)
-        leaf = f"-addext subjectAltName=IP:127.0.0.1,IP:{GATEWAY} -addext basicConstraints=CA:FALSE"
+        leaf = f"-addext subjectAltName=IP:127.0.0.1,IP:{GATEWAY},IP:{GATEWAY_6} -addext basicConstraints=CA:FALSE"
         leaf += " -subj /CN=api -CA ca.crt -CAkey ca.key -keyout api.key -out api.crt"
         run("openssl", *f"{request} {leaf}".split(), cwd=scratch)
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -129,11 +130,27 @@ class ControlPlane:
         data = self.get(f"{CORE}/secrets/{name}")["data"]
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
-    def helm(self, verb: str, *values: str) -> None:
-        """Installs, upgrades or uninstalls the release. A warning of the API server is a failure."""
-        arguments = [] if verb == "uninstall" else [CHART, *(f"--set={value}" for value in values)]
+    def helm(self, verb: str, *words: str) -> str:
+        """Installs, upgrades or uninstalls the release, with values and flags. A warning is a failure."""
+        flags = (word if word.startswith("--") else f"--set={word}" for word in words)
+        arguments = [] if verb == "uninstall" else [CHART, *flags]
         output = run(TOOL, "helm", f"--kubeconfig={self.scratch}/kubeconfig", verb, "dstore", *arguments)
         assert "warning" not in output.lower(), output
+        return output
+
+    def scale(self, replicas: int) -> None:
+        """The request of `kubectl scale`."""
+        self.call("PATCH", f"{SET}/scale?fieldManager=kubectl", {"spec": {"replicas": replicas}})
+
+    def define(self, group: str, kind: str) -> None:
+        """Stands in for a definition of another project. It checks no fields."""
+        plural = f"{kind.lower()}s"
+        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+        spec = {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural}, "versions": versions}
+        definition = {"metadata": {"name": f"{plural}.{group}"}, "spec": spec}
+        self.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+        until(f"{group} is served", lambda: self.get(f"/apis/{group}/v1"))
 
     def start_backup(self) -> None:
         job = self.get(f"{BATCH}/cronjobs/dstore-backup")["spec"]["jobTemplate"]

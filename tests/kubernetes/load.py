@@ -29,9 +29,12 @@ class Load:
         for thread in self._threads:
             thread.join()
 
-    def ask(self, pod: Pod, *commands: str) -> object:
+    def ask(self, pod: Pod, *commands: str, address: str = "") -> object:
         """The reply to the last command."""
-        with socket.create_connection((pod.address, 6379), 8) as connection, connection.makefile("rb") as stream:
+        with (
+            socket.create_connection((address or pod.address, 6379), 8) as connection,
+            connection.makefile("rb") as stream,
+        ):
 
             def read() -> object:
                 line = stream.readline().decode()

@@ -1,4 +1,4 @@
-"""Tests the Helm chart, as root: `main.py chart`, or `main.py pods PROGRAM`.
+"""Tests the Helm chart, as root: `main.py chart`, or `main.py pods PROGRAM [PART]...` with parts of `pods.PARTS`.
 
 Everything runs in new namespaces for network, mounts and processes. So it reaches no other host, and ends with the test.
 """
@@ -16,7 +16,8 @@ from control_plane import TOOL, ControlPlane, run
 
 
 def isolate(arguments: list[str]) -> None:
-    if os.geteuid() != 0 or (arguments[:1], len(arguments)) not in ((["chart"], 1), (["pods"], 2)):
+    is_pods = arguments[:1] == ["pods"] and len(arguments) > 1 and {*arguments[2:]} <= {*pods.PARTS}
+    if os.geteuid() != 0 or not (is_pods or arguments == ["chart"]):
         sys.exit(__doc__)
     # The tools are installed while there is a network.
     for command in ("etcd --version", "kube-apiserver --version", "helm version"):
@@ -31,7 +32,7 @@ def isolate(arguments: list[str]) -> None:
     shutil.rmtree(scratch)
 
 
-def inside(scratch: str, test: str, program: str = "") -> None:
+def inside(scratch: str, test: str, program: str = "", *parts: str) -> None:
     assert os.getpid() == 1, "not in the test's namespaces"
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     run("ip", "link", "set", "lo", "up")
@@ -39,7 +40,7 @@ def inside(scratch: str, test: str, program: str = "") -> None:
     if test == "chart":
         chart.check(plane)
     else:
-        pods.check(plane, Path(program))
+        pods.check(plane, Path(program), parts)
     print("passed")
 
 

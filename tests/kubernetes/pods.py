@@ -17,7 +17,7 @@ RECORD = f"{CORE}/configmaps/dstore-cluster"
 
 class Release:
     def __init__(self, plane: ControlPlane, program: Path) -> None:
-        self.plane, self.kubelet = plane, Kubelet(plane, program)
+        self.plane, self.program, self.kubelet = plane, program, Kubelet(plane, program)
         self.pods = self.kubelet.pods
         self.kubelet.held = {0, 1, 2}
         plane.helm("install")
@@ -54,7 +54,7 @@ class Release:
         until(f"pod {ordinal} logs '{text}'", has_logged)
 
     def scale(self, replicas: int) -> None:
-        self.plane.call("PATCH", f"{SET}/scale", {"spec": {"replicas": replicas}})
+        self.plane.scale(replicas)
 
     def tool(self, command: str) -> str:
         return self.pods[0].execute("dstore", "cluster", *command.split())
@@ -87,7 +87,7 @@ def install(release: Release) -> None:
         release.kubelet.held = {0}
         release.load.goes_on()
         release.kubelet.held.clear()
-    assert "waiting for the DNS" in release.pods[1].log() and "memory_bytes_max is 1GiB" in release.pods[1].log()
+    assert "memory_bytes_max is 1GiB" in release.pods[1].log()
     for prefix in PREFIXES[1:]:
         release.tool(f"split {prefix}")
     places = sorted(node["place"] for node in release.status(0)["placement"]["nodes"])
@@ -113,6 +113,8 @@ def scale(release: Release) -> None:
     assert "this node drains" in release.pods[3].log()
     with release.step("3 to 4, on the volume of a removed node"):
         release.scale(4)
+        release.plane.helm("upgrade", "--reuse-values")
+        assert release.plane.get(SET)["spec"]["replicas"] == 4
     with release.step("4 to 3, while that pod is down"):
         release.kubelet.held.add(3)
         release.kubelet.crash(3)
@@ -153,6 +155,66 @@ def restart(release: Release) -> None:
     release.kubelet.is_api_reachable = True
 
 
+def repair(release: Release) -> None:
+    def run_out_of_memory(gibibytes: int, *ordinals: int) -> None:
+        release.kubelet.platform.memory_needed = {f"dstore-{ordinal}": gibibytes << 30 for ordinal in ordinals}
+        for ordinal in ordinals:
+            release.pods[ordinal].signal(signal.SIGKILL)
+        until("the pods have crashed", lambda: all(release.pods[ordinal].exit_codes for ordinal in ordinals))
+        release.plane.helm("upgrade", f"resources.limits.memory={gibibytes}Gi")
+
+    with release.step("pod 0 runs out of memory at each start, and an upgrade raises the limit"):
+        run_out_of_memory(3, 0)
+    with release.step("all pods do", keeps_majority=False):
+        run_out_of_memory(4, 0, 1, 2)
+    release.kubelet.platform.memory_needed = {}
+
+
+def expire_token(release: Release) -> None:
+    with release.step("the token of a pod expires while it waits to stop"):
+        release.kubelet.held.add(0)
+        release.kubelet.crash(0)
+        waiting = release.pods[2]
+        release.plane.call("DELETE", f"{CORE}/pods/dstore-2")
+        release.logs(2, "waiting to stop")
+        waiting.set_token(is_valid=False)
+        release.logs(2, "waiting to stop: Kubernetes answers 401")
+        for has_dns in (False, True):
+            release.kubelet.has_dns = has_dns
+            # Longer than a pod takes to conclude that it was uninstalled.
+            time.sleep(20)
+            assert waiting.is_running(), waiting.log()
+        release.load.goes_on()
+        waiting.set_token(is_valid=True)
+        release.kubelet.held.clear()
+        until("it stops in its turn", lambda: waiting.exit_codes == [0])
+
+
+def change_platform(release: Release) -> None:
+    for families in ((6,), (4,), (6, 4), (4, 6)):
+        with release.step(f"pods with the IP versions {families}", keeps_majority=False):
+            release.kubelet.platform.families = families
+            release.kubelet.crash(0, 1, 2)
+        release.tool("status --wait")
+        assert all(
+            release.load.ask(pod, "PING", address=at) == "PONG" for pod in release.pods.values() for at in pod.addresses
+        )
+    with release.step("the platform assigns another user id, on the same volumes"):
+        release.plane.helm(
+            "upgrade", *(f"podSecurityContext.{id}=null" for id in ("runAsUser", "runAsGroup", "fsGroup"))
+        )
+    assert release.pods[0].execute("id", "-u").split() == [str(release.kubelet.platform.assigned_id)]
+    with release.step("that user gets a new volume"):
+        release.kubelet.crash(0, loses_volume=True)
+
+
+def uninstall(release: Release) -> None:
+    with release.step("uninstall and install", keeps_majority=False):
+        release.plane.helm("uninstall")
+        until("the pods are gone", lambda: not release.plane.names(f"{CORE}/pods"))
+        release.plane.helm("install")
+
+
 def lose_volumes(release: Release) -> None:
     for ordinal in (0, 2):
         with release.step(f"pod {ordinal} loses its volume"):
@@ -165,10 +227,9 @@ def lose_volumes(release: Release) -> None:
         release.logs(0, "a new cluster needs all pods")
         for ordinal in (1, 2):
             release.pods[ordinal].signal(signal.SIGCONT)
-    with release.step("uninstall and install", keeps_majority=False):
-        release.plane.helm("uninstall")
-        until("the pods are gone", lambda: not release.plane.names(f"{CORE}/pods"))
-        release.plane.helm("install")
+
+
+def lose_all_volumes(release: Release) -> None:
     print("all volumes are lost: the pods wait")
     release.kubelet.crash(0, 1, 2, loses_volume=True)
     for ordinal in range(3):
@@ -228,12 +289,25 @@ def restore(release: Release, program: Path) -> None:
     until("the key is back", lambda: release.status(2)["keys"] == 1)
 
 
-def check(plane: ControlPlane, program: Path) -> None:
+def begin_anew(release: Release) -> None:
+    """Ends the load, so it is the last part."""
+    lose_all_volumes(release)
+    found_in_every_order(release)
+    back_up_with_tls(release, release.program)
+    restore(release, release.program)
+
+
+ORDER = (scale, restart, repair, expire_token, lose_volumes, change_platform, uninstall, begin_anew)
+PARTS = {part.__name__: part for part in ORDER}
+
+
+def check(plane: ControlPlane, program: Path, parts: tuple[str, ...]) -> None:
     release = Release(plane, program)
-    for part in (install, scale, restart, lose_volumes, found_in_every_order):
-        part(release)
-    back_up_with_tls(release, program)
-    restore(release, program)
+    install(release)
+    for name, part in PARTS.items():
+        if name in parts or not parts:
+            part(release)
+    release.load.stop()
     print("the namespace is deleted")
     plane.call("DELETE", CORE)
     until("all pods have stopped", lambda: not any(pod.is_running() for pod in release.pods.values()))

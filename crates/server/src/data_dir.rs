@@ -341,6 +341,8 @@ fn close_to_others(path: &Path) -> Result<Option<u32>, DataDirError> {
     permissions.set_mode(mode & !0o077);
     match fs::set_permissions(path, permissions) {
         Ok(()) => Ok(Some(mode)),
+        // Kubernetes and OpenShift give a volume to a group, by the setgid bit, and the pod may get any user id.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && mode & 0o2007 == 0o2000 => Ok(None),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             Err(DataDirError::Open { path: path.to_path_buf(), mode })
         }

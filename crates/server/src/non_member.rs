@@ -175,10 +175,7 @@ impl NonMember {
 
     /// The name may resolve to another address next time, so each client starts with a lookup.
     fn client(&self, cluster: ClusterId, peer: &PeerAddress) -> Result<Client, Silence> {
-        let addresses = peer.look_up().map_err(|error| Silence::Away(format!("cannot be looked up: {error}")))?;
-        let Some(address) = addresses.into_iter().next() else {
-            return Err(Silence::Away("the name has no address".to_owned()));
-        };
+        let address = peer.address_to_dial().map_err(|error| Silence::Away(format!("cannot be looked up: {error}")))?;
         let identity = Identity { cluster, node: self.id, incarnation: Incarnation(1) };
         let seed = random::bytes().map_err(|error| Silence::Away(error.to_string()))?;
         Ok(Client::new(address, Config::new(identity, self.secrets.clone(), self.key.clone()), None, seed))

@@ -34,7 +34,7 @@ pub enum Told {
 
 /// Asks the node at `address` for its peer address. `None` if there is no such answer.
 pub fn ask_for_peers(address: &PeerAddress) -> Option<Told> {
-    let socket = address.look_up().ok()?.into_iter().next()?;
+    let socket = address.address_to_dial().ok()?;
     let mut stream = TcpStream::connect_timeout(&socket, ANSWER_WITHIN).ok()?;
     stream.set_read_timeout(Some(ANSWER_WITHIN)).ok()?;
     stream.write_all(&MAGIC).ok()?;

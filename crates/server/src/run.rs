@@ -34,7 +34,7 @@ use crate::huge_pages::HugePages;
 use crate::identity::node_text;
 use crate::integrity;
 use crate::io_threads;
-use crate::kubernetes::Pod;
+use crate::kubernetes::{self, Pod};
 use crate::machine::Machine;
 use crate::memory;
 use crate::password_file;
@@ -71,6 +71,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     )?;
     let huge_pages = HugePages::put_off();
     let config = &mut Config { clients_max: shares.clients, ..config.clone() };
+    kubernetes::fit_listeners(config);
     let dir = DataDir::open(&config.data_dir)?;
     check_listeners(config)?;
     let certificates = config.tls.as_ref().map(|tls| Certificates::open(&tls.files)).transpose()?;
@@ -98,9 +99,9 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     });
     let mut event_loop =
         EventLoop::with_poller(loop_config(config.clients_max), driver, Box::new(open_poller(config)?));
-    if let Some(address) = founded.peer_listen {
-        listen_for_peers(&mut event_loop, &Address::Tcp(address))
-            .with_context(|| format!("cannot listen for peers on {address}"))?;
+    if let Some(first) = founded.peer_listen {
+        let listen = |address| listen_for_peers(&mut event_loop, &Address::Tcp(address));
+        founding::listen_at_name(&founded.peer_address, first, listen)?;
     }
     let open = open_client_ports(&mut event_loop, config, certificates.as_ref())?;
     let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());

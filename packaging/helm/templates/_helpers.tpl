@@ -32,10 +32,42 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
+{{/*
+The number of pods. The value `replicas` counts when it changes; otherwise the StatefulSet keeps its number, which `kubectl scale` may have
+set. An annotation has the last value. An earlier chart wrote none, and then the number stays if another tool than Helm has set it.
+*/}}
+{{- define "dstore.replicas" -}}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "dstore.name" .) }}
+{{- $last := dig "metadata" "annotations" "dstore/replicas-value" "" $live }}
+{{- $isHelms := empty $live }}
+{{- range dig "metadata" "managedFields" list $live }}
+{{- if and (contains "helm" .manager) (hasKey (dig "fieldsV1" "f:spec" dict .) "f:replicas") }}
+{{- $isHelms = true }}
+{{- end }}
+{{- end }}
+{{- $keeps := ternary (not $isHelms) (eq $last (toString (int .Values.replicas))) (empty $last) }}
+{{- ternary (dig "spec" "replicas" 0 $live) .Values.replicas $keeps | int }}
+{{- end }}
+
+{{/* OpenShift assigns the ids itself, and refuses the image's 999. A StatefulSet that already has an id keeps it. */}}
+{{- define "dstore.securityContext" -}}
+{{- $context := deepCopy (.Values.podSecurityContext | default dict) }}
+{{- if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "dstore.name" .) }}
+{{- $running := dig "spec" "template" "spec" "securityContext" dict $live }}
+{{- range list "runAsUser" "runAsGroup" "fsGroup" }}
+{{- if and (eq (int (get $context .)) 999) (not (hasKey $running .)) }}
+{{- $_ := unset $context . }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toJson $context }}
+{{- end }}
+
 {{/* What the pods of nodes and of backups share. */}}
 {{- define "dstore.pod" -}}
 enableServiceLinks: false
-securityContext: {{ toJson .Values.podSecurityContext }}
+securityContext: {{ include "dstore.securityContext" . }}
 {{- range $key, $value := set (pick .Values "nodeSelector" "tolerations") "imagePullSecrets" .Values.image.pullSecrets }}
 {{- with $value }}
 {{ $key }}: {{ toJson . }}

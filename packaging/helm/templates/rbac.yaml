@@ -13,6 +13,14 @@ metadata:
 rules:
   - { apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}], verbs: [get] }
   - { apiGroups: [""], resources: [namespaces], resourceNames: [{{ .Release.Namespace | quote }}], verbs: [get] }
+  # A broken pod is deleted, so that it gets an update first. The names leave room for `kubectl scale`.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, delete]
+    resourceNames:
+      {{- range until (int (add (include "dstore.replicas" .) 32)) }}
+      - {{ $name }}-{{ . }}
+      {{- end }}
   # The pods create this ConfigMap themselves, so that no upgrade, rollback or uninstall resets it.
   - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-cluster], verbs: [get, create, patch, update] }
 ---

@@ -6,6 +6,9 @@ metadata:
   annotations: {{ toJson .Values.service.annotations }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector: {{- include "dstore.selector" . | nindent 4 }}
   ports:
     - { name: redis, port: 6379, targetPort: redis }

@@ -5,8 +5,10 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   {{- include "dstore.metadata" . | nindent 2 }}
+  annotations:
+    dstore/replicas-value: {{ int .Values.replicas | quote }}
 spec:
-  replicas: {{ .Values.replicas }}
+  replicas: {{ include "dstore.replicas" . }}
   serviceName: {{ $name }}-peers
   # No pod is ready before a majority runs.
   podManagementPolicy: Parallel

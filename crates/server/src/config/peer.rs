@@ -1,11 +1,15 @@
 //! [`PeerAddress`]: where other nodes reach a node.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::str::FromStr;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use dstore_net::Target;
+
+/// Time for one of a name's several addresses to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node's address for peers, in the form that all nodes use: `host:port`, the host a name or an address.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +43,36 @@ impl PeerAddress {
         let addresses = std::net::ToSocketAddrs::to_socket_addrs(&(self.host.as_str(), self.port))?;
         Ok(addresses.collect())
     }
+
+    /// Those of its addresses that this machine has, each once. Blocks during the lookup.
+    ///
+    /// # Errors
+    ///
+    /// The name cannot be resolved.
+    pub fn local_addresses(&self) -> std::io::Result<Vec<SocketAddr>> {
+        let mut local = Vec::new();
+        for address in self.look_up()? {
+            if !local.contains(&address) && TcpListener::bind((address.ip(), 0)).is_ok() {
+                local.push(address);
+            }
+        }
+        Ok(local)
+    }
+
+    /// The address for a client that takes only one. A name may have both address families, of which only one works. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// The name cannot be resolved, or has no address.
+    pub fn address_to_dial(&self) -> std::io::Result<SocketAddr> {
+        first_reachable(&self.look_up()?).ok_or_else(|| std::io::Error::other("the name has no address"))
+    }
+}
+
+/// The last address is not tried: the caller's own connection will show its error.
+fn first_reachable(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    let (last, others) = addresses.split_last()?;
+    Some(*others.iter().find(|address| TcpStream::connect_timeout(address, PROBE_TIMEOUT).is_ok()).unwrap_or(last))
 }
 
 impl FromStr for PeerAddress {
@@ -74,5 +108,23 @@ impl fmt::Display for PeerAddress {
 impl fmt::Debug for PeerAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_of_a_name_that_accepts_connections_is_dialled() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap();
+        // The local end of a connection: its port stays taken, and nothing listens there.
+        let connection = TcpStream::connect(open).unwrap();
+        let closed = connection.local_addr().unwrap();
+        for addresses in [&[closed, open][..], &[open, closed], &[closed, open, closed]] {
+            assert_eq!(first_reachable(addresses), Some(open));
+        }
+        assert_eq!((first_reachable(&[closed]), first_reachable(&[])), (Some(closed), None));
     }
 }

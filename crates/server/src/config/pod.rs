@@ -42,6 +42,11 @@ impl PodConfig {
         &self.set
     }
 
+    /// The name of the pods' headless Service in the DNS.
+    pub fn service(&self) -> &str {
+        &self.domain
+    }
+
     /// This pod's number, from 0.
     pub fn ordinal(&self) -> usize {
         self.ordinal

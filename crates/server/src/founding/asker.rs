@@ -3,7 +3,6 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use dstore_net::Mailbox;
 use dstore_rpc::blocking::Client;
 use dstore_rpc::service::Caller;
@@ -91,8 +90,7 @@ impl Asker {
 
     /// The name may resolve to another address next time, so each client starts with a lookup.
     fn client(&self, config: Config) -> anyhow::Result<Client> {
-        let address = self.peer.look_up()?.into_iter().next().context("the name has no address")?;
-        Ok(Client::new(address, config, None, random::bytes()?))
+        Ok(Client::new(self.peer.address_to_dial()?, config, None, random::bytes()?))
     }
 
     /// Describes why there was no answer; or derives the answer from a refusal.

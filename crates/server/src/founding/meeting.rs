@@ -15,6 +15,7 @@ use dstore_rpc::{Admission, Answer, ClusterId, Config, Identity, NodeId, Secrets
 
 use super::agreement::{Agreement, Heard, Step};
 use super::asker::Asker;
+use super::place::listen_at_name;
 use super::wire::{Tell, founders};
 use crate::config::PeerAddress;
 use crate::data_dir::DataDir;
@@ -84,8 +85,9 @@ pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, P
         return result.map(|plan| (table.dir, plan));
     }
     let mut event_loop = EventLoop::new(LoopConfig::default(), table).context("cannot make the event loop")?;
-    driver::listen(event_loop.net(), &Address::Tcp(meeting.listen), ASKERS_MAX)
-        .with_context(|| format!("cannot listen for peers on {}", meeting.listen))?;
+    listen_at_name(&meeting.peers[meeting.own].to_string(), meeting.listen, |address| {
+        driver::listen(event_loop.net(), &Address::Tcp(address), ASKERS_MAX).map(drop)
+    })?;
     for (place, peer) in meeting.peers.iter().enumerate().filter(|(place, _)| *place != meeting.own) {
         let (wake, woken) = channel();
         event_loop.app().askers.push(wake);

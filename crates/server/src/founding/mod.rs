@@ -64,6 +64,7 @@ use dstore_rpc::{ClusterId, NodeId};
 pub use self::founded::Founded;
 use self::founded::members;
 pub use self::joining::join;
+pub use self::place::listen_at_name;
 use self::place::{Place, own_address, own_place, read_secrets};
 pub use self::report::Report;
 pub use self::wire::Founders;

@@ -1,6 +1,6 @@
 //! [`Place`]: where other nodes reach this one, and the secret that they share.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -82,8 +82,28 @@ pub(super) fn own_address(own: &PeerAddress, config: &ClusterConfig) -> anyhow::
 
 /// None if the peer is on another machine.
 fn local_address(peer: &PeerAddress) -> anyhow::Result<Option<SocketAddr>> {
-    let addresses = peer.look_up().with_context(|| format!("cannot look up {peer}"))?;
-    Ok(addresses.into_iter().find(|address| TcpListener::bind((address.ip(), 0)).is_ok()))
+    Ok(peer.local_addresses().with_context(|| format!("cannot look up {peer}"))?.first().copied())
+}
+
+/// Listens on `first`, and on the other addresses that the name `own` has on this machine. Peers may know only some of them: the
+/// hosts file of a pod has both address families, and the DNS may have one.
+///
+/// # Errors
+///
+/// `first` cannot be listened on. For the others, a warning is logged.
+pub fn listen_at_name(
+    own: &str,
+    first: SocketAddr,
+    mut listen: impl FnMut(SocketAddr) -> std::io::Result<()>,
+) -> anyhow::Result<()> {
+    listen(first).with_context(|| format!("cannot listen for peers on {first}"))?;
+    let all = own.parse::<PeerAddress>()?.local_addresses().unwrap_or_default();
+    for address in all.into_iter().filter(|address| *address != first) {
+        if let Err(error) = listen(address) {
+            tracing::warn!("cannot listen for peers on {address}, another address of {own}: {error}");
+        }
+    }
+    Ok(())
 }
 
 fn wait_for_names<T>(look_up: impl Fn() -> anyhow::Result<T>) -> T {

@@ -30,9 +30,14 @@ pub(super) enum ApiError {
 }
 
 impl ApiError {
-    /// Whether the object, or the pod's right to read it, does not exist.
-    pub(super) fn is_gone(&self) -> bool {
-        matches!(self, ApiError::Refused(401 | 403 | 404, _))
+    /// Whether the object does not exist.
+    pub(super) fn is_missing(&self) -> bool {
+        matches!(self, ApiError::Refused(404, _))
+    }
+
+    /// Whether the pod's token or its rights do not count. They may have been deleted, or the token may have expired.
+    pub(super) fn is_denied(&self) -> bool {
+        matches!(self, ApiError::Refused(401 | 403, _))
     }
 }
 
@@ -74,12 +79,33 @@ impl Api {
     /// The number of pods that the StatefulSet should have; 0 while it or its namespace is being deleted.
     pub(super) fn replicas(&self) -> Result<usize, ApiError> {
         let namespace = self.get(&format!("/api/v1/namespaces/{}", self.namespace))?;
-        let set = self.get(&format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", self.namespace, self.set))?;
+        let set = self.stateful_set()?;
         if namespace["metadata"]["deletionTimestamp"].is_string() || is_deleted_with_pods(&set["metadata"]) {
             return Ok(0);
         }
         let replicas = set["spec"]["replicas"].as_u64().context("the StatefulSet has no replicas");
         replicas.map(|replicas| replicas as usize).map_err(ApiError::Away)
+    }
+
+    pub(super) fn stateful_set(&self) -> Result<Value, ApiError> {
+        self.get(&format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", self.namespace, self.set))
+    }
+
+    pub(super) fn pod(&self, ordinal: usize) -> Result<Value, ApiError> {
+        self.get(&format!("/api/v1/namespaces/{}/pods/{}-{ordinal}", self.namespace, self.set))
+    }
+
+    /// Deletes a pod, with its grace period. False if it has changed since it was read.
+    pub(super) fn delete_pod(&self, pod: &Value) -> Result<bool, ApiError> {
+        let metadata = &pod["metadata"];
+        let name = metadata["name"].as_str().context("the pod has no name").map_err(ApiError::Away)?;
+        let options =
+            json!({"preconditions": {"uid": metadata["uid"], "resourceVersion": metadata["resourceVersion"]}});
+        let path = format!("/api/v1/namespaces/{}/pods/{name}", self.namespace);
+        match self.call(Method::DELETE, &path, &options.to_string()) {
+            Err(ApiError::Refused(404 | 409, _)) => Ok(false),
+            other => other.map(|_| true),
+        }
     }
 
     /// The zone of a Kubernetes node, if it has one.

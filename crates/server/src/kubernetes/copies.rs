@@ -57,6 +57,10 @@ impl Status {
         self.ranges.iter().any(|replica| replica.leader.is_some())
     }
 
+    pub(super) fn knows_system_leader(&self) -> bool {
+        self.ranges.iter().any(|replica| !replica.is_user && replica.leader.is_some())
+    }
+
     pub(super) fn leads_system_range(&self) -> bool {
         self.led().any(|replica| !replica.is_user)
     }

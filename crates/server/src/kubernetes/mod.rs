@@ -1,11 +1,13 @@
 //! A node as a pod of a StatefulSet: it founds, joins and leaves its cluster without an operator.
 //!
-//! [`start`] makes the pod a member, and [`supervisor`] runs beside the node until it stops. Their decisions are in [`record`] and
-//! [`copies`], which do no I/O. `docs/internals/kubernetes.md` says why they are safe.
+//! [`start`] makes the pod a member, and [`supervisor`] runs beside the node until it stops. Their decisions are in [`record`],
+//! [`copies`] and [`repair`], which do no I/O. `docs/internals/kubernetes.md` says why they are safe.
 
 mod api;
 mod copies;
+mod network;
 mod record;
+mod repair;
 mod start;
 mod supervisor;
 
@@ -16,6 +18,7 @@ use dstore_net::Mailbox;
 use dstore_rpc::Identity;
 
 use self::api::Api;
+pub use self::network::fit_listeners;
 use self::supervisor::Supervisor;
 use crate::config::{Config, PodConfig};
 use crate::data_dir::DataDir;

@@ -1,5 +1,5 @@
 //! [`Supervisor`]: the thread that holds SIGTERM back until the cluster can spare the node. On the leader of the system range, it
-//! also removes the nodes of pods beyond `replicas`.
+//! also removes the nodes of pods beyond `replicas`, and replaces broken pods that hold up an update.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,9 +15,10 @@ use dstore_rpc::{ClusterId, Identity};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use ureq::Agent;
 
-use super::api::Api;
+use super::api::{Api, ApiError};
 use super::copies::{Member, Status, objection};
-use super::{Pod, start};
+use super::repair::Rollout;
+use super::{Pod, network, start};
 use crate::config::{Config, PodConfig};
 use crate::founding::Report;
 use crate::identity::node_of;
@@ -30,7 +31,10 @@ const TICK: Duration = Duration::from_secs(1);
 /// The members are compared with `replicas` at every so many ticks.
 const SHRINK_TICKS: u64 = 3;
 
-/// A StatefulSet that cannot be read for so long was uninstalled. An API server that starts may refuse requests for a moment.
+/// An update is checked for broken pods at every so many ticks. A kubelet waits at least 10 s before a repeated restart.
+const REPAIR_TICKS: u64 = 4;
+
+/// A StatefulSet that seems gone for so long was uninstalled. It may be deleted only to be created again.
 const UNINSTALLED_AFTER: Duration = Duration::from_secs(15);
 
 /// A node that knows no leader for so long belongs to no majority.
@@ -84,6 +88,7 @@ impl Supervisor {
     fn run(mut self, terminated: &AtomicBool, interrupted: &AtomicBool) {
         let (mut stopping, mut shrinking) =
             (Report::new("waiting to stop"), Report::new("cannot follow the StatefulSet"));
+        let mut repairing = Report::new("cannot look for broken pods");
         for tick in 1_u64.. {
             std::thread::sleep(TICK);
             if interrupted.load(Ordering::Relaxed) {
@@ -103,6 +108,11 @@ impl Supervisor {
             {
                 shrinking.say(format!("{why:#}"));
             }
+            if tick.is_multiple_of(REPAIR_TICKS)
+                && let Err(why) = self.repair()
+            {
+                repairing.say(why.to_string());
+            }
         }
         let Some(mailbox) = self.mailbox.get() else {
             console::flush_lines();
@@ -120,7 +130,7 @@ impl Supervisor {
         let (replicas, own) = (self.api.replicas(), self.status(&self.admin.to_string()));
         // A StatefulSet may be deleted without its pods. While the others run, a drain must go on.
         let can_drain = own.as_ref().is_ok_and(|own| own.is_leaving() && own.knows_a_leader());
-        let is_gone = !can_drain && replicas.as_ref().is_err_and(|error| error.is_gone());
+        let is_gone = !can_drain && replicas.as_ref().is_err_and(|error| self.shows_uninstall(error));
         // A running node that is slow to answer may still vote.
         let lacks_leader = own.as_ref().map_or(self.mailbox.get().is_none(), |own| !own.knows_a_leader());
         let is_isolated = self.isolated.note(lacks_leader) >= ISOLATED_AFTER;
@@ -144,6 +154,34 @@ impl Supervisor {
         }
         ensure!(self.api.replace(revision, &record.with_stopping(own.process()))?, "another node stops first");
         Ok("no range lacks a copy")
+    }
+
+    /// An uninstall deletes the pod's account too, so the API server answers as it does to an expired token. The DNS tells the two apart.
+    fn shows_uninstall(&self, error: &ApiError) -> bool {
+        error.is_missing() || (error.is_denied() && network::has_lost_service(&self.pod))
+    }
+
+    /// Deletes a broken pod that an update has yet to reach. The leader of the system range does that; without one, every pod does.
+    fn repair(&self) -> Result<(), ApiError> {
+        let own = self.status(&self.admin.to_string());
+        if own.is_ok_and(|own| own.knows_system_leader() && !own.leads_system_range()) {
+            return Ok(());
+        }
+        let Some(rollout) = Rollout::of(&self.api.stateful_set()?) else { return Ok(()) };
+        let pods = match (0..rollout.replicas).map(|ordinal| self.api.pod(ordinal)).collect::<Result<Vec<_>, _>>() {
+            // The controller is about to create that pod. Whether it works decides about the next one.
+            Err(error) if error.is_missing() => return Ok(()),
+            pods => pods?,
+        };
+        if let Some(pod) = rollout.broken(&pods)
+            && self.api.delete_pod(pod)?
+        {
+            tracing::info!(
+                "pod {} does not run: deleted it, so that it gets the update first",
+                pod["metadata"]["name"]
+            );
+        }
+        Ok(())
     }
 
     /// If this node leads the system range: renews a lost record, and begins to remove the nodes beyond `replicas`.
