@@ -13,22 +13,28 @@ use super::{Import, Pair, assert_has, call};
 const DUMP: [&[u8]; 2] = [b"REDIS0011\xFE\0\0\x01k\x04file", b"\xFF\0\0\0\0\0\0\0\0"];
 
 #[test]
-fn every_node_knows_at_once_whether_the_cluster_is_empty() {
-    let cluster = Plan::new("import-empty").flags(&SMALL).flags(&["--replicas", "1"]).in_memory().start();
-    for node in cluster.nodes().chain(cluster.nodes()) {
-        let import = || {
-            let mut command = Command::new(dstore_program());
-            run_to_end(command.args(["import", "-", "--connect", &cluster.address(node).to_string()]), &DUMP.concat())
-        };
-        call(cluster.address(node), "SET k own");
+fn a_node_without_the_range_knows_at_once_whether_the_cluster_is_empty() {
+    let flags = ["--replicas", "1", "--placement-paused", "true"];
+    let mut cluster = Plan::new("import-empty").nodes(1).flags(&SMALL).flags(&flags).in_memory().start();
+    // A new node gets a replica of the first range while that is the only one.
+    dstore_testkit::ranges::split(cluster.address(0), "b");
+    let joined = cluster.join(0);
+    let node = cluster.address(joined);
+    let import = || {
+        let mut command = Command::new(dstore_program());
+        run_to_end(command.args(["import", "-", "--connect", &node.to_string()]), &DUMP.concat())
+    };
+    // INFO lags behind each of these writes for a moment.
+    for _ in 0..2 {
+        until("INFO has no key", || (!call(node, "INFO keyspace").contains("db0")).then_some(()));
+        call(node, "SET k own");
         assert_has(&String::from_utf8_lossy(&import().stderr), "the cluster has keys already");
-        assert_eq!(call(cluster.address(node), "GET k"), "own");
-        until("INFO has the key", || call(cluster.address(node), "INFO keyspace").contains("db0").then_some(()));
-        call(cluster.address(node), "FLUSHALL");
+        assert_eq!(call(node, "GET k"), "own");
+        until("INFO has the key", || call(node, "INFO keyspace").contains("db0").then_some(()));
+        call(node, "FLUSHALL");
         let output = import();
         assert!(output.status.success(), "{output:?}");
-        call(cluster.address(node), "FLUSHALL");
-        until("INFO has no key", || (!call(cluster.address(node), "INFO keyspace").contains("db0")).then_some(()));
+        call(node, "FLUSHALL");
     }
 }
 
