@@ -31,6 +31,7 @@ mod ranges;
 mod rights;
 mod rotation;
 mod safeguards;
+mod scans;
 mod script_results;
 mod secrets;
 mod space;

@@ -167,6 +167,11 @@ impl<'a> Meter<'a> {
         self.caller.take()
     }
 
+    /// Whether a script has begun to run.
+    pub(crate) fn has_script(&self) -> bool {
+        self.script_calls.borrow().is_some()
+    }
+
     /// Whether a script has ended with a [question](ScriptCalls::question).
     pub fn has_question(&self) -> bool {
         self.script_calls.borrow().as_ref().is_some_and(|calls| calls.question.is_some())

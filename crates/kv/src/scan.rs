@@ -11,9 +11,9 @@ use crate::context::Limits;
 use crate::copies::Copies;
 use crate::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::number::parse_i64;
-use crate::position::CursorForm;
+use crate::position::{CursorForm, Path, Start};
 use crate::stop::Stop;
-use crate::walk::walk;
+use crate::walk::{Entry, walk};
 use crate::{errors, glob, position};
 
 /// The span of the keys that can match a pattern: its literal prefix narrows it.
@@ -105,30 +105,51 @@ impl<'a> ScanOptions<'a> {
 /// SCAN may visit this many keys beyond COUNT to reach a position that a cursor can encode.
 const EXTRA_KEYS_MAX: u64 = 1_000;
 
+/// Among the keys that do not count towards COUNT, a long one takes the room of one key for each so many bytes.
+const UNCOUNTED_KEY_BYTES: usize = 256;
+
 /// `SCAN cursor [MATCH pattern] [COUNT n] [TYPE type]`, in key order.
 pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let cursor = parse_cursor(&command.args[1]).ok_or_else(|| Stop::error("ERR invalid cursor"))?;
     let options = ScanOptions::parse(command.spec.id, &command.args[2..])?;
     check_pattern(evaluation.context.limits, options.pattern)?;
-    let db = evaluation.context.db;
+    let (db, mode) = (evaluation.context.db, evaluation.context.mode);
     let span = pattern_span(db, options.pattern);
-    let start = match position::decode(evaluation.view, db, cursor)? {
-        Some(prefix) => Some(key::encode_prefix(db, &prefix)),
-        None => evaluation.context.cursors.position(db, cursor).map(|position| position.to_vec()),
+    let (from, path, start) = if let Some((path, level)) = position::decode(cursor) {
+        (key::encode_prefix(db, &path.follow(evaluation.view, db)?), path, Start::resume(level, mode))
+    } else if let Some([level, data_key @ ..]) = evaluation.context.cursors.position(db, cursor).as_deref() {
+        (data_key.to_vec(), Path::default(), Start::resume(Some(*level), mode))
+    } else {
+        (Vec::new(), Path::default(), Start::now(mode))
     };
-    let start = start.map_or(span.start.clone(), |start| start.max(span.start));
-    let mut batch =
-        Batch { options: &options, room: ReplyRoom::new(evaluation), found: Vec::new(), last: Vec::new(), visited: 0 };
+    let mut batch = Batch {
+        options: &options,
+        path,
+        start,
+        room: ReplyRoom::new(evaluation),
+        found: Vec::new(),
+        last: Vec::new(),
+        counted: 0,
+        uncounted_left: uncounted_max(evaluation),
+    };
     let count = options.count.min(evaluation.context.limits.scan_count_max);
-    let next = match batch.fill(evaluation, start..span.end.clone(), count, b"")? {
+    let next = match batch.fill(evaluation, from.max(span.start)..span.end.clone(), count, b"")? {
         None => {
             evaluation.context.cursors.finish(cursor);
             0
         }
         Some(next) => next_cursor(evaluation, &mut batch, cursor, next, span.end)?,
     };
-    let found = Reply::Array(batch.found);
+    let found = Reply::Array(batch.found.into_iter().map(Reply::Bulk).collect());
     Ok(Reply::Array(vec![Reply::Bulk(Bytes::from(next.to_string())), found]))
+}
+
+/// How many keys one SCAN may visit without counting them. They stay well within the limits on walks and replies.
+fn uncounted_max(evaluation: &Evaluation<'_>) -> u64 {
+    let limits = evaluation.context.limits;
+    // Scripts pass the keys on with `unpack`, which takes fewer than 8,000.
+    let keys = if evaluation.context.meter.has_script() { limits.scan_count_max / 2 } else { limits.scan_count_max };
+    keys.min(limits.walk_keys_max / 4).min((limits.reply_bytes_max / (4 * UNCOUNTED_KEY_BYTES)) as u64)
 }
 
 /// The cursor for a scan that continues at the key `next`. If the cursor can only encode a group of similar keys at the end
@@ -142,64 +163,99 @@ fn next_cursor(
 ) -> Result<u64, Stop> {
     let db = evaluation.context.db;
     let form = CursorForm::of(evaluation.context.state.features);
-    let visited_max = batch.visited + EXTRA_KEYS_MAX;
+    let (last_wanted, counted_max) = (batch.last.clone(), batch.counted + EXTRA_KEYS_MAX);
     loop {
-        let anchor = form.encode(evaluation.view, db, &batch.last, &next)?;
+        let anchor = form.encode(evaluation.view, db, (&batch.last, &next), Some(batch.start))?;
         if !batch.last.starts_with(&anchor.prefix) {
             return Ok(anchor.cursor);
         }
-        let start = key::encode(db, &next);
-        if batch.visited == visited_max {
-            return Ok(evaluation.context.cursors.advance(form.stored(), db, cursor, start));
+        if batch.counted == counted_max {
+            break;
         }
-        let span = start.to_vec()..end.clone();
-        let Some(after) = batch.fill(evaluation, span, visited_max - batch.visited, &anchor.prefix)? else {
+        let span = key::encode(db, &next).to_vec()..end.clone();
+        let Some(after) = batch.fill(evaluation, span, counted_max, &anchor.prefix)? else {
             evaluation.context.cursors.finish(cursor);
             return Ok(0);
         };
         next = after;
     }
+    // Without the start, a path has room for smaller groups. A cursor that every node knows is worth more than the start.
+    let anchor = form.encode(evaluation.view, db, (&batch.last, &next), None)?;
+    if !last_wanted.starts_with(&anchor.prefix) {
+        batch.found.retain(|user_key| !user_key.starts_with(&anchor.prefix));
+        return Ok(anchor.cursor);
+    }
+    let stored = [&[batch.start.level()], &key::encode(db, &next)[..]].concat();
+    Ok(evaluation.context.cursors.advance(form.stored(), db, cursor, stored.into()))
 }
 
 /// The result of one SCAN.
 struct Batch<'a> {
     options: &'a ScanOptions<'a>,
+    /// The path of its cursor.
+    path: Path,
+    start: Start,
     room: ReplyRoom<'a>,
-    found: Vec<Reply>,
+    found: Vec<Bytes>,
     /// The last visited key.
     last: Vec<u8>,
-    /// Number of visited keys.
-    visited: u64,
+    /// Number of visited keys that count towards COUNT. Those that came after the scan's start do not, so that it outruns them.
+    counted: u64,
+    /// How many more keys it may visit without counting them.
+    uncounted_left: u64,
 }
 
 impl Batch<'_> {
-    /// Visits up to `count` keys with this prefix. Returns the key where the scan continues, if any.
+    /// Visits keys with this prefix until `counted_max` are counted. Returns the key where the scan continues, if any.
     fn fill(
         &mut self,
         evaluation: &Evaluation<'_>,
-        span: Range<Vec<u8>>,
-        count: u64,
+        Range { mut start, end }: Range<Vec<u8>>,
+        counted_max: u64,
         prefix: &[u8],
     ) -> Result<Option<Vec<u8>>, Stop> {
-        let mut looked_at = 0;
-        let mut next = None;
-        walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
-            if looked_at == count || !entry.user_key.starts_with(prefix) {
-                next = Some(entry.user_key);
-                return Ok(ControlFlow::Break(()));
-            }
-            looked_at += 1;
-            let ScanOptions { pattern, kind, .. } = self.options;
-            let wanted = kind.is_none_or(|kind| kind == Some(entry.head.kind));
-            if wanted && pattern_matches(evaluation, pattern, &entry.user_key)? && evaluation.is_live(&entry.head)? {
-                self.room.take(entry.user_key.len())?;
-                self.found.push(Reply::Bulk(Bytes::copy_from_slice(&entry.user_key)));
-            }
-            self.last = entry.user_key;
-            Ok(ControlFlow::Continue(()))
-        })?;
-        self.visited += looked_at;
-        Ok(next)
+        loop {
+            let (mut next, mut skip_to) = (None, None);
+            walk(evaluation, &start..&end, Direction::Forward, &mut |entry| {
+                // The keys so far may be new ones that lie before the true position, so they do not count any more.
+                if let Some(above) = self.path.skip(&entry.user_key)
+                    && self.leave_uncounted(self.counted + 1)
+                {
+                    (skip_to, self.counted) = (Some(above), 0);
+                    return Ok(ControlFlow::Break(()));
+                }
+                if self.counted == counted_max || !entry.user_key.starts_with(prefix) {
+                    next = Some(entry.user_key);
+                    return Ok(ControlFlow::Break(()));
+                }
+                self.visit(evaluation, entry)?;
+                Ok(ControlFlow::Continue(()))
+            })?;
+            let Some(above) = skip_to else { return Ok(next) };
+            start = key::encode_prefix(evaluation.context.db, &above);
+        }
+    }
+
+    fn visit(&mut self, evaluation: &Evaluation<'_>, entry: Entry<'_>) -> Result<(), Stop> {
+        let weight = 1 + (entry.user_key.len() / UNCOUNTED_KEY_BYTES) as u64;
+        if !(self.start.precedes(entry.head.version) && self.leave_uncounted(weight)) {
+            self.counted += 1;
+        }
+        let ScanOptions { pattern, kind, .. } = self.options;
+        let wanted = kind.is_none_or(|kind| kind == Some(entry.head.kind));
+        if wanted && pattern_matches(evaluation, pattern, &entry.user_key)? && evaluation.is_live(&entry.head)? {
+            self.room.take(entry.user_key.len())?;
+            self.found.push(Bytes::copy_from_slice(&entry.user_key));
+        }
+        self.last = entry.user_key;
+        Ok(())
+    }
+
+    /// Takes room for so many keys that do not count. False if there is none.
+    fn leave_uncounted(&mut self, keys: u64) -> bool {
+        let Some(left) = self.uncounted_left.checked_sub(keys) else { return false };
+        self.uncounted_left = left;
+        true
     }
 }
 

@@ -8,12 +8,16 @@
 //! |---|---|---|
 //! | `short.rs` | 53, so that a double holds it | from feature level 5 on |
 //! | `long.rs` | 63 | below that level: an older node would misread a short cursor, and skip keys |
+//!
+//! A short cursor also tells about when its scan began (`start.rs`), so that the scan ends although keys keep coming.
 
 mod long;
 mod path;
 mod short;
+mod start;
 
-pub(crate) use self::path::Anchor;
+pub(crate) use self::path::{Anchor, Path};
+pub(crate) use self::start::Start;
 use crate::context::Features;
 use crate::error::ViewError;
 use crate::view::View;
@@ -35,13 +39,20 @@ impl CursorForm {
         if features.has_short_cursors { CursorForm::Short } else { CursorForm::Long }
     }
 
-    /// A cursor for a prefix of `next`, the key after `last`. The prefix tells the two apart if the cursor has room.
-    pub(crate) fn encode(self, view: &dyn View, db: u8, last: &[u8], next: &[u8]) -> Result<Anchor, ViewError> {
+    /// A cursor for a prefix of `next`, the key after `last`. The prefix tells the two apart if the cursor has room. A `start`
+    /// takes some of that room.
+    pub(crate) fn encode(
+        self,
+        view: &dyn View,
+        db: u8,
+        (last, next): (&[u8], &[u8]),
+        start: Option<Start>,
+    ) -> Result<Anchor, ViewError> {
         match self {
             CursorForm::Long => long::encode(view, db, next),
             CursorForm::Short => {
                 let needed = (path::common_len(last, next) + 1).min(next.len());
-                short::encode(view, db, USER_RANGE, &next[..needed])
+                short::encode(view, db, USER_RANGE, &next[..needed], start.map(Start::level))
             }
         }
     }
@@ -55,11 +66,11 @@ impl CursorForm {
     }
 }
 
-/// The prefix that a cursor encodes; none if it has no path through this range.
-pub(crate) fn decode(view: &dyn View, db: u8, cursor: u64) -> Result<Option<Vec<u8>>, ViewError> {
-    let steps = match short::is_short(cursor) {
-        true => short::parse(cursor).filter(|parsed| parsed.range == USER_RANGE).and_then(|parsed| parsed.path),
-        false => long::parse(cursor),
-    };
-    steps.map(|steps| path::follow(view, db, &steps)).transpose()
+/// The path of a cursor and the level of its [`Start`]; none if it has no path through this range.
+pub(crate) fn decode(cursor: u64) -> Option<(Path, Option<u8>)> {
+    if !short::is_short(cursor) {
+        return Some((Path(long::parse(cursor)?), None));
+    }
+    let parsed = short::parse(cursor).filter(|parsed| parsed.range == USER_RANGE)?;
+    Some((Path(parsed.path?), parsed.level))
 }

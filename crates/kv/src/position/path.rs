@@ -10,6 +10,16 @@
 //! went on with `s`, while the first that does so now goes on with `s'`. If `s' = s`, both agree still. If `s' < s`, P' is
 //! below P whatever follows. If `s' > s`, no key with `p` and `s` is there any more; S had no others with `p`, so S has
 //! none between P and P', which both begin with `p`. Where a path ends or leads nowhere, the prefix so far is below P.
+//!
+//! # Why a new key does not send the scan back
+//!
+//! A new key with `s' < s` leads to a P' before all keys with `s`. If such a key came and went all the time, as a lock does, the
+//! scan would begin again and again. But the bytes of the path still tell which keys of S lie before P, whatever `s` was. A key
+//! of S that begins with `p` goes on with `s`, so it first differs from P at a byte that the path spells out. Hence a scan may skip
+//! every key that is lower than the path at the first such byte that differs, or that ends before the path does: it was returned
+//! already, or it is not in S.
+
+use std::cmp::Ordering;
 
 use dstore_storage::Direction;
 use dstore_storage::layout::key;
@@ -33,20 +43,43 @@ pub(crate) struct Anchor {
     pub(crate) prefix: Vec<u8>,
 }
 
-/// The prefix that a path leads to.
-pub(super) fn follow(view: &dyn View, db: u8, steps: &[Step]) -> Result<Vec<u8>, ViewError> {
-    let mut prefix = Vec::new();
-    for step in steps {
-        match *step {
-            Step::Byte(byte) => prefix.push(byte),
-            Step::Shared(count) => {
-                let first = outermost(view, db, &prefix, Direction::Forward)?.unwrap_or_default();
-                let Some(shared) = first.get(prefix.len()..prefix.len() + count) else { break };
-                prefix.extend_from_slice(shared);
+/// The steps of a cursor. The empty path leads to the first key.
+#[derive(Debug, Default)]
+pub(crate) struct Path(pub(super) Vec<Step>);
+
+impl Path {
+    /// The prefix that the path leads to.
+    pub(crate) fn follow(&self, view: &dyn View, db: u8) -> Result<Vec<u8>, ViewError> {
+        let mut prefix = Vec::new();
+        for step in &self.0 {
+            match *step {
+                Step::Byte(byte) => prefix.push(byte),
+                Step::Shared(count) => {
+                    let first = outermost(view, db, &prefix, Direction::Forward)?.unwrap_or_default();
+                    let Some(shared) = first.get(prefix.len()..prefix.len() + count) else { break };
+                    prefix.extend_from_slice(shared);
+                }
             }
         }
+        Ok(prefix)
     }
-    Ok(prefix)
+
+    /// If the scan may skip this key: the prefix above it at which the scan goes on.
+    pub(crate) fn skip(&self, user_key: &[u8]) -> Option<Vec<u8>> {
+        let mut at = 0;
+        for step in &self.0 {
+            match *step {
+                Step::Byte(byte) => match user_key.get(at).cmp(&Some(&byte)) {
+                    Ordering::Less => return Some([&user_key[..at], &[byte]].concat()),
+                    Ordering::Equal => at += 1,
+                    Ordering::Greater => return None,
+                },
+                Step::Shared(count) if user_key.len() < at + count => return Some([user_key, &[0]].concat()),
+                Step::Shared(count) => at += count,
+            }
+        }
+        None
+    }
 }
 
 /// The length of the prefix shared by all keys that start with `prefix`.

@@ -11,7 +11,11 @@
 //!                18 to 21, and 6 bits           any byte
 //!                22 to 29, and 1 bit            1 to 16 shared bytes
 //!                30 to 31, and 5 bits           17 to 80 shared bytes
+//!
+//! start          1 to 4 bits, or none           after a path: 2 more than the level of `start.rs`, without its leading 1
 //! ```
+//!
+//! The start is shorter than any step, so a node that does not know it reads the same path.
 //!
 //! That takes up to 51 bits. Two more are put in between: bit 8 of the cursor is 1, and bit 4 is 0. No long cursor below 2^53 has
 //! both, since its last step is either a byte (bit 8 is 0) or shared bytes (bit 4 is 1).
@@ -24,6 +28,7 @@
 //! retire the ids that cursors have for both ranges, and a scan with a retired id goes on at that range's first key.
 
 use super::path::{Anchor, Step, shared_len};
+use super::start::LEVEL_MAX;
 use crate::error::ViewError;
 use crate::view::View;
 
@@ -38,6 +43,15 @@ const SHARED_BYTES_MAX: usize = 80;
 
 /// Maximum searches for shared bytes while encoding; each takes two lookups. A path has no room for the results of more.
 const LOOKS: u32 = 5;
+
+/// Maximum bits of a start.
+const START_BITS_MAX: u32 = (LEVEL_MAX + 2).ilog2();
+
+/// The field for the level of a start.
+fn start_field(level: u8) -> (u64, u32) {
+    let number = u64::from(level) + 2;
+    (number - (1 << number.ilog2()), number.ilog2())
+}
 
 /// Writes a cursor from its highest bit on.
 #[derive(Clone, Copy)]
@@ -113,6 +127,8 @@ pub(super) struct Parsed {
     pub(super) range: u32,
     /// None if the position is stored in a table.
     pub(super) path: Option<Vec<Step>>,
+    /// The level of the scan's start.
+    pub(super) level: Option<u8>,
 }
 
 /// Whether a cursor has this form.
@@ -129,7 +145,9 @@ pub(super) fn parse(cursor: u64) -> Option<Parsed> {
     }
     let range = u32::try_from(reader.take(4 * nibbles)? + 1).ok()?;
     let path = (reader.take(1)? == 0).then(|| std::iter::from_fn(|| reader.step()).collect());
-    Some(Parsed { range, path })
+    let width = reader.left;
+    let start = if path.is_some() && (1..=START_BITS_MAX).contains(&width) { reader.take(width) } else { None };
+    Some(Parsed { range, path, level: start.map(|bits| (1 << width | bits) as u8 - 2) })
 }
 
 /// A cursor that names an entry of a table.
@@ -139,14 +157,23 @@ pub(super) fn stored(range: u32, random: u64) -> u64 {
 }
 
 /// The cursor for as much of `wanted` as fits. A key of this database begins with `wanted`.
-pub(super) fn encode(view: &dyn View, db: u8, range: u32, wanted: &[u8]) -> Result<Anchor, ViewError> {
+pub(super) fn encode(
+    view: &dyn View,
+    db: u8,
+    range: u32,
+    wanted: &[u8],
+    level: Option<u8>,
+) -> Result<Anchor, ViewError> {
     let (mut writer, mut at, mut looks) = (Writer::new(range, false), 0, LOOKS);
+    let (start, start_width) = level.map_or((0, 0), start_field);
+    writer.room -= start_width;
+    let with_start = |path: Writer| Writer { bits: path.bits << start_width | start, ..path }.cursor();
     // The keys that begin with `wanted[..at]` are known to share this many bytes.
     let mut shared = None;
     while at < wanted.len() {
         let spelled = wanted[at..].iter().try_fold(writer, |writer, byte| writer.with_step(Step::Byte(*byte)));
         if let Some(spelled) = spelled {
-            return Ok(Anchor { cursor: spelled.cursor(), prefix: wanted.to_vec() });
+            return Ok(Anchor { cursor: with_start(spelled), prefix: wanted.to_vec() });
         }
         if shared < Some(at) && looks > 0 {
             looks -= 1;
@@ -159,7 +186,7 @@ pub(super) fn encode(view: &dyn View, db: u8, range: u32, wanted: &[u8]) -> Resu
         let Some(longer) = writer.with_step(step) else { break };
         (writer, at) = (longer, at + bytes);
     }
-    Ok(Anchor { cursor: writer.cursor(), prefix: wanted[..at].to_vec() })
+    Ok(Anchor { cursor: with_start(writer), prefix: wanted[..at].to_vec() })
 }
 
 #[cfg(test)]
@@ -174,12 +201,22 @@ mod tests {
                 let writers = std::iter::successors(Some(Writer::new(range, false)), |writer| writer.with_step(step));
                 for (count, cursor) in writers.map(Writer::cursor).enumerate() {
                     assert!(is_short(cursor), "{cursor}");
-                    assert_eq!(parse(cursor), Some(Parsed { range, path: Some(vec![step; count]) }));
+                    assert_eq!(parse(cursor), Some(Parsed { range, path: Some(vec![step; count]), level: None }));
                 }
             }
             for cursor in [0, u64::MAX].map(|random| stored(range, random)) {
                 assert!(is_short(cursor), "{cursor}");
-                assert_eq!(parse(cursor), Some(Parsed { range, path: None }));
+                assert_eq!(parse(cursor), Some(Parsed { range, path: None, level: None }));
+            }
+        }
+    }
+
+    #[test]
+    fn a_start_leaves_the_path_as_it_is() {
+        for step in [Step::Byte(b'7'), Step::Byte(b'k'), Step::Byte(0), Step::Shared(3), Step::Shared(70)] {
+            for level in 0..=LEVEL_MAX {
+                let cursor = Writer::new(1, false).with_step(step).unwrap().with(start_field(level)).unwrap().cursor();
+                assert_eq!(parse(cursor), Some(Parsed { range: 1, path: Some(vec![step]), level: Some(level) }));
             }
         }
     }
