@@ -2,11 +2,14 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::PATIENCE;
+use dstore_testkit::process::{PATIENCE, start_redis_like};
+use dstore_testkit::python::oracle;
 
 const MESSAGES: usize = 300;
 
@@ -106,6 +109,96 @@ fn a_message_keeps_its_place_among_those_of_scripts() {
         for listener in &mut listeners {
             for text in ["1", "2", "3"].repeat(20) {
                 assert_eq!(listener.receive().unwrap(), Reply::Array(vec![bulk("message"), bulk("news"), bulk(text)]));
+            }
+        }
+    }
+}
+
+#[test]
+fn messages_of_all_nodes_come_in_the_order_of_their_writes() {
+    const ROUNDS: usize = 50;
+    let cluster = Plan::new("write-order").start();
+    let mut listeners: Vec<Client> = (0..3).map(|node| listener(&cluster, node)).collect();
+    let connect = |node| cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
+    std::thread::scope(|scope| {
+        for sender in 0..6 {
+            let mut client = connect(sender % 3);
+            scope.spawn(move || {
+                wait_for_listeners(&mut client, 3);
+                for round in 0..ROUNDS {
+                    let text = format!("{sender}-{round}");
+                    client.send(format!("MULTI\nRPUSH log {text}\nPUBLISH news {text}\nEXEC\n").as_bytes()).unwrap();
+                    let replies = [(); 4].map(|()| client.receive().unwrap());
+                    assert!(matches!(&replies[3], Reply::Array(all) if all[1] == Reply::Integer(3)), "{replies:?}");
+                }
+            });
+        }
+    });
+    let Reply::Array(log) = connect(0).call(&[b"LRANGE", b"log", b"0", b"-1"]).unwrap() else { panic!("no list") };
+    assert_eq!(log.len(), 6 * ROUNDS);
+    for listener in &mut listeners {
+        for text in &log {
+            assert_eq!(listener.receive().unwrap(), Reply::Array(vec![bulk("message"), bulk("news"), text.clone()]));
+        }
+    }
+}
+
+/// What a RESP3 client that subscribes to its own channels receives for each of these requests, which a PING follows at once.
+fn heard_by_sender(address: SocketAddr, requests: &[&str]) -> Vec<String> {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut lines = BufReader::new(stream.try_clone().unwrap()).lines().map(Result::unwrap);
+    let mut ask = |request: &str| {
+        stream.write_all(format!("{request}\nPING\n").as_bytes()).unwrap();
+        let heard: Vec<String> = lines.by_ref().take_while(|line| line != "+PONG").collect();
+        format!("{request}: {}", heard.join(" "))
+    };
+    let library = r##"FUNCTION LOAD REPLACE "#!lua name=own\nredis.register_function('f', function() return redis.call('publish', 'c', 'f') end)""##;
+    for request in ["HELLO 3", "FLUSHALL", library, "CONFIG SET notify-keyspace-events EAm"] {
+        assert!(!ask(request).contains(" -"), "{request}");
+    }
+    ask("SUBSCRIBE c\nSSUBSCRIBE s\nPSUBSCRIBE __keyevent@0__:*");
+    requests.iter().map(|request| ask(request)).collect()
+}
+
+#[test]
+fn a_subscriber_gets_its_own_messages_behind_the_reply_as_from_redis() {
+    let requests = [
+        r#"EVAL "redis.call('publish','c','1') redis.call('spublish','s','2') return 7" 0"#,
+        r#"EVAL "redis.call('set','a','1') redis.call('publish','c','3') return redis.call('incr','z')" 0"#,
+        r#"EVAL "for i = 1, 1e6 do end return redis.call('publish','c','long')" 0"#,
+        "FCALL f 0",
+        "PUBLISH c 4",
+        "SPUBLISH s 5",
+        "SET a 2",
+        "MSET a 3 z 3",
+        "GET missing",
+        "RPUSH list x\nPUBLISH c 6",
+        "BLPOP list 0",
+        "MULTI\nPUBLISH c 7\nEXEC",
+        "MULTI\nPUBLISH c 8\nSET a 4\nSPUBLISH s 9\nEXEC",
+        "MULTI\nSET a 5\nPUBLISH c 10\nSET z 5\nEXEC",
+        "CONFIG SET notify-keyspace-events \"\"",
+        "MULTI\nSET a 6\nPUBLISH c 11\nEXEC",
+        "MULTI\nSET a 7\nSUBSCRIBE d\nPUBLISH d 12\nEXEC",
+        "EVAL \"return redis.call('publish','c','13')\" 0\nUNSUBSCRIBE c",
+    ];
+    for plan in [Plan::new("own-messages"), Plan::new("own-messages-cut").cuts("m")] {
+        let cluster = plan.start();
+        let (scratch, flags) = (cluster.scratch(), ["--save", ""]);
+        let redis = start_redis_like(&oracle(), scratch, &scratch.directory("redis"), &flags);
+        let of_redis = heard_by_sender(redis.address(), &requests);
+        for node in cluster.nodes() {
+            // The replies count the subscribers, so the last client must be gone at all nodes.
+            cluster.wait("nobody subscribes", |cluster| {
+                let is_unused = |node| {
+                    let mut client = cluster.dialer().connect(cluster.address(node), PATIENCE).unwrap();
+                    client.call(&[b"PUBSUB", b"NUMPAT"]).unwrap() == Reply::Integer(0)
+                };
+                cluster.nodes().all(is_unused).then_some(())
+            });
+            for (ours, theirs) in heard_by_sender(cluster.address(node), &requests).iter().zip(&of_redis) {
+                assert_eq!(ours, theirs, "at node {node}");
             }
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dstore_kv::{Message, ScriptCalls};
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_wire::{Batch, Charge, Done, Origin, Outcome, Refused, ReplyTo, Request, Told};
+use dstore_wire::{Batch, Charge, Done, Origin, Outcome, Outgoing, Refused, ReplyTo, Request, Told};
 
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
@@ -238,8 +238,18 @@ impl Scheduler {
 
     /// Sends messages to their subscribers.
     #[inline]
-    pub(crate) fn publish(&mut self, messages: Vec<Message>) {
-        messages.into_iter().for_each(|message| self.tell(Told::Message(message)));
+    pub(crate) fn publish(&mut self, messages: Vec<Outgoing>) {
+        messages.into_iter().for_each(|message| self.tell(Told::Message(Box::new(message))));
+    }
+
+    /// The same for the keyspace events of item `at` of a batch that only reads.
+    #[inline]
+    pub(crate) fn publish_events(&mut self, task: &Task, at: usize, events: Vec<Message>) {
+        if !events.is_empty() {
+            let mut messages: Vec<Outgoing> = events.into_iter().map(Outgoing::from).collect();
+            task.request.sign(at, &mut messages);
+            self.publish(messages);
+        }
     }
 
     /// Sends the gateway something besides a result.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{Message, ScriptCalls};
+use dstore_kv::ScriptCalls;
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
-use dstore_wire::{Batch, Charge, Done, Work};
+use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
 
 use crate::locks::Locks;
 use crate::messages::fetch::State;
@@ -64,7 +64,7 @@ pub struct Draft {
     /// Whether it [is a point](asks_for_point). The node's data is as drafted until the node goes on.
     pub is_point: bool,
     /// To publish once it is committed.
-    pub messages: Vec<Message>,
+    pub messages: Vec<Outgoing>,
     /// What its scripts have called.
     pub script_calls: Option<Box<ScriptCalls>>,
     /// Counts the memory of a large draft.

@@ -103,6 +103,33 @@ pub struct Publication {
     /// The message.
     #[prost(bytes = "bytes", tag = "3")]
     pub payload: Bytes,
+    /// The work that has sent it, if the receiving node needs to know.
+    #[prost(message, optional, tag = "4")]
+    pub cause: Option<Cause>,
+}
+
+/// The work of a client that has made a range send a message.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Cause {
+    /// The client's node.
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    /// That node's start.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    /// The client's connection.
+    #[prost(uint64, tag = "3")]
+    pub connection: u64,
+    /// The number of the connection's item.
+    #[prost(uint64, tag = "4")]
+    pub item: u64,
+    /// If the item is a block with a PUBLISH: the message's place among the item's messages, from 1 on. Otherwise 0. Only PUBLISH
+    /// commands are copied, so the place of a copy is at most that of its original.
+    #[prost(uint64, tag = "5")]
+    pub place: u64,
+    /// Whether it may have been sent before.
+    #[prost(bool, tag = "6")]
+    pub is_copy: bool,
 }
 
 impl Publication {

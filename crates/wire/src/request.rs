@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{Message, ScriptCalls};
+use dstore_resp::CommandId;
 use dstore_rpc::RequestId;
 use dstore_storage::RangeId;
 
-use crate::batch::{Batch, Done};
+use crate::batch::{Batch, Command, Done, publishes};
+use crate::channels::Cause;
 use crate::execute::Refused;
 use crate::reply_budget::Charge;
 
@@ -116,7 +118,7 @@ pub struct Outcome {
 #[derive(Debug)]
 pub enum Told {
     /// Publish this message to the subscribers of its channel.
-    Message(Message),
+    Message(Box<Outgoing>),
     /// These keys have changed: tell the clients that track them.
     Changed(Touched),
     /// A client has flushed databases that were empty: clients at all nodes drop their caches, as after any flush.
@@ -127,6 +129,61 @@ pub enum Told {
     ScriptCalls(ReplyTo, Box<ScriptCalls>),
     /// The transaction of a pipeline has met a conflict on these data keys. Told before its outcome.
     Contended(Vec<Bytes>),
+}
+
+/// A message, and the work that has sent it.
+#[derive(Clone, Debug)]
+pub struct Outgoing {
+    /// The message.
+    pub message: Message,
+    /// None if no client has caused it, as for a key that expires.
+    pub cause: Option<Cause>,
+}
+
+impl From<Message> for Outgoing {
+    fn from(message: Message) -> Outgoing {
+        Outgoing { message, cause: None }
+    }
+}
+
+impl Request {
+    /// Names item `at` of the batch as the cause of these messages, which must be all of its messages.
+    pub fn sign(&self, at: usize, messages: &mut [Outgoing]) {
+        let may_be_copied = self.publishing(at).next().is_some();
+        for (place, outgoing) in (1..).zip(messages) {
+            outgoing.cause = Some(self.cause(at, if may_be_copied { place } else { 0 }));
+        }
+    }
+
+    /// Copies of what the PUBLISH commands of item `at` have sent. It has run earlier with this result, and its leader may have
+    /// stopped before it could send them.
+    pub fn copies(&self, at: usize, done: &Done) -> Vec<Outgoing> {
+        if !matches!(done, Done::Block(Some(_))) {
+            return Vec::new();
+        }
+        let copy = |(place, Command { spec, args, .. }): (u64, &Command)| {
+            let is_shard = spec.id == CommandId::SPublish;
+            let message = Message { is_shard, channel: args[1].clone(), payload: args[2].clone() };
+            Outgoing { message, cause: Some(Cause { is_copy: true, ..self.cause(at, place) }) }
+        };
+        (1..).zip(self.publishing(at)).map(copy).collect()
+    }
+
+    fn publishing(&self, at: usize) -> impl Iterator<Item = &Command> {
+        self.batch.items[at].work.commands().iter().filter(|command| publishes(command.spec))
+    }
+
+    fn cause(&self, at: usize, place: u64) -> Cause {
+        let Origin { node, incarnation, connection } = self.origin;
+        Cause { node, incarnation, connection, item: self.batch.first + at as u64, place, is_copy: false }
+    }
+}
+
+impl Cause {
+    /// The connection that has sent the message.
+    pub fn origin(&self) -> Origin {
+        Origin { node: self.node, incarnation: self.incarnation, connection: self.connection }
+    }
 }
 
 /// Keys changed by applied entries, for clients that cache keys.

@@ -247,7 +247,7 @@ impl Gateway {
     fn publish(&mut self, id: SessionId, Command { spec, args, .. }: &Command) -> OrError {
         self.router.note_publish(id);
         let channel = Topic::to_publish(spec.id, &args[1], &args[2], &self.settings.limits().commands)?;
-        let receivers = self.pubsub.publish(&channel, &args[2], &self.sessions, &mut self.out);
+        let receivers = self.pubsub.publish(&channel, &args[2], None, &self.sessions, &mut self.out);
         self.abort_dropped_subscribers();
         Ok(Reply::Integer(receivers.cast_signed()))
     }

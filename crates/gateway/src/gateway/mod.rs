@@ -91,7 +91,7 @@ impl Gateway {
         Gateway {
             sessions: Sessions::of_node(identity.node.0),
             router: Router::new(identity, &limits, spans),
-            pubsub: PubSub::default(),
+            pubsub: PubSub::new(identity),
             tracking: Tracking::of_node(identity.node.0),
             auth: Auth::new(&facts, now.mono),
             permits: Permits::default(),
@@ -349,9 +349,7 @@ impl Gateway {
                 self.auth.handle_version(now, node, heard.user_changes);
             })
         } else if method == PUBLISHED.number {
-            let me = self.settings.identity();
-            Published::decode(body)
-                .map(|messages| self.pubsub.handle_published(me, node, &messages, &self.sessions, out))
+            Published::decode(body).map(|messages| self.pubsub.handle_published(node, &messages, &self.sessions, out))
         } else if method == FENCE.number {
             Fence::decode(body).map(|fence| self.router.add_fence(now, node, fence))
         } else if method == FENCE_OPEN.number {
@@ -372,7 +370,7 @@ impl Gateway {
     pub fn hear_range(&mut self, env: Env<'_>, told: Told) {
         match told {
             Told::Message(message) => {
-                self.pubsub.defer(message, &self.settings.limits().commands);
+                self.pubsub.defer(*message, &self.settings.limits().commands);
                 self.publish_deferred();
             }
             Told::Changed(mut touched) => {

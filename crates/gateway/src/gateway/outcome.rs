@@ -94,8 +94,12 @@ impl Gateway {
             let outdated = self.tracking.scripts_ended(id, self.router.origin(id), &batch.items, &outcomes);
             self.invalidate(outdated);
         }
-        for (item, outcome) in batch.items.iter().zip(outcomes) {
+        for (number, (item, outcome)) in (batch.first..).zip(batch.items.iter().zip(outcomes)) {
             self.finish_item(env, id, item, outcome, is_uncertain);
+            if let Some(session) = self.sessions.get_mut(id) {
+                session.last_answered = number;
+                self.pubsub.release(session, &mut self.out);
+            }
         }
         if is_uncertain { self.abort([id]) } else { self.resume(env, id) }
     }

@@ -15,8 +15,12 @@
 //! 2. A message is published after the sender's earlier commands on the same connection are done: its receivers see their effects.
 //! 3. Messages of one sender arrive in order (see `router/fences.rs`) and at most once. They are lost if the connection between two nodes breaks, or if a
 //!    node receives more than it can take; then the subscribers there are disconnected as soon as it is reached again. So are clients that do not
-//!    read, at [`UNREAD_BYTES_MAX`]. Messages that a leader sends are not logged: they are lost if it steps down before their entry is applied.
+//!    read, at [`UNREAD_BYTES_MAX`]. Messages that a leader sends are not logged: they are lost if it steps down before their entry is applied,
+//!    except those of PUBLISH in a MULTI (see `copies.rs`).
+//! 4. The messages that are sent with writes to one range leave its leader in the order of the log, and keep that order.
+//! 5. A subscriber gets the messages of its own command behind that command's reply, as in Redis. Later messages wait behind them.
 
+mod copies;
 mod peer;
 mod topic;
 
@@ -28,9 +32,10 @@ use dstore_kv::{Limits, Subscribed, Subscribers};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
 use dstore_rpc::Identity;
-use dstore_wire::SessionId;
-use dstore_wire::channels::{HEARD, Heard, Publication, Published, Wanted, Wants};
+use dstore_wire::channels::{Cause, HEARD, Heard, Publication, Published, Wanted, Wants};
+use dstore_wire::{Outgoing, SessionId};
 
+use self::copies::Copies;
 use self::peer::Peer;
 pub(crate) use self::topic::{Topic, TopicKind};
 use self::topic::{matching, patterns};
@@ -63,9 +68,23 @@ struct Subscriber {
     unread_bytes: usize,
     /// The turn of the last message.
     turn: u64,
+    /// Encoded messages that wait, in order. Each has the number of the session's item whose reply must be sent first, or 0.
+    held: VecDeque<(u64, Bytes)>,
+    held_bytes: usize,
 }
 
 impl Subscriber {
+    /// Sends a message behind the reply to the session's item with this number, and behind earlier messages.
+    fn send(&mut self, message: Bytes, item: u64, session: &Session, out: &mut Outbox) {
+        if self.held.is_empty() && item <= session.last_answered {
+            self.unread_bytes += message.len();
+            session.push(Reply::Encoded(message), out);
+        } else {
+            self.held_bytes += message.len();
+            self.held.push_back((item, message));
+        }
+    }
+
     /// The reply for one name of a command that subscribes or unsubscribes. Shard channels are counted separately.
     fn confirmation(&self, command: CommandId, name: Reply) -> Reply {
         let [channels, patterns, shards] = self.confirmed;
@@ -85,6 +104,8 @@ struct Unconfirmed {
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct PubSub {
+    /// This node and its start.
+    me: (u64, u64),
     subscribers: PerSession<Subscriber>,
     /// The same by topic, and whether each subscription is confirmed.
     topics: BTreeMap<Topic, BTreeMap<SessionId, bool>>,
@@ -101,7 +122,8 @@ pub(crate) struct PubSub {
     /// Steps of pattern matching in this turn.
     steps: u64,
     /// Messages of scripts and keyspace events that wait for the next turn, because this one has compared enough.
-    deferred: VecDeque<(Topic, Bytes)>,
+    deferred: VecDeque<(Topic, Bytes, Option<Cause>)>,
+    copies: Copies,
     /// Subscribers that have missed a message. They get no later one, and must be disconnected.
     dropped: BTreeSet<SessionId>,
     /// Subscribers whose pattern `*` is meant for a Sentinel. It is not in `topics`, so it brings them no message of a client.
@@ -109,6 +131,10 @@ pub(crate) struct PubSub {
 }
 
 impl PubSub {
+    pub(crate) fn new(me: Identity) -> PubSub {
+        PubSub { me: (me.node.0, me.incarnation.0), ..PubSub::default() }
+    }
+
     /// SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE. [`PubSub::confirm`] returns the replies.
     pub(crate) fn subscribe(
         &mut self,
@@ -222,38 +248,56 @@ impl PubSub {
     }
 
     /// Sends a message. Returns the number of receivers on all nodes.
-    pub(crate) fn publish(&mut self, channel: &Topic, payload: &Bytes, sessions: &Sessions, out: &mut Outbox) -> u64 {
+    pub(crate) fn publish(
+        &mut self,
+        channel: &Topic,
+        payload: &Bytes,
+        cause: Option<Cause>,
+        sessions: &Sessions,
+        out: &mut Outbox,
+    ) -> u64 {
         if channel.kind == TopicKind::Channel {
             let elsewhere = self.linked().flat_map(|peer| patterns(peer.topics())).map(|(topic, _)| topic);
             let all = patterns(&self.topics).map(|(topic, _)| topic).chain(elsewhere);
             self.steps += all.map(|topic| (topic.name.len() * channel.name.len()) as u64).sum::<u64>();
         }
-        let elsewhere: u64 = self.peers.values_mut().map(|peer| peer.publish(channel, payload)).sum();
+        let elsewhere: u64 = self.peers.values_mut().map(|peer| peer.publish(channel, payload, cause)).sum();
         self.needs_flush |= elsewhere > 0;
-        self.deliver(channel, payload, sessions, out) + elsewhere
+        self.deliver(channel, payload, cause, sessions, out) + elsewhere
     }
 
     /// Queues a message of a range, for [`PubSub::publish_deferred`].
-    pub(crate) fn defer(&mut self, message: dstore_kv::Message, limits: &Limits) {
+    pub(crate) fn defer(&mut self, Outgoing { message, cause }: Outgoing, limits: &Limits) {
         let command = if message.is_shard { CommandId::SPublish } else { CommandId::Publish };
         if self.deferred.len() >= DEFERRED_MAX {
             tracing::debug!("a message is dropped: comparing the patterns of subscribers takes too long");
         } else if let Ok(channel) = Topic::to_publish(command, &message.channel, &message.payload, limits) {
-            self.deferred.push_back((channel, message.payload));
+            self.deferred.push_back((channel, message.payload, cause));
         }
     }
 
     /// Publishes queued messages while this turn has time.
     pub(crate) fn publish_deferred(&mut self, sessions: &Sessions, out: &mut Outbox) {
         while !self.is_busy()
-            && let Some((channel, payload)) = self.deferred.pop_front()
+            && let Some((channel, payload, cause)) = self.deferred.pop_front()
         {
-            self.publish(&channel, &payload, sessions, out);
+            self.publish(&channel, &payload, cause, sessions, out);
         }
     }
 
     /// Sends a message to this node's subscribers.
-    fn deliver(&mut self, channel: &Topic, payload: &Bytes, sessions: &Sessions, out: &mut Outbox) -> u64 {
+    fn deliver(
+        &mut self,
+        channel: &Topic,
+        payload: &Bytes,
+        cause: Option<Cause>,
+        sessions: &Sessions,
+        out: &mut Outbox,
+    ) -> u64 {
+        if self.topics.is_empty() || cause.is_some_and(|cause| !self.copies.admit(&cause)) {
+            return 0;
+        }
+        let cause_here = cause.filter(|cause| (cause.node, cause.incarnation) == self.me);
         let mut delivered = 0;
         for (topic, clients) in matching(&self.topics, channel) {
             let mut encoded = [None, None];
@@ -264,19 +308,31 @@ impl PubSub {
                     subscriber.unread_bytes = 0;
                 }
                 // One message may be as large as a value. Clients with many patterns get it many times.
-                if subscriber.unread_bytes > 0 && subscriber.unread_bytes + payload.len() > UNREAD_BYTES_MAX {
+                let unread_bytes = subscriber.unread_bytes + subscriber.held_bytes;
+                if unread_bytes > 0 && unread_bytes + payload.len() > UNREAD_BYTES_MAX {
                     tracing::warn!("closed client {}: it does not read its messages", session.client.address.remote);
                     self.dropped.insert(id);
                     continue;
                 }
                 let bytes: &Bytes = encoded[usize::from(session.client.resp == ProtocolVersion::Resp3)]
                     .get_or_insert_with(|| topic.encode_message(&channel.name, payload, session.client.resp));
-                subscriber.unread_bytes += bytes.len();
+                let own_item = cause_here.filter(|cause| cause.connection == id.client()).map_or(0, |cause| cause.item);
+                subscriber.send(bytes.clone(), own_item, session, out);
                 delivered += 1;
-                session.push(Reply::Encoded(bytes.clone()), out);
             }
         }
         delivered
+    }
+
+    /// Sends a session the messages that have waited for its last reply.
+    #[inline]
+    pub(crate) fn release(&mut self, session: &Session, out: &mut Outbox) {
+        let Some(subscriber) = self.subscribers.get_mut(session.id()) else { return };
+        while let Some((_, message)) = subscriber.held.pop_front_if(|(item, _)| *item <= session.last_answered) {
+            subscriber.held_bytes -= message.len();
+            subscriber.unread_bytes += message.len();
+            session.push(Reply::Encoded(message), out);
+        }
     }
 
     /// The next subscriber to disconnect. So it learns that it has missed messages, and subscribes again.
@@ -322,6 +378,7 @@ impl PubSub {
 
     /// Resends subscriptions to nodes that have not acknowledged them, and stops waiting for messages that were lost.
     pub(crate) fn tick(&mut self, now: Time, out: &mut Outbox) {
+        self.copies.tick(now);
         let late = self.peers.iter_mut().filter_map(|(node, peer)| peer.check(now, self.version).then_some(*node));
         late.collect::<Vec<_>>().into_iter().for_each(|node| self.send_all_topics(now, node, out));
     }
@@ -346,15 +403,8 @@ impl PubSub {
     }
 
     /// Delivers another node's messages, and drops the subscribers of channels whose messages were lost.
-    pub(crate) fn handle_published(
-        &mut self,
-        me: Identity,
-        from: u64,
-        published: &Published,
-        sessions: &Sessions,
-        out: &mut Outbox,
-    ) {
-        for lost in published.lost.iter().filter(|_| published.lost_for == me.incarnation.0) {
+    pub(crate) fn handle_published(&mut self, from: u64, published: &Published, sessions: &Sessions, out: &mut Outbox) {
+        for lost in published.lost.iter().filter(|_| published.lost_for == self.me.1) {
             let clients: BTreeSet<SessionId> = self.subscribers_of(&Topic::of(lost)).map(|(_, id, _)| id).collect();
             if let count @ 1.. = clients.len() {
                 tracing::warn!("closed {count} subscribers: this node was cut off, and they have missed messages");
@@ -362,7 +412,7 @@ impl PubSub {
             self.dropped.extend(clients);
         }
         for message in &published.messages {
-            self.deliver(&Topic::of(message), &message.payload, sessions, out);
+            self.deliver(&Topic::of(message), &message.payload, message.cause, sessions, out);
         }
         let bytes = published.messages.iter().map(Publication::bytes).sum();
         out.send(from, HEARD.number, &Heard { bytes, ..Heard::default() });
@@ -489,7 +539,7 @@ impl PubSub {
     }
 
     pub(crate) fn memory_bytes(&self, id: SessionId) -> usize {
-        self.subscribers.get(id).map_or(0, |subscriber| subscriber.bytes)
+        self.subscribers.get(id).map_or(0, |subscriber| subscriber.bytes + subscriber.held_bytes)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_wire::channels::{HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants};
+use dstore_wire::channels::{Cause, HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants};
 
 use super::ACK_TIMEOUT;
 use super::topic::{Topic, TopicKind, matching};
@@ -118,13 +118,14 @@ impl Peer {
     }
 
     /// Queues a message if it has subscribers. Returns how many of them will receive it.
-    pub(super) fn publish(&mut self, channel: &Topic, payload: &Bytes) -> u64 {
+    pub(super) fn publish(&mut self, channel: &Topic, payload: &Bytes, cause: Option<Cause>) -> u64 {
         let receivers = self.receivers(channel);
         if receivers > 0 && !self.is_linked {
             self.lose(channel);
             return 0;
         }
-        self.pending.extend((receivers > 0).then(|| channel.publication(payload.clone())));
+        let cause = cause.filter(|cause| cause.node == self.node || cause.place > 0);
+        self.pending.extend((receivers > 0).then(|| channel.publication(payload.clone(), cause)));
         receivers
     }
 
@@ -132,7 +133,8 @@ impl Peer {
     pub(super) fn flush(&mut self, out: &mut Outbox) {
         let (to, mut messages, mut bytes) = (self.node, Vec::new(), 0);
         if self.flying_bytes == 0 && !self.lost.is_empty() {
-            let lost = std::mem::take(&mut self.lost).iter().map(|topic| topic.publication(Bytes::new())).collect();
+            let lost =
+                std::mem::take(&mut self.lost).iter().map(|topic| topic.publication(Bytes::new(), None)).collect();
             out.send(to, PUBLISHED.number, &Published { lost, lost_for: self.incarnation, ..Published::default() });
         }
         let mut pending = std::mem::take(&mut self.pending).into_iter().peekable();

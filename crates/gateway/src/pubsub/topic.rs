@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_kv::Limits;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, encode, glob_matches};
-use dstore_wire::channels::{Publication, Wanted};
+use dstore_wire::channels::{Cause, Publication, Wanted};
 
 use crate::reply::{OrError, fail};
 
@@ -70,8 +70,8 @@ impl Topic {
         Ok(())
     }
 
-    pub(super) fn publication(&self, payload: Bytes) -> Publication {
-        Publication { is_shard: self.kind == TopicKind::Shard, channel: self.name.clone(), payload }
+    pub(super) fn publication(&self, payload: Bytes, cause: Option<Cause>) -> Publication {
+        Publication { is_shard: self.kind == TopicKind::Shard, channel: self.name.clone(), payload, cause }
     }
 
     pub(super) fn wanted_by(&self, clients: u64) -> Wanted {

@@ -1,12 +1,13 @@
 //! Keeps the messages of one connection in order, although they take two paths.
 //!
 //! ```text
-//!  PUBLISH                          gateway ─────────────> the subscriber's node
-//!  a script, a keyspace event       gateway ──> leader ──> the subscriber's node
+//!  PUBLISH                                            gateway ─────────────> the subscriber's node
+//!  a script, a keyspace event, a MULTI that writes    gateway ──> leader ──> the subscriber's node
 //! ```
 //!
 //! Each path keeps its order. Before a connection changes the path, it waits at a *fence*: until the other nodes have acknowledged
 //! what was sent on the old one. A MULTI cannot wait in its middle, so the leader sends all its messages if it may send one.
+//! The leader also sends those of a MULTI that writes, since only it knows the order of the writes of all connections.
 //!
 //! With several ranges, each leader is a path of its own, and a transaction's messages leave from this node. A part that may send messages
 //! is held at a fence if another node has executed the last such part.
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use dstore_kv::Events;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec, Group};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group};
 use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence};
 use dstore_wire::{SessionId, Work, planted, publishes};
 
@@ -33,7 +34,8 @@ pub(super) struct MessagePaths {
     published: bool,
     read: bool,
     wrote: bool,
-    ran_script: bool,
+    /// A script, or a MULTI whose messages the leader sends.
+    published_by_leader: bool,
     /// The number of that fence, and how many nodes have not opened it.
     fence: u64,
     senders: usize,
@@ -47,7 +49,7 @@ impl MessagePaths {
     pub(super) fn note_work(&mut self, work: &Work) {
         if work.writes() {
             self.wrote = true;
-            self.ran_script |= work.runs_script();
+            self.published_by_leader |= has_own_messages(work);
         } else {
             self.read = true;
         }
@@ -76,7 +78,11 @@ impl Fences {
 
     fn may_publish(&self, part: &Part) -> bool {
         self.events.has_misses()
-            || part.batch.items.iter().any(|item| item.work.writes() && (self.has_events() || item.work.runs_script()))
+            || part
+                .batch
+                .items
+                .iter()
+                .any(|item| item.work.writes() && (self.has_events() || has_own_messages(&item.work)))
     }
 }
 
@@ -91,6 +97,16 @@ struct ClosedFence {
     until: Time,
 }
 
+/// Whether work that writes may send other messages than keyspace events.
+fn has_own_messages(work: &Work) -> bool {
+    work.commands().iter().any(|command| command.spec.group == Group::Scripting || publishes(command.spec))
+}
+
+/// Whether a command changes the subscriptions of its connection.
+fn changes_subscriptions(spec: &CommandSpec) -> bool {
+    spec.flags.has(CommandFlags::PUBSUB.with(CommandFlags::NOSCRIPT))
+}
+
 fn events(env: Env<'_>) -> Events {
     env.node.shared().events
 }
@@ -102,7 +118,13 @@ fn leader_may_publish(env: Env<'_>, spec: &CommandSpec) -> bool {
 
 /// Whether the leader sends the messages of a transaction.
 pub(crate) fn leader_publishes_for(env: Env<'_>, multi: &Multi) -> bool {
-    env.node.orders_messages() && multi.any(|spec| leader_may_publish(env, spec))
+    // The gateway changes subscriptions after the leader has answered. A PUBLISH behind such a change must see it.
+    let goes_with_writes = || {
+        multi.any(publishes)
+            && multi.any(|spec| spec.is_evaluated() && spec.writes())
+            && !multi.any(changes_subscriptions)
+    };
+    env.node.orders_messages() && (multi.any(|spec| leader_may_publish(env, spec)) || goes_with_writes())
 }
 
 impl Router {
@@ -172,7 +194,10 @@ impl Router {
         pubsub: &PubSub,
     ) -> Option<Vec<u64>> {
         let paths = &self.queues.get(session.id())?.paths;
-        if !(paths.published || publishes(spec) || spec.id == CommandId::Exec) || pubsub.is_unused() {
+        // A subscriber gets its own messages before it unsubscribes, and before the reply to a PING with which it waits for them.
+        let awaits_own =
+            (spec.id == CommandId::Ping || changes_subscriptions(spec)) && pubsub.is_subscriber(session.id());
+        if !(paths.published || publishes(spec) || spec.id == CommandId::Exec || awaits_own) || pubsub.is_unused() {
             return None;
         }
         let has_misses = events(env).has_misses();
@@ -195,7 +220,7 @@ impl Router {
                 _ => vec![self.last_sender(paths).unwrap_or(self.node)],
             };
             let had_events = (paths.wrote && events(env).is_any()) || (paths.read && has_misses);
-            (by_gateway && (paths.ran_script || had_events)).then(senders)
+            ((by_gateway || awaits_own) && (paths.published_by_leader || had_events)).then(senders)
         }
     }
 

@@ -238,6 +238,8 @@ pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) transaction: Transaction,
     pub(crate) login: Login,
+    /// The number of its last item that was answered, apart from those in lanes.
+    pub(crate) last_answered: u64,
     user: Arc<User>,
     /// Whether it may send commands: it has authenticated, or needs not.
     is_authenticated: bool,
@@ -267,6 +269,7 @@ impl Session {
             client,
             transaction: Transaction::default(),
             login: Login::default(),
+            last_answered: 0,
             user: user.clone(),
             is_authenticated: user.is_open(),
             phase: Phase::Open,

@@ -2,7 +2,7 @@
 
 use crate::driver::Driver;
 use crate::driver::cluster::Cluster;
-use dstore_node::USER_RANGE;
+use dstore_node::{SessionId, USER_RANGE};
 
 #[test]
 fn messages_go_to_those_who_listen_and_to_nobody_else() {
@@ -120,4 +120,126 @@ fn all_nodes_know_who_listens_also_those_that_come_later() {
     cluster.back(1);
     cluster.pass(300);
     assert_eq!(cluster.request(3, at_third, "PUBLISH c 3"), ":1", "whoever was connected there is gone");
+}
+
+#[test]
+fn own_messages_come_behind_the_reply_of_their_command_in_a_pipeline() {
+    let mut driver = Driver::new();
+    let [client, other] = [(); 2].map(|()| driver.connect());
+    for line in ["HELLO 3", "SUBSCRIBE c"] {
+        driver.settle(client, line);
+    }
+    let script = |n| format!("EVAL redis.call('publish','c',{n});return({n}) 0");
+    for (session, line) in [(client, script(1)), (client, "ECHO e".to_owned()), (client, script(2)), (other, script(3))]
+    {
+        driver.request(session, &line);
+    }
+    driver.end_turn();
+    driver.sync_all();
+    let message = |n| format!(">3 $7 message $1 c $1 {n}");
+    assert_eq!(driver.replies(client), format!(":1 | {} | $1 e | :2 | {} | {}", message(1), message(2), message(3)));
+}
+
+#[test]
+fn a_subscriber_that_waits_for_data_gets_its_messages() {
+    let mut driver = Driver::new();
+    let [client, other] = [(); 2].map(|()| driver.connect());
+    driver.settle(other, "XGROUP CREATE s g $ MKSTREAM");
+    driver.settle(other, "CONFIG SET notify-keyspace-events Et");
+    for line in ["HELLO 3", "PSUBSCRIBE *"] {
+        driver.settle(client, line);
+    }
+    // It creates its consumer, which is an event, and then waits.
+    assert!(driver.settle(client, "XREADGROUP GROUP g me BLOCK 0 STREAMS s >").contains("xgroup-createconsumer"));
+    driver.settle(other, "PUBLISH c x");
+    assert!(driver.replies(client).ends_with("$1 c $1 x"));
+}
+
+/// Three nodes, of which the first leads. A client at the third subscribes.
+fn cluster_with_listener() -> Cluster {
+    let mut cluster = Cluster::of_three();
+    (1..=3).for_each(|node| cluster.back(node));
+    let listener = cluster.connect(3);
+    cluster.request(3, listener, "SUBSCRIBE news");
+    cluster.request(3, listener, "SSUBSCRIBE news");
+    cluster
+}
+
+/// Sends a MULTI that writes and publishes a text.
+fn log_and_publish(cluster: &mut Cluster, (node, client): (u64, SessionId), command: &str, text: &str) {
+    for line in ["MULTI", &format!("RPUSH log {text}"), &format!("{command} news {text}")] {
+        cluster.request(node, client, line);
+    }
+    cluster.send(node, client, "EXEC");
+}
+
+fn heard(cluster: &mut Cluster) -> Vec<String> {
+    cluster.take_replies(3).iter().map(|message| message.rsplit(' ').next().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn a_message_from_a_slow_node_keeps_the_place_of_its_write() {
+    let cluster = &mut cluster_with_listener();
+    let [at_leader, at_follower] = [1, 2].map(|node| (node, cluster.connect(node)));
+    for command in ["PUBLISH", "SPUBLISH"] {
+        cluster.delay(2, 3);
+        for (client, text) in [(at_follower, "first"), (at_leader, "second")] {
+            log_and_publish(cluster, client, command, text);
+            cluster.pass(2);
+            assert!(cluster.take_replies(client.0).concat().ends_with(":1"));
+        }
+        cluster.end_delay();
+        cluster.pass(2);
+        assert_eq!(heard(cluster), ["first", "second"], "{command}");
+    }
+}
+
+#[test]
+fn the_message_of_a_multi_comes_once_when_its_leader_is_cut_off() {
+    // The leader is cut off before it knows of the commit, or after it has sent the message; which comes at once, or late.
+    for (has_sent, is_late) in [(false, false), (true, false), (true, true)] {
+        let cluster = &mut cluster_with_listener();
+        let client = (2, cluster.connect(2));
+        if is_late {
+            cluster.delay(1, 3);
+        } else if !has_sent {
+            cluster.machine(1).disk_stands_still = true;
+            cluster.delay(3, 1);
+        }
+        cluster.loses_answers = true;
+        log_and_publish(cluster, client, "PUBLISH", "once");
+        cluster.pass(2);
+        let mut all = heard(cluster);
+        assert_eq!(all.len(), usize::from(has_sent && !is_late));
+        (cluster.machine(1).away, cluster.loses_answers) = (true, false);
+        cluster.until("another node leads", |cluster| cluster.leader(USER_RANGE).is_some_and(|leader| leader != 1));
+        cluster.pass(10);
+        assert_eq!(cluster.take_replies(2), ["*2 :1 :1"]);
+        cluster.machine(1).disk_stands_still = false;
+        cluster.back(1);
+        if is_late || !has_sent {
+            cluster.end_delay();
+        }
+        cluster.pass(20);
+        all.extend(heard(cluster));
+        assert_eq!(all, ["once"], "sent: {has_sent}, late: {is_late}");
+    }
+}
+
+#[test]
+fn a_leader_that_steps_down_sends_the_messages_of_its_own_clients() {
+    let cluster = &mut cluster_with_listener();
+    let client = (1, cluster.connect(1));
+    cluster.machine(1).disk_stands_still = true;
+    cluster.delay(3, 1);
+    log_and_publish(cluster, client, "PUBLISH", "once");
+    cluster.pass(2);
+    cluster.machine(1).away = true;
+    cluster.until("another node leads", |cluster| cluster.leader(USER_RANGE).is_some_and(|leader| leader != 1));
+    cluster.machine(1).disk_stands_still = false;
+    cluster.back(1);
+    cluster.pass(20);
+    cluster.end_delay();
+    cluster.pass(20);
+    assert_eq!((cluster.take_replies(1), heard(cluster)), (vec!["*2 :1 :1".to_owned()], vec!["once".to_owned()]));
 }

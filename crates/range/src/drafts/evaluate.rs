@@ -179,6 +179,7 @@ impl Sources {
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
         let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
+        let messages = messages.into_iter().map(Into::into).collect();
         let mut draft = Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ..Draft::default() });
         if draft.feed.is_some() {
             return Ok(Drafted::Done(draft));

@@ -141,7 +141,7 @@ impl LongReads {
         };
         let mut task = scheduler.take(Reason::LongRead, token).expect("a long read is in the table").task;
         task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
-        scheduler.publish(events);
+        scheduler.publish_events(&task, 0, events);
         scheduler.finish(task, vec![done]);
         false
     }

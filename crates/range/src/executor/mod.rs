@@ -210,9 +210,10 @@ impl Executor {
         self.script_calls.take()
     }
 
-    /// The keyspace events of the batch's [reads](Executor::read).
-    pub(crate) fn take_read_events(&mut self) -> Vec<Message> {
-        std::mem::take(&mut self.read_events)
+    /// The keyspace events of the last [read](Executor::read), if it had any.
+    #[inline]
+    pub(crate) fn take_read_events(&mut self) -> Option<Vec<Message>> {
+        (!self.read_events.is_empty()).then(|| std::mem::take(&mut self.read_events))
     }
 
     /// Calls `run` for a piece of work with its meter, unless there is no room for it; and counts what it has used.

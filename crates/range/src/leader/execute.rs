@@ -149,6 +149,7 @@ impl Leader {
             match record.map_or(Remembered::No, |record| record.recall(first + at as u64)) {
                 Remembered::Done(done) => {
                     mark!(BatchRemembered);
+                    self.proposals.publish(now, task.request.copies(at, &done), replica);
                     run.done.push(done);
                 }
                 Remembered::Forgotten => {
@@ -170,6 +171,7 @@ impl Leader {
                         if !has_changed && has_flushed(&item.work, &done) {
                             scheduler.tell(Told::FlushedNothing);
                         }
+                        self.proposals.sign_messages(task, at);
                         run.is_unrecorded |= has_changed;
                         run.done.push(done);
                         if self.blocked.has_ready_keys() {
@@ -482,6 +484,7 @@ impl Leader {
             }
             Tried::Done(done, has_changed) => {
                 mark!(ClientServedInLine);
+                self.proposals.sign_messages(&task, 0);
                 if !planted!(replica, ServeAgain) {
                     self.blocked.take(token, scheduler);
                 }

@@ -476,7 +476,10 @@ impl Leader {
         task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
         match (has_nothing(&task.batch().items[0], &done), done) {
             (true, Done::Reply(nothing)) => self.block(now, task, nothing, replica, scheduler),
-            (_, done) => self.proposals.answer_one(now, task, (done, has_changed), replica, scheduler),
+            (_, done) => {
+                self.proposals.sign_messages(&task, 0);
+                self.proposals.answer_one(now, task, (done, has_changed), replica, scheduler);
+            }
         }
         Ok(())
     }

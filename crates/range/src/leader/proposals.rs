@@ -23,7 +23,7 @@ use dstore_kv::{Feeds, Message, Mode, Outcome, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, RangeId, Term, WriteOp};
 use dstore_transaction::{History, KeySet};
-use dstore_wire::{Done, Now, Origin, ReplyBudget, planted};
+use dstore_wire::{Done, Now, Origin, Outgoing, ReplyBudget, planted};
 
 use super::blocked::BlockedClients;
 use super::results::{Pending, PendingResults};
@@ -85,7 +85,9 @@ struct OpenEntry {
     /// A reply depends on this entry's time: log it even without operations.
     carries_time: bool,
     /// Messages to publish once the entry is applied.
-    messages: Vec<Message>,
+    messages: Vec<Outgoing>,
+    /// How many of them, at the end, are those of the last outcome and have no cause yet.
+    unsigned: usize,
 }
 
 impl OpenEntry {
@@ -307,8 +309,9 @@ impl Proposals {
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
         let open = self.add(effects.drain(..), versions, replica);
         open.carries_time |= outcome.needs_time;
+        open.unsigned = outcome.messages.len();
         if !outcome.messages.is_empty() {
-            open.messages.append(&mut outcome.messages);
+            open.messages.extend(outcome.messages.drain(..).map(Outgoing::from));
         }
         self.effects = effects;
         if has_new_feeds {
@@ -339,6 +342,25 @@ impl Proposals {
         Ok(has_changed)
     }
 
+    /// Names item `at` of a task as the cause of the last outcome's messages. Call it only if that outcome is the item's result:
+    /// a client gets its own messages behind the reply, and a blocking command may have none for a long time.
+    #[inline]
+    pub(super) fn sign_messages(&mut self, task: &Task, at: usize) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.unsigned > 0) {
+            let first = open.messages.len() - std::mem::take(&mut open.unsigned);
+            task.request.sign(at, &mut open.messages[first..]);
+        }
+    }
+
+    /// Adds messages that have their cause to the open entry.
+    pub(super) fn publish(&mut self, now: Now, messages: Vec<Outgoing>, replica: &Replica<impl Engine>) {
+        if !messages.is_empty() {
+            let open = self.open(now, replica);
+            open.messages.extend(messages);
+            open.unsigned = 0;
+        }
+    }
+
     /// Adds the effects and messages of a sweep to an empty open entry. False if they exceed its size.
     pub(super) fn append_swept(
         &mut self,
@@ -354,7 +376,7 @@ impl Proposals {
             let removed =
                 effects.iter().filter_map(|op| if let WriteOp::Delete { key } = op { Some(key) } else { None });
             self.to_signal.extend(removed.cloned());
-            self.add(effects.into_iter(), versions, replica).messages.extend(messages);
+            self.add(effects.into_iter(), versions, replica).messages.extend(messages.into_iter().map(Outgoing::from));
         }
         Ok(fits)
     }

@@ -2,9 +2,8 @@
 
 use std::collections::VecDeque;
 
-use dstore_kv::Message;
 use dstore_storage::{Engine, LogIndex, Position};
-use dstore_wire::{Done, Refused, planted};
+use dstore_wire::{Done, Outgoing, Refused, planted};
 
 use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task};
@@ -33,8 +32,8 @@ struct Sealed {
     position: Position,
     /// How many results wait for it.
     results: usize,
-    /// To publish once it is applied. They are not logged: another leader does not know them.
-    messages: Vec<Message>,
+    /// To publish once it is applied. They are not logged: another leader can only [copy](dstore_wire::Request::copies) some.
+    messages: Vec<Outgoing>,
 }
 
 impl PendingResults {
@@ -46,7 +45,7 @@ impl PendingResults {
     }
 
     /// The open entry got its position.
-    pub(super) fn seal(&mut self, position: Position, messages: Vec<Message>) {
+    pub(super) fn seal(&mut self, position: Position, messages: Vec<Outgoing>) {
         self.sealed.push_back(Sealed { position, results: std::mem::take(&mut self.open), messages });
     }
 
@@ -115,6 +114,9 @@ impl Unresolved {
                 Some(true) if last.index > applied => self.0.push((last, result)),
                 Some(true) if !planted!(replica, RetryCommitted) => {
                     mark!(ResolvedCommitted);
+                    for (at, done) in result.done.iter().enumerate() {
+                        scheduler.publish(result.task.request.copies(at, done));
+                    }
                     scheduler.finish(result.task, result.done);
                 }
                 None => {

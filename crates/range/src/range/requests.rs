@@ -143,7 +143,7 @@ impl<E: Engine> Range<E> {
         }
         let Range { replica, leader, executor, scheduler, .. } = self;
         executor.begin_batch(task.batch(), replica);
-        let (mut done, mut bytes) = (Vec::with_capacity(task.batch().items.len()), 0);
+        let (mut done, mut events, mut bytes) = (Vec::with_capacity(task.batch().items.len()), Vec::new(), 0);
         for Item { work, .. } in &task.batch().items {
             let watches_ahead = planted!(replica, WatchAhead) && matches!(work, Work::Watch { .. });
             let tried = match leader {
@@ -153,7 +153,10 @@ impl<E: Engine> Range<E> {
                 _ => executor.read(now, work, task.io(), leader.as_deref().map(Leader::absent), replica),
             };
             match tried? {
-                Tried::Done(result, _) => done.push(result),
+                Tried::Done(result, _) => {
+                    events.extend(executor.take_read_events().map(|events| (done.len(), events)));
+                    done.push(result);
+                }
                 Tried::NotInMemory => {
                     mark!(ColdRead);
                     prefetch::park(now, task, Resume::Read, replica, executor, scheduler);
@@ -185,7 +188,7 @@ impl<E: Engine> Range<E> {
             }
         }
         task.script_calls = executor.take_script_calls();
-        scheduler.publish(executor.take_read_events());
+        events.into_iter().for_each(|(at, events)| scheduler.publish_events(&task, at, events));
         scheduler.finish(task, done);
         Ok(())
     }
@@ -325,7 +328,7 @@ impl<E: Engine> Range<E> {
             self.resume(now, waiter, Reason::Disk)?;
         } else if self.executor.pool().replies.admits(|| done.bytes()) {
             mark!(ColdReadAnswered);
-            self.scheduler.publish(events);
+            self.scheduler.publish_events(&waiter.task, 0, events);
             self.scheduler.finish(waiter.task, vec![done]);
         } else {
             self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler);

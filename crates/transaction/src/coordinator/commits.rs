@@ -12,9 +12,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::Message;
 use dstore_raft::Time;
-use dstore_wire::{Told, planted};
+use dstore_wire::{Outgoing, Told, planted};
 use prost::Message as _;
 
 use super::post::{Output, Post};
@@ -45,7 +44,7 @@ struct Commit {
     /// Nodes read users and settings without looking at locks, so the client waits until these are written.
     changes_library: bool,
     locks: Vec<Locks>,
-    messages: Vec<Message>,
+    messages: Vec<Outgoing>,
 }
 
 impl Commit {
@@ -196,7 +195,7 @@ impl Commits {
         if commit.phase == Phase::Voting {
             mark!(TransactionCommitted);
             commit.enter(now, id, Phase::Finishing { commits: true }, post);
-            post.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message))));
+            post.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
             return (!commit.changes_library).then_some((commit.connection, Ok(())));
         }
         commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));

@@ -353,6 +353,10 @@ impl Transaction {
             part.basis.is_pipeline |= is_group(self.connection());
         }
         let waits = self.goes_on_waiting(&draft, context);
+        if !waits {
+            // The commands of a pipeline have run as one, so their messages belong to the last.
+            self.request.sign(self.request.batch.items.len() - 1, &mut draft.messages);
+        }
         if draft.writes() && !(waits && self.blocking.has_found_nothing) {
             let client = (self.connection(), context.election_timeout);
             self.phase =
@@ -657,7 +661,8 @@ impl Transaction {
             draft.done = vec![Done::Reply(Reply::NullArray)];
         }
         let calls = draft.script_calls.map(|calls| Told::ScriptCalls(self.request.reply_to, calls));
-        context.post.outputs.extend(draft.messages.into_iter().map(Told::Message).chain(calls).map(Output::Tell));
+        let messages = draft.messages.into_iter().map(|message| Told::Message(message.into()));
+        context.post.outputs.extend(messages.chain(calls).map(Output::Tell));
         if draft.flushes_nothing {
             context.post.outputs.push_back(Output::Tell(Told::FlushedNothing));
         }

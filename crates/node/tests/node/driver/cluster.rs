@@ -73,6 +73,8 @@ pub(crate) struct Cluster {
     /// Chooses messages by sender, receiver, method and body. They go to `withheld` instead.
     pub(crate) withholds: fn(u64, u64, u32, &[u8]) -> bool,
     pub(crate) withheld: Vec<Bytes>,
+    /// No call gets its answer.
+    pub(crate) loses_answers: bool,
     /// Hears what nodes say to each other.
     pub(crate) babble: Babble,
     /// Those of the nodes that start from now on.
@@ -109,6 +111,7 @@ impl Cluster {
             delayed: Vec::new(),
             withholds: |_, _, _, _| false,
             withheld: Vec::new(),
+            loses_answers: false,
             babble: Babble::new(1),
             limits,
             cuts: cuts
@@ -349,6 +352,7 @@ impl Cluster {
                 }
             }
             Output::Call { to, token, method, body, .. } => self.call(id, to.0, token, method, body),
+            Output::Answer { .. } if self.loses_answers => {}
             Output::Answer { request, result } => self.answered(request.get(), result),
             Output::SendSnapshot { to, transfer, body, mut export } => {
                 let there = self.now_at(to.0);
