@@ -32,6 +32,7 @@ mod rights;
 mod rotation;
 mod safeguards;
 mod scans;
+mod rollback;
 mod script_results;
 mod secrets;
 mod space;

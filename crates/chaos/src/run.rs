@@ -15,7 +15,7 @@ use dstore_testkit::small_disk::SmallDisk;
 use crate::crew::Crew;
 use crate::judge::Verdict;
 use crate::judge::finally::Expected;
-use crate::nemesis::plan::{Means, Plan, Step, add_churn, draw};
+use crate::nemesis::plan::{Means, Plan, Step, add_churn, add_rollbacks, draw};
 use crate::nemesis::processes::PowerCut;
 use crate::nemesis::{Nemesis, Who};
 use crate::report::Report;
@@ -138,6 +138,9 @@ fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool
     let network = network(options.nodes, options.loopback);
     let means = Means { has_network: network.is_some(), has_mounts: !options.loopback && may_mount(directory) };
     let Plan { mut setting, mut steps } = draw(options.seed, options.length, options.nodes, means);
+    if options.other.is_none() {
+        add_rollbacks(options.seed, options.length, &setting, &mut steps);
+    }
     if options.lie {
         steps = lies(options.length, options.nodes, options.seed);
     } else if options.churn && options.other.is_none() {
@@ -178,7 +181,8 @@ fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool
         None => verdict.blame(format!("no node or no client served within {LIVELY_WITHIN:?} after the last fault")),
     }
     world.end();
-    nemesis.counts.extend(world.changes_of_ranges().into_iter().filter(|(_, count)| *count > 0));
+    let changes = world.changes_of_ranges().into_iter().chain([("disk rolled back", world.rollbacks())]);
+    nemesis.counts.extend(changes.filter(|(_, count)| *count > 0));
     if let Some(other) = &options.other {
         let [ours, others] = world.starts();
         tell(&format!("{ours} starts of this build, {others} of {}", other.display()));

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_net::{LoopError, Mailbox, Target};
 use dstore_node::{
-    Attempt, BackupDone, BackupRead, LogIn, NodeError, Now, Output, ReadDone, Reading, Space, WriteBack,
+    Attempt, BackupDone, BackupRead, LogIn, NodeError, Now, Output, ReadDone, Reading, Space, Witnessed, WriteBack,
 };
 use dstore_rpc::service::{Incoming, Origin, Outcome};
 use dstore_storage::snapshot::{Checksum, SpanSum};
@@ -44,6 +44,9 @@ pub trait Platform: Sized + 'static {
     ///
     /// No thread could be started.
     fn start(&mut self, job: Job<Self::Engine>, mailbox: &Mailbox<Mail>) -> std::io::Result<()>;
+
+    /// Carries out [`Output::Witnessed`], without blocking. A failure of the disk is posted to `mailbox`.
+    fn store_witnessed(&mut self, witnessed: Witnessed, mailbox: Mailbox<Mail>);
 
     /// Parses a peer's address, as nodes exchange them.
     ///

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use dstore_net::LoopError;
-use dstore_node::NodeError;
+use dstore_node::{NodeError, RolledBack};
 use dstore_rpc::ClusterId;
 use dstore_storage::LogError;
 
@@ -122,6 +122,13 @@ pub enum Fatal {
         /// The node's id.
         node: String,
     },
+    /// The node runs on an older copy of its disk.
+    #[error(
+        "this data directory went back in time: {} has seen this node write more than the directory holds. It is a restored \
+         snapshot or a copy, so this node must neither vote nor serve",
+        .0.witness
+    )]
+    RolledBack(Box<RolledBack>),
     /// The node was removed from its cluster.
     #[error(
         "this node was removed from cluster {cluster} and does not serve any more; to join again it needs a new data directory"

@@ -22,6 +22,7 @@
 //! | `cluster::placement`, `cluster::member_changes` | whom a range adds, promotes or removes |
 //! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
+//! | `cluster::rollback` | how far each peer's log was seen; whether a disk went back in time |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
 //! | `backups`, `backup_pieces`, `answers` | frozen data and large answers, until they are fetched |
 //! | `operator_calls` | operators' requests about ranges and nodes, while another node answers them |
@@ -62,6 +63,7 @@ pub use backup_pieces::{BackupDone, BackupRead};
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
 pub use cluster::plans::MERGE_DECLINED;
+pub use cluster::rollback::{History, RolledBack, Witnessed, has_passed, next_incarnation, start_count};
 pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
@@ -82,6 +84,7 @@ pub use dstore_wire::overview::{
 };
 pub use dstore_wire::placement::{Assignment, LABELS_MAX, Move, Policy, PolicyChange, Reason, is_label};
 pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
+pub use dstore_wire::rollback::DiskPoint;
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};

@@ -24,6 +24,7 @@ dstore_raft::list_marks! {
     LeadsUninformed => "a node leads a range and does not have the system range",
     MovedNodeHeard => "a node says that it is somewhere else",
     ToldOfOwnRemoval => "a node hears that all ranges have let it go",
+    RollbackRefuted => "a node finds that a peer's disk went back in time",
     StrangerNotHeard => "a message from a non-member is ignored",
     MemberProven => "a member that was not known shows that it is one",
     ReplicaDropped => "a node drops a replica whose keys are on other nodes",

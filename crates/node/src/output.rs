@@ -7,12 +7,13 @@ use bytes::Bytes;
 use dstore_cache::WriteBack;
 use dstore_range::Reading;
 use dstore_resp::{ProtocolVersion, Reply};
-use dstore_rpc::{NodeId, PublicKey, RequestId, Secret, Status};
+use dstore_rpc::{Incarnation, NodeId, PublicKey, RequestId, Secret, Status};
 use dstore_storage::snapshot::{Checksum, Export, Install};
 use dstore_storage::{LogOp, RangeId};
 use dstore_wire::SessionId;
 
 use crate::backup_pieces::BackupRead;
+use crate::cluster::rollback::{RolledBack, Witnessed};
 
 /// An action for the driver. Outputs are carried out in order.
 #[derive(Debug)]
@@ -137,6 +138,17 @@ pub enum Output {
     Invitations(Vec<Secret>),
     /// This node was removed from its cluster. Record that durably and stop: the node must not start again on this data.
     Removed,
+    /// Store this for [`History::witnessed`](crate::History::witnessed), off the loop. It replaces the previous table, and needs no sync.
+    Witnessed(Witnessed),
+    /// This start of a peer runs on a disk that went back in time. It must not keep the original from connecting.
+    Refuted {
+        /// The peer's id.
+        node: NodeId,
+        /// The start.
+        incarnation: Incarnation,
+    },
+    /// This node's disk went back in time. Stop at once, and record that durably: the node must not start again on this data.
+    RolledBack(Box<RolledBack>),
 }
 
 // Each reply is moved as an output several times. Box what is large and rare.
@@ -151,24 +163,27 @@ pub(crate) enum Caller {
     Membership(u64),
     Operator(u64),
     Backup(u64),
+    Rollback(u64),
 }
 
 impl Caller {
     pub(crate) fn token(self) -> u64 {
         match self {
-            Caller::Gateway(call) => call * 4,
-            Caller::Membership(call) => call * 4 + 1,
-            Caller::Operator(call) => call * 4 + 2,
-            Caller::Backup(call) => call * 4 + 3,
+            Caller::Gateway(call) => call * 5,
+            Caller::Membership(call) => call * 5 + 1,
+            Caller::Operator(call) => call * 5 + 2,
+            Caller::Backup(call) => call * 5 + 3,
+            Caller::Rollback(call) => call * 5 + 4,
         }
     }
 
     pub(crate) fn of(token: u64) -> Caller {
-        match token % 4 {
-            0 => Caller::Gateway(token / 4),
-            1 => Caller::Membership(token / 4),
-            2 => Caller::Operator(token / 4),
-            _ => Caller::Backup(token / 4),
+        match token % 5 {
+            0 => Caller::Gateway(token / 5),
+            1 => Caller::Membership(token / 5),
+            2 => Caller::Operator(token / 5),
+            3 => Caller::Backup(token / 5),
+            _ => Caller::Rollback(token / 5),
         }
     }
 }

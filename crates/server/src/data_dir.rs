@@ -3,7 +3,10 @@
 //! ```text
 //! DIR/IDENTITY      which node of which cluster this is; see crate::identity
 //! DIR/KEY           the node's private key, in hexadecimal digits
-//! DIR/INCARNATION   how many processes have used the directory, in decimal
+//! DIR/INCARNATION   the number of the last process that used the directory, in decimal; see next_incarnation
+//! DIR/STARTS        the latest starts; see crate::history
+//! DIR/WITNESSED     how far the logs of its peers were seen
+//! DIR/OUTDATED      only if the directory went back in time, until its node has joined again
 //! DIR/SECRET        the cluster's secret, if the node was invited and no other file was named for it
 //! DIR/ZONE          in a pod: its zone at the last start
 //! DIR/LOCK          locked while a process uses the directory
@@ -21,10 +24,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use dstore_node::next_incarnation;
 use dstore_rpc::{Incarnation, KeyPair, NodeId};
 
 use crate::identity::{FORMAT, Identity, IdentityError, Membership};
-use crate::random;
+use crate::{clock, random};
 
 const IDENTITY: &str = "IDENTITY";
 const INCARNATION: &str = "INCARNATION";
@@ -158,7 +162,8 @@ impl DataDir {
         // Another process may have initialized the directory before we locked it. Only now its content is stable.
         let identity = read_identity(path)?;
         let was_open = close_to_others(path)?;
-        let incarnation = Incarnation(read_incarnation(path, identity.is_some())?.0 + 1);
+        let previous = read_incarnation(path, identity.is_some())?;
+        let incarnation = next_incarnation(previous, clock::now().wall_us, clock::random_u64());
         write_beside(path, INCARNATION, format!("{}\n", incarnation.0)).map_err(at(&path.join(INCARNATION)))?;
         let key = read_key(path)?;
         let dir = DataDir { path: path.to_path_buf(), identity, incarnation, key, was_open, _lock: lock };
@@ -204,6 +209,25 @@ impl DataDir {
         self.make_rooms()
     }
 
+    /// Durably moves the log and the data into the directory `name`, before they are opened. Returns its path.
+    ///
+    /// # Errors
+    ///
+    /// They cannot be moved.
+    pub fn set_data_aside(&mut self, name: &str) -> Result<PathBuf, DataDirError> {
+        let aside = self.path.join(name);
+        let io = |error| DataDirError::Io { path: aside.clone(), error };
+        fs::create_dir_all(&aside).map_err(io)?;
+        for room in ["log", "data"] {
+            // An interrupted start may have moved it already. This one is then new and empty.
+            if !aside.join(room).exists() {
+                fs::rename(self.path.join(room), aside.join(room)).map_err(io)?;
+            }
+        }
+        sync_dir(&aside).map_err(io)?;
+        self.make_rooms().map(|()| aside)
+    }
+
     fn make_rooms(&self) -> Result<(), DataDirError> {
         for room in [self.log_dir(), self.engine_dir()] {
             fs::create_dir_all(&room).map_err(|error| DataDirError::Io { path: room, error })?;
@@ -242,7 +266,7 @@ impl DataDir {
         self.identity.as_ref()
     }
 
-    /// The number of this use; the first is 1.
+    /// The number of this use.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
@@ -310,7 +334,7 @@ impl Look {
         read_identity(&self.path)
     }
 
-    /// How many processes have used it.
+    /// The number of its last use.
     ///
     /// # Errors
     ///
@@ -382,7 +406,7 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>, DataDirError> {
     }
 }
 
-/// How many processes have used the directory. This is written before the identity, so only a new directory may lack
+/// The number of the directory's last use. This is written before the identity, so only a new directory may lack
 /// it: a node that restarted its count would be mistaken for an earlier start of itself.
 fn read_incarnation(dir: &Path, has_identity: bool) -> Result<Incarnation, DataDirError> {
     let path = dir.join(INCARNATION);
@@ -449,6 +473,10 @@ mod tests {
     use super::*;
     use crate::identity::Membership;
 
+    fn starts(dir: &DataDir) -> u64 {
+        dstore_node::start_count(dir.incarnation().0)
+    }
+
     fn new(node: u64) -> Identity {
         Identity { node: NodeId(node), membership: Membership::New }
     }
@@ -458,12 +486,12 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join("a/b");
         let mut first = DataDir::open(&path).unwrap();
-        assert_eq!((first.identity(), first.incarnation()), (None, Incarnation(1)));
+        assert_eq!((first.identity(), starts(&first)), (None, 1));
         first.set_identity(new(7)).unwrap();
         drop(first);
         for uses in 2..5 {
             let again = DataDir::open(&path).unwrap();
-            assert_eq!((again.identity(), again.incarnation()), (Some(&new(7)), Incarnation(uses)));
+            assert_eq!((again.identity(), starts(&again)), (Some(&new(7)), uses));
         }
     }
 
@@ -521,7 +549,7 @@ mod tests {
         let held = DataDir::open(scratch.path()).unwrap();
         assert!(matches!(DataDir::open(scratch.path()), Err(DataDirError::Locked { .. })));
         drop(held);
-        assert_eq!(DataDir::open(scratch.path()).unwrap().incarnation(), Incarnation(2), "a refusal is no use");
+        assert_eq!(starts(&DataDir::open(scratch.path()).unwrap()), 2, "a refusal is no use");
     }
 
     #[test]
@@ -539,7 +567,7 @@ mod tests {
         fs::write(scratch.path().join("INCARNATION.new"), "").unwrap();
         fs::write(scratch.path().join(INCARNATION), "3\n").unwrap();
         fs::write(scratch.path().join(LOCK), "").unwrap();
-        assert_eq!(DataDir::open(scratch.path()).unwrap().incarnation(), Incarnation(4));
+        assert_eq!(starts(&DataDir::open(scratch.path()).unwrap()), 4);
     }
 
     #[test]

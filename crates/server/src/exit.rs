@@ -4,12 +4,13 @@ use dstore_driver::Fatal;
 
 use crate::console::printable;
 use crate::data_dir::DataDirError;
+use crate::founding::CannotRejoin;
 
 /// Exit code of a node that could not start or was configured wrongly.
 pub const EXIT_REFUSED: u8 = 1;
 /// Exit code of a node that stopped because its disk or data failed: see the last line on stderr.
 pub const EXIT_FATAL: u8 = 3;
-/// Exit code of a node that was removed from its cluster, or runs on a copy of another's data directory.
+/// Exit code of a node that was removed from its cluster, or runs on a copy of a data directory and cannot replace itself.
 pub const EXIT_REMOVED: u8 = 4;
 
 /// Ends the process at once. A normal exit would run the destructors of RocksDB's static data while threads may still
@@ -40,11 +41,14 @@ pub fn exit_code(cause: &(dyn std::error::Error + 'static)) -> Option<u8> {
     use dstore_storage::{EngineError, LogError};
     if let Some(fatal) = cause.downcast_ref::<Fatal>() {
         return Some(match fatal {
-            Fatal::Removed { .. } | Fatal::Duplicate { .. } => EXIT_REMOVED,
+            Fatal::Removed { .. } | Fatal::Duplicate { .. } | Fatal::RolledBack(_) => EXIT_REMOVED,
             // The node never served, as after any other refusal to start.
             Fatal::Foreign { .. } => EXIT_REFUSED,
             _ => EXIT_FATAL,
         });
+    }
+    if cause.is::<CannotRejoin>() {
+        return Some(EXIT_REMOVED);
     }
     let log = matches!(
         cause.downcast_ref(),

@@ -2,12 +2,13 @@
 
 use dstore_driver::{Job, Mail, Platform};
 use dstore_net::{Mailbox, Target};
-use dstore_node::Now;
+use dstore_node::{Now, Witnessed};
 use dstore_rpc::service::{Incoming, Origin, Outcome};
 
 use crate::clock;
 use crate::config::PeerAddress;
 use crate::founding::Founders;
+use crate::history::WitnessFile;
 use crate::workers::{SharedEngine, Workers};
 
 /// See the [module](self).
@@ -16,6 +17,8 @@ pub struct Machine {
     pub founders: Founders,
     /// The threads that block on the disk.
     pub workers: Workers,
+    /// Stores what the node has seen of its peers' disks.
+    pub witness_file: WitnessFile,
 }
 
 impl Platform for Machine {
@@ -27,6 +30,10 @@ impl Platform for Machine {
 
     fn start(&mut self, job: Job<SharedEngine>, mailbox: &Mailbox<Mail>) -> std::io::Result<()> {
         self.workers.start(job, mailbox)
+    }
+
+    fn store_witnessed(&mut self, witnessed: Witnessed, mailbox: Mailbox<Mail>) {
+        self.witness_file.store(witnessed, mailbox);
     }
 
     fn target(&self, address: &str) -> Result<Target, String> {

@@ -25,6 +25,7 @@ mod doctor;
 mod exit;
 mod export;
 mod founding;
+mod history;
 mod host;
 mod huge_pages;
 mod identity;

@@ -1,7 +1,9 @@
 //! Assembles, runs and stops a node.
 
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +15,7 @@ use dstore_driver::{
 };
 use dstore_net::sys::os::OsPoller;
 use dstore_net::{Address, EventLoop, Mailbox};
-use dstore_node::{Node, NodeLimits, NodeParts, ServerInfo};
+use dstore_node::{Node, NodeLimits, NodeParts, ServerInfo, start_count};
 use dstore_rpc::driver::Rpc;
 use dstore_storage::{Log, SegmentLog, SegmentOptions};
 use dstore_storage_rocksdb::{Checked, RocksOptions};
@@ -24,11 +26,12 @@ use crate::admin::{self, News, Question, WATCHERS_MAX};
 use crate::audit;
 use crate::clock::{self, random_u64};
 use crate::config::{AuthClients, ByteSize, Config, Reads, TlsFiles};
-use crate::console::{detach_lines, say};
+use crate::console::{detach_lines, flush_lines, say};
 use crate::data_dir::DataDir;
 use crate::descriptors;
 use crate::exit::{EXIT_FATAL, complain, end, exit_code};
 use crate::founding::{self, Founded};
+use crate::history::{self, WitnessFile};
 use crate::host::Process;
 use crate::huge_pages::HugePages;
 use crate::identity::node_text;
@@ -81,7 +84,11 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let (rpc, admission) = open_rpc(config, &founded, &*log)?;
 
     let driver = Driver::new(Parts {
-        platform: Machine { founders: founded.tells.clone(), workers: Workers::new(config.memory_bytes_max) },
+        platform: Machine {
+            founders: founded.tells.clone(),
+            workers: Workers::new(config.memory_bytes_max),
+            witness_file: WitnessFile::open(&dir, founded.identity)?,
+        },
         node,
         log: log.clone(),
         rpc,
@@ -121,7 +128,22 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
 
     let (fatal, machine) = event_loop.run().map_err(Fatal::Loop)?.into_end();
     drop(watcher);
+    if let Some(Fatal::RolledBack(finding)) = &fatal {
+        founding::note_rollback(&dir, founded.identity, finding)?;
+        return Err(start_again());
+    }
     stop(fatal, machine, &engine, &mut dir)
+}
+
+/// Replaces this process by a new run of the same command, which releases all files and ports. Returns only if that fails.
+fn start_again() -> anyhow::Error {
+    audit::flush();
+    flush_lines();
+    let mut arguments = std::env::args_os();
+    let run = |program| Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    let error = std::env::current_exe().map_or_else(|error| error, run);
+    anyhow::Error::new(error)
+        .context("this data directory went back in time. Start the node again: it joins as a new member")
 }
 
 /// Ends the threads of a node whose loop has ended.
@@ -296,7 +318,7 @@ fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) ->
         tracing::warn!("memory_bytes_max is too high for this machine or container; {advice}");
     }
     // At the first start there was no data to protect yet.
-    if let Some(mode) = dir.was_open().filter(|_| dir.incarnation().0 > 1) {
+    if let Some(mode) = dir.was_open().filter(|_| start_count(dir.incarnation().0) > 1) {
         tracing::warn!("other users could read {} (mode {mode:04o}) until now: its mode is 0700", dir.path().display());
     }
     Ok(Opened { engine, log, replay, node })
@@ -314,6 +336,7 @@ fn open_node(
     let parts = NodeParts {
         engine,
         identity: founded.identity,
+        history: history::begin_start(dir, founded.identity, &*log)?,
         key: founded.key.public(),
         founders: founded.founders.clone(),
         cuts: Vec::new(),

@@ -79,6 +79,7 @@ impl Bug {
             Bug::Core(CoreBug::ThreadReadsAfterLease) => &[Kind::Pause],
             Bug::Core(CoreBug::ThreadKeepsLease) => &[Kind::HandOver],
             Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
+            Bug::Core(CoreBug::TrustOldDisk | CoreBug::CountStarts) => &[Kind::RollBack],
             Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],
             Bug::Core(CoreBug::IgnoreFailedSync) => &[Kind::Broken, Kind::Blackout],
             Bug::Core(CoreBug::ReadByOldClock | CoreBug::KeepLeaseAfterPause | CoreBug::LeaseWithStoppedClocks) => {

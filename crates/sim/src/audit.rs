@@ -18,7 +18,7 @@ use dstore_node::{Phase, Shape};
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, Head, chunk, key, local};
 
-use crate::machine::Replica;
+use crate::replica::Replica;
 
 /// The decoded records.
 #[derive(Default)]

@@ -38,6 +38,7 @@ pub mod planted;
 pub mod platform;
 pub mod process;
 pub mod random;
+pub mod replica;
 pub mod run;
 pub mod shapes;
 pub mod shrink;

@@ -8,7 +8,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use dstore_driver::{Fatal, Parts, PeerAdmission, SnapshotLimits};
 use dstore_node::{Administer, Applied, Join, Member, Node, NodeLimits, NodeParts, ServerInfo, Shape, Space};
-use dstore_node::{ranges_in, spans_of, stored_shape};
+use dstore_node::{History, next_incarnation, ranges_in, spans_of, stored_shape};
 use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
@@ -23,6 +23,7 @@ use crate::peers::{Peers, node_of};
 use crate::platform::SimPlatform;
 use crate::process::{Comfort, Core, Input, NoHost, Process, Surroundings};
 use crate::random::Random;
+use crate::replica::Replica;
 use crate::time::{Clock, Moment};
 
 /// The keys of a range. None for the system range, and in a cluster without cuts.
@@ -189,7 +190,10 @@ pub struct Machine {
     trusting: bool,
     /// Whether its engine ignores checksums: another planted bug.
     trusts_data: bool,
-    incarnation: u64,
+    /// The incarnation of its last start, as its disk has it.
+    pub(crate) incarnation: u64,
+    /// Its starts, and what it had seen of its peers when its process was last killed. A power loss drops what was seen since.
+    pub(crate) history: History,
     random: Random,
 }
 
@@ -232,6 +236,7 @@ impl Machine {
             trusting: false,
             trusts_data: false,
             incarnation: 0,
+            history: History::default(),
             random,
         }
     }
@@ -247,7 +252,12 @@ impl Machine {
     ///
     /// The core refuses the data.
     pub fn start(&mut self, settings: &ClusterSettings, around: &mut Surroundings<'_>) -> Result<(), Fatal> {
-        self.incarnation += 1;
+        let previous = Incarnation(self.incarnation);
+        self.incarnation = next_incarnation(previous, around.now().wall_us, around.moment).0;
+        #[cfg(feature = "planted")]
+        if settings.planted == Some(crate::planted::Bug::Core(dstore_node::Planted::CountStarts)) {
+            self.incarnation = previous.0 + 1;
+        }
         // With two versions the cluster is in the middle of an upgrade or a downgrade.
         self.newer = settings.versions == 2 && self.random.one_in(2);
         #[cfg(feature = "planted")]
@@ -406,7 +416,9 @@ impl Machine {
         let founder =
             |machine| Member { node: node_of(machine), peer_address: format!("n{}:1", machine + 1), moved: false };
         let founders = if self.id < settings.founders { settings.founders } else { 0 };
+        self.history.add_start(Incarnation(self.incarnation), &*self.log);
         let parts = NodeParts {
+            history: self.history.clone(),
             engine: self.engine.clone(),
             log: self.log.clone(),
             identity: self.identity(),
@@ -498,7 +510,7 @@ impl Machine {
     pub fn lose_disk(&mut self) {
         self.crash();
         (self.engine, self.log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
-        self.membership = Membership::Lost;
+        (self.membership, self.history) = (Membership::Lost, History::default());
     }
 
     /// Makes all later disk writes fail until the process has ended.
@@ -619,38 +631,6 @@ impl Machine {
     pub fn applied(&self, range: RangeId) -> Option<Applied> {
         let stored = self.data().get(&Applied::key(range)).expect("memory does not fail")?;
         Applied::decode(Some(&stored)).ok()
-    }
-}
-
-/// The data of a range on one node.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Replica {
-    /// The applied state.
-    pub applied: Option<Applied>,
-    /// Its shape, if the key space is cut.
-    pub shape: Option<Shape>,
-    /// The records, in order.
-    pub records: Vec<(Bytes, Bytes)>,
-}
-
-impl Replica {
-    /// A checksum of all records.
-    pub fn checksum(&self) -> u32 {
-        self.records.iter().fold(0, |sum, (key, value)| crc32c::crc32c_append(crc32c::crc32c_append(sum, key), value))
-    }
-
-    /// The first record that differs in another replica.
-    pub fn difference(&self, other: &Replica) -> Option<String> {
-        let text = |record: Option<&(Bytes, Bytes)>| {
-            record.map_or("nothing".to_owned(), |(key, value)| {
-                format!("{} = {}", key.escape_ascii(), value.escape_ascii())
-            })
-        };
-        let longest = self.records.len().max(other.records.len());
-        (0..longest)
-            .map(|at| (self.records.get(at), other.records.get(at)))
-            .find(|(ours, theirs)| ours != theirs)
-            .map(|(ours, theirs)| format!("{} here, {} there", text(ours), text(theirs)))
     }
 }
 

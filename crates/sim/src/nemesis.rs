@@ -71,6 +71,8 @@ kinds! {
     Move,
     /// A leader is told to transfer its leadership.
     HandOver,
+    /// A node starts on an earlier snapshot of its disk. It must stop by itself, and is replaced.
+    RollBack,
 }
 
 /// When a node crashes: at once, or at a specific point.
@@ -93,7 +95,10 @@ impl Kind {
 
     /// Whether it changes the members of the cluster or their addresses.
     pub fn is_about_members(self) -> bool {
-        matches!(self, Kind::Join | Kind::Remove | Kind::Wipe | Kind::Rot | Kind::Move | Kind::HandOver)
+        matches!(
+            self,
+            Kind::Join | Kind::Remove | Kind::Wipe | Kind::Rot | Kind::Move | Kind::HandOver | Kind::RollBack
+        )
     }
 }
 
@@ -171,6 +176,8 @@ pub enum Fault {
     Move(Machine),
     /// An operator asks the leader to transfer its leadership to this node, or to any.
     HandOver(Option<Machine>),
+    /// Takes a snapshot of a machine's disk, and restores it when the fault ends.
+    RollBack(Machine),
 }
 
 /// The fault rates and conditions of a seed.
@@ -214,6 +221,8 @@ impl Temper {
         let mut weights = [0; KINDS.len()];
         for (weight, kind) in weights.iter_mut().zip(KINDS) {
             *weight = match kind.is_about_members() {
+                // Only some seeds have it: see `has_rollbacks`.
+                true if kind == Kind::RollBack => 0,
                 // It requires a cluster at rest, so it is mostly skipped.
                 true if lives && kind == Kind::Rot => *random.pick(&[0, 0, 10, 30]),
                 true if lives => *random.pick(&[0, 1, 3, 10]),
@@ -332,6 +341,7 @@ impl Temper {
             Kind::Remove => Fault::Remove(machine),
             Kind::Wipe => Fault::Wipe(machine),
             Kind::Move => Fault::Move(machine),
+            Kind::RollBack => Fault::RollBack(machine),
             Kind::HandOver => Fault::HandOver(random.one_in(2).then(|| *random.pick(present))),
         }
     }

@@ -129,10 +129,10 @@ impl NonMember {
 
 /// A node's record as the node itself would send it.
 fn own_record((node, incarnation): (NodeId, u64)) -> Bytes {
-    let incarnation = u8::try_from(incarnation).unwrap_or_default() & 0x7f;
     let mut record = vec![1 << 3 | 1];
     record.extend_from_slice(&node.0.to_le_bytes());
-    record.extend_from_slice(&[2 << 3, incarnation, 3 << 3 | 2, 9]);
+    prost::encoding::uint64::encode(2, &incarnation, &mut record);
+    record.extend_from_slice(&[3 << 3 | 2, 9]);
     record.extend_from_slice(b"nowhere:1");
     record.into()
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use dstore_driver::{Job, Mail, Platform, SnapshotJob, Step};
 use dstore_net::{Address, Mailbox, Target};
-use dstore_node::{Entry, Now, Output, Shape};
+use dstore_node::{Entry, Now, Output, Shape, Witnessed};
 use dstore_rpc::NodeId;
 use dstore_storage::{LogOp, MemoryEngine};
 
@@ -32,6 +32,8 @@ pub struct SimPlatform {
     pub newer: bool,
     /// Whether it has logged an entry with a shape since this was reset; none if entries are not looked at.
     pub shapes_logged: Option<bool>,
+    /// The last table of its peers' disks that the node has stored.
+    pub witnessed: Option<Witnessed>,
     /// Approximate size of a snapshot's chunks and of a job's steps.
     chunk_bytes: usize,
     jobs: Vec<Job<Arc<MemoryEngine>>>,
@@ -52,6 +54,7 @@ impl SimPlatform {
             now,
             newer,
             shapes_logged: None,
+            witnessed: None,
             chunk_bytes,
             jobs: Vec::new(),
             mailbox: None,
@@ -148,6 +151,10 @@ impl Platform for SimPlatform {
         Ok(())
     }
 
+    fn store_witnessed(&mut self, witnessed: Witnessed, _: Mailbox<Mail>) {
+        self.witnessed = Some(witnessed);
+    }
+
     fn target(&self, address: &str) -> Result<Target, String> {
         Ok(Address::Unix(PathBuf::from(address)).into())
     }
@@ -163,6 +170,8 @@ impl Platform for SimPlatform {
             }
             Output::Install { range, .. } => format!("lets a snapshot into range {range}"),
             Output::Removed => "was removed".to_owned(),
+            Output::Refuted { node, .. } => format!("finds that the disk of node {node} went back in time"),
+            Output::RolledBack(finding) => format!("hears from {} that its disk went back in time", finding.witness),
             Output::Checksum { range, .. } => format!("sums up range {range}"),
             Output::Write { range, ticket, ops } => {
                 self.see_shapes(ops);
@@ -195,6 +204,7 @@ impl Platform for SimPlatform {
             | Output::Pause { .. }
             | Output::Resume { .. }
             | Output::WriteBack(_)
+            | Output::Witnessed(_)
             | Output::BackUp(_)
             | Output::Read(_) => return,
         };

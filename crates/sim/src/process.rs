@@ -217,6 +217,11 @@ impl Process {
         self.event_loop.app().platform_mut().work(number)
     }
 
+    /// The table of its peers' disks, if the node has stored one since the last call.
+    pub fn take_witnessed(&mut self) -> Option<dstore_node::Witnessed> {
+        self.event_loop.app().platform_mut().witnessed.take()
+    }
+
     /// The latest messages to peers since the last call.
     pub fn said_lately(&mut self) -> VecDeque<(u32, Bytes)> {
         self.event_loop.app().platform_mut().said_lately()

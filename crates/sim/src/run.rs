@@ -172,6 +172,9 @@ fn run_to_verdict(options: Options) -> Outcome {
     }
     temper.stopped_clocks = stopped_clocks(&options, clocks_lie);
     let dates_are_bounded = !clocks_lie && temper.stopped_clocks.is_none();
+    if lives && has_rollbacks(&options, &temper) {
+        temper.weights[Kind::RollBack as usize] = 20;
+    }
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
     let wardens = if dates_are_bounded { choose_wardens(&options, &mut temper) } else { 0 };
@@ -222,6 +225,12 @@ fn run_to_verdict(options: Options) -> Outcome {
     world.recover();
     settle(&mut world, &habits, request_timeout, clock_error_ms);
     judge(world)
+}
+
+/// Whether disks go back in time, in a cluster that can replace their nodes.
+fn has_rollbacks(options: &Options, temper: &Temper) -> bool {
+    // No other choice depends on the remainder by 37.
+    options.seed >= CUTS_SEED_MIN && options.seed % 37 < 18 && !temper.is_calm()
 }
 
 /// The number of founders. A cluster that `lives` gets more nodes later.

@@ -39,6 +39,9 @@ pub struct RaftBody {
     /// The configuration of a snapshot.
     #[prost(bytes = "bytes", tag = "11")]
     configuration: Bytes,
+    /// The [durable offset](dstore_storage::Log::durable_offset) of the sender's log; 0 if it does not say.
+    #[prost(uint64, tag = "12")]
+    pub log_offset: u64,
 }
 
 /// An entry; its index follows from its position.

@@ -24,6 +24,7 @@ pub mod plan;
 mod planted;
 mod reply_budget;
 mod request;
+pub mod rollback;
 mod script;
 
 pub use batch::{Batch, Command, Done, Item, Watched, Work, bytes_of, has_caller, publishes};

@@ -115,6 +115,10 @@ planted_bugs! {
     OrphansUnnamed,
     /// A key whose deadline changes keeps the old one.
     KeepDeadline,
+    /// A node that starts on an old copy of its disk takes part as if nothing had happened.
+    TrustOldDisk,
+    /// Starts are only counted, so an old copy of a disk repeats a number. This bug lives in the simulator's machines.
+    CountStarts,
     /// A torn frame of the log is accepted after a power loss. This bug lives in the simulator's log.
     TrustTornFrame,
     /// Blocks of the data are not verified when they are read. This bug lives in the simulator's engine.

@@ -1,5 +1,7 @@
 //! Operations of an administrator, at inconvenient moments.
 
+use std::time::{Duration, Instant};
+
 use super::{Fault, Who};
 use crate::world::{Act, World};
 
@@ -23,6 +25,46 @@ impl Fault for Replace {
     }
 
     fn end(&mut self, _id: u64, _world: &mut World) {}
+}
+
+/// Takes a snapshot of a node's disk, and kills another node. Later both start at the same moment, the first on its snapshot: together
+/// they may be a majority that lacks acknowledged writes.
+#[derive(Debug)]
+pub struct RollBack {
+    /// The node whose disk goes back.
+    pub node: usize,
+    /// The node that is down meanwhile.
+    pub absent: usize,
+    /// Since when no other fault has been at work.
+    pub calm_since: Option<Instant>,
+}
+
+impl RollBack {
+    /// The time without other faults in which the peers see the node write. They may have lost power before.
+    const CALM_MIN: Duration = Duration::from_secs(1);
+}
+
+impl Fault for RollBack {
+    fn kind(&self) -> &'static str {
+        "disk snapshot"
+    }
+
+    fn begin(&mut self, _id: u64, world: &mut World) -> Act {
+        world.take_snapshot(self.node)?;
+        let _ = world.kill(self.absent); // fails if it is down already
+        Ok(())
+    }
+
+    fn go_on(&mut self, _id: u64, world: &mut World) {
+        self.calm_since = world.is_calm_besides(self.absent).then(|| self.calm_since.unwrap_or_else(Instant::now));
+    }
+
+    fn end(&mut self, _id: u64, world: &mut World) {
+        if self.calm_since.is_some_and(|since| since.elapsed() >= Self::CALM_MIN) {
+            let _ = world.restore_snapshot(self.node); // the report counts those that took place
+        }
+        let _ = world.start(self.absent); // fails if something else has started it
+    }
 }
 
 /// Transfers leadership.

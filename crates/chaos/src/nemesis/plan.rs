@@ -10,7 +10,7 @@ use std::time::Duration;
 use dstore_testkit::powerloss::{Choose as _, Seeded, Style};
 
 use super::disks::{Fail, Failing, FullDisk, Slow, Slowly};
-use super::members::{Churn, Replace, Transfer};
+use super::members::{Churn, Replace, RollBack, Transfer};
 use super::network::{Bridge, Delay, Flapping, Isolate, Loss, Partition};
 use super::processes::{Kill, Pause, PowerCut, Restart};
 use super::{Fault, Who};
@@ -122,6 +122,29 @@ pub fn add_churn(seed: u64, length: Duration, steps: &mut Vec<Step>) {
     let chapters = (0..).map(|chapter| CHAPTER * chapter).take_while(|at| *at < length);
     let churning = chapters.filter(|at| at.is_zero() || random.choose(3) > 0);
     steps.extend(churning.map(|at| Step { at, lasts: CHAPTER, fault: Box::new(Churn) }));
+    steps.sort_by_key(|step| step.at);
+}
+
+/// Rolls a disk back in every third chapter, beginning with the second. The other faults of that chapter end before the snapshot is
+/// restored, and those that would begin later are left out.
+pub fn add_rollbacks(seed: u64, length: Duration, setting: &Setting, steps: &mut Vec<Step>) {
+    /// The time in a chapter at which the snapshot is taken, at which other faults end, and at which it is restored.
+    const TIMES: [Duration; 3] = [Duration::from_secs(4), Duration::from_secs(9), Duration::from_secs(14)];
+    let mut random = Seeded::new(seed.rotate_left(32));
+    // The old data is set aside, for which a small disk has no room.
+    let candidates = Vec::from_iter((0..setting.nodes).filter(|node| !setting.small_disks.contains(node)));
+    let chapters = (1..).step_by(3).map(|chapter| CHAPTER * chapter).take_while(|at| *at + CHAPTER <= length);
+    for begins in chapters.filter(|_| !candidates.is_empty()) {
+        let [taken, calm, restored] = TIMES.map(|time| begins + time);
+        steps.retain(|step| !(calm..begins + CHAPTER).contains(&step.at));
+        for step in steps.iter_mut().filter(|step| step.at < calm) {
+            step.lasts = step.lasts.min(calm - step.at);
+        }
+        let node = candidates[random.choose(candidates.len())];
+        let absent = (node + 1 + random.choose(setting.nodes - 1)) % setting.nodes;
+        let fault = Box::new(RollBack { node, absent, calm_since: None });
+        steps.push(Step { at: taken, lasts: restored - taken, fault });
+    }
     steps.sort_by_key(|step| step.at);
 }
 

@@ -18,6 +18,7 @@ mod churn;
 pub mod place;
 pub mod process;
 pub mod proxy;
+mod rollback;
 pub mod sweep;
 pub mod watch;
 
@@ -141,6 +142,8 @@ pub struct World {
     /// For each fault: the nodes whose packets are dropped, and which packets.
     drops: BTreeMap<u64, Vec<(usize, Drops)>>,
     removal: Option<Removal>,
+    restored: Option<rollback::Restored>,
+    rollbacks: u64,
     commands: Vec<Process>,
     churner: Churner,
     blamed: Vec<String>,
@@ -221,6 +224,8 @@ impl World {
             has_churn: setting.has_churn,
             drops: BTreeMap::new(),
             removal: None,
+            restored: None,
+            rollbacks: 0,
             commands: Vec::new(),
             churner: Churner::new(directory),
             blamed: Vec::new(),
@@ -488,7 +493,7 @@ impl World {
 
     /// Removes a node for good. When it has exited because of that, a new one with an empty disk joins in its place.
     pub fn replace(&mut self, node: usize) -> Act {
-        if self.removal.is_some() {
+        if self.removal.is_some() || self.restored.is_some() {
             return Err("another one is being removed".to_owned());
         }
         if self.nodes[node].is_joining {
@@ -501,7 +506,7 @@ impl World {
 
     /// Whether a node is being removed or a new one is joining.
     pub fn is_changing(&self) -> bool {
-        self.removal.is_some() || self.nodes.iter().any(|node| node.is_joining)
+        self.removal.is_some() || self.restored.is_some() || self.nodes.iter().any(|node| node.is_joining)
     }
 
     /// Runs a command of the operator in the clients' network. It gets the addresses of all nodes except `besides`.
@@ -583,6 +588,7 @@ impl World {
             }
         }
         self.see_that_failed_nodes_end();
+        self.see_restored_node_rejoin();
         self.remove_again();
     }
 

@@ -25,8 +25,28 @@ pub struct Place {
     /// Whether a process has run since the last power cut. The directory must be settled before the next one starts.
     is_unsettled: bool,
     lives: u32,
+    tracking: Tracking,
     // Declared last: it is dropped when nothing uses it any more.
     disk: Option<SmallDisk>,
+}
+
+/// Whether the library of power cuts is attached to a node's processes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tracking {
+    On,
+    /// The library cannot follow a process that replaces itself, as a node does after a rollback.
+    Off,
+    /// The next process is watched again. The files count as durable then.
+    Resuming,
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
+    anyhow::ensure!(
+        Command::new("cp").arg("-a").arg(from).arg(to).status()?.success(),
+        "cannot copy {}",
+        from.display()
+    );
+    Ok(())
 }
 
 /// Writes the cluster secret to a file that only its owner may read.
@@ -64,7 +84,7 @@ impl Place {
         let (data, journal) = (home.join("data"), directory.join(format!("node{number}.journal")));
         let log = directory.join(format!("node{number}.log"));
         let power = watch(&data, &journal)?;
-        Ok(Place { data, journal, log, power, is_unsettled: false, lives: 0, disk })
+        Ok(Place { data, journal, log, power, is_unsettled: false, lives: 0, tracking: Tracking::On, disk })
     }
 
     /// The data directory.
@@ -91,9 +111,55 @@ impl Place {
     pub fn watched(&mut self, command: &Command) -> Command {
         let mut watched = Command::new(command.get_program());
         watched.args(command.get_args());
-        self.power.attach(&mut watched);
-        self.is_unsettled = true;
+        if self.tracking == Tracking::Resuming
+            && let Ok(power) = watch(&self.data, &self.journal)
+        {
+            (self.power, self.tracking) = (power, Tracking::On);
+        }
+        if self.tracking == Tracking::On {
+            self.power.attach(&mut watched);
+            self.is_unsettled = true;
+        }
         watched
+    }
+
+    fn snapshot(&self) -> PathBuf {
+        self.journal.with_extension("snapshot")
+    }
+
+    /// Copies the directory, in place of an earlier snapshot.
+    ///
+    /// # Errors
+    ///
+    /// If that fails.
+    pub fn take_snapshot(&self) -> Result<()> {
+        self.drop_snapshot()?;
+        copy(&self.data, &self.snapshot())
+    }
+
+    /// Whether there is a snapshot of the current node.
+    pub fn has_snapshot(&self) -> bool {
+        self.snapshot().exists()
+    }
+
+    fn drop_snapshot(&self) -> io::Result<()> {
+        if self.has_snapshot() { std::fs::remove_dir_all(self.snapshot()) } else { Ok(()) }
+    }
+
+    /// Replaces the directory by its snapshot. No process is watched until [`Place::watch_next_start`].
+    ///
+    /// # Errors
+    ///
+    /// If that fails.
+    pub fn restore_snapshot(&mut self) -> Result<()> {
+        (self.is_unsettled, self.tracking) = (false, Tracking::Off);
+        std::fs::remove_dir_all(&self.data)?;
+        Ok(std::fs::rename(self.snapshot(), &self.data)?)
+    }
+
+    /// The next process is watched again.
+    pub fn watch_next_start(&mut self) {
+        self.tracking = Tracking::Resuming;
     }
 
     /// Leaves the directory as a power cut of this style would, after its process has ended. Nothing is lost with
@@ -140,9 +206,9 @@ impl Place {
         let _ = self.empty(); // fails if it is not full
         std::fs::remove_dir_all(&self.data)?;
         self.power = watch(&self.data, &self.journal)?;
-        self.is_unsettled = false;
+        (self.is_unsettled, self.tracking) = (false, Tracking::On);
         self.lives += 1;
-        Ok(())
+        Ok(self.drop_snapshot()?)
     }
 
     /// The last output of the node's processes.

@@ -279,6 +279,9 @@ impl<P: Platform> Driver<P> {
                     tracing::info!("stopping on request of a client (SHUTDOWN)");
                     self.begin_shutdown(net);
                 }
+                Output::Witnessed(witnessed) => self.platform.store_witnessed(witnessed, net.mailbox()),
+                Output::Refuted { node, incarnation } => self.peers.rpc().disown(node, incarnation),
+                Output::RolledBack(finding) => return self.fail(net, Fatal::RolledBack(finding)),
                 Output::Removed => {
                     self.shutdown.set_removed(self.peers.identity().cluster);
                     self.begin_shutdown(net);

@@ -12,6 +12,7 @@ use dstore_rpc::service::{Incoming, Origin};
 use super::Driver;
 use super::delegated::Stub;
 use crate::clients::{RedisConnection, Request, address_of, lift_limits};
+use crate::peers::takes_us_for_a_copy;
 use crate::platform::Platform;
 use crate::ports;
 use crate::snapshots::{Offer, refusal};
@@ -218,6 +219,9 @@ impl<P: Platform> Host for Driver<P> {
     }
 
     fn on_link(&mut self, net: &mut Net<Self>, event: &LinkEvent) {
+        if let Some(peer) = takes_us_for_a_copy(event) {
+            self.node.handle_refusal(self.platform.now(), peer);
+        }
         match self.peers.handle_link(net.now(), event) {
             Ok(None) => return,
             Ok(Some((peer, is_up))) => {

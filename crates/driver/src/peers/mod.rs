@@ -145,6 +145,14 @@ impl<A: Application> Peers<A> {
     }
 }
 
+/// The peer that has refused a connection, because it knows another process of this node.
+pub(crate) fn takes_us_for_a_copy(event: &LinkEvent) -> Option<NodeId> {
+    match event {
+        LinkEvent::Down { node, dialed: true, reason: CloseReason::Peer { code: CloseCode::Copy, .. }, .. } => *node,
+        _ => None,
+    }
+}
+
 fn asks_to_join(incoming: &Incoming) -> bool {
     let Incoming::Request { method, body, .. } = incoming else { return false };
     *method == ADMINISTER.number && ADMINISTER.decode_request(body.clone()).is_ok_and(|asked| asked.is_of_guest())

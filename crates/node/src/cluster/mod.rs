@@ -12,6 +12,7 @@ pub(crate) mod membership;
 mod moves;
 mod placement;
 pub(crate) mod plans;
+pub(crate) mod rollback;
 pub(crate) mod snapshots;
 mod steering;
 #[cfg(test)]
@@ -36,6 +37,7 @@ use self::health::{Health, Space};
 use self::invitations::Invitations;
 use self::membership::{Membership, Registry};
 use self::placement::Placement;
+use self::rollback::RollbackGuard;
 use self::snapshots::SnapshotQueue;
 use self::steering::Steering;
 use crate::NodeError;
@@ -52,6 +54,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(2);
 pub(crate) struct Controller {
     pub(crate) membership: Membership,
     pub(crate) health: Health,
+    pub(crate) rollback: RollbackGuard,
     pub(crate) snapshots: SnapshotQueue,
     pub(crate) gossip: Gossip,
     steering: Steering,
@@ -73,12 +76,13 @@ pub(crate) struct Controller {
 impl Controller {
     pub(crate) fn open(
         membership: Membership,
+        rollback: RollbackGuard,
         founders: Vec<NodeId>,
         ranges: &Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<Controller, NodeError> {
         let level = level::read(ranges.engine(), !founders.is_empty())?;
-        let mut controller = Controller { membership, founders, level, ..Controller::default() };
+        let mut controller = Controller { membership, rollback, founders, level, ..Controller::default() };
         out.extend(controller.invitations.refresh(ranges.engine())?);
         Ok(controller)
     }
@@ -126,6 +130,8 @@ impl Controller {
     ) {
         self.connected.insert(peer.0);
         self.gossip.hurry_all();
+        // The peer must examine this start before it believes the greeting.
+        out.push_back(self.rollback.ask(now.mono, peer, ranges));
         // Report first, so that the peer has it before any election message.
         out.extend([self.health.report_to(now, peer), self.membership.greet(peer, ranges)]);
         // In a new cluster a founder starts the election at once instead of waiting for a timeout: the first for the first user
@@ -141,7 +147,9 @@ impl Controller {
     }
 
     pub(crate) fn handle_link_down(&mut self, now: Now, peer: NodeId, ranges: &mut Ranges<impl Engine>) {
-        self.connected.remove(&peer.0);
+        if !self.connected.remove(&peer.0) {
+            self.rollback.handle_unreachable(peer);
+        }
         ranges.atlas_mut().doubt(|sighting| sighting.leader == peer);
         ranges.touch_all().for_each(|replica| replica.peer_lost(now.mono, peer));
     }
@@ -206,7 +214,7 @@ impl Controller {
         ranges: &mut Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
-        self.health.check(now, self.membership.registry(), ranges, out);
+        self.health.check(now, self.rollback.is_on_probation(), self.membership.registry(), ranges, out);
         self.steer(now, ranges, out);
         if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(now.mono, ranges), ranges)? {
             for range in ranges.served() {
@@ -287,6 +295,7 @@ impl Controller {
             plans::hand_over_sealed(now, ranges);
         }
         self.membership.probe_peers(now, ranges, out);
+        self.rollback.tick(now.mono, &self.connected, self.membership.registry(), ranges, out);
         self.event_log.log_lost_quorum(now, &self.connected, &self.membership, ranges);
         // Which peers a range needs can change with consensus alone.
         self.membership.sync_peers(ranges, out);

@@ -43,6 +43,7 @@ use crate::answers::Answers;
 use crate::backups::{Backups, FrozenRange};
 use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
+use crate::cluster::rollback::{self, History, RollbackGuard};
 use crate::directory::Directory;
 use crate::host::{Host, Process};
 use crate::invalidations::Invalidations;
@@ -64,6 +65,8 @@ pub struct NodeParts<E> {
     pub log: Arc<dyn Log>,
     /// The ids of the cluster, the node and this start.
     pub identity: Identity,
+    /// The starts on this disk, ending with this one, and what the node has seen of its peers' disks.
+    pub history: History,
     /// The public key of this node.
     pub key: PublicKey,
     /// The founding members of the cluster, including this node; empty for a node that joined later.
@@ -132,6 +135,7 @@ impl<E: Engine> Node<E> {
         engine.keep_warm(limits.warm_up_records);
         let replies = ReplyBudget::new(&limits);
         let pool = NodePool::new(&limits, replies.clone());
+        let is_restart = rollback::has_taken_part(&*log);
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
         let mut ranges = Ranges::open(now, resources, &voters, &parts.cuts)?;
@@ -148,8 +152,9 @@ impl<E: Engine> Node<E> {
         };
         let mut outputs = Outbox::new();
         let membership = Membership::open(own, &founders, &contacts, parts.pass, &ranges, &mut outputs)?;
+        let guard = RollbackGuard::new(now.mono, parts.history, is_restart, membership.registry());
         let spans = [(Bytes::new(), USER_RANGE)].into();
-        let mut cluster = Controller::open(membership, voters, &ranges, &mut outputs)?;
+        let mut cluster = Controller::open(membership, guard, voters, &ranges, &mut outputs)?;
         cluster.health.update_verdicts(now, &mut ranges);
         Ok(Node {
             cluster,
@@ -172,6 +177,7 @@ impl<E: Engine> Node<E> {
     /// Ends a turn of the loop: runs or forwards the new commands, proposes their effects as one entry, applies and answers commits.
     pub fn end_turn(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
+        self.cluster.rollback.maybe_end_probation(now, &mut self.ranges);
         self.gateway.begin_turn(at!(self, now));
         self.drain_gateway(now);
         let begun = self.ranges.begin_turn();
@@ -209,6 +215,9 @@ impl<E: Engine> Node<E> {
             self.outputs.push_back(Output::WriteBack(batch));
         }
         self.cluster.end_turn(&mut self.ranges, &mut self.outputs)?;
+        if let Some(witnessed) = self.cluster.rollback.witness.poll_store(now.mono) {
+            self.outputs.push_back(Output::Witnessed(witnessed));
+        }
         if self.cluster.membership.is_leaving() {
             self.gateway.send_away(at!(self, now));
             self.drain_gateway(now);
@@ -437,6 +446,7 @@ impl<E: Engine> Node<E> {
             .poll_timeout(now)
             .min(self.ranges.poll_timeout(now.mono))
             .min(self.transactions.poll_timeout(now.mono))
+            .min(self.cluster.rollback.deadline().map_or(TICK_INTERVAL, |deadline| deadline.since(now.mono)))
             .min(TICK_INTERVAL)
     }
 

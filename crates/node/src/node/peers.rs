@@ -15,6 +15,7 @@ use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::overview::OVERVIEW;
 use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
+use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request};
 use prost::Message as _;
 
@@ -38,11 +39,11 @@ impl<E: Engine> Node<E> {
     /// Handles a one-way message. The connection has authenticated `peer`. Invalid messages and messages from non-members are ignored.
     pub fn handle_message(&mut self, now: Now, peer: Identity, method: u32, body: Bytes) -> Result<(), NodeError> {
         let from = peer.node;
-        if !self.admits(from) {
+        if !self.admits(from) || self.cluster.rollback.witness.has_refuted(peer) {
             return Ok(());
         }
         match method {
-            number if number == messages::RAFT.number => return self.handle_raft(now, from, body),
+            number if number == messages::RAFT.number => return self.handle_raft(now, peer, body),
             number if number == messages::RETAIN.number => {
                 if let Ok(messages::Retain { range, term, index }) = messages::Retain::decode(body) {
                     self.ranges.touch_if(RangeId(range), |replica| {
@@ -119,10 +120,14 @@ impl<E: Engine> Node<E> {
         Ok(())
     }
 
-    fn handle_raft(&mut self, now: Now, from: NodeId, body: Bytes) -> Result<(), NodeError> {
+    fn handle_raft(&mut self, now: Now, peer: Identity, body: Bytes) -> Result<(), NodeError> {
         let Ok(body) = RaftBody::decode(body) else { return Ok(()) };
+        let guard = &mut self.cluster.rollback;
+        if !guard.witness.note_offset(peer, body.log_offset) || guard.is_on_probation() {
+            return Ok(());
+        }
         let range = RangeId(body.range);
-        let Some(message) = body.message(from, self.ranges.me()) else { return Ok(()) };
+        let Some(message) = body.message(peer.node, self.ranges.me()) else { return Ok(()) };
         if let Body::Append { entries, .. } = &message.body {
             let is_backlogged = self.ranges.load().unwritten_bytes > self.ranges.resources().limits.inflight_bytes_max;
             if !self.cluster.health.disks().has_room_for(entries) || (is_backlogged && !entries.is_empty()) {
@@ -168,6 +173,15 @@ impl<E: Engine> Node<E> {
         body: Bytes,
     ) -> Result<(), NodeError> {
         let result = match method {
+            number if number == TESTIFY.number => TESTIFY.decode_request(body).map(|starts| {
+                let (guard, registry) = (&mut self.cluster.rollback, self.cluster.membership.registry());
+                guard.testify(from, &starts, registry, &self.ranges, &mut self.outputs).encode_to_vec().into()
+            }),
+            _ if self.cluster.rollback.witness.has_refuted(from) => Err(Status::new(
+                Code::Unavailable,
+                Execution::NotExecuted,
+                "the caller's disk went back in time".to_owned(),
+            )),
             number if number == messages::EXECUTE.number => match messages::EXECUTE.decode_request(body) {
                 Ok(execute) => return self.execute_for(now, from, request, execute),
                 Err(status) => Err(status),
@@ -274,6 +288,12 @@ impl<E: Engine> Node<E> {
                     self.drain_gateway(now);
                 }
             }
+            Caller::Rollback(call) => {
+                let (guard, registry) = (&mut self.cluster.rollback, self.cluster.membership.registry());
+                guard.handle_reply(call, result, registry, &self.ranges, &mut self.outputs);
+                // Raft messages may follow in the same turn.
+                guard.maybe_end_probation(now, &mut self.ranges);
+            }
             Caller::Membership(call) => {
                 self.cluster.membership.handle_reply(call, result, &self.ranges, &mut self.outputs);
             }
@@ -292,6 +312,21 @@ impl<E: Engine> Node<E> {
         self.drain_gateway(now);
     }
 
+    /// A peer has refused a connection, because it knows another process of this node. Comes before [`Node::handle_link`].
+    pub fn handle_refusal(&mut self, now: Now, peer: NodeId) {
+        self.cluster.rollback.handle_refusal(now.mono, peer);
+    }
+
+    /// Whether this node still waits for its peers to vouch for its disk. Until then it takes no part in consensus.
+    pub fn is_on_probation(&self) -> bool {
+        self.cluster.rollback.is_on_probation()
+    }
+
+    /// The latest point at which this node has seen a peer's disk.
+    pub fn witnessed(&self, peer: NodeId) -> Option<DiskPoint> {
+        self.cluster.rollback.seen(peer)
+    }
+
     /// A peer wants to send a snapshot; its stream begins with `body`. The chunks go into the returned `Install`, off the loop.
     ///
     /// # Errors
@@ -301,6 +336,9 @@ impl<E: Engine> Node<E> {
         let invalid = |why: &str| Status::new(Code::InvalidRequest, Execution::NotExecuted, why.to_owned());
         if !self.admits(from) {
             return Err(invalid("only members send snapshots"));
+        }
+        if self.is_on_probation() {
+            return Err(Status::new(Code::Unavailable, Execution::NotExecuted, "it has only just started".to_owned()));
         }
         let snapshot = IncomingSnapshot::decode(from, self.ranges.me(), body);
         let snapshot = snapshot.ok_or_else(|| invalid("a snapshot's opening cannot be read"))?;

@@ -15,7 +15,7 @@ use crate::output::Output;
 impl<E: Engine> Node<E> {
     /// The writes of a range up to `ticket` are durable.
     pub fn handle_durable(&mut self, now: Now, range: RangeId, ticket: u64) {
-        self.ranges.handle_durable(now, range, ticket);
+        self.cluster.rollback.pass_durable(now, range, ticket, &mut self.ranges);
     }
 
     /// True once when the engine should be flushed, however little was logged: the log of a dropped replica waits for that.

@@ -106,6 +106,11 @@ impl RangeLog {
         Ok(())
     }
 
+    /// See [`Log::durable_offset`].
+    pub(crate) fn durable_offset(&self) -> u64 {
+        self.log.durable_offset()
+    }
+
     fn status(&self) -> storage::log::RangeStatus {
         let empty = storage::log::RangeStatus {
             begin: storage::Position::default(),

@@ -366,7 +366,9 @@ impl<E: Engine> Replica<E> {
         for message in messages {
             let is_snapshot = matches!(message.body, Body::Snapshot(_));
             let to = message.to;
-            let body = Bytes::from(RaftBody::of(self.id(), message).encode_to_vec());
+            let mut body = RaftBody::of(self.id(), message);
+            body.log_offset = self.raft.storage().durable_offset();
+            let body = Bytes::from(body.encode_to_vec());
             if is_snapshot {
                 self.tell(Event::SnapshotReady(to, body));
             } else {

@@ -144,6 +144,14 @@ impl<A: Application> Rpc<A> {
         self.peers.insert(node, Named { target, messages, bulk, latest: None });
     }
 
+    /// Forgets that this start of a peer is its latest. The caller has found that it runs on a copy, so an earlier start that still
+    /// runs on the original may connect again.
+    pub fn disown(&mut self, node: NodeId, incarnation: Incarnation) {
+        if let Some(named) = self.peers.get_mut(&node) {
+            named.latest.take_if(|(latest, _)| *latest == incarnation);
+        }
+    }
+
     /// Binds a node's id to its key. From now on, nobody can connect in its name with another. Connections that have done so end.
     pub fn set_key(&mut self, now: Instant, node: NodeId, key: PublicKey) {
         self.config.known_keys.set(node, key);

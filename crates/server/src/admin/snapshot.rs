@@ -171,7 +171,7 @@ impl Snapshot {
             version: env!("CARGO_PKG_VERSION"),
             cluster: driver.identity.cluster.to_string(),
             node: node_text(driver.identity.node),
-            incarnation: driver.identity.incarnation.0,
+            incarnation: dstore_node::start_count(driver.identity.incarnation.0),
             uptime_s: driver.uptime.as_secs(),
             fatal: driver.fatal.clone(),
             clients_closed_total: driver.clients_closed,

@@ -129,7 +129,7 @@ fn replicas(view: &RocksView) -> anyhow::Result<BTreeSet<RangeId>> {
 fn print_identity(page: &mut Page, look: &Look) -> anyhow::Result<bool> {
     writeln!(page, "directory    {}", look.path().display())?;
     let start = match look.incarnation() {
-        Ok(start) => format!("start {}", start.0),
+        Ok(start) => format!("start {}", dstore_node::start_count(start.0)),
         Err(error) => format!("starts unknown: {error}"),
     };
     let identity = match look.identity() {

@@ -145,7 +145,8 @@ fn range_local(bytes: &[u8]) -> Option<String> {
     match words[..] {
         [node] if bytes == local::removed_key(id, node) => Some(format!("node {node:016x} was removed, in range {id}")),
         [node, incarnation, connection] if bytes == local::request_key(id, node, incarnation, connection) => {
-            Some(format!("request of connection {connection} of node {node:016x} start {incarnation} in range {id}"))
+            let start = dstore_node::start_count(incarnation);
+            Some(format!("request of connection {connection} of node {node:016x} start {start} in range {id}"))
         }
         _ => None,
     }
@@ -197,7 +198,11 @@ pub fn node_info(info: &NodeInfo) -> String {
     let address = |address: &String| if address.is_empty() { "-".to_owned() } else { address.clone() };
     let (peers, clients) = (address(&info.peer_address), address(&info.client_address));
     let removed = info.removed_at_ms.map_or(String::new(), |at| format!("  REMOVED {}", time(at)));
-    format!("peers {peers}  clients {clients}  version {}  start {}{removed}", info.version, info.incarnation)
+    format!(
+        "peers {peers}  clients {clients}  version {}  start {}{removed}",
+        info.version,
+        dstore_node::start_count(info.incarnation)
+    )
 }
 
 /// An operation, with at most `bytes_max` bytes of its value.

@@ -136,7 +136,7 @@ fn remove_former(
 }
 
 /// Asks a member. A node that is expected by one cluster first makes sure that it is that one: no other may hear of its ranges.
-fn ask(
+pub(super) fn ask(
     non_member: &mut NonMember,
     (peer, expected): (&PeerAddress, Option<ClusterId>),
     request: &Administer,
@@ -163,7 +163,9 @@ pub(super) fn start_joined(
 ) -> anyhow::Result<(DataDir, Founded)> {
     let node = dir.identity().map(|identity| identity.node).context("a member has an identity")?;
     let own = contacts.place_of(node).context("a node that joined is among the members")?;
-    if !config.peers.is_empty() {
+    // A founder that has joined again under a new id is still started with the founders' addresses.
+    let was_founder = config.peers.iter().any(|peer| peer.to_string() == contacts.address_of(node));
+    if !config.peers.is_empty() && !was_founder {
         bail!(
             "the node in {} joined its cluster after that was founded: start it without --peers",
             dir.path().display()
@@ -187,7 +189,7 @@ fn invitation(config: &ClusterConfig) -> Option<(&JoinToken, &Path)> {
 
 /// The next step after an answer.
 #[derive(Clone, Debug, PartialEq)]
-enum Step {
+pub(super) enum Step {
     /// Ask the next member at once.
     Ask,
     /// Ask again after a delay; with the reason for people.
@@ -198,7 +200,7 @@ enum Step {
 
 /// Chooses the member to ask next.
 #[derive(Debug)]
-struct Way {
+pub(super) struct Way {
     contacts: Vec<PeerAddress>,
     /// Index of the next contact.
     at: usize,
@@ -214,16 +216,16 @@ struct Way {
 }
 
 impl Way {
-    fn new(contacts: &[PeerAddress]) -> Way {
+    pub(super) fn new(contacts: &[PeerAddress]) -> Way {
         let silent = vec![None; contacts.len()];
         Way { contacts: contacts.to_vec(), at: 0, hint: None, hops: 0, pending: 0, silent, cluster: None }
     }
 
-    fn next(&mut self) -> PeerAddress {
+    pub(super) fn next(&mut self) -> PeerAddress {
         self.hint.take().unwrap_or_else(|| self.contacts[self.at].clone())
     }
 
-    fn judge(
+    pub(super) fn judge(
         &mut self,
         peer: &PeerAddress,
         answer: Result<(ClusterId, Administered), Silence>,

@@ -42,6 +42,8 @@
 //!
 //! If either prepares several nodes, only the first becomes a member. The others are *expected*: they join, and only that cluster.
 //!
+//! A node whose disk went back in time joins again with a new id, see [`outdated`].
+//!
 //! The pods of a StatefulSet agree on their plan in another way, see `docs/internals/kubernetes.md`.
 //!
 //! [`agreement`] decides; [`meeting`] answers and [`asker`] polls over sockets; [`wire`] defines the messages.
@@ -51,6 +53,7 @@ mod asker;
 mod founded;
 mod joining;
 mod meeting;
+mod outdated;
 mod place;
 mod report;
 mod wire;
@@ -65,6 +68,8 @@ pub use self::founded::Founded;
 use self::founded::members;
 pub use self::joining::join;
 pub use self::place::listen_at_name;
+use self::outdated::Outdated;
+pub use self::outdated::{CannotRejoin, note_rollback};
 use self::place::{Place, own_address, own_place, read_secrets};
 pub use self::report::Report;
 pub use self::wire::Founders;
@@ -81,6 +86,9 @@ use crate::random;
 /// The settings and the directories of this node or its peers contradict each other; the cluster refuses the node; or
 /// it was removed, then the error is a [`Fatal`].
 pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
+    if let Some((outdated, cluster)) = Outdated::read(&dir)? {
+        return outdated.rejoin(dir, cluster, config);
+    }
     let membership = dir.identity().map(|identity| identity.membership.clone());
     match membership {
         Some(Membership::Member(plan)) => rejoin(dir, plan, config),
@@ -251,7 +259,7 @@ mod tests {
         drop(first);
         let (_dir, again) = found(DataDir::open(&path).unwrap(), &config("")).unwrap();
         assert_eq!((again.identity.cluster, again.identity.node), (identity.cluster, identity.node));
-        assert_eq!((identity.incarnation.0, again.identity.incarnation.0), (1, 2));
+        assert_eq!([identity, again.identity].map(|start| dstore_node::start_count(start.incarnation.0)), [1, 2]);
         drop(_dir);
 
         // The cluster can grow now: from now on others can join, and the node does not start without the secret any more.

@@ -46,5 +46,6 @@ pub(super) enum Ending {
     /// The pause between two blockades ends; with their length and the end of the fault.
     Flap(Vec<(MachineId, MachineId)>, Moment, Moment),
     Rot(MachineId),
+    RollBack(MachineId),
     Stranger,
 }

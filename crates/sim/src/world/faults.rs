@@ -114,6 +114,7 @@ impl World {
                 self.flap(pairs, period, until);
             }
             Fault::Stranger => self.let_non_member_speak(until),
+            Fault::RollBack(machine) => self.take_snapshot(machine, until),
             members @ (Fault::Join | Fault::Remove(_) | Fault::Wipe(_) | Fault::Move(_) | Fault::HandOver(_)) => {
                 self.strike_members(&members, until);
             }
@@ -236,6 +237,7 @@ impl World {
             }
             Ending::Flap(pairs, period, until) => self.flap(pairs, period, until),
             Ending::Rot(machine) => self.end_rot(machine),
+            Ending::RollBack(machine) => self.restore_snapshot(machine),
             Ending::Slow(pairs) => {
                 let quality: Quality = self.temper.quality;
                 pairs.iter().for_each(|(from, to)| self.network.set_quality(*from, *to, quality));

@@ -84,6 +84,9 @@ impl World {
 
     /// Finishes a turn.
     fn turned(&mut self, number: MachineId, next: Moment) {
+        if self.catch_unnoticed_rollback(number) {
+            return;
+        }
         self.watch_for_cue(number);
         let machine = &self.machines[number];
         if matches!(machine.crash_at, Some((CrashAt::Lead, _))) && machine.leads_anew() {
@@ -113,6 +116,9 @@ impl World {
 
     /// A process has stopped by itself, which is only correct if its disk has failed.
     pub(super) fn stopped(&mut self, number: MachineId, error: &Fatal) {
+        if self.excuse_rollback(number, error) {
+            return;
+        }
         let name = self.machines[number].name();
         // An accepted snapshot must be installed: without disk space for it, the node cannot continue.
         let full = matches!(error, Fatal::Node(NodeError::Engine(EngineError::Full(_))));
@@ -331,6 +337,12 @@ impl World {
         if let Some((range, term)) = self.machines[number].unwritten_term() {
             self.fail(format!("range {range}: {name} has led in term {term} without writing that term to its log"));
         }
+        let machine = &mut self.machines[number];
+        if let Some(witnessed) =
+            machine.process.as_mut().and_then(|process| process.take_witnessed()).filter(|_| !power)
+        {
+            machine.history.witnessed = witnessed;
+        }
         self.machines[number].crash();
         self.machines[number].has_power = !power;
         self.machines[number].clock.resume(self.now);
@@ -356,6 +368,7 @@ impl World {
                 if machine.log.waiting() > 0 && !machine.syncing {
                     self.sync_later(number);
                 }
+                self.check_start(number);
                 self.tell_places();
                 self.turn_soon(number);
             }

@@ -39,6 +39,8 @@ pub(super) enum Errand {
     HandOver(Moment),
     /// A disk is damaged and its node must be replaced; nothing else begins before that.
     Rotten(MachineId),
+    /// A disk goes back in time, and then its node must be replaced.
+    RollBack,
 }
 
 impl World {
@@ -147,7 +149,7 @@ impl World {
     }
 
     /// Destroys a disk; the operator removes its node and replaces it.
-    fn wipe(&mut self, number: MachineId) {
+    pub(super) fn wipe(&mut self, number: MachineId) {
         self.trace.note(self.now, format_args!("n{} loses its disk", number + 1));
         self.network.crash(self.now, number, true);
         self.machines[number].lose_disk();

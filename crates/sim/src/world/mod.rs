@@ -11,6 +11,7 @@ mod members;
 mod moves;
 mod non_member;
 mod reshapes;
+mod rollback;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -40,6 +41,7 @@ use event::{Ending, Event};
 use members::Operator;
 use moves::Moves;
 use reshapes::Reshapes;
+use rollback::Rollbacks;
 
 /// With several ranges, a condition is costly to check. It is checked so often, and not after each event.
 const POLL: Moment = 20 * MILLI;
@@ -106,6 +108,7 @@ pub struct World {
     timing: Random,
     samples: Samples,
     operator: Operator,
+    rollbacks: Rollbacks,
     reshapes: Option<Reshapes>,
     moves: Option<Moves>,
     /// FLUSHDB and merges leave stale records in the expiry index.
@@ -230,6 +233,7 @@ impl World {
             timing: random.fork(),
             samples: Samples::new(),
             operator: Operator::default(),
+            rollbacks: Rollbacks::default(),
         };
         world.schedule_first_events();
         world

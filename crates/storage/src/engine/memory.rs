@@ -99,6 +99,14 @@ impl MemoryEngine {
         state.lives += 1;
     }
 
+    /// A copy of what is flushed, as a snapshot of the disk would have it.
+    #[must_use]
+    pub fn copy_disk(&self) -> MemoryEngine {
+        let persisted = self.lock().persisted.clone();
+        let state = State { current: Arc::new(persisted.clone()), persisted, ..State::default() };
+        MemoryEngine { state: Arc::new(Mutex::new(state)) }
+    }
+
     /// Flushes some of the oldest batches, chosen by `seed`, as the real engine does when a memtable is full.
     pub fn flush_some(&self, seed: u64) {
         let mut state = self.lock();

@@ -111,6 +111,18 @@ impl MemoryLog {
         while self.sync_one() {}
     }
 
+    /// A copy of what is durable, as a snapshot of the disk would have it.
+    #[must_use]
+    pub fn copy_disk(&self) -> MemoryLog {
+        let (state, copy) = (self.lock(), MemoryLog::new());
+        let mut copied = copy.lock();
+        copied.current = state.durable.clone();
+        copied.durable = state.durable.clone();
+        copied.records_total = state.records_total;
+        drop(copied);
+        copy
+    }
+
     /// Number of pending submissions.
     #[must_use]
     pub fn waiting(&self) -> usize {
@@ -279,6 +291,10 @@ impl Log for MemoryLog {
 
     fn payload_bytes_max(&self) -> usize {
         PAYLOAD_BYTES_MAX
+    }
+
+    fn durable_offset(&self) -> u64 {
+        self.lock().records_total + 1
     }
 
     fn stats(&self) -> LogStats {

@@ -123,6 +123,12 @@ pub trait Log: Send + Sync {
     /// Figures for INFO and metrics.
     fn stats(&self) -> LogStats;
 
+    /// How far the log is durable. The number grows with every write, before its completion is called, and no crash makes it fall.
+    /// So a lower number than before proves that the disk was replaced by an older copy. 0 if the log cannot tell.
+    fn durable_offset(&self) -> u64 {
+        0
+    }
+
     /// Disk space is available again: immediately retries the operation reported in [`LogStats::prepare_error`].
     fn prepare_again(&self) {}
 

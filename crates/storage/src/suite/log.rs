@@ -40,6 +40,7 @@ pub fn all<H: Harness>(harness: &mut H) {
     reads_are_bounded_and_refuse_what_is_not_there(harness);
     what_does_not_fit_is_refused_whole(harness);
     a_log_behind_the_data_begins_at_the_applied_position(harness);
+    the_durable_offset_grows_with_each_write_and_survives_a_crash(harness);
     for_each_seed(12, |seed| random_work_with_crashes_matches_a_model(harness, seed));
 }
 
@@ -64,6 +65,23 @@ fn submit(log: &impl Log, ops: Vec<LogOp>) {
 
 fn read(log: &impl Log, range: RangeId, lo: u64, hi: u64) -> Vec<Entry> {
     log.entries(range, LogIndex(lo), LogIndex(hi), usize::MAX).expect("entries")
+}
+
+fn the_durable_offset_grows_with_each_write_and_survives_a_crash<H: Harness>(harness: &mut H) {
+    let mut log = harness.create();
+    if log.durable_offset() == 0 {
+        return;
+    }
+    // Enough to fill several small segments.
+    for round in 0..20 {
+        let before = log.durable_offset();
+        submit(&log, vec![append(R, 100 * round + 1, 100 * round + 100, 1)]);
+        harness.settle(&log);
+        let durable = log.durable_offset();
+        assert!(durable > before, "a write moved the offset from {before} to {durable}");
+        log = harness.lose_power(log, round);
+        assert!(log.durable_offset() >= durable, "a crash moved the offset from {durable} to {}", log.durable_offset());
+    }
 }
 
 /// The terms of all entries in order; checks the content of each entry.

@@ -107,13 +107,21 @@ impl Health {
         wants_report.then(|| self.report_to(now, from))
     }
 
-    /// Checks disk and clock, if that is due, and acts on their state.
-    pub(super) fn check(&mut self, now: Now, registry: &Registry, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
+    /// Checks disk and clock, if that is due, and acts on their state. A node on probation holds its writes back itself.
+    pub(super) fn check(
+        &mut self,
+        now: Now,
+        is_on_probation: bool,
+        registry: &Registry,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) {
         if now.mono < self.next_check {
             return;
         }
         self.next_check = now.mono + CHECK_INTERVAL * (1 + ranges.len() as u32 / 100).min(10);
-        if self.disks.detect_stall(now.mono, overdue_write(now.mono, ranges)) || now.mono >= self.next_report {
+        let overdue = overdue_write(now.mono, ranges).filter(|_| !is_on_probation);
+        if self.disks.detect_stall(now.mono, overdue) || now.mono >= self.next_report {
             self.report_to_all(now, ranges, out);
         }
         self.update_verdicts(now, ranges);

@@ -153,7 +153,10 @@ impl Cluster {
         let member =
             |node, address: &str| Member { node: NodeId(node), peer_address: address.to_owned(), moved: false };
         let contacts = self.machines.iter().map(|(id, machine)| member(*id, &machine.address));
+        let mut history = dstore_node::History::default();
+        history.add_start(Incarnation(incarnation), &*log);
         let parts = NodeParts {
+            history,
             engine: engine.clone(),
             log: log.clone() as Arc<dyn Log>,
             identity: Identity { cluster: ClusterId(1), node: NodeId(id), incarnation: Incarnation(incarnation) },
@@ -392,7 +395,7 @@ impl Cluster {
                 let machine = self.machine(id);
                 (machine.removed, machine.away) = (true, true);
             }
-            Output::Pause { .. } | Output::Resume { .. } => {}
+            Output::Pause { .. } | Output::Resume { .. } | Output::Witnessed(_) | Output::Refuted { .. } => {}
             other => self.work(id, other),
         }
     }

@@ -89,7 +89,10 @@ impl Driver {
 
     fn boot(engine: Arc<MemoryEngine>, log: Arc<MemoryLog>, now: Now, starts: u64, limits: NodeLimits) -> Driver {
         let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(starts) };
+        let mut history = dstore_node::History::default();
+        history.add_start(Incarnation(starts), &*log);
         let parts = NodeParts {
+            history,
             cuts: Vec::new(),
             engine: engine.clone(),
             log: log.clone() as Arc<dyn Log>,

@@ -325,6 +325,10 @@ impl Log for SegmentLog {
         self.payload_bytes_max
     }
 
+    fn durable_offset(&self) -> u64 {
+        self.shared.durable_offset()
+    }
+
     fn prepare_again(&self) {
         self.keeper.prepare_again();
     }

@@ -2,6 +2,7 @@
 //! submissions that wait to be written.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use dstore_ids::LogIndex;
@@ -19,6 +20,8 @@ pub(crate) struct Shared {
     state: Mutex<State>,
     /// Notified when operations are submitted or the log is closed.
     pub(crate) wake: Condvar,
+    /// The number of the newest segment in the high half, and the end of its last synced frame in the low half.
+    durable_offset: AtomicU64,
 }
 
 pub(crate) struct State {
@@ -53,7 +56,15 @@ impl Shared {
             failed: None,
             stats: LogStats::default(),
         };
-        Shared { state: Mutex::new(state), wake: Condvar::new() }
+        Shared { state: Mutex::new(state), wake: Condvar::new(), durable_offset: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn durable_offset(&self) -> u64 {
+        self.durable_offset.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_durable_offset(&self, segment: u64, end: u32) {
+        self.durable_offset.store(segment << u32::BITS | u64::from(end), Ordering::Release);
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {

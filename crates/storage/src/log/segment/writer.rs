@@ -71,6 +71,7 @@ impl Writer {
         (segment, end, marker): (Arc<SegmentFile>, u32, Marker),
         oldest: u64,
     ) -> Writer {
+        shared.set_durable_offset(segment.life.segment, end);
         let (frame, finished) = (Frame::default(), Vec::new());
         Writer { disk, shared, keeper, ledger, salts, segment, end, oldest, marker, frame, finished, finished_bytes: 0 }
     }
@@ -218,6 +219,7 @@ impl Writer {
         let begun = Instant::now();
         segment.file.sync_data().map_err(|error| LogError::io("fdatasync", &segment.path, error))?;
         self.end += frame.bytes.len() as u32;
+        self.shared.set_durable_offset(segment.life.segment, self.end);
         Ok(micros(begun.elapsed()))
     }
 

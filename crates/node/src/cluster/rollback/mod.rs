@@ -1,0 +1,221 @@
+//! [`RollbackGuard`]: finds disks that went back in time, such as a restored snapshot or a cloned machine.
+//!
+//! Raft assumes that a node remembers its votes and the entries that it has acknowledged. A node on an old copy of its disk does not,
+//! and can help to elect a leader that lacks committed entries. The disk itself shows nothing wrong, so only peers can tell:
+//!
+//! 1. Each Raft message carries the durable offset of its sender's log. The receiver stores the highest, with the sender's start.
+//! 2. Each node stores the offset at which each of its starts began, like the timeline history of PostgreSQL.
+//! 3. On each new connection a node sends its starts, and the peer answers with the point that it has seen. Both check that the
+//!    starts [pass through](has_passed) that point. If they do not, the peer ignores the node, and the node stops.
+//! 4. After a start, a node takes no part in consensus until each peer has answered or has turned out to be down. Otherwise it could
+//!    form a majority with a peer that knows nothing, just before it hears from the one that knows better.
+//!
+//! A node that was set back while every peer that knew better is down cannot be found out in time.
+
+mod history;
+mod probation;
+mod witness;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_rpc::{Code, Identity, NodeId, Status};
+use dstore_storage::{Engine, Log, RangeId};
+use dstore_wire::rollback::{DiskPoint, Starts, TESTIFY, Testimony};
+use dstore_wire::{Now, planted};
+
+pub use self::history::{History, Witnessed, has_passed, next_incarnation, start_count};
+use self::probation::Probation;
+use self::witness::Witness;
+use super::membership::Registry;
+use crate::output::{Caller, Outbox, Output};
+use crate::ranges::Ranges;
+
+/// The finding that this node's disk went back in time.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RolledBack {
+    /// The peer that knew better, as text for people.
+    pub witness: String,
+    /// The address at which that peer knows this node.
+    pub known_at: String,
+    /// This node's own address for peers.
+    pub peer_address: String,
+    /// The addresses of the other members, the witness first.
+    pub contacts: Vec<String>,
+    /// A range that cannot spare this node, because it has fewer than three voters.
+    pub needed_by: Option<RangeId>,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct RollbackGuard {
+    starts: Vec<DiskPoint>,
+    pub(crate) witness: Witness,
+    probation: Option<Probation>,
+    /// The calls in flight, and the peer of each.
+    calls: BTreeMap<u64, NodeId>,
+    last_call: u64,
+    /// The peers whose call has failed. They ignore this node's Raft messages until one succeeds.
+    unanswered: BTreeSet<NodeId>,
+}
+
+/// Whether a node has ever voted or followed a leader, according to its log.
+pub(crate) fn has_taken_part(log: &dyn Log) -> bool {
+    log.ranges().into_iter().filter_map(|range| log.status(range)).any(|status| status.hard_state.term.0 > 0)
+}
+
+impl RollbackGuard {
+    /// The guard at a start. The first start of a new member needs no probation, which would delay a new cluster's first election.
+    pub(crate) fn new(now: Time, history: History, is_restart: bool, registry: &Registry) -> RollbackGuard {
+        let peers = registry.members().filter(|peer| peer.node != registry.own().node && !peer.peer_address.is_empty());
+        let peers = BTreeSet::from_iter(peers.map(|peer| NodeId(peer.node)));
+        RollbackGuard {
+            starts: history.starts,
+            witness: Witness::new(history.witnessed),
+            probation: (is_restart && !peers.is_empty()).then(|| Probation::new(now, peers)),
+            ..RollbackGuard::default()
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_on_probation(&self) -> bool {
+        self.probation.is_some()
+    }
+
+    pub(crate) fn seen(&self, node: NodeId) -> Option<DiskPoint> {
+        self.witness.seen(node.0)
+    }
+
+    /// Tells a range that its writes are durable: now, or after the probation.
+    #[inline]
+    pub(crate) fn pass_durable(&mut self, now: Now, range: RangeId, ticket: u64, ranges: &mut Ranges<impl Engine>) {
+        match &mut self.probation {
+            Some(probation) => probation.withhold(range, ticket),
+            None => ranges.handle_durable(now, range, ticket),
+        }
+    }
+
+    /// Ends the probation if nobody is left to wait for.
+    #[inline]
+    pub(crate) fn maybe_end_probation(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) {
+        if let Some(probation) = self.probation.take_if(|probation| probation.is_over(now.mono)) {
+            for (range, ticket) in probation.into_durable() {
+                ranges.handle_durable(now, range, ticket);
+            }
+        }
+    }
+
+    /// When the guard needs a turn.
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.probation.as_ref().map(Probation::deadline).into_iter().chain(self.witness.deadline()).min()
+    }
+
+    /// The call that asks a connected peer what it has seen of this node.
+    pub(crate) fn ask(&mut self, now: Time, to: NodeId, ranges: &Ranges<impl Engine>) -> Output {
+        let timeout = ranges.resources().limits.request_timeout;
+        if let Some(probation) = self.probation.as_mut().filter(|_| !self.unanswered.contains(&to)) {
+            probation.note_call(to, now + timeout);
+        }
+        self.unanswered.remove(&to);
+        self.last_call += 1;
+        self.calls.insert(self.last_call, to);
+        let (token, body) = (Caller::Rollback(self.last_call).token(), Starts { starts: self.starts.clone() });
+        Output::Call { to, token, method: TESTIFY.number, body: TESTIFY.encode(&body), timeout }
+    }
+
+    /// An attempt to connect to a peer has failed.
+    pub(crate) fn handle_unreachable(&mut self, peer: NodeId) {
+        if let Some(probation) = &mut self.probation {
+            probation.note_failure(peer);
+        }
+    }
+
+    /// A peer has refused a connection, because it knows another process of this node.
+    pub(crate) fn handle_refusal(&mut self, now: Time, peer: NodeId) {
+        if let Some(probation) = &mut self.probation {
+            probation.note_refusal(now, peer);
+        }
+    }
+
+    /// Repeats the calls that have failed, and forgets removed nodes. Once a second.
+    pub(crate) fn tick(
+        &mut self,
+        now: Time,
+        connected: &BTreeSet<u64>,
+        registry: &Registry,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) {
+        for peer in Vec::from_iter(self.unanswered.iter().copied().filter(|peer| connected.contains(&peer.0))) {
+            out.push_back(self.ask(now, peer, ranges));
+        }
+        self.witness.retain(|node| !registry.is_removed(node));
+    }
+
+    /// Answers a peer's call.
+    pub(crate) fn testify(
+        &mut self,
+        from: Identity,
+        Starts { starts }: &Starts,
+        registry: &Registry,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Testimony {
+        let node = from.node.0;
+        if planted!(ranges, TrustOldDisk) {
+            self.witness.retain(|other| other != node);
+        }
+        // A caller that is neither a member nor was ever seen gets no entry in the table.
+        if registry.get(node).is_none() && self.witness.seen(node).is_none() {
+            return Testimony::default();
+        }
+        let testimony = Testimony { seen: self.witness.seen(node), peer_address: registry.address(node).to_owned() };
+        if !self.witness.has_refuted(from) && !self.witness.examine(from, starts) {
+            mark!(RollbackRefuted);
+            tracing::warn!("{} runs on a disk that went back in time: its messages are ignored", registry.name(node));
+            out.push_back(Output::Refuted { node: from.node, incarnation: from.incarnation });
+        }
+        testimony
+    }
+
+    /// Takes in a peer's answer.
+    pub(crate) fn handle_reply(
+        &mut self,
+        call: u64,
+        result: Result<Bytes, Status>,
+        registry: &Registry,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) {
+        let Some(peer) = self.calls.remove(&call) else { return };
+        let testimony = match TESTIFY.decode_reply(result) {
+            Ok(testimony) => testimony,
+            // The peer runs an earlier release.
+            Err(status) if status.code == Code::UnknownMethod => Testimony::default(),
+            Err(_) => {
+                self.unanswered.insert(peer);
+                return;
+            }
+        };
+        let log_offset = ranges.resources().log.durable_offset();
+        if testimony.seen.is_some_and(|seen| !has_passed(&self.starts, log_offset, seen)) {
+            out.push_back(Output::RolledBack(Box::new(finding(peer, testimony, registry, ranges))));
+        } else if let Some(probation) = &mut self.probation {
+            probation.note_answer(peer);
+        }
+    }
+}
+
+fn finding(witness: NodeId, testimony: Testimony, registry: &Registry, ranges: &Ranges<impl Engine>) -> RolledBack {
+    let mut others = Vec::from_iter(registry.members().filter(|record| record.node != ranges.me().0));
+    others.sort_by_key(|record| record.node != witness.0);
+    let mut voted = ranges.iter().filter(|replica| replica.members().is_voter(ranges.me()));
+    RolledBack {
+        witness: registry.name(witness.0),
+        known_at: testimony.peer_address,
+        peer_address: registry.own().peer_address.clone(),
+        contacts: others.iter().map(|record| record.peer_address.clone()).collect(),
+        needed_by: voted.find(|replica| replica.members().voters().len() < 3).map(|replica| replica.id()),
+    }
+}

@@ -1,0 +1,75 @@
+//! [`Probation`]: the time after a start in which a node waits for its peers to vouch for its disk.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_rpc::NodeId;
+use dstore_storage::RangeId;
+
+/// A peer that neither accepts nor refuses a connection for so long counts as down.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// A peer that takes this process for a copy is waited for so much longer. The next attempt to connect comes sooner.
+const REFUSAL_WAIT: Duration = Duration::from_secs(5);
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Probation {
+    /// The peers that have neither answered nor turned out to be down.
+    awaited: BTreeSet<NodeId>,
+    /// The peers that are up, but take this process for a copy. They may still be connected to the previous one.
+    refusing: BTreeSet<NodeId>,
+    until: Time,
+    /// The log writes that have become durable meanwhile. Without hearing of them, not even a sole voter commits anything.
+    durable: Vec<(RangeId, u64)>,
+}
+
+impl Probation {
+    pub(super) fn new(now: Time, awaited: BTreeSet<NodeId>) -> Probation {
+        Probation { awaited, refusing: BTreeSet::new(), until: now + SILENCE_MAX, durable: Vec::new() }
+    }
+
+    pub(super) fn note_answer(&mut self, peer: NodeId) {
+        self.awaited.remove(&peer);
+    }
+
+    pub(super) fn note_refusal(&mut self, now: Time, peer: NodeId) {
+        self.refusing.insert(peer);
+        self.wait_until(now + REFUSAL_WAIT);
+    }
+
+    /// A connection to a peer has failed. The peer counts as down, unless the failure was its refusal.
+    pub(super) fn note_failure(&mut self, peer: NodeId) {
+        if !self.refusing.remove(&peer) {
+            self.awaited.remove(&peer);
+        }
+    }
+
+    /// The peer is connected, so it is waited for until its call ends.
+    pub(super) fn note_call(&mut self, peer: NodeId, deadline: Time) {
+        if self.awaited.contains(&peer) {
+            self.wait_until(deadline);
+        }
+    }
+
+    fn wait_until(&mut self, time: Time) {
+        self.until = self.until.max(time);
+    }
+
+    pub(super) fn withhold(&mut self, range: RangeId, ticket: u64) {
+        self.durable.push((range, ticket));
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.until
+    }
+
+    pub(super) fn is_over(&self, now: Time) -> bool {
+        self.awaited.is_empty() || now >= self.until
+    }
+
+    pub(super) fn into_durable(self) -> Vec<(RangeId, u64)> {
+        self.durable
+    }
+}

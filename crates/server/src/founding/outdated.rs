@@ -1,0 +1,181 @@
+//! What becomes of a node whose disk went back in time: it leaves its cluster, and joins again as a new member.
+//!
+//! ```text
+//! [member], [joined] --a peer knows better--> OUTDATED --the cluster has removed the old id--> [expected] --> [joined]
+//! ```
+//!
+//! The file `OUTDATED` keeps every later start from using the old id. The removal is never forced, so it is complete only when the
+//! other nodes have all data. Until then the directory stays as it is, and `dstore debug recover` can use it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use dstore_driver::Fatal;
+use dstore_node::{Administer, Remove, RolledBack};
+use dstore_rpc::{ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::founded::Founded;
+use super::joining::{self, Step, Way};
+use super::place::read_secrets;
+use super::report::Report;
+use crate::config::{ClusterConfig, PeerAddress};
+use crate::data_dir::{DataDir, DataDirError, write_beside};
+use crate::identity::{Identity, Membership, node_text};
+use crate::non_member::NonMember;
+use crate::random;
+
+const OUTDATED: &str = "OUTDATED";
+
+/// Interval between requests for the removal.
+const ASK_AGAIN: Duration = Duration::from_millis(200);
+
+/// A node on an old copy of its disk that cannot join again by itself.
+#[derive(Debug, thiserror::Error)]
+#[error("{finding}. {obstacle}")]
+pub struct CannotRejoin {
+    finding: String,
+    obstacle: String,
+}
+
+/// The content of `OUTDATED`.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Outdated {
+    cluster_id: String,
+    node_id: String,
+    finding: String,
+    /// Why the node must not replace itself, and what the operator can do.
+    obstacle: Option<String>,
+    peer_address: String,
+    contacts: Vec<String>,
+}
+
+/// Durably marks the directory of a node that went back in time.
+///
+/// # Errors
+///
+/// The write failed, or the node cannot join again by itself: then the error is a [`CannotRejoin`].
+pub fn note_rollback(dir: &DataDir, identity: dstore_rpc::Identity, finding: &RolledBack) -> anyhow::Result<()> {
+    let outdated = Outdated {
+        cluster_id: identity.cluster.to_string(),
+        node_id: node_text(identity.node),
+        finding: Fatal::RolledBack(Box::new(finding.clone())).to_string(),
+        obstacle: obstacle(identity.node, finding),
+        peer_address: finding.peer_address.clone(),
+        contacts: finding.contacts.clone(),
+    };
+    let text = format!("# This directory went back in time. Do not edit.\n{}", toml::to_string(&outdated)?);
+    let failed = |error| DataDirError::Io { path: dir.path().join(OUTDATED), error };
+    write_beside(dir.path(), OUTDATED, text).map_err(failed).with_context(|| outdated.finding.clone())?;
+    Ok(outdated.check()?)
+}
+
+fn obstacle(node: NodeId, finding: &RolledBack) -> Option<String> {
+    if finding.known_at != finding.peer_address {
+        return Some(format!(
+            "The cluster knows this node at {}, so the original may still run there. If it is gone, run `dstore cluster remove {}`. \
+             Then join with an empty directory, or make another cluster of this one with `dstore debug recover`",
+            finding.known_at,
+            node_text(node)
+        ));
+    }
+    finding.needed_by.map(|range| {
+        format!(
+            "Range {range} has fewer than three voters, so the other nodes cannot go on without this one. Put the newest copy of the \
+             directory back, restore a backup, or accept the loss of writes with `dstore debug recover`"
+        )
+    })
+}
+
+impl Outdated {
+    /// The mark of a directory, unless the directory has got another node or cluster since.
+    pub(super) fn read(dir: &DataDir) -> anyhow::Result<Option<(Outdated, ClusterId)>> {
+        let path = dir.path().join(OUTDATED);
+        if !path.exists() {
+            return Ok(None);
+        }
+        let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        let outdated: Outdated = toml::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
+        let cluster = match dir.identity() {
+            Some(Identity { membership: Membership::Expected(cluster), .. }) => Some(*cluster),
+            Some(Identity { node, membership: Membership::Member(plan) | Membership::Joined(plan) }) => {
+                Some(plan.cluster).filter(|_| node_text(*node) == outdated.node_id)
+            }
+            _ => return Ok(None),
+        };
+        match cluster.filter(|cluster| cluster.to_string() == outdated.cluster_id) {
+            Some(cluster) => Ok(Some((outdated, cluster))),
+            None => remove_mark(dir.path()).map(|()| None),
+        }
+    }
+
+    fn check(&self) -> Result<(), CannotRejoin> {
+        self.obstacle.clone().map_or(Ok(()), |obstacle| Err(CannotRejoin { finding: self.finding.clone(), obstacle }))
+    }
+
+    /// Has the old id removed, and joins with a new one. Waits without limit for the other nodes.
+    pub(super) fn rejoin(
+        self,
+        mut dir: DataDir,
+        cluster: ClusterId,
+        config: &ClusterConfig,
+    ) -> anyhow::Result<(DataDir, Founded)> {
+        self.check()?;
+        let peer_listen = Some(config.peer_listen.clone().map_or_else(|| self.peer_address.parse(), Ok)?);
+        let join = self.contacts.iter().filter_map(|address| address.parse().ok()).collect();
+        let config = ClusterConfig { join, peer_listen, peers: Vec::new(), ..config.clone() };
+        if let Some(old) = dir.identity().map(|it| it.node).filter(|node| node_text(*node) == self.node_id) {
+            tracing::warn!(
+                "{}. It asks the cluster to remove it, and then joins as a new member. That needs a majority of the other nodes. If \
+                 there is none for good, stop this node and see `dstore debug recover`",
+                self.finding
+            );
+            await_removal(old, cluster, &config)?;
+            if config.pod.is_some() {
+                // Nobody would clear a pod's volume of the old data.
+                dir.delete_data()?;
+            } else {
+                let aside = dir.set_data_aside(&format!("outdated-{}", self.node_id))?;
+                tracing::warn!(
+                    "the old data is in {}, and is no longer used: delete it when you like",
+                    aside.display()
+                );
+            }
+            let node = NodeId(random::nonzero_u64()?);
+            dir.set_identity(Identity { node, membership: Membership::Expected(cluster) })?;
+        }
+        let joined = joining::join(dir, &config, Some(cluster))?;
+        remove_mark(joined.0.path())?;
+        Ok(joined)
+    }
+}
+
+fn remove_mark(dir: &Path) -> anyhow::Result<()> {
+    std::fs::remove_file(dir.join(OUTDATED)).with_context(|| format!("cannot remove {OUTDATED} in {}", dir.display()))
+}
+
+/// Asks for the removal of a node until it is complete. A refusal means to wait: the cluster cannot spare the node yet.
+fn await_removal(node: NodeId, cluster: ClusterId, config: &ClusterConfig) -> anyhow::Result<()> {
+    anyhow::ensure!(!config.join.is_empty(), "{OUTDATED} names no other node");
+    let request = Administer { remove: Some(Remove { node: node.0, ..Remove::default() }), ..Administer::default() };
+    let mut non_member = NonMember::new(read_secrets(config)?)?;
+    let mut way = Way::new(&config.join);
+    let mut report = Report::new("waiting for the removal of this node's old id");
+    loop {
+        let peer: PeerAddress = way.next();
+        let mut answer = joining::ask(&mut non_member, (&peer, Some(cluster)), &request)?;
+        if let Ok((_, refusal)) = &mut answer
+            && refusal.peer_address.is_empty()
+            && !refusal.error.is_empty()
+        {
+            (refusal.pending, refusal.done) = (true, std::mem::take(&mut refusal.error));
+        }
+        match way.judge(&peer, answer)? {
+            Step::Ask => {}
+            Step::Wait(why) => report.say(why),
+            Step::Taken { .. } => return Ok(()),
+        }
+        std::thread::sleep(ASK_AGAIN);
+    }
+}
