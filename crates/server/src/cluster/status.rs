@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use dstore_node::{LIBRARY_RANGE, PlacedRange, PlacementOverview, RangeState, USER_RANGE};
@@ -28,6 +28,18 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// election timeouts, and as long as a silent node counts as heard.
 const CONFIRM_AFTER: Duration = Duration::from_secs(2);
 
+/// A replica that lacks committed entries and applies none for so long is stuck, however few it lacks.
+const STUCK_AFTER: Duration = Duration::from_secs(2);
+
+/// A replica that has not applied all committed entries.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Laggard {
+    node: String,
+    /// None for the range by which the cluster as a whole is judged.
+    range: Option<u64>,
+    applied: u64,
+}
+
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClusterStatus {
@@ -44,6 +56,9 @@ pub struct ClusterStatus {
     /// Whether some range is judged by what nodes say of others that cannot be reached.
     #[serde(skip)]
     is_hearsay: bool,
+    /// The replicas that lag, even if only by one entry.
+    #[serde(skip)]
+    laggards: BTreeSet<Laggard>,
 }
 
 /// The overall state of a cluster, from best to worst.
@@ -86,6 +101,35 @@ impl ClusterStatus {
     ///
     /// No node answers.
     pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
+        let mut status = ClusterStatus::look(addresses, credentials)?;
+        let (mut unmoved, begun) = (status.laggards.clone(), Instant::now());
+        while status.verdict == Verdict::Healthy && !unmoved.is_empty() {
+            if begun.elapsed() >= STUCK_AFTER {
+                status.note_stuck(&unmoved);
+                break;
+            }
+            std::thread::sleep(LOOK_AGAIN);
+            status = ClusterStatus::look(addresses, credentials)?;
+            unmoved.retain(|laggard| status.laggards.contains(laggard));
+        }
+        Ok(status)
+    }
+
+    /// Marks the nodes of replicas that get no entries.
+    fn note_stuck(&mut self, stuck: &BTreeSet<Laggard>) {
+        for Laggard { node, range, .. } in stuck {
+            let place = range.map(|range| format!(" in range {range}")).unwrap_or_default();
+            if let Some(status) = self.nodes.iter_mut().find(|status| status.node == *node && status.state == "ok") {
+                status.state = format!("gets no entries{place}");
+            }
+        }
+        let (well, all) = (self.nodes.iter().filter(|node| node.state == "ok").count(), self.nodes.len());
+        self.verdict = Verdict::Degraded;
+        self.summary = format!("degraded: {well} of {all} nodes are well; the cluster serves");
+    }
+
+    /// The status at one moment.
+    fn look(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         let (mut looks, mut is_confirmed) = (1, false);
         loop {
             let survey = survey::gather(addresses, credentials);
@@ -130,6 +174,7 @@ impl ClusterStatus {
             (self.verdict, self.summary) = (other.verdict, format!("{} (range {range})", other.summary));
         }
         self.is_hearsay |= other.is_hearsay;
+        self.laggards.extend(other.laggards.into_iter().map(|laggard| Laggard { range: Some(range), ..laggard }));
         if range == USER_RANGE.0 {
             self.leader = other.leader;
         }
@@ -340,7 +385,11 @@ fn judge_range(asked: &[Asked], scene: &Scene<'_>, heard: &BTreeSet<String>) -> 
     };
     let (leader, is_hearsay) =
         (quorum.leader().map(|(_, node)| node.clone()), matches!(quorum, Quorum::Reported(_) | Quorum::Unknown));
-    ClusterStatus { verdict, summary, leader, nodes, placement: None, is_hearsay }
+    let lagging = nodes.iter().filter(|node| node.lag.is_some_and(|lag| lag > 0));
+    let laggards = lagging
+        .filter_map(|node| Some(Laggard { node: node.node.clone(), range: None, applied: node.info.as_ref()?.applied }))
+        .collect();
+    ClusterStatus { verdict, summary, leader, nodes, placement: None, is_hearsay, laggards }
 }
 
 /// The combined view of all answers.
@@ -588,6 +637,15 @@ healthy: 3 of 3
         };
         assert_eq!(gone(None).summary, "healthy: 2 of 2");
         assert_eq!(gone(FOLLOWER).nodes[2].state, "removed");
+    }
+
+    #[test]
+    fn a_replica_that_lacks_one_entry_for_good_is_not_healthy() {
+        let mut status = judge(&cluster([LEADER, Some(("follower", Some(1), 5000)), FOLLOWER]));
+        assert_eq!((status.verdict, status.laggards.len()), (Verdict::Healthy, 1));
+        status.note_stuck(&status.laggards.clone());
+        assert_eq!(status.summary, "degraded: 2 of 3 nodes are well; the cluster serves");
+        assert_eq!(status.nodes[2].state, "gets no entries");
     }
 
     #[test]
