@@ -134,6 +134,12 @@ pub fn run(options: &Options, interrupted: &AtomicBool) -> Result<Report> {
     outcome
 }
 
+/// The changes that faults have brought about, with their counts.
+fn changes(world: &World) -> impl Iterator<Item = (&'static str, u64)> + use<> {
+    let all = world.changes_of_ranges().into_iter().chain([("disk rolled back", world.rollbacks())]);
+    all.filter(|(_, count)| *count > 0)
+}
+
 fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool) -> Result<Report> {
     let network = network(options.nodes, options.loopback);
     let means = Means { has_network: network.is_some(), has_mounts: !options.loopback && may_mount(directory) };
@@ -181,8 +187,7 @@ fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool
         None => verdict.blame(format!("no node or no client served within {LIVELY_WITHIN:?} after the last fault")),
     }
     world.end();
-    let changes = world.changes_of_ranges().into_iter().chain([("disk rolled back", world.rollbacks())]);
-    nemesis.counts.extend(changes.filter(|(_, count)| *count > 0));
+    nemesis.counts.extend(changes(&world));
     if let Some(other) = &options.other {
         let [ours, others] = world.starts();
         tell(&format!("{ours} starts of this build, {others} of {}", other.display()));

@@ -11,9 +11,9 @@ use dstore_rpc::{Incarnation, NodeId, PublicKey, RequestId, Secret, Status};
 use dstore_storage::snapshot::{Checksum, Export, Install};
 use dstore_storage::{LogOp, RangeId};
 use dstore_wire::SessionId;
+use dstore_wire::rollback::Witnessed;
 
 use crate::backup_pieces::BackupRead;
-use crate::cluster::rollback::{RolledBack, Witnessed};
 
 /// An action for the driver. Outputs are carried out in order.
 #[derive(Debug)]
@@ -153,6 +153,21 @@ pub enum Output {
 
 // Each reply is moved as an output several times. Box what is large and rare.
 const _: () = assert!(size_of::<Output>() <= 96);
+
+/// The finding that this node's disk went back in time.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RolledBack {
+    /// The peer that knew better, as text for people.
+    pub witness: String,
+    /// The address at which that peer knows this node.
+    pub known_at: String,
+    /// This node's own address for peers.
+    pub peer_address: String,
+    /// The addresses of the other members, the witness first.
+    pub contacts: Vec<String>,
+    /// A range that cannot spare this node, because it has fewer than three voters.
+    pub needed_by: Option<RangeId>,
+}
 
 /// The outputs that the driver has not taken yet.
 pub(crate) type Outbox = VecDeque<Output>;

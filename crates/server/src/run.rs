@@ -355,7 +355,9 @@ fn open_node(
         cache_seed: random::nonzero_u64()?,
         log,
     };
-    Ok(Node::new(parts, clock::now())?)
+    let mut node = Node::new(parts, clock::now())?;
+    node.note_opened(clock::now());
+    Ok(node)
 }
 
 /// Creates the connections to the other members.

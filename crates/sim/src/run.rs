@@ -182,6 +182,7 @@ fn run_to_verdict(options: Options) -> Outcome {
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
+    #[allow(unused_mut, reason = "only the feature `planted` changes it")]
     let mut settings = ClusterSettings {
         founders,
         machines: founders + if lives { NEWCOMERS_MAX } else { 0 },

@@ -1,5 +1,7 @@
 //! The call by which a node asks a peer whether its own disk has gone back in time.
 
+use std::collections::BTreeMap;
+
 use dstore_rpc::service::CallMethod;
 
 /// A node names its starts, and asks what the peer has seen of it.
@@ -15,6 +17,9 @@ pub struct DiskPoint {
     #[prost(uint64, tag = "2")]
     pub log_offset: u64,
 }
+
+/// The latest point at which each peer's disk was seen, by the peer's id.
+pub type Witnessed = BTreeMap<u64, DiskPoint>;
 
 /// The latest starts on a node's disk.
 #[derive(Clone, PartialEq, prost::Message)]

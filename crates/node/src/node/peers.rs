@@ -175,7 +175,10 @@ impl<E: Engine> Node<E> {
         let result = match method {
             number if number == TESTIFY.number => TESTIFY.decode_request(body).map(|starts| {
                 let (guard, registry) = (&mut self.cluster.rollback, self.cluster.membership.registry());
-                guard.testify(from, &starts, registry, &self.ranges, &mut self.outputs).encode_to_vec().into()
+                if dstore_wire::planted!(self.ranges, TrustOldDisk) {
+                    guard.witness.retain(|node| node != from.node.0);
+                }
+                guard.testify(from, &starts, registry, &mut self.outputs).encode_to_vec().into()
             }),
             _ if self.cluster.rollback.witness.has_refuted(from) => Err(Status::new(
                 Code::Unavailable,
@@ -315,6 +318,11 @@ impl<E: Engine> Node<E> {
     /// A peer has refused a connection, because it knows another process of this node. Comes before [`Node::handle_link`].
     pub fn handle_refusal(&mut self, now: Now, peer: NodeId) {
         self.cluster.rollback.handle_refusal(now.mono, peer);
+    }
+
+    /// [`Node::new`] has returned at this time. On a slow disk that is seconds later, and no peer could be asked meanwhile.
+    pub fn note_opened(&mut self, now: Now) {
+        self.cluster.rollback.note_opened(now.mono);
     }
 
     /// Whether this node still waits for its peers to vouch for its disk. Until then it takes no part in consensus.

@@ -361,7 +361,6 @@ pub fn sample() -> Snapshot {
         client_address: format!("10.0.0.{node}:6379"),
         connected: node != 3,
         leaving: false,
-        users_unconfirmed: false,
     };
     let mut command_us = [PowerHistogram::default(); Kind::ALL.len()];
     [20, 90, 3_000, 40_000_000].into_iter().for_each(|us| command_us[Kind::Write as usize].record(us));

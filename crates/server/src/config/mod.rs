@@ -134,6 +134,7 @@ impl Settings {
         let share = if cluster.pod.is_some() { memory::share_in_pod() } else { memory::share() };
         let memory_bytes_max = bytes_in("memory_bytes_max", self.memory_bytes_max, share, 16 * MIB, 1 << 46)?;
         let request_max = (256 * MIB).min(clients_bytes_max(memory_bytes_max, value_bytes_max) as u64 / 2);
+        let high_water = self.output_bytes_high_water;
         let config = Config {
             data_dir,
             listen,
@@ -146,13 +147,7 @@ impl Settings {
             clients_max: self.clients_max.unwrap_or(10_000),
             value_bytes_max,
             request_bytes_max: bytes_in("request_bytes_max", self.request_bytes_max, request_max, MIB, 1024 * MIB)?,
-            output_bytes_high_water: bytes_in(
-                "output_bytes_high_water",
-                self.output_bytes_high_water,
-                MIB,
-                16 * 1024,
-                1024 * MIB,
-            )?,
+            output_bytes_high_water: bytes_in("output_bytes_high_water", high_water, MIB, 16 * 1024, 1024 * MIB)?,
             inflight_bytes_max: bytes_in("inflight_bytes_max", self.inflight_bytes_max, 64 * MIB, MIB, 1 << 40)?,
             log_segment_bytes: bytes_in(
                 "log_segment_bytes",

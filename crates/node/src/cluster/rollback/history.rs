@@ -1,10 +1,8 @@
 //! [`History`]: what a node stores about the starts of its own disk and of its peers' disks; and how starts are numbered.
 
-use std::collections::BTreeMap;
-
 use dstore_rpc::Incarnation;
 use dstore_storage::Log;
-use dstore_wire::rollback::DiskPoint;
+use dstore_wire::rollback::{DiskPoint, Witnessed};
 
 /// A node remembers so many of its starts. A peer that has missed more of them compares only the offset of the log.
 const STARTS_MAX: usize = 64;
@@ -17,9 +15,6 @@ const DATE_MS_MAX: u64 = u64::MAX >> (COUNT_BITS + 1);
 
 /// If the clock is behind the previous start, the date advances by a random step of up to this size instead.
 const STEP_MS_MAX: u64 = 1 << 20;
-
-/// The latest point at which each peer's disk was seen, by the peer's id.
-pub type Witnessed = BTreeMap<u64, DiskPoint>;
 
 /// The stored state from which a node finds disks that went back in time.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -22,30 +22,15 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_rpc::{Code, Identity, NodeId, Status};
 use dstore_storage::{Engine, Log, RangeId};
+use dstore_wire::Now;
 use dstore_wire::rollback::{DiskPoint, Starts, TESTIFY, Testimony};
-use dstore_wire::{Now, planted};
 
-pub use self::history::{History, Witnessed, has_passed, next_incarnation, start_count};
+pub use self::history::{History, has_passed, next_incarnation, start_count};
 use self::probation::Probation;
 use self::witness::Witness;
 use super::membership::Registry;
-use crate::output::{Caller, Outbox, Output};
+use crate::output::{Caller, Outbox, Output, RolledBack};
 use crate::ranges::Ranges;
-
-/// The finding that this node's disk went back in time.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RolledBack {
-    /// The peer that knew better, as text for people.
-    pub witness: String,
-    /// The address at which that peer knows this node.
-    pub known_at: String,
-    /// This node's own address for peers.
-    pub peer_address: String,
-    /// The addresses of the other members, the witness first.
-    pub contacts: Vec<String>,
-    /// A range that cannot spare this node, because it has fewer than three voters.
-    pub needed_by: Option<RangeId>,
-}
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -85,6 +70,13 @@ impl RollbackGuard {
 
     pub(crate) fn seen(&self, node: NodeId) -> Option<DiskPoint> {
         self.witness.seen(node.0)
+    }
+
+    /// The node has read its state. The time for that does not count as silence of its peers.
+    pub(crate) fn note_opened(&mut self, now: Time) {
+        if let Some(probation) = &mut self.probation {
+            probation.begin_silence(now);
+        }
     }
 
     /// Tells a range that its writes are durable: now, or after the probation.
@@ -159,13 +151,9 @@ impl RollbackGuard {
         from: Identity,
         Starts { starts }: &Starts,
         registry: &Registry,
-        ranges: &Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Testimony {
         let node = from.node.0;
-        if planted!(ranges, TrustOldDisk) {
-            self.witness.retain(|other| other != node);
-        }
         // A caller that is neither a member nor was ever seen gets no entry in the table.
         if registry.get(node).is_none() && self.witness.seen(node).is_none() {
             return Testimony::default();

@@ -30,6 +30,11 @@ impl Probation {
         Probation { awaited, refusing: BTreeSet::new(), until: now + SILENCE_MAX, durable: Vec::new() }
     }
 
+    /// Peers can be dialed only from now on.
+    pub(super) fn begin_silence(&mut self, now: Time) {
+        self.wait_until(now + SILENCE_MAX);
+    }
+
     pub(super) fn note_answer(&mut self, peer: NodeId) {
         self.awaited.remove(&peer);
     }

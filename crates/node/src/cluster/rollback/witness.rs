@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use dstore_raft::Time;
 use dstore_rpc::Identity;
-use dstore_wire::rollback::DiskPoint;
+use dstore_wire::rollback::{DiskPoint, Witnessed};
 
-use super::history::{Witnessed, has_passed};
+use super::history::has_passed;
 
 /// The shortest time between two writes of the table. Under load it changes with every entry.
 const STORE_INTERVAL: Duration = Duration::from_millis(10);
@@ -74,7 +74,7 @@ impl Witness {
         }
     }
 
-    pub(super) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
+    pub(crate) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
         self.witnessed.retain(|node, _| is_member(*node));
     }
 
