@@ -297,6 +297,8 @@ impl Client {
             Expected::Watch | Expected::Scan => None,
             // The whole block will be refused.
             Expected::Queued if text.starts_with(b"OOM ") => return,
+            // The node has heard of newer users than it has. The connection stays in RESP2.
+            Expected::Hello if text.starts_with(b"NOQUORUM not executed") => return,
             Expected::Ok | Expected::Queued | Expected::Hello => {
                 let text = String::from_utf8_lossy(text);
                 return recorder.problem(connection.number, format_args!("{expected:?} was answered with -{text}"));
