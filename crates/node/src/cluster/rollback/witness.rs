@@ -17,6 +17,9 @@ const STORE_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Witness {
     /// A peer's point moves to another start only if that start [has passed](has_passed) through it.
     witnessed: Witnessed,
+    /// For each peer, its last start that had. Its point moves only with a Raft message: a clone that another node finds out at once
+    /// must leave no trace that speaks against the original.
+    examined: BTreeMap<u64, u64>,
     /// For each peer, its last start that had not.
     refuted: BTreeMap<u64, u64>,
     is_stored: bool,
@@ -38,7 +41,7 @@ impl Witness {
         // Messages of the running start may have overtaken the call. So only the peer can tell whether that start has gone back.
         let is_sound = self.seen(peer.node.0).is_none_or(|seen| has_passed(starts, u64::MAX, seen));
         if is_sound {
-            self.advance(peer.node.0, running);
+            self.examined.insert(peer.node.0, running.incarnation);
         } else {
             self.refuted.insert(peer.node.0, running.incarnation);
         }
@@ -59,7 +62,8 @@ impl Witness {
         if log_offset == 0 {
             return true;
         }
-        let is_examined = self.seen(peer.node.0).is_none_or(|seen| seen.incarnation == peer.incarnation.0);
+        let is_examined = self.seen(peer.node.0).is_none_or(|seen| seen.incarnation == peer.incarnation.0)
+            || self.examined.get(&peer.node.0) == Some(&peer.incarnation.0);
         if is_examined {
             self.advance(peer.node.0, DiskPoint { incarnation: peer.incarnation.0, log_offset });
         }
