@@ -279,7 +279,8 @@ impl<E: Engine> Replica<E> {
 
     /// Must come before each use of the lease.
     fn watch_clock(&mut self, now: Now) {
-        if self.pauses.look(now) {
+        // With read-index the date may drift freely. It would then end every lease at once, and the node could never confirm its users.
+        if self.pauses.look(now) && self.lease_reads {
             self.drop_lease();
         }
     }
