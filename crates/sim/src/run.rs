@@ -177,7 +177,7 @@ fn run_to_verdict(options: Options) -> Outcome {
     }
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
-    let wardens = if dates_are_bounded { choose_wardens(&options, &mut temper) } else { 0 };
+    let wardens = if dates_are_bounded { choose_wardens(&options, &temper) } else { 0 };
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
@@ -320,15 +320,11 @@ fn draw_odd_clock(founders: usize, random: &mut Random) -> Option<(usize, i64)> 
     Some((odd, *random.pick(&[ODD_CLOCK_US, ODD_CLOCK_US, -ODD_CLOCK_US])))
 }
 
-/// The number of clients that revoke rights during the faults, or try to get in by them. Leaves out the faults that they cannot judge.
-fn choose_wardens(options: &Options, temper: &mut Temper) -> usize {
+/// The number of clients that revoke rights during the faults, or try to get in by them.
+fn choose_wardens(options: &Options, temper: &Temper) -> usize {
     let is_wanted = options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 9..=11);
     #[cfg(feature = "planted")]
     let is_wanted = options.planted.map_or(is_wanted, crate::planted::Bug::needs_wardens);
-    if is_wanted {
-        // A node whose link lags without a break learns of a change as late as its messages come, so no time limit would hold.
-        [Kind::Slow, Kind::Clog].into_iter().for_each(|kind| temper.weights[kind as usize] = 0);
-    }
     // In seeds without faults, pollers log in, and expect no backoff after wrong passwords.
     if is_wanted && !temper.is_calm() { 6 } else { 0 }
 }

@@ -1,13 +1,14 @@
 //! [`Currency`]: whether this node's users are the cluster's latest.
 //!
 //! A node's own state cannot tell: after a crash it is that of the last flush, and the node may have missed changes. So the node
-//! asks a leader with a lease how often users were changed, and compares. It asks again only when it has a reason to doubt.
+//! asks a leader with a lease how often users were changed, and compares. It asks again at once when it has a reason to doubt.
 //!
 //! ```text
 //!  start, silence of the library's leader, a peer has newer users ──> ask a leader ──> this node has as many changes ──> current
 //! ```
 //!
-//! An answer holds for [`ANSWER_HOLDS`], and beyond that while the contact with the library's leader is unbroken.
+//! An answer holds for [`ANSWER_HOLDS`]. While the contact with the library's leader is unbroken, it holds for [`TIMEOUTS_HELD`]
+//! election timeouts, and the node asks again after each. Heartbeats alone prove nothing: a slow link may deliver them minutes late.
 
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub(crate) const USERS_QUESTION: &str = "ACL";
 
 /// Shorter than the time for which a change of users waits for a silent node.
 const ANSWER_HOLDS: Duration = Duration::from_millis(500);
+/// So one or two questions may fail before clients notice.
+const TIMEOUTS_HELD: u32 = 3;
 /// After this time without an answer, the question is repeated, perhaps to another leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
@@ -63,6 +66,8 @@ pub(super) struct Currency {
     current_until: Time,
     /// Clients that were admitted from this time on may have come in just after a change that this node has missed.
     certain_until: Time,
+    /// Whether an answer has run out although heartbeats kept coming.
+    has_lagged: bool,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
 }
@@ -97,18 +102,35 @@ impl Currency {
     /// contact, returns the time from which clients may have been admitted by stale ones.
     pub(super) fn review(&mut self, env: Env<'_>, version: u64, out: &mut Outbox) -> Option<Time> {
         let (now, contact) = (env.now.mono, env.node.library_contact(env.now));
-        let proof = self.proof(env, contact, version).or_else(|| {
+        let mut proof = self.proof(env, contact, version);
+        let age = self.age_in_timeouts(now, contact);
+        if let Some((question, _)) = self.answer.filter(|_| age >= TIMEOUTS_HELD) {
+            self.certain_until = self.certain_until.min(question.asked_at);
+            self.has_lagged = true;
+        }
+        if proof.is_none() || age > 0 {
             self.ask(env, contact, out);
-            self.proof(env, contact, version)
-        });
+            proof = self.proof(env, contact, version);
+        }
         let Some((certain_until, current_until)) = proof else {
             self.current_until = self.current_until.min(now);
             return None;
         };
-        let is_unbroken = matches!(contact, Some(LibraryContact::Follows { since, .. }) if since <= self.certain_until);
+        let is_unbroken = !std::mem::take(&mut self.has_lagged)
+            && matches!(contact, Some(LibraryContact::Follows { since, .. }) if since <= self.certain_until);
         let suspect_since = (!self.is_current(now) && !is_unbroken).then_some(self.certain_until);
         (self.certain_until, self.current_until, self.rumored) = (certain_until, current_until, 0);
         suspect_since
+    }
+
+    /// How many election timeouts ago the answer was asked for; 0 unless this node hears from the library's leader.
+    fn age_in_timeouts(&self, now: Time, contact: Option<LibraryContact>) -> u32 {
+        let (Some((question, _)), Some(LibraryContact::Follows { heard_at, until, .. })) = (self.answer, contact)
+        else {
+            return 0;
+        };
+        let (age, timeout) = (now.since(question.asked_at), until.since(heard_at));
+        (1..=TIMEOUTS_HELD).take_while(|timeouts| age >= *timeouts * timeout).last().unwrap_or(0)
     }
 
     /// If the users are current: until when that is certain, and until when it is assumed.
@@ -125,7 +147,9 @@ impl Currency {
             Need::Entry(index) => env.node.has_library_entry(index),
         };
         let (certain_until, until) = match contact {
-            Some(LibraryContact::Follows { since, heard_at, until }) if since <= asked_at => (heard_at, until),
+            Some(LibraryContact::Follows { since, heard_at, until }) if since <= asked_at => {
+                (heard_at, until.min(asked_at + TIMEOUTS_HELD * until.since(heard_at)))
+            }
             _ => (asked_at, asked_at + ANSWER_HOLDS),
         };
         (is_met && env.now.mono < until).then_some((certain_until, until))
