@@ -1,18 +1,18 @@
 //! [`evaluate`]: the way into this crate. Scripts are above all other commands, which they call.
 
 use bytes::Bytes;
+use dstore_call::Message;
 use dstore_resp::{CommandId, CommandSpec, Group, Reply};
 
-use crate::block::Block;
-use crate::context::{Context, Outcome};
-use crate::error::ViewError;
-use crate::evaluation::{Command, Handler};
-use crate::events::Message;
-use crate::handlers;
+use crate::eval::block::Block;
+use crate::eval::context::{Context, Outcome};
+use crate::eval::error::ViewError;
+use crate::eval::evaluation::{Command, Handler};
+use crate::eval::settings::users;
+use crate::eval::view::{Metered, View};
 use crate::run::run;
-use crate::script::{self, library};
-use crate::users;
-use crate::view::{Metered, View};
+use crate::script::library;
+use crate::{handlers, script};
 
 /// Evaluates one command.
 ///

@@ -27,103 +27,53 @@
 //! RENAME, COPY and MOVE rewrite the whole value. Key counts and the expiry index belong to one range; splitting a
 //! range must divide them.
 //!
-//! Read [`Outcome`] and [`View`] first, then follow GET and SET through `evaluate.rs`, `strings.rs`, `evaluation.rs` and `change.rs`.
+//! # Where things are
+//!
+//! Each folder uses only those above it.
+//!
+//! | folder | has |
+//! |---|---|
+//! | `eval/` | what every command works with: the view, the context, changes, the cluster's settings |
+//! | `types/` | one folder for each type, with its records, its commands and its `handlers.rs` |
+//! | `keyspace/` | commands on keys of any type; expiry, eviction and events |
+//! | `script/` | scripts and functions, which call all other commands |
+//!
+//! Read [`Outcome`] and [`View`] first. Then follow GET and SET through `evaluate.rs`, `types/string/commands.rs`,
+//! `eval/evaluation.rs` and `eval/change.rs`.
 
-mod administer;
-mod bits;
-mod block;
-mod caller;
-mod calls;
-mod change;
-mod collection;
-mod comparison;
-mod context;
-mod copies;
-mod counters;
-mod covered;
-mod cursors;
-mod draft;
-mod dump;
-mod error;
-mod errors;
+mod eval;
 mod evaluate;
-mod evaluation;
-mod events;
-mod evict;
-mod expiry;
-mod extended;
-mod feed;
-mod geo;
-mod glob;
-mod growth;
 mod handlers;
-mod happenings;
-mod hash;
-mod hyperloglog;
-mod increx;
-mod keymiss;
-mod keys;
-mod layer;
-mod lcs;
-mod limits;
-mod list;
-mod meter;
-mod number;
-mod object;
-mod options;
-mod policy;
-mod position;
-mod random;
-mod rename;
+mod keyspace;
 mod run;
-mod scan;
 mod script;
-mod set;
-mod shared;
-mod size;
-mod sort;
-mod stop;
-mod stream;
-mod strings;
-mod subscribers;
-mod sweep;
-mod sweep_room;
-mod tuning;
-mod users;
-mod value;
-mod versions;
-mod view;
-mod waiting;
-mod walk;
-mod zset;
+mod types;
 
-pub use block::Block;
-pub use caller::{Caller, ScriptOptions};
-pub use calls::{CallCount, ScriptCalls};
-pub use change::{Change, Changes, Owner, key_count, settle};
-pub use collection::members::NamedMember;
-pub use context::{Context, Features, Limits, Mode, Outcome, RangeState};
-pub use cursors::{CursorTable, Cursors};
+pub use dstore_call::{CallCount, Caller, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers};
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
-pub use error::{CorruptReason, ViewError};
-pub use errors::NO_REDIS_8;
+pub use eval::block::Block;
+pub use eval::change::{Change, Changes, Owner, key_count, settle};
+pub use eval::context::{Context, Features, Mode, Outcome, RangeState};
+pub use eval::cursors::{CursorTable, Cursors};
+pub use eval::error::{CorruptReason, ViewError};
+pub use eval::errors::NO_REDIS_8;
+pub use eval::events::{Events, Happening};
+pub use eval::growth::Growth;
+pub use eval::layer::{Bounds, Layer, scan_through};
+pub use eval::meter::{Meter, RECORD_BYTES};
+pub use eval::settings::policy::Policy;
+pub use eval::settings::shared::Shared;
+pub use eval::settings::tuning::{NumberForm, Tuning, parse_bytes};
+pub use eval::size::{has_size, size_of_record};
+pub use eval::value::version_of;
+pub use eval::view::{View, Visitor};
 pub use evaluate::{evaluate, evaluates};
-pub use events::{Events, Happening, Message};
-pub use evict::{Evicted, evict};
-pub use feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
-pub use growth::Growth;
-pub use layer::{Bounds, Layer, scan_through};
-pub use meter::{Meter, RECORD_BYTES};
-pub use policy::Policy;
+pub use keyspace::evict::{Evicted, evict};
+pub use keyspace::feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
+pub use keyspace::sweep::{Sweep, SweepPosition, next_deadline, sweep};
+pub use keyspace::waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};
 pub use script::library::declares_no_writes;
-pub use shared::Shared;
-pub use size::{has_size, size_of_record};
-pub use strings::get_plain;
-pub use subscribers::{Subscribed, Subscribers};
-pub use sweep::{Sweep, SweepPosition, next_deadline, sweep};
-pub use tuning::{NumberForm, Tuning, parse_bytes};
-pub use value::version_of;
-pub use view::{View, Visitor};
-pub use waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};
+pub use types::collection::members::NamedMember;
+pub use types::string::commands::get_plain;
 
 pub use dstore_storage::Direction;

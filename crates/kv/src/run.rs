@@ -5,12 +5,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;
 
-use crate::context::{Context, Mode, Outcome};
-use crate::error::ViewError;
-use crate::evaluation::{Command, Evaluation, Handler};
-use crate::stop::Stop;
-use crate::view::View;
-use crate::{errors, happenings};
+use crate::eval::context::{Context, Mode, Outcome};
+use crate::eval::error::ViewError;
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, Handler};
+use crate::eval::stop::Stop;
+use crate::eval::view::View;
+use crate::keyspace::happenings;
 
 /// Runs a command over a view that meters its reads. Its errors and panics are those of [`evaluate`](crate::evaluate).
 #[inline] // An outcome is large. Inlining avoids moving it from function to function.

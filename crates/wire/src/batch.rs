@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{Caller, Wait};
+use dstore_call::Caller;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec, Group, ProtocolVersion, Reply};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply};
 
 /// A parsed command with its arguments and database.
 #[derive(Clone, Debug)]
@@ -108,10 +108,29 @@ impl Command {
         self.spec.writes()
     }
 
-    /// What it waits for if it is a blocking command.
+    /// Whether it is a blocking command: one that waits if it finds no data, unless its arguments are invalid.
     #[inline]
-    pub fn waits(&self) -> Option<Wait<'_>> {
-        Wait::of(self.spec, &self.args)
+    pub fn may_wait(&self) -> bool {
+        self.spec.flags.has(CommandFlags::BLOCKING) && self.spec.is_evaluated() && self.asks_to_wait()
+    }
+
+    /// Some commands wait only with the option BLOCK.
+    fn asks_to_wait(&self) -> bool {
+        let mut at = match self.spec.id {
+            CommandId::XRead | CommandId::XReadGroup => 1,
+            CommandId::KvWatch => 2,
+            _ => return true,
+        };
+        while let Some(option) = self.args.get(at) {
+            at += match option.to_ascii_uppercase().as_slice() {
+                b"BLOCK" => return true,
+                b"STREAMS" => return false,
+                b"NOACK" => 1,
+                b"GROUP" => 3,
+                _ => 2,
+            };
+        }
+        false
     }
 
     /// Total size of its arguments.
@@ -142,7 +161,7 @@ impl Work {
     pub fn only_reads(&self) -> bool {
         !self.writes()
             && match self {
-                Work::One(command) => command.waits().is_none(),
+                Work::One(command) => !command.may_wait(),
                 Work::Block { watched, .. } => watched.is_empty(),
                 Work::Watch { .. } => true,
             }
@@ -182,7 +201,7 @@ impl Batch {
     #[inline]
     pub fn waiting_command(&self) -> Option<&Command> {
         match &self.items.first()?.work {
-            Work::One(command) if command.waits().is_some() => Some(command),
+            Work::One(command) if command.may_wait() => Some(command),
             _ => None,
         }
     }

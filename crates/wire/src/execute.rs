@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use dstore_kv::{Caller, ScriptCalls, ScriptOptions, Subscribers};
+use dstore_call::{Caller, ScriptCalls, ScriptOptions, Subscribers};
 use dstore_raft::Time;
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply, encode, resolve};
 use prost::Message;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dstore_kv::Limits;
+use dstore_call::Limits;
 
 use crate::placement::Policy;
 

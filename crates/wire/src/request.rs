@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{Message, ScriptCalls};
+use dstore_call::{Message, ScriptCalls};
 use dstore_resp::CommandId;
 use dstore_rpc::RequestId;
 use dstore_storage::RangeId;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_kv::{CallCount, ScriptCalls, ScriptOptions};
+use dstore_call::{CallCount, ScriptCalls, ScriptOptions};
 use dstore_resp::{CommandSpec, Decoded, ProtocolVersion, ReplyDecoder, ReplyLimits, encode};
 
 /// [`ScriptOptions`]

@@ -145,7 +145,7 @@ impl Gateway {
             let (Some(user), Some(error)) = (&command.user, error_text(reply)) else { continue };
             if let Some(refusal) = Refusal::in_script(error, user) {
                 self.log_refusal(now, id, refusal);
-            } else if command.waits().is_some() {
+            } else if command.may_wait() {
                 self.recheck(now, id, command, false);
             }
         }

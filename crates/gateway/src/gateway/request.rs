@@ -96,7 +96,7 @@ impl Gateway {
             return self.dispatch(env, id, &command);
         }
         let mut expects = Expects::Reply;
-        if command.waits().is_some() {
+        if command.may_wait() {
             // The leader checks the rights of a blocking command again whenever it tries it.
             (expects, command.user) = (Expects::Unblocked, Some(session.user().name().clone()));
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_kv::Wait;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::key;
@@ -255,7 +256,7 @@ impl Queue {
         let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
         while let Some((Item { work, .. }, transaction)) = self.unsent.front() {
             let more = work.bytes();
-            let wait = if let Work::One(command) = work { command.waits().map(|wait| wait.timeout) } else { None };
+            let wait = wait_of(work);
             let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
             // The versions for a transaction must be known before it is sent.
             let needs_versions = has_watch && transaction.is_some();
@@ -373,9 +374,15 @@ impl Queue {
     }
 }
 
+/// How long a blocking command waits for data. An invalid one fails at once.
+fn wait_of(work: &Work) -> Option<Duration> {
+    let Work::One(command) = work else { return None };
+    command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
+}
+
 /// Whether it is a single command that neither blocks nor runs a script.
 fn is_plain(work: &Work) -> bool {
-    matches!(work, Work::One(command) if command.waits().is_none() && !work.runs_script())
+    matches!(work, Work::One(command) if !command.may_wait() && !work.runs_script())
 }
 
 /// Whether it is plain, and its arguments show all its keys. SORT reads keys by patterns; MOVE and COPY write to other databases.

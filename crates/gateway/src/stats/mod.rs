@@ -113,7 +113,7 @@ impl Stats {
                 if !failed && spec.flags.has(CommandFlags::READONLY) && spec.has_one_key() {
                     *(if is_nothing(reply) { &mut counters.misses } else { &mut counters.hits }) += 1;
                 }
-                if command.waits().is_some() {
+                if command.may_wait() {
                     // The time that it has waited for data says nothing about this node.
                     return counters.calls.note(spec.id, None, failed);
                 }

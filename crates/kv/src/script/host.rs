@@ -5,20 +5,18 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_acl::User;
+use dstore_call::{Caller, Message, ScriptOptions, Subscribed};
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, absent, answer_command, help};
 use dstore_script::{Flags, Halt, Host, LogLevel};
 
-use crate::block::Block;
-use crate::caller::{Caller, ScriptOptions};
-use crate::context::{Context, Mode};
-use crate::evaluation::{Command, Evaluation};
-use crate::events::Message;
+use crate::eval::block::Block;
+use crate::eval::context::{Context, Mode};
+use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::number::parse_i64;
+use crate::eval::stop::Stop;
+use crate::eval::view::Metered;
 use crate::handlers::handler;
-use crate::number::parse_i64;
 use crate::run::run;
-use crate::stop::Stop;
-use crate::subscribers::Subscribed;
-use crate::view::Metered;
 
 /// The cost of a call besides what it reads, in the unit of the meter.
 const CALL_BYTES: u64 = 200;

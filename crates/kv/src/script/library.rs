@@ -7,12 +7,12 @@ use dstore_script::{Flags, Function, Library, Script};
 use dstore_storage::layout::library::{Table, key};
 
 use super::{check_flush, check_memory, keys_and_args, run, sha_of, store, with_interpreter};
-use crate::block::Block;
-use crate::error::{CorruptReason, ViewError};
-use crate::errors;
-use crate::evaluation::{Command, Evaluation, Handler};
+use crate::eval::block::Block;
+use crate::eval::error::{CorruptReason, ViewError};
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, Handler};
+use crate::eval::stop::Stop;
 use crate::run::run as run_command;
-use crate::stop::Stop;
 
 /// Maximum length of a library or function name, since it is part of a key.
 const NAME_BYTES_MAX: usize = 255;

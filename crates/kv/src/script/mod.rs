@@ -14,11 +14,11 @@ use dstore_resp::{CommandId, Reply, help};
 use dstore_script::{Flags, Header, Interpreter, Limits, Script, sha1_hex};
 
 use self::host::ScriptHost;
-use crate::context::Mode;
-use crate::errors;
-use crate::evaluation::{Command, Evaluation};
-use crate::number::parse_i64;
-use crate::stop::Stop;
+use crate::eval::context::Mode;
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::number::parse_i64;
+use crate::eval::stop::Stop;
 
 thread_local! {
     /// Scripts and libraries compiled on this thread. It is only a cache: no result depends on it.

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use dstore_storage::Direction;
 use dstore_storage::layout::library::{Table, key, name, span};
 
-use crate::change::Change;
-use crate::errors;
-use crate::evaluation::Evaluation;
-use crate::stop::Stop;
+use crate::eval::change::Change;
+use crate::eval::errors;
+use crate::eval::evaluation::Evaluation;
+use crate::eval::stop::Stop;
 
 /// Maximum number of scripts kept from EVAL without SCRIPT LOAD. Each further one replaces another, whose client then
 /// sends it again. Bounds the cost of clients that send a new script with every request.

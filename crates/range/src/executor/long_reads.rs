@@ -75,7 +75,11 @@ impl LongReads {
     /// Queues the first piece of a batch for another thread. The applied state is known to be the latest.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
         // A gateway does not ask about a blocking command before its own timeout, and says when its client is gone.
-        let blocks = task.batch().waiting_command().and_then(Command::waits).map(|wait| wait.timeout);
+        let blocks = task
+            .batch()
+            .waiting_command()
+            .and_then(|command| dstore_kv::Wait::of(command.spec, &command.args))
+            .map(|wait| wait.timeout);
         let deadline =
             (!task.is_local()).then(|| now + executor.settings.limits.request_timeout + blocks.unwrap_or_default());
         let (origin, batch, claim) = (task.origin(), task.request.batch.clone(), executor.pool.replies.claim());

@@ -169,7 +169,9 @@ impl BlockedClients {
         scheduler: &mut Scheduler,
     ) -> Option<(Task, Reply)> {
         let (arrived, command) = (task.batch().items[0].arrived, task.batch().waiting_command());
-        let wait = command.and_then(Command::waits).filter(|wait| now < arrived + wait.timeout);
+        let wait = command
+            .and_then(|command| dstore_kv::Wait::of(command.spec, &command.args))
+            .filter(|wait| now < arrived + wait.timeout);
         let Some((command, wait)) = command.zip(wait) else { return Some((task, nothing)) };
         mark!(ClientLinesUp);
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
@@ -295,7 +297,7 @@ impl BlockedClients {
 /// Whether a blocking command has found no data.
 pub(super) fn has_nothing(item: &Item, outcome: &Done) -> bool {
     let found_none = matches!(outcome, Done::Reply(Reply::Null | Reply::NullArray));
-    found_none && matches!(&item.work, Work::One(command) if command.waits().is_some())
+    found_none && matches!(&item.work, Work::One(command) if command.may_wait())
 }
 
 /// Whether several clients can receive the same data.

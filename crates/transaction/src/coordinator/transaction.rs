@@ -104,7 +104,11 @@ pub(super) struct Transaction {
 
 impl Transaction {
     pub(super) fn new(deadline: Time, request: Request, is_new: bool) -> Transaction {
-        let timeout = request.batch.waiting_command().and_then(Command::waits).map(|wait| wait.timeout);
+        let timeout = request
+            .batch
+            .waiting_command()
+            .and_then(|command| dstore_kv::Wait::of(command.spec, &command.args))
+            .map(|wait| wait.timeout);
         let until = timeout.map_or(Time::default(), |timeout| request.batch.items[0].arrived + timeout);
         Transaction {
             holding: Holding::new(request.origin.connection),
@@ -426,7 +430,7 @@ impl Transaction {
     fn block(&mut self, parties: &[Party], draft: &mut Draft, context: &mut Context) {
         let command = self.request.batch.waiting_command().expect("it has found nothing");
         self.holding.end_turn(&mut context.post);
-        let names = command.waits().map_or(&[][..], |wait| wait.keys);
+        let names = dstore_kv::Wait::of(command.spec, &command.args).map_or(&[][..], |wait| wait.keys);
         let kind = match command.spec.group {
             Group::List => Kind::List as u32,
             Group::SortedSet => Kind::SortedSet as u32,

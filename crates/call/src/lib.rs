@@ -1,0 +1,16 @@
+//! What travels with a command between a client's node and the node that evaluates it, besides its arguments and its reply.
+//!
+//! Both `dstore-wire` and `dstore-kv` need these types. They have a crate of their own so that a change to a command does not
+//! compile the messages between nodes again.
+
+mod caller;
+mod calls;
+mod limits;
+mod message;
+mod subscribers;
+
+pub use caller::{Caller, ScriptOptions};
+pub use calls::{CallCount, ScriptCalls};
+pub use limits::Limits;
+pub use message::Message;
+pub use subscribers::{Subscribed, Subscribers};

@@ -1,0 +1,142 @@
+//! The input ([`Context`]) and output ([`Outcome`]) of an evaluation.
+
+use dstore_call::{Limits, Message};
+use dstore_resp::{CommandFlags, CommandSpec, Reply};
+use dstore_storage::layout::Stamp;
+
+use crate::eval::change::Changes;
+use crate::eval::cursors::CursorTable;
+use crate::eval::growth::Growth;
+use crate::eval::meter::Meter;
+use crate::eval::settings::shared::Shared;
+
+/// Everything that a command's result depends on besides its arguments and the data.
+pub struct Context<'a> {
+    /// The selected database.
+    pub db: u8,
+    /// Whether the command is part of a log entry.
+    pub mode: Mode,
+    /// The node's wall clock, milliseconds since the Unix epoch. Only reads outside the log look at it.
+    pub now_ms: u64,
+    /// Limits for the command.
+    pub limits: &'a Limits,
+    /// The state of the range.
+    pub state: &'a RangeState,
+    /// The node's SCAN cursors: the only state that evaluation changes, and not part of the data.
+    pub cursors: &'a mut dyn CursorTable,
+    /// Limits how much may be read.
+    pub meter: &'a Meter<'a>,
+    /// The user whose rights a blocking command or the commands of a script need; none if everything is allowed.
+    pub user: Option<&'a [u8]>,
+    /// An empty list for the changes. That of an earlier outcome saves an allocation.
+    pub spare: Changes,
+}
+
+impl Context<'_> {
+    /// The same context for a nested command.
+    pub(crate) fn borrowed(&mut self) -> Context<'_> {
+        let Context { db, mode, now_ms, limits, state, ref mut cursors, meter, user, ref mut spare } = *self;
+        Context { db, mode, now_ms, limits, state, cursors: &mut **cursors, meter, user, spare: std::mem::take(spare) }
+    }
+}
+
+/// When a command runs, in terms of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Within a log entry: it may write, and its time is the entry's stamp.
+    Write {
+        /// The entry's stamp. Everything in the entry happens at this time.
+        stamp: Stamp,
+        /// Versions that earlier commands of the same entry used. This command's n-th written key (from 0) gets version
+        /// `stamp + ordinal + n`.
+        ordinal: u64,
+    },
+    /// Outside the log: it must not write.
+    Read {
+        /// The stamp of the last applied entry.
+        applied: Stamp,
+    },
+}
+
+/// The state of a range that commands depend on, besides its data.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RangeState {
+    /// What the cluster's level allows.
+    pub features: Features,
+    /// The cluster-wide settings.
+    pub shared: Shared,
+    /// Whether the data has reached `maxmemory` and nothing can be evicted.
+    pub is_full: bool,
+    /// Which writes are refused because disks are nearly full.
+    pub growth: Option<Growth>,
+}
+
+impl RangeState {
+    /// The error reply for a command that must not run for lack of space.
+    pub fn refusal(&self, spec: &CommandSpec) -> Option<String> {
+        if self.is_full && spec.flags.has(CommandFlags::DENYOOM) {
+            return Some("OOM command not allowed when used memory > 'maxmemory'.".to_owned());
+        }
+        self.growth.as_ref()?.refusal(spec)
+    }
+}
+
+/// The features that every node of the cluster supports. By default, all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Features {
+    /// Whether collections are enabled. They are not while a node of the cluster does not support them.
+    pub has_collections: bool,
+    /// The same for streams, scripts and functions.
+    pub has_streams: bool,
+    /// The same for users.
+    pub has_users: bool,
+    /// The same for members of sorted sets that are counted late.
+    pub has_late_counts: bool,
+    /// The same for SCAN cursors of 53 bits.
+    pub has_short_cursors: bool,
+    /// What the commands and options of Redis 8 store.
+    pub has_redis_8: bool,
+}
+
+impl Default for Features {
+    fn default() -> Features {
+        Features {
+            has_collections: true,
+            has_streams: true,
+            has_users: true,
+            has_late_counts: true,
+            has_short_cursors: true,
+            has_redis_8: true,
+        }
+    }
+}
+
+/// The result of a command.
+#[derive(Clone, Debug, PartialEq)]
+#[must_use]
+pub struct Outcome {
+    /// The reply. It may be sent once the changes are committed.
+    pub reply: Reply,
+    /// The changes; none for a read or an error. [`settle`](crate::settle) turns them into records.
+    pub changes: Changes,
+    /// Number of versions used. The versions of the entry's next command start after them.
+    pub versions_used: u64,
+    /// Whether the result depends on a time that the log may not have reached.
+    ///
+    /// For a read outside the log: a key's deadline has passed on the wall clock but not on the last applied stamp. The
+    /// read can report it neither as present (too late) nor as expired (an older clock could bring it back). The reply
+    /// is invalid; evaluate the command again through the log, with a new stamp.
+    ///
+    /// For a command in the log: it found a key expired by the entry's stamp. The entry must be logged even without
+    /// changes, or an older clock could bring the key back.
+    pub needs_time: bool,
+    /// Keyspace events, and what a script publishes. They are sent once the changes are committed; those of a read, at once.
+    pub messages: Vec<Message>,
+}
+
+impl Outcome {
+    /// A reply without changes that does not depend on the time.
+    pub fn unchanged(reply: Reply) -> Outcome {
+        Outcome { reply, changes: Changes::new(), versions_used: 0, needs_time: false, messages: Vec::new() }
+    }
+}

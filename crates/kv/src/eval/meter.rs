@@ -1,0 +1,198 @@
+//! [`Meter`]: limits an evaluation by the amount of data it reads, not by the number of commands.
+//!
+//! Every record read through the view counts with its size. So does work that takes longer than reading: the table of
+//! LCS, pattern matching. No clock is involved, so the same command over the same data always costs the same. The unit
+//! is one byte, which takes about a nanosecond.
+//!
+//! Its owner may also limit the memory of the reply: [`Meter::with_memory`].
+//!
+//! It also carries the caller of a script, and what scripts have called, which its owner takes when the evaluation has succeeded.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use dstore_call::{Caller, ScriptCalls};
+
+use crate::eval::error::ViewError;
+
+/// The cost of a record besides its bytes: a lookup takes about as long as reading this much.
+pub const RECORD_BYTES: u64 = 512;
+
+/// The owner of a meter is asked whenever a reply has grown by this much.
+const MEMORY_STEP_BYTES: usize = 64 << 10;
+
+/// A limit on reads. One meter may serve several evaluations in sequence.
+///
+/// When it runs out, evaluation fails with [`ViewError::TooMuch`] and changes nothing, unless the `goes_on` callback
+/// allows it to continue.
+pub struct Meter<'a> {
+    spent: Cell<u64>,
+    /// The part of it that was spent on the command's own changes. `goes_on` is not told of it: it reads no more data.
+    spent_on_own: Cell<u64>,
+    /// Above this, `goes_on` is called.
+    asks_at: Cell<u64>,
+    portion: u64,
+    goes_on: &'a dyn Fn(u64) -> bool,
+    /// Memory of the finished replies of a transaction.
+    kept_bytes: Cell<usize>,
+    /// Above this much memory, `may_hold` is called.
+    asks_to_hold_at: Cell<usize>,
+    may_hold: &'a dyn Fn(usize) -> bool,
+    /// What scripts have called.
+    script_calls: RefCell<Option<Box<ScriptCalls>>>,
+    /// The caller of the next script.
+    caller: Cell<Option<Arc<Caller>>>,
+    shown_version: Cell<u64>,
+    /// Memory of the events `keymiss` of all its commands.
+    pub(crate) miss_bytes: Cell<usize>,
+}
+
+impl<'a> Meter<'a> {
+    /// A meter with a fixed limit in bytes.
+    #[inline]
+    pub fn new(bytes_max: u64) -> Meter<'a> {
+        Meter::in_portions(bytes_max, &|_| false)
+    }
+
+    /// A meter that calls `goes_on` with the total after every `portion` bytes, to decide whether to continue.
+    #[inline]
+    pub fn in_portions(portion: u64, goes_on: &'a dyn Fn(u64) -> bool) -> Meter<'a> {
+        let (spent, spent_on_own) = (Cell::new(0), Cell::new(0));
+        Meter {
+            spent,
+            spent_on_own,
+            asks_at: Cell::new(portion),
+            portion,
+            goes_on,
+            kept_bytes: Cell::new(0),
+            asks_to_hold_at: Cell::new(MEMORY_STEP_BYTES),
+            may_hold: &|_| true,
+            script_calls: RefCell::default(),
+            caller: Cell::new(None),
+            shown_version: Cell::new(0),
+            miss_bytes: Cell::new(0),
+        }
+    }
+
+    /// The same meter, which calls `may_hold` with the size of the reply while that grows, to decide whether to continue.
+    pub fn with_memory(self, may_hold: &'a dyn Fn(usize) -> bool) -> Meter<'a> {
+        Meter { may_hold, ..self }
+    }
+
+    /// Counts a finished reply that stays in memory while further commands are evaluated.
+    ///
+    /// # Errors
+    /// [`ViewError::TooMuch`].
+    pub fn keep(&self, bytes: usize) -> Result<(), ViewError> {
+        self.kept_bytes.set(self.kept_bytes.get() + bytes);
+        self.hold(0)
+    }
+
+    /// The reply of the current command grows to `bytes`.
+    #[inline]
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), ViewError> {
+        let total = self.kept_bytes.get() + bytes;
+        if total > self.asks_to_hold_at.get() {
+            if !(self.may_hold)(total) {
+                return Err(ViewError::TooMuch);
+            }
+            self.asks_to_hold_at.set(total + MEMORY_STEP_BYTES);
+        }
+        Ok(())
+    }
+
+    /// The highest version of a key that a command has returned, to a client or to a script.
+    pub fn shown_version(&self) -> u64 {
+        self.shown_version.get()
+    }
+
+    pub(crate) fn note_shown(&self, version: u64) {
+        self.shown_version.update(|shown| shown.max(version));
+    }
+
+    /// The total so far.
+    #[inline]
+    pub fn spent(&self) -> u64 {
+        self.spent.get()
+    }
+
+    /// Counts a record that was read without the metered view.
+    ///
+    /// # Errors
+    /// [`ViewError::TooMuch`].
+    #[inline]
+    pub fn count_record(&self, bytes: usize) -> Result<(), ViewError> {
+        self.spend(RECORD_BYTES + bytes as u64)
+    }
+
+    /// Counts a record that the command has changed itself, and reads again.
+    pub(crate) fn count_own_record(&self, bytes: usize) -> Result<(), ViewError> {
+        let cost = RECORD_BYTES + bytes as u64;
+        self.spent_on_own.set(self.spent_on_own.get().saturating_add(cost));
+        self.spend(cost)
+    }
+
+    /// Counts measured time. It uses up a fixed limit, such as that of the loop, but `goes_on` is not told of it.
+    pub(crate) fn count_delay(&self, ns: u64) -> Result<(), ViewError> {
+        self.spent_on_own.set(self.spent_on_own.get().saturating_add(ns));
+        self.spend(ns)
+    }
+
+    /// Counts bytes that were read or produced.
+    #[inline]
+    pub(crate) fn spend(&self, bytes: u64) -> Result<(), ViewError> {
+        let spent = self.spent.get().saturating_add(bytes);
+        self.spent.set(spent);
+        if spent <= self.asks_at.get() { Ok(()) } else { self.ask(spent) }
+    }
+
+    /// Fails if reading `bytes` more would exceed the limit. They are counted when they are read.
+    pub(crate) fn expect(&self, bytes: u64) -> Result<(), ViewError> {
+        let expected = self.spent.get().saturating_add(bytes);
+        if expected <= self.asks_at.get() || (self.goes_on)(expected - self.spent_on_own.get()) {
+            Ok(())
+        } else {
+            Err(ViewError::TooMuch)
+        }
+    }
+
+    /// Names the caller of the next script.
+    pub fn set_caller(&self, caller: Option<Arc<Caller>>) {
+        self.caller.set(caller);
+    }
+
+    /// A script begins to run. Returns its caller.
+    pub(crate) fn begin_script(&self) -> Option<Arc<Caller>> {
+        self.note_script(|_| ());
+        self.caller.take()
+    }
+
+    /// Whether a script has begun to run.
+    pub(crate) fn has_script(&self) -> bool {
+        self.script_calls.borrow().is_some()
+    }
+
+    /// Whether a script has ended with a [question](ScriptCalls::question).
+    pub fn has_question(&self) -> bool {
+        self.script_calls.borrow().as_ref().is_some_and(|calls| calls.question.is_some())
+    }
+
+    /// Notes what a script calls.
+    pub(crate) fn note_script(&self, note: impl FnOnce(&mut ScriptCalls)) {
+        note(self.script_calls.borrow_mut().get_or_insert_default());
+    }
+
+    /// What scripts have called since the last time, if one ran.
+    pub fn take_script_calls(&self) -> Option<Box<ScriptCalls>> {
+        self.script_calls.take()
+    }
+
+    #[cold]
+    fn ask(&self, spent: u64) -> Result<(), ViewError> {
+        if !(self.goes_on)(spent - self.spent_on_own.get()) {
+            return Err(ViewError::TooMuch);
+        }
+        self.asks_at.set(spent.saturating_add(self.portion));
+        Ok(())
+    }
+}

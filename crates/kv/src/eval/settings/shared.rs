@@ -1,0 +1,125 @@
+//! [`Shared`]: cluster-wide persistent settings. They are stored as records of the range, so every leader has them.
+
+use std::sync::Arc;
+
+use dstore_acl::Users;
+use dstore_storage::layout::library::{Table, key};
+
+use crate::eval::error::ViewError;
+use crate::eval::events::Events;
+use crate::eval::settings::policy::Policy;
+use crate::eval::settings::tuning::{Tuning, parse_bytes};
+use crate::eval::settings::users;
+use crate::eval::view::View;
+
+/// The cluster-wide settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Shared {
+    /// `notify-keyspace-events`
+    pub events: Events,
+    /// `maxmemory`: approximate limit for the size of all keys; 0 for no limit besides the disks.
+    pub data_bytes_max: u64,
+    /// `maxmemory-policy`: what to do at the limit.
+    pub policy: Policy,
+    /// `acl-pubsub-default`: whether new users may use all channels.
+    pub all_channels: bool,
+    /// The settings that replace [`Limits`](crate::Limits).
+    pub tuning: Tuning,
+    /// `protected-mode`, if it was set.
+    pub protected_mode: Option<bool>,
+    /// Whether CONFIG SET has ever removed the password of `default`.
+    pub has_removed_password: bool,
+    /// The users, except `default` as long as nobody has changed it.
+    pub users: Arc<Users>,
+    /// How often users were changed.
+    pub user_changes: u64,
+}
+
+impl Shared {
+    /// The settings that nodes of all releases know, by their names in Redis.
+    pub const NAMES_OF_ALL_RELEASES: [&str; 4] =
+        ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
+
+    /// The record of [`Shared::has_removed_password`].
+    pub(crate) const REMOVED_PASSWORD: &str = "removed-password";
+
+    /// Reads the stored settings. `before` are those of the last time.
+    ///
+    /// # Errors
+    /// If the view fails.
+    pub fn read(before: &Shared, view: &dyn View) -> Result<Shared, ViewError> {
+        let mut shared = Shared::default();
+        for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(["protected-mode"]) {
+            if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
+                // A value from a later version may be invalid here: ignore it.
+                let _ = shared.set(name, &value);
+            }
+        }
+        shared.has_removed_password = view.get(&key(Table::Settings, Shared::REMOVED_PASSWORD.as_bytes()))?.is_some();
+        shared.user_changes = users::changes(view)?;
+        shared.users = match shared.user_changes == before.user_changes {
+            true => before.users.clone(),
+            false => Arc::new(users::read(&before.users, view)?),
+        };
+        Ok(shared)
+    }
+
+    /// Changes a setting. None if there is no such setting; an error if the value is invalid.
+    pub fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), String>> {
+        self.tuning.set(name, value).or_else(|| Some(self.set_own(name, value)?.map_err(str::to_owned)))
+    }
+
+    fn set_own(&mut self, name: &str, value: &[u8]) -> Option<Result<(), &'static str>> {
+        match name {
+            "notify-keyspace-events" => Some(match Events::parse(value) {
+                Some(events) => {
+                    self.events = events;
+                    Ok(())
+                }
+                None => Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'."),
+            }),
+            "maxmemory" => Some(match parse_bytes(value) {
+                Some(bytes) => {
+                    self.data_bytes_max = bytes;
+                    Ok(())
+                }
+                None => Err("argument must be a memory value"),
+            }),
+            "maxmemory-policy" => Some(match Policy::named(value) {
+                Some(policy) => {
+                    self.policy = policy;
+                    Ok(())
+                }
+                None => Err(
+                    "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, \
+                     allkeys-lru, allkeys-lfu, allkeys-random, noeviction",
+                ),
+            }),
+            "acl-pubsub-default" => Some(match value.to_ascii_lowercase().as_slice() {
+                word @ (b"allchannels" | b"resetchannels") => {
+                    self.all_channels = word == b"allchannels";
+                    Ok(())
+                }
+                _ => Err("argument(s) must be one of the following: allchannels, resetchannels"),
+            }),
+            "protected-mode" => Some(match value.to_ascii_lowercase().as_slice() {
+                word @ (b"yes" | b"no") => {
+                    self.protected_mode = Some(word == b"yes");
+                    Ok(())
+                }
+                _ => Err("argument must be 'yes' or 'no'"),
+            }),
+            _ => None,
+        }
+    }
+
+    /// The settings of [`Shared::NAMES_OF_ALL_RELEASES`] with their values, for CONFIG GET.
+    pub fn list(&self) -> [(&'static str, String); 4] {
+        [
+            ("notify-keyspace-events", self.events.text()),
+            ("maxmemory", self.data_bytes_max.to_string()),
+            ("maxmemory-policy", self.policy.name().to_owned()),
+            ("acl-pubsub-default", if self.all_channels { "allchannels" } else { "resetchannels" }.to_owned()),
+        ]
+    }
+}

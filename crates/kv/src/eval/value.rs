@@ -1,0 +1,257 @@
+//! [`Record`]: the stored value of a key, which can be read in whole or in part. For a collection it is the data behind the head.
+//!
+//! A string of up to [`WHOLE_BYTES_MAX`] is stored in its head record and read with one lookup. A longer one is split
+//! into chunks (`dstore_storage::layout::chunk`), so that partial reads and writes touch only the chunks they need.
+//! Earlier versions stored longer strings whole: they remain readable and are split when they are changed.
+
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_storage::Direction;
+use dstore_storage::layout::{Chunked, Head, Stamp, chunk, key};
+
+use crate::eval::error::{CorruptReason, ViewError};
+use crate::eval::stop::Stop;
+use crate::eval::view::View;
+
+/// Longest string stored whole. For longer ones, rewriting all for a small change costs more than looking up chunks.
+pub(crate) const WHOLE_BYTES_MAX: usize = 64 << 10;
+
+/// A chunk covers 16 KiB, unless its key is long.
+const CHUNK_BITS_MIN: u8 = 14;
+
+/// A chunk covers at least this many times the length of its key, so that keys do not take more space than values.
+const CHUNK_KEY_RATIO: usize = 128;
+
+/// So many chunks are looked up together.
+const CHUNKS_PRELOADED: usize = 32;
+
+/// The chunk size for a value at `data_key`, as a power of two.
+pub(crate) fn chunk_bits(data_key: &[u8]) -> u8 {
+    let wanted = (data_key.len() * CHUNK_KEY_RATIO).next_power_of_two().trailing_zeros();
+    u8::try_from(wanted).expect("keys are short").clamp(CHUNK_BITS_MIN, *Chunked::BITS.end())
+}
+
+/// A head record as stored.
+pub(crate) struct Record {
+    pub(crate) head: Head,
+    stored: Bytes,
+    /// Its key. Empty if there are no sub-records: then the key is not needed, and this avoids an allocation.
+    data_key: Bytes,
+}
+
+impl Record {
+    /// Reads the head record at `data_key`.
+    pub(crate) fn get(view: &dyn View, data_key: &[u8]) -> Result<Option<Record>, ViewError> {
+        let Some(stored) = view.get(data_key)? else {
+            return Ok(None);
+        };
+        let head = Head::decode(&stored).map_err(|error| ViewError::corrupt(data_key, error))?;
+        Ok(Some(Record::new(head, stored, data_key)))
+    }
+
+    /// Creates a record from its stored bytes; `head` is already decoded from them.
+    pub(crate) fn new(head: Head, stored: Bytes, data_key: &[u8]) -> Record {
+        let data_key = if head.generation.is_some() { Bytes::copy_from_slice(data_key) } else { Bytes::new() };
+        Record { head, stored, data_key }
+    }
+
+    /// The error for a corrupt collection at a key.
+    pub(crate) fn corrupt(data_key: &[u8]) -> Stop {
+        Stop::View(ViewError::corrupt(data_key, CorruptReason::Collection))
+    }
+
+    /// Its key, if it has sub-records.
+    pub(crate) fn data_key(&self) -> &[u8] {
+        &self.data_key
+    }
+
+    /// Length of the value.
+    pub(crate) fn len(&self) -> usize {
+        match self.head.chunked {
+            Some(chunked) => usize::try_from(chunked.len).expect("bounded when it was decoded"),
+            None => self.stored.len() - self.head.encoded_len(),
+        }
+    }
+
+    /// What is stored behind the head.
+    pub(crate) fn behind_head(&self) -> &[u8] {
+        &self.stored[self.head.encoded_len()..]
+    }
+
+    /// Its chunks, if the value is split.
+    pub(crate) fn chunks(&self) -> Option<Chunks<'_>> {
+        let chunked = self.head.chunked?;
+        let generation = self.head.generation.expect("checked when it was decoded");
+        Some(Chunks { data_key: &self.data_key, generation, bits: chunked.bits })
+    }
+
+    /// The value; shares the record's memory if it is stored whole.
+    pub(crate) fn value(&self, view: &dyn View) -> Result<Bytes, ViewError> {
+        self.part(view, 0..self.len())
+    }
+
+    /// The value, consuming the record; without an allocation if it is stored whole.
+    pub(crate) fn into_value(self, view: &dyn View) -> Result<Bytes, ViewError> {
+        match self.chunks() {
+            Some(chunks) => chunks.read(view, 0..self.len()),
+            None => Ok(self.head.into_value(self.stored)),
+        }
+    }
+
+    /// A part of the value; `range` must be within it.
+    pub(crate) fn part(&self, view: &dyn View, range: Range<usize>) -> Result<Bytes, ViewError> {
+        match self.chunks() {
+            Some(chunks) => chunks.read(view, range),
+            None => Ok(self.head.value(&self.stored).slice(range)),
+        }
+    }
+}
+
+/// The version of a key at time `at`, for WATCH: 0 if it is absent or expired.
+///
+/// # Errors
+/// If the view fails.
+pub fn version_of(view: &dyn View, db: u8, user_key: &[u8], at: Stamp) -> Result<u64, ViewError> {
+    let data_key = key::encode_buf(db, user_key);
+    let record = Record::get(view, &data_key)?;
+    Ok(record.filter(|record| !record.head.expired_at(at.ms())).map_or(0, |record| record.head.version))
+}
+
+/// The location of a value's chunks.
+#[derive(Clone, Copy)]
+pub(crate) struct Chunks<'a> {
+    pub(crate) data_key: &'a [u8],
+    pub(crate) generation: u64,
+    pub(crate) bits: u8,
+}
+
+impl Chunks<'_> {
+    /// The bytes in `range`; zeros where no chunk has data.
+    pub(crate) fn read(self, view: &dyn View, range: Range<usize>) -> Result<Bytes, ViewError> {
+        if range.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let (first, last) = (range.start >> self.bits, (range.end - 1) >> self.bits);
+        if first == last {
+            return self.read_one(view, first, range);
+        }
+        if let Some(meter) = view.meter() {
+            meter.expect(range.len() as u64)?;
+            meter.hold(range.len())?;
+        }
+        // Not zeroed in advance: for long values the kernel would have to clear every page.
+        let mut out = Vec::with_capacity(range.len());
+        let mut found = 0;
+        self.visit(view, first..last + 1, &mut |index, stored| {
+            let base = index << self.bits;
+            let (from, to) = (base.max(range.start), (base + stored.len()).min(range.end));
+            if from < to {
+                found += to - from;
+                out.resize(from - range.start, 0);
+                out.extend_from_slice(&stored[from - base..to - base]);
+            }
+        })?;
+        out.resize(range.len(), 0);
+        if let Some(meter) = view.meter() {
+            // Filling a gap with zeros takes as long as reading data.
+            meter.spend((range.len() - found) as u64)?;
+        }
+        Ok(Bytes::from(out))
+    }
+
+    /// The stored chunks of a whole string of `len` bytes, with zeros where they have no data.
+    pub(crate) fn parts(self, view: &dyn View, len: usize) -> Result<Vec<Bytes>, ViewError> {
+        let count = len.div_ceil(1 << self.bits);
+        let mut parts = Vec::with_capacity(count);
+        for first in (0..count).step_by(CHUNKS_PRELOADED) {
+            let key_of = |index| chunk::chunk_key(self.data_key, self.generation, chunk_index(index));
+            let keys: Vec<Bytes> = (first..count.min(first + CHUNKS_PRELOADED)).map(key_of).collect();
+            view.preload(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+            for (index, chunk_key) in (first..).zip(&keys) {
+                let mut stored = view.get_unread(chunk_key)?.unwrap_or_default();
+                self.check(chunk_key, stored.len())?;
+                let covered = (len - (index << self.bits)).min(1 << self.bits);
+                stored.truncate(covered);
+                let missing = covered - stored.len();
+                parts.push(stored);
+                if missing > 0 {
+                    view.meter().map_or(Ok(()), |meter| meter.spend(missing as u64))?;
+                    parts.push(vec![0; missing].into());
+                }
+            }
+        }
+        Ok(parts)
+    }
+
+    fn read_one(self, view: &dyn View, index: usize, range: Range<usize>) -> Result<Bytes, ViewError> {
+        let base = index << self.bits;
+        let (from, to) = (range.start - base, range.end - base);
+        let stored = self.chunk(view, index)?;
+        if to <= stored.len() {
+            return Ok(stored.slice(from..to));
+        }
+        let mut out = stored.get(from..).unwrap_or_default().to_vec();
+        out.resize(to - from, 0);
+        Ok(Bytes::from(out))
+    }
+
+    /// The stored bytes of one chunk.
+    pub(crate) fn chunk(self, view: &dyn View, index: usize) -> Result<Bytes, ViewError> {
+        let chunk_key = chunk::chunk_key(self.data_key, self.generation, chunk_index(index));
+        let stored = view.get(&chunk_key)?.unwrap_or_default();
+        self.check(&chunk_key, stored.len())?;
+        Ok(stored)
+    }
+
+    /// Visits the existing chunks with these indexes, in order.
+    pub(crate) fn visit(
+        self,
+        view: &dyn View,
+        indexes: Range<usize>,
+        visit: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), ViewError> {
+        let span = chunk::span(self.data_key, self.generation, chunk_index(indexes.start)..chunk_index(indexes.end));
+        let mut bad = None;
+        view.scan(&span.start..&span.end, Direction::Forward, &mut |found, stored| {
+            let index = found.get(self.data_key.len()..).and_then(chunk::decode).map(|(_, index)| index as usize);
+            let checked = index
+                .ok_or_else(|| ViewError::corrupt(found, CorruptReason::Chunk))
+                .and_then(|index| self.check(found, stored.len()).map(|()| index));
+            match checked {
+                Ok(index) => {
+                    visit(index, stored);
+                    ControlFlow::Continue(())
+                }
+                Err(error) => {
+                    bad = Some(error);
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        bad.map_or(Ok(()), Err)
+    }
+
+    /// Checks that a chunk is not longer than the part it covers.
+    fn check(self, chunk_key: &[u8], len: usize) -> Result<(), ViewError> {
+        if len > 1 << self.bits {
+            return Err(ViewError::corrupt(chunk_key, CorruptReason::Chunk));
+        }
+        Ok(())
+    }
+}
+
+/// The index of a chunk as used in its key.
+pub(crate) fn chunk_index(index: usize) -> u32 {
+    u32::try_from(index).expect("values have fewer than 2^32 chunks")
+}
+
+/// The data key of the head for a sub-record at `data_key`, whose decoded part is `sub`.
+pub(crate) fn head_key<'a>(data_key: &'a [u8], sub: &[u8]) -> &'a [u8] {
+    &data_key[..data_key.len() - sub.len()]
+}
+
+/// The end of the key range of a key and all its sub-records.
+pub(crate) fn behind(head_key: &[u8]) -> Vec<u8> {
+    key::prefix_successor(head_key).expect("tag 0x03 has a successor")
+}

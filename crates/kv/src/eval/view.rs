@@ -1,0 +1,101 @@
+//! [`View`]: the data as evaluation sees it.
+
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_storage::Direction;
+
+use crate::eval::error::ViewError;
+use crate::eval::meter::Meter;
+
+/// Called with each key and value of a scan; returns whether to continue.
+pub type Visitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
+
+/// A consistent, ordered view of encoded keys and values: the engine with an overlay of logged but unapplied changes, a
+/// snapshot, several ranges at once, or a `BTreeMap` in a test.
+///
+/// All calls during one evaluation must see the same data.
+pub trait View {
+    /// The value of `key`, if it exists.
+    ///
+    /// # Errors
+    /// If the data cannot be read, or not without waiting. [`evaluate`](crate::evaluate) returns this error to its caller.
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError>;
+
+    /// As [`View::get`], for a value that is passed on without being looked at: its length costs little.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn get_unread(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        self.get(key)
+    }
+
+    /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
+    fn preload(&self, _keys: &[&[u8]]) {}
+
+    /// Calls `visit` with every key in `span` (end exclusive) and its value, in order, until it breaks.
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError>;
+
+    /// The number of keys in a database, including expired keys that are not removed yet. For a single range there is a
+    /// record of it: [`key_count`](crate::key_count).
+    ///
+    /// # Errors
+    /// As [`View::get`].
+    fn key_count(&self, db: u8) -> Result<u64, ViewError>;
+
+    /// The meter for the records of this view. Code that produces much data from few records, as from a value with
+    /// gaps, must also count it there.
+    fn meter(&self) -> Option<&Meter<'_>> {
+        None
+    }
+}
+
+/// A value that is only passed on counts with this part of its length.
+const UNREAD_SHARE: usize = 8;
+
+/// A view that meters every record.
+pub(crate) struct Metered<'a, V: ?Sized> {
+    pub(crate) view: &'a V,
+    pub(crate) meter: &'a Meter<'a>,
+}
+
+impl<V: View + ?Sized> View for Metered<'_, V> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.view.get(key)?;
+        self.meter.count_record(found.as_ref().map_or(0, Bytes::len))?;
+        Ok(found)
+    }
+
+    fn get_unread(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.view.get(key)?;
+        self.meter.count_record(found.as_ref().map_or(0, Bytes::len) / UNREAD_SHARE)?;
+        Ok(found)
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        // Finding the start of a scan costs a lookup, even if nothing is there.
+        self.meter.count_record(0)?;
+        let mut counted = Ok(());
+        self.view.scan(span, direction, &mut |key, value| {
+            counted = self.meter.count_record(key.len() + value.len());
+            if counted.is_ok() { visit(key, value) } else { ControlFlow::Break(()) }
+        })?;
+        counted
+    }
+
+    fn preload(&self, keys: &[&[u8]]) {
+        self.view.preload(keys);
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.meter.count_record(0)?;
+        self.view.key_count(db)
+    }
+
+    fn meter(&self) -> Option<&Meter<'_>> {
+        Some(self.meter)
+    }
+}

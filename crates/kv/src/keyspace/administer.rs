@@ -1,0 +1,174 @@
+//! Commands that change what the whole cluster shares: KV.SETTING and KV.USER, for CONFIG SET, ACL SETUSER and related commands.
+
+use bytes::Bytes;
+use dstore_acl::{USERS_MAX, User, Users, is_name, objection_to_loading};
+use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::layout::library::{Table, key};
+
+use crate::eval::change::Change;
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::events::Events;
+use crate::eval::settings::shared::Shared;
+use crate::eval::settings::tuning::Tuning;
+use crate::eval::settings::users::{changes, read};
+use crate::eval::stop::Stop;
+
+/// The longest record of a user.
+const RECORD_BYTES_MAX: usize = 64 << 10;
+
+/// Commands that came with feature level 8, but that earlier versions accept in rules.
+const KNOWN_BY_NAME: [&str; 9] =
+    ["bgrewriteaof", "lastsave", "module", "replconf", "replicaof", "restore-asking", "slaveof", "swapdb", "waitaof"];
+
+/// `KV.SETTING name value [name value ...]`: stores cluster-wide settings for CONFIG SET, while a node lacks KV.USER CONFIG.
+pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    if !evaluation.context.state.features.has_streams {
+        return Err(Stop::error(errors::NO_SETTINGS));
+    }
+    command.args[1..].chunks(2).try_for_each(|pair| put_setting(evaluation, pair))?;
+    Ok(Reply::OK)
+}
+
+fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), Stop> {
+    let [name, value] = pair else { return Err(Stop::error(errors::SYNTAX)) };
+    let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+    let checked = Shared::default().set(&name, value);
+    checked.ok_or_else(|| Stop::error("ERR this is no setting of the whole cluster"))?.map_err(refuse)?;
+    let has_new_events = name == "notify-keyspace-events" && Events::needs_redis_8(value);
+    if !evaluation.context.state.features.has_redis_8
+        && (has_new_events || !Shared::NAMES_OF_ALL_RELEASES.contains(&name.as_str()))
+    {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
+    let key = key(Table::Settings, Tuning::name_of(&name).unwrap_or(&name).as_bytes());
+    evaluation.changes.push(Change::Sub { key, record: Some(Bytes::copy_from_slice(value)) });
+    Ok(())
+}
+
+/// Stores settings. The value of `requirepass` is a rule for the user `default`: a hash, or `nopass`.
+fn configure(evaluation: &mut Evaluation<'_>, password: &Bytes, pairs: &[Bytes]) -> Result<Reply, Stop> {
+    for pair in pairs.chunks(2) {
+        match pair {
+            [name, rule] if name == "requirepass" => {
+                set(evaluation, password, &"default".into(), &["resetpass".into(), rule.clone()])?;
+                if rule == "nopass" {
+                    let key = key(Table::Settings, Shared::REMOVED_PASSWORD.as_bytes());
+                    evaluation.changes.push(Change::Sub { key, record: Some("yes".into()) });
+                }
+            }
+            _ => put_setting(evaluation, pair)?,
+        }
+    }
+    Ok(Reply::OK)
+}
+
+/// `KV.USER SET password-hash name [rule ...]`, `KV.USER DEL name ...`, `KV.USER LOAD text`, `KV.USER CONFIG password-hash name value ...`:
+/// returns the reply for the client, and how often users were changed. By that count a gateway learns when all nodes have the change.
+pub(crate) fn user(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    if !evaluation.context.state.features.has_users {
+        return Err(Stop::error(errors::NO_USERS));
+    }
+    let rest = &command.args[2..];
+    let reply = match command.args[1].to_ascii_lowercase().as_slice() {
+        b"set" if rest.len() >= 2 => set(evaluation, &rest[0], &rest[1], &rest[2..])?,
+        b"config" => configure(evaluation, &rest[0], &rest[1..])?,
+        b"del" => delete(evaluation, rest)?,
+        b"load" if rest.len() == 1 => load(evaluation, &rest[0])?,
+        _ => return Err(Stop::error(errors::SYNTAX)),
+    };
+    let count = changes(evaluation.view)? + 1;
+    let record = Some(Bytes::copy_from_slice(&count.to_be_bytes()));
+    evaluation.changes.push(Change::Sub { key: key(Table::UserChanges, b""), record });
+    Ok(Reply::Array(vec![reply, Reply::Integer(count.cast_signed())]))
+}
+
+fn refuse(why: String) -> Stop {
+    Stop::Reply(Reply::error(format!("ERR {why}")))
+}
+
+/// Whether a node below feature level 8 would drop this word of a user's record, and with it the whole selector.
+fn is_new_rule(word: &str) -> bool {
+    let Some(name) = word.strip_prefix(['+', '-']) else { return false };
+    let command = name.split_once('|').map_or(name, |(command, _)| command);
+    let is_new =
+        |name: &str| CommandSpec::lookup_full(name.as_bytes()).is_some_and(|spec| spec.id >= CommandId::WaitAof);
+    name == "@array" || (!KNOWN_BY_NAME.contains(&command) && (is_new(name) || is_new(command)))
+}
+
+fn put(evaluation: &mut Evaluation<'_>, user: &User) -> Result<(), Stop> {
+    let record = user.record();
+    if !evaluation.context.state.features.has_redis_8 {
+        let text = String::from_utf8_lossy(&record);
+        let mut words = text.split_ascii_whitespace().map(|word| word.trim_end_matches(')'));
+        if let Some(rule) = words.find(|word| is_new_rule(word)) {
+            return Err(refuse(format!("the rule '{rule}' cannot be used until every node is upgraded")));
+        }
+    }
+    if record.len() > RECORD_BYTES_MAX {
+        return Err(refuse(format!("the rules of a user may have {RECORD_BYTES_MAX} bytes")));
+    }
+    evaluation.changes.push(Change::Sub { key: key(Table::Users, user.name()), record: Some(record) });
+    Ok(())
+}
+
+fn set(evaluation: &mut Evaluation<'_>, password: &Bytes, name: &Bytes, rules: &[Bytes]) -> Result<Reply, Stop> {
+    if !is_name(name) {
+        return Err(Stop::error("ERR Usernames can't contain spaces or null characters"));
+    }
+    let all_channels = evaluation.context.state.shared.all_channels;
+    let mut user = match evaluation.view.get(&key(Table::Users, name))? {
+        Some(record) => User::from_record(name.clone(), &record),
+        None if name == "default" => {
+            let mut user = User::default_user(None);
+            if !password.is_empty() {
+                user.apply(&[b"#", &password[..]].concat()).map_err(|error| refuse(error.to_string()))?;
+            }
+            user
+        }
+        None if read(&Users::default(), evaluation.view)?.iter().count() >= USERS_MAX => {
+            return Err(refuse(format!("there may be {USERS_MAX} users")));
+        }
+        None => {
+            let mut user = User::new(name.clone());
+            if all_channels {
+                user.apply(b"allchannels").map_err(|error| refuse(error.to_string()))?;
+            }
+            user
+        }
+    };
+    user.apply_all(rules, all_channels).map_err(refuse)?;
+    put(evaluation, &user)?;
+    Ok(Reply::OK)
+}
+
+fn delete(evaluation: &mut Evaluation<'_>, names: &[Bytes]) -> Result<Reply, Stop> {
+    if names.iter().any(|name| name == "default") {
+        return Err(Stop::error("ERR The 'default' user cannot be removed"));
+    }
+    let mut deleted = Vec::new();
+    for name in names {
+        let key = key(Table::Users, name);
+        if !deleted.contains(&key) && evaluation.view.get(&key)?.is_some() {
+            evaluation.changes.push(Change::Sub { key: key.clone(), record: None });
+            deleted.push(key);
+        }
+    }
+    Ok(Reply::Integer(deleted.len() as i64))
+}
+
+/// Replaces all users. If the text has no `default`, that user stays as it is: nobody is let in, or locked out, by a line that is missing.
+fn load(evaluation: &mut Evaluation<'_>, text: &Bytes) -> Result<Reply, Stop> {
+    let new = Users::parse(text).map_err(refuse)?;
+    let stored = read(&Users::default(), evaluation.view)?;
+    if let Some(why) = objection_to_loading(text, &stored, &new) {
+        return Err(refuse(why));
+    }
+    for old in stored.iter() {
+        if new.get(old.name()).is_none() && old.name() != "default" {
+            evaluation.changes.push(Change::Sub { key: key(Table::Users, old.name()), record: None });
+        }
+    }
+    new.iter().try_for_each(|user| put(evaluation, user))?;
+    Ok(Reply::OK)
+}

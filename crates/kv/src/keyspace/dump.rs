@@ -1,0 +1,336 @@
+//! DUMP and RESTORE: values in Redis's serialization format, implemented by `dstore_rdb`.
+//!
+//! Redis 7.2 and later can restore the output of DUMP; for a hash with expiring fields it must be Redis 7.4 or later.
+//! RESTORE accepts dumps of any Redis or Valkey version.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_call::Limits;
+use dstore_rdb::{
+    Dialect, Element, Kind, Packing, PayloadReader, REDIS_FIELD_DEADLINE_MS_MAX, RdbError, Shape, StreamPart,
+    ValueWriter, dump_string, seal_payload,
+};
+use dstore_resp::Reply;
+use dstore_storage::layout;
+
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
+use crate::eval::number::parse_i64;
+use crate::eval::stop::Stop;
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::list::ends::End;
+use crate::types::set::Set;
+use crate::types::stream::Stream;
+use crate::types::stream::payload::Restoring;
+use crate::types::zset::SortedSet;
+use crate::types::zset::place::END;
+
+const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
+const BAD_FORMAT: &str = "ERR Bad data format";
+const OTHER_TYPE: &str = "ERR DUMP payload holds a module's value, which is not kept here";
+
+/// `DUMP key`
+pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let key = &command.args[1];
+    let Some(record) = evaluation.read(key)? else { return Ok(Reply::Null) };
+    let payload = match record.head.kind {
+        layout::Kind::String => dump_string(&record.into_value(evaluation.view)?),
+        layout::Kind::Hash => match dump_hash(evaluation, &Hash::open(evaluation, key)?)? {
+            Some(payload) => payload,
+            None => return Ok(Reply::Null),
+        },
+        layout::Kind::List => {
+            let list = List::open(evaluation, key)?;
+            let mut out = Payload::new(evaluation, Shape::new(Kind::List, list.len()))?;
+            list.each(0, false, &mut |item| {
+                out.push(Element::Item(item.into()))?;
+                Ok(ControlFlow::Continue(()))
+            })?;
+            out.finish()
+        }
+        layout::Kind::Set => {
+            let set = Set::open(evaluation, key)?;
+            let mut out = Payload::new(evaluation, Shape::new(Kind::Set, set.len()))?;
+            set.each(&mut |member| {
+                out.push(Element::Member(member[..].into()))?;
+                Ok(ControlFlow::Continue(()))
+            })?;
+            out.finish()
+        }
+        layout::Kind::SortedSet => {
+            let set = SortedSet::open(evaluation, key)?;
+            let mut out = Payload::new(evaluation, Shape::new(Kind::SortedSet, set.len()))?;
+            set.each((&[], END), true, (0, u64::MAX), &mut |member, score| {
+                out.push(Element::Scored { member: member.into(), score })
+            })?;
+            out.finish()
+        }
+        layout::Kind::Stream => {
+            let stream = Stream::open(evaluation, key)?;
+            let mut out = Payload::new(evaluation, Shape::new(Kind::Stream, stream.dumped_nodes()?))?;
+            stream.each_part(&mut |part| out.push(Element::Stream(part)))?;
+            match stream.extras(evaluation, &mut out.room)? {
+                Some(extras) => extras.add_to(&out.finish()).map_err(refuse)?,
+                None => out.finish(),
+            }
+        }
+    };
+    evaluation.spend(payload.len())?;
+    Ok(Reply::Bulk(payload.into()))
+}
+
+/// None if all fields have expired: such a hash is not there any more, and has no payload.
+fn dump_hash(evaluation: &Evaluation<'_>, hash: &Hash<'_>) -> Result<Option<Vec<u8>>, Stop> {
+    let (mut shape, mut dialect) = (Shape::new(Kind::Hash, 0), Dialect::Redis);
+    hash.each(evaluation, &mut |_, field| {
+        shape.len += 1;
+        if field.deadline_ms > Some(REDIS_FIELD_DEADLINE_MS_MAX) {
+            dialect = Dialect::Valkey;
+        }
+        shape.earliest_deadline_ms = shape.earliest_deadline_ms.into_iter().chain(field.deadline_ms).min();
+        Ok(ControlFlow::Continue(()))
+    })?;
+    if shape.len == 0 {
+        return Ok(None);
+    }
+    let mut out = Payload::in_dialect(evaluation, shape, dialect)?;
+    hash.each(evaluation, &mut |name, field| {
+        let (name, value) = (name[..].into(), field.value[..].into());
+        out.push(Element::Field { name, value, deadline_ms: field.deadline_ms })?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(Some(out.finish()))
+}
+
+/// The payload of a collection being dumped.
+struct Payload<'a> {
+    writer: ValueWriter,
+    bytes: Vec<u8>,
+    room: ReplyRoom<'a>,
+}
+
+impl<'a> Payload<'a> {
+    fn new(evaluation: &Evaluation<'a>, shape: Shape) -> Result<Payload<'a>, Stop> {
+        Payload::in_dialect(evaluation, shape, Dialect::Redis)
+    }
+
+    fn in_dialect(evaluation: &Evaluation<'a>, shape: Shape, dialect: Dialect) -> Result<Payload<'a>, Stop> {
+        let limits = evaluation.context.limits;
+        let mut bytes = Vec::new();
+        let writer = ValueWriter::new(shape, dialect, packing(limits), &mut bytes);
+        let writer = writer.expect("there are no values of modules here");
+        Ok(Payload { writer, bytes, room: ReplyRoom::new(evaluation) })
+    }
+
+    fn push(&mut self, element: Element<'_>) -> Result<(), Stop> {
+        let before = self.bytes.len();
+        self.writer.push(element, &mut self.bytes);
+        self.room.take(self.bytes.len() - before)
+    }
+
+    fn finish(mut self) -> Vec<u8> {
+        let version = self.writer.finish(&mut self.bytes);
+        seal_payload(&mut self.bytes, version);
+        self.bytes
+    }
+}
+
+fn packing(limits: &Limits) -> Packing {
+    Packing {
+        hash_max_listpack_entries: limits.hash_max_listpack_entries,
+        hash_max_listpack_value: limits.hash_max_listpack_value,
+        set_max_intset_entries: limits.set_max_intset_entries,
+        set_max_listpack_entries: limits.set_max_listpack_entries,
+        set_max_listpack_value: limits.set_max_listpack_value,
+        zset_max_listpack_entries: limits.zset_max_listpack_entries,
+        zset_max_listpack_value: limits.zset_max_listpack_value,
+    }
+}
+
+/// `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME s] [FREQ f]`
+pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let options = Options::parse(&command.args[4..])?;
+    let slot = evaluation.open(&command.args[1])?;
+    if slot.live().is_some() && !options.replace {
+        return Err(Stop::error("BUSYKEY Target key name already exists."));
+    }
+    let ttl = parse_i64(&command.args[2]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
+    if ttl < 0 {
+        return Err(Stop::error("ERR Invalid TTL value, must be >= 0"));
+    }
+    let payload = PayloadReader::new(&command.args[3], evaluation.context.limits.value_bytes_max).map_err(refuse)?;
+    if ttl == 0 {
+        put(evaluation, slot, payload, None)?;
+        return Ok(Reply::OK);
+    }
+    let now_ms = evaluation.time_ms();
+    // In Redis a TTL that overflows wraps around and is therefore in the past.
+    let deadline_ms = if options.absolute { ttl } else { ttl.checked_add_unsigned(now_ms).unwrap_or(0) };
+    match u64::try_from(deadline_ms) {
+        Ok(deadline_ms) if deadline_ms > now_ms => put(evaluation, slot, payload, Some(deadline_ms))?,
+        _ if slot.live().is_some() => evaluation.remove(&slot),
+        _ => {}
+    }
+    Ok(Reply::OK)
+}
+
+fn refuse(error: RdbError) -> Stop {
+    Stop::error(match error {
+        RdbError::Version | RdbError::Checksum => BAD_PAYLOAD,
+        RdbError::TooLong(_) => errors::STRING_TOO_LONG,
+        _ => BAD_FORMAT,
+    })
+}
+
+/// Stores the value of a payload in a slot.
+fn put(
+    evaluation: &mut Evaluation<'_>,
+    slot: Slot,
+    mut payload: PayloadReader<'_>,
+    expires_at_ms: Option<u64>,
+) -> Result<(), Stop> {
+    match payload.kind() {
+        Kind::String => {
+            let Some(Element::String(string)) = payload.next().map_err(refuse)? else {
+                return Err(Stop::error(BAD_FORMAT));
+            };
+            let string = string.text();
+            // A short payload may decompress to a long value.
+            evaluation.spend(string.len())?;
+            evaluation.put(&slot, &Bytes::copy_from_slice(&string), expires_at_ms).map(drop)
+        }
+        Kind::List => {
+            let mut list = List::new(slot);
+            list.expires_at_ms = expires_at_ms;
+            while let Some(Element::Item(item)) = payload.next().map_err(refuse)? {
+                evaluation.spend(item.text().len())?;
+                list.push(evaluation, End::Back, &item.text())?;
+            }
+            refuse_empty(list.len())?;
+            list.store(evaluation)
+        }
+        Kind::Set => {
+            let mut set = Set::new(slot);
+            set.expires_at_ms = expires_at_ms;
+            while let Some(Element::Member(member)) = payload.next().map_err(refuse)? {
+                evaluation.spend(member.text().len())?;
+                if !set.add(evaluation, &member.text())? {
+                    return Err(Stop::error(BAD_FORMAT));
+                }
+            }
+            refuse_empty(set.len())?;
+            set.store(evaluation)
+        }
+        Kind::SortedSet => {
+            let mut set = SortedSet::new(slot);
+            set.expires_at_ms = expires_at_ms;
+            let mut members = BTreeMap::new();
+            while let Some(Element::Scored { member, score }) = payload.next().map_err(refuse)? {
+                evaluation.spend(member.text().len())?;
+                if members.insert(Bytes::copy_from_slice(&member.text()), score).is_some() {
+                    return Err(Stop::error(BAD_FORMAT));
+                }
+            }
+            set.fill(evaluation, members)?;
+            refuse_empty(set.len())?;
+            set.store(evaluation)
+        }
+        Kind::Hash => put_hash(evaluation, slot, payload, expires_at_ms),
+        Kind::Stream => put_stream(evaluation, slot, payload, expires_at_ms),
+        Kind::Module => Err(Stop::error(OTHER_TYPE)),
+    }
+}
+
+fn put_hash(
+    evaluation: &mut Evaluation<'_>,
+    slot: Slot,
+    mut payload: PayloadReader<'_>,
+    expires_at_ms: Option<u64>,
+) -> Result<(), Stop> {
+    let mut hash = Hash::new(slot);
+    hash.expires_at_ms = expires_at_ms;
+    let mut has_expired = false;
+    while let Some(Element::Field { name, value, deadline_ms }) = payload.next().map_err(refuse)? {
+        evaluation.spend(name.text().len() + value.text().len())?;
+        if evaluation.has_passed(deadline_ms)? {
+            has_expired = true;
+            continue;
+        }
+        let before = hash.len();
+        hash.put(evaluation, &name.text(), &value.text(), deadline_ms)?;
+        if hash.len() == before {
+            return Err(Stop::error(BAD_FORMAT));
+        }
+    }
+    if !has_expired {
+        refuse_empty(hash.len())?;
+    }
+    hash.store(evaluation)
+}
+
+fn put_stream(
+    evaluation: &mut Evaluation<'_>,
+    slot: Slot,
+    mut payload: PayloadReader<'_>,
+    expires_at_ms: Option<u64>,
+) -> Result<(), Stop> {
+    let mut stream = Restoring::new(evaluation, slot, expires_at_ms);
+    payload.keep_stream_extras();
+    while let Some(Element::Stream(part)) = payload.next().map_err(refuse)? {
+        if let StreamPart::Node(node) = &part {
+            evaluation.spend(node.as_listpack().as_bytes().len())?;
+        }
+        if !stream.take(evaluation, part)? {
+            return Err(Stop::error(BAD_FORMAT));
+        }
+    }
+    if stream.end(evaluation, payload.take_stream_extras())? { Ok(()) } else { Err(Stop::error(BAD_FORMAT)) }
+}
+
+/// An empty collection is not a valid value.
+fn refuse_empty(len: u64) -> Result<(), Stop> {
+    if len == 0 { Err(Stop::error(BAD_FORMAT)) } else { Ok(()) }
+}
+
+/// The options of RESTORE. IDLETIME and FREQ are validated and then ignored: neither is tracked.
+#[derive(Default)]
+struct Options {
+    replace: bool,
+    absolute: bool,
+}
+
+impl Options {
+    fn parse(args: &[Bytes]) -> Result<Options, Stop> {
+        let mut options = Options::default();
+        let (mut idle, mut frequency) = (false, false);
+        let mut rest = args.iter();
+        while let Some(option) = rest.next() {
+            match option.to_ascii_uppercase().as_slice() {
+                b"REPLACE" => options.replace = true,
+                b"ABSTTL" => options.absolute = true,
+                b"IDLETIME" if !frequency => {
+                    if number(rest.next())? < 0 {
+                        return Err(Stop::error("ERR Invalid IDLETIME value, must be >= 0"));
+                    }
+                    idle = true;
+                }
+                b"FREQ" if !idle => {
+                    if !(0..=255).contains(&number(rest.next())?) {
+                        return Err(Stop::error("ERR Invalid FREQ value, must be >= 0 and <= 255"));
+                    }
+                    frequency = true;
+                }
+                _ => return Err(Stop::error(errors::SYNTAX)),
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn number(text: Option<&Bytes>) -> Result<i64, Stop> {
+    let text = text.ok_or_else(|| Stop::error(errors::SYNTAX))?;
+    parse_i64(text).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))
+}

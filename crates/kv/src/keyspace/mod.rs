@@ -1,0 +1,20 @@
+//! What concerns keys of any type: their commands, expiry, eviction and events.
+
+pub(crate) mod administer;
+pub(crate) mod dump;
+pub(crate) mod evict;
+pub(crate) mod expiry;
+pub(crate) mod feed;
+pub(crate) mod glob;
+pub(crate) mod handlers;
+pub(crate) mod happenings;
+pub(crate) mod keys;
+pub(crate) mod object;
+pub(crate) mod position;
+pub(crate) mod random;
+pub(crate) mod rename;
+pub(crate) mod scan;
+pub(crate) mod sort;
+pub(crate) mod sweep;
+pub(crate) mod versions;
+pub(crate) mod waiting;

@@ -1,0 +1,143 @@
+//! OBJECT and MEMORY USAGE: how Redis would store a value. For a string this is derived from the value, as after a SET;
+//! a collection stores which encoding Redis would have chosen.
+
+use std::ops::ControlFlow;
+
+use dstore_resp::{CommandId, Reply, help};
+use dstore_storage::layout::Kind;
+
+use crate::eval::errors::{NOT_AN_INTEGER, SYNTAX};
+use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::number::parse_i64;
+use crate::eval::size::RECORD_OVERHEAD_BYTES;
+use crate::eval::stop::Stop;
+use crate::eval::value::Record;
+use crate::types::collection::members;
+use crate::types::collection::records::Records;
+use crate::types::hash::Hash;
+use crate::types::list::List;
+use crate::types::set::Set;
+use crate::types::stream::Stream;
+use crate::types::zset::SortedSet;
+
+/// Longest string that Redis allocates together with its header.
+const EMBEDDED_BYTES_MAX: usize = 44;
+/// Longest text that Redis stores as a number.
+const NUMBER_BYTES_MAX: usize = 20;
+
+/// Default number of members that MEMORY USAGE samples.
+pub(crate) const MEMORY_SAMPLES: usize = 5;
+
+const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that \
+    when switching between policies at runtime LRU and LFU data will take some time to adjust.";
+
+/// The value as a number, if Redis would store it as one.
+fn number(evaluation: &Evaluation<'_>, record: &Record) -> Result<Option<i64>, Stop> {
+    if record.head.kind != Kind::String || record.len() > NUMBER_BYTES_MAX {
+        return Ok(None);
+    }
+    Ok(parse_i64(&record.value(evaluation.view)?))
+}
+
+/// `OBJECT ENCODING key`
+pub(crate) fn encoding(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let Some(record) = evaluation.read(&command.args[2])? else {
+        return Ok(Reply::Null);
+    };
+    let key = &command.args[2];
+    let name = match number(evaluation, &record)? {
+        _ if record.head.kind != Kind::String => collection_encoding(evaluation, record.head.kind, key)?,
+        Some(_) => "int",
+        None if record.len() <= EMBEDDED_BYTES_MAX => "embstr",
+        None => "raw",
+    };
+    Ok(Reply::bulk_static(name))
+}
+
+fn collection_encoding(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<&'static str, Stop> {
+    let limits = evaluation.context.limits;
+    Ok(match kind {
+        Kind::String => "raw",
+        Kind::Hash => Hash::open(evaluation, key)?.encoding(),
+        Kind::Set => Set::open(evaluation, key)?.encoding(),
+        Kind::SortedSet => SortedSet::open(evaluation, key)?.encoding(),
+        Kind::List => List::open(evaluation, key)?.encoding(limits),
+        Kind::Stream => "stream",
+    })
+}
+
+/// `OBJECT REFCOUNT key`: no value is shared.
+pub(crate) fn refcount(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    Ok(evaluation.read(&command.args[2])?.map_or(Reply::Null, |_| Reply::Integer(1)))
+}
+
+/// `OBJECT IDLETIME key`: seconds since the last write. Reads are not tracked.
+pub(crate) fn idletime(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let Some(record) = evaluation.read(&command.args[2])? else {
+        return Ok(Reply::Null);
+    };
+    let written_ms = dstore_storage::layout::Stamp::from_u64(record.head.version).ms();
+    let idle_s = evaluation.time_ms().saturating_sub(written_ms) / 1000;
+    Ok(Reply::Integer(idle_s.cast_signed()))
+}
+
+/// `OBJECT FREQ key`: not tracked, as in Redis with its default settings.
+pub(crate) fn freq(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    match evaluation.read(&command.args[2])? {
+        None => Ok(Reply::Null),
+        Some(_) => Err(Stop::error(NO_FREQUENCY)),
+    }
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`: approximate size of the key's records. Strings need no sampling.
+pub(crate) fn memory_usage(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let mut samples = MEMORY_SAMPLES;
+    for option in command.args[3..].chunks(2) {
+        let [word, count] = option else { return Err(Stop::error(SYNTAX)) };
+        if !word.eq_ignore_ascii_case(b"SAMPLES") {
+            return Err(Stop::error(SYNTAX));
+        }
+        match parse_i64(count) {
+            None => return Err(Stop::error(NOT_AN_INTEGER)),
+            Some(..0) => return Err(Stop::error(SYNTAX)),
+            Some(0) => samples = usize::MAX,
+            Some(count) => samples = usize::try_from(count).unwrap_or(usize::MAX),
+        }
+    }
+    let key = &command.args[2];
+    let Some(record) = evaluation.read(key)? else {
+        return Ok(Reply::Null);
+    };
+    Ok(Reply::Integer(i64::try_from(key_bytes(evaluation, &record, key, samples)?).unwrap_or(i64::MAX)))
+}
+
+/// The estimated size of a key in the selected database, with all its records.
+pub(crate) fn key_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], samples: usize) -> Result<u64, Stop> {
+    Ok((key.len() + record.len() + RECORD_OVERHEAD_BYTES) as u64 + member_bytes(evaluation, record, key, samples)?)
+}
+
+/// The estimated size of a large collection's records, from `samples` of them.
+fn member_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], samples: usize) -> Result<u64, Stop> {
+    let Some(generation) = record.head.generation else { return Ok(0) };
+    // The number of members, and of records per member.
+    let (members, records_each) = match record.head.kind {
+        Kind::String => return Ok(0),
+        Kind::Stream => return Stream::open(evaluation, key)?.bytes(samples),
+        Kind::List => return Ok(List::open(evaluation, key)?.bytes() as u64),
+        Kind::Hash => (Hash::open(evaluation, key)?.len(), 1),
+        Kind::Set => (Set::open(evaluation, key)?.len(), 1),
+        Kind::SortedSet => (SortedSet::open(evaluation, key)?.len(), 2),
+    };
+    let (mut seen, mut bytes) = (0, 0);
+    members::walk(&Records::new(evaluation.view, record.data_key(), generation), 0, &mut |member, value| {
+        seen += 1;
+        bytes += (record.data_key().len() + member.len() + value.len() + RECORD_OVERHEAD_BYTES) as u64;
+        if seen < samples { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(bytes * members * records_each / seen.max(1) as u64)
+}
+
+/// `OBJECT HELP`
+pub(crate) fn help_text(_: &mut Evaluation<'_>, _: Command<'_>) -> Result<Reply, Stop> {
+    Ok(help(CommandId::Object))
+}

@@ -1,0 +1,187 @@
+//! Moves and copies values: RENAME, RENAMENX, COPY, MOVE, SWAPDB.
+//!
+//! A value's records contain its key, so all of these rewrite it, including chunks. The expiry is kept.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+use dstore_storage::Direction;
+use dstore_storage::layout::{Kind, key};
+
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, Slot};
+use crate::eval::number::parse_int;
+use crate::eval::stop::Stop;
+use crate::eval::value::{Record, chunk_bits};
+use crate::eval::walk::walk;
+use crate::types::collection::records::Records;
+
+/// SWAPDB rewrites both databases in one write, which is built in memory. These limits are for both together.
+const SWAPPED_KEYS_MAX: u64 = 50_000;
+const SWAPPED_BYTES_MAX: usize = 32 << 20;
+const SWAP_TOO_LARGE: &str = "ERR SWAPDB rewrites both databases, which may have 50000 keys and 32 MiB together; let the clients \
+    SELECT the other database instead";
+
+/// `RENAME key newkey`
+pub(crate) fn rename(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    rename_to(evaluation, command, false)?;
+    Ok(Reply::OK)
+}
+
+/// `RENAMENX key newkey`
+pub(crate) fn renamenx(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    rename_to(evaluation, command, true).map(|renamed| Reply::Integer(renamed.into()))
+}
+
+fn rename_to(evaluation: &mut Evaluation<'_>, command: Command<'_>, if_absent: bool) -> Result<bool, Stop> {
+    let (key, new_key) = (&command.args[1], &command.args[2]);
+    let from = evaluation.open(key)?;
+    if from.live().is_none() {
+        return Err(Stop::error(errors::NO_SUCH_KEY));
+    }
+    if key == new_key {
+        return Ok(false);
+    }
+    let to = evaluation.open(new_key)?;
+    if if_absent && to.live().is_some() {
+        return Ok(false);
+    }
+    transfer(evaluation, &from, to)?;
+    evaluation.remove(&from);
+    Ok(true)
+}
+
+/// `COPY source destination [DB n] [REPLACE]`
+pub(crate) fn copy(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let own_db = evaluation.context.db;
+    let (mut db, mut replace) = (own_db, false);
+    let mut rest = command.args[3..].iter();
+    while let Some(option) = rest.next() {
+        if option.eq_ignore_ascii_case(b"REPLACE") {
+            replace = true;
+        } else if option.eq_ignore_ascii_case(b"DB")
+            && let Some(index) = rest.next()
+        {
+            db = database(evaluation, index)?;
+        } else {
+            return Err(Stop::error(errors::SYNTAX));
+        }
+    }
+    let (source, destination) = (&command.args[1], &command.args[2]);
+    if db == own_db && source == destination {
+        return Err(Stop::error(errors::SAME_OBJECT));
+    }
+    let from = evaluation.open(source)?;
+    if from.live().is_none() {
+        return Ok(Reply::Integer(0));
+    }
+    let to = evaluation.open_in(db, destination)?;
+    if to.live().is_some() && !replace {
+        return Ok(Reply::Integer(0));
+    }
+    transfer(evaluation, &from, to)?;
+    Ok(Reply::Integer(1))
+}
+
+/// `MOVE key db`
+pub(crate) fn move_to(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let key = &command.args[1];
+    let db = database(evaluation, &command.args[2])?;
+    if db == evaluation.context.db {
+        return Err(Stop::error(errors::SAME_OBJECT));
+    }
+    let from = evaluation.open(key)?;
+    if from.live().is_none() {
+        return Ok(Reply::Integer(0));
+    }
+    let to = evaluation.open_in(db, key)?;
+    if to.live().is_some() {
+        return Ok(Reply::Integer(0));
+    }
+    transfer(evaluation, &from, to)?;
+    evaluation.remove(&from);
+    Ok(Reply::Integer(1))
+}
+
+/// `SWAPDB index index`
+pub(crate) fn swapdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    parse_int(&command.args[1]).map_err(|_| Stop::error("ERR invalid first DB index"))?;
+    parse_int(&command.args[2]).map_err(|_| Stop::error("ERR invalid second DB index"))?;
+    let (one, other) = (database(evaluation, &command.args[1])?, database(evaluation, &command.args[2])?);
+    if one == other {
+        return Ok(Reply::OK);
+    }
+    if evaluation.view.key_count(one)? + evaluation.view.key_count(other)? > SWAPPED_KEYS_MAX {
+        return Err(Stop::error(SWAP_TOO_LARGE));
+    }
+    let mut bytes_left = SWAPPED_BYTES_MAX;
+    let mut take = |bytes: usize| -> Result<(), Stop> {
+        bytes_left = bytes_left.checked_sub(bytes).ok_or_else(|| Stop::error(SWAP_TOO_LARGE))?;
+        Ok(())
+    };
+    let mut names = BTreeSet::new();
+    for span in [one, other].map(key::db_span) {
+        walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
+            take(entry.user_key.len())?;
+            names.insert(entry.user_key);
+            Ok(ControlFlow::Continue(()))
+        })?;
+    }
+    for name in names {
+        // A command does not see its own changes, so the second direction still reads the old value.
+        for (from, to) in [(one, other), (other, one)] {
+            let (from, to) = (evaluation.open_in(from, &name)?, evaluation.open_in(to, &name)?);
+            match from.live() {
+                Some(record) => {
+                    measure(evaluation, record, &mut take)?;
+                    transfer(evaluation, &from, to)?;
+                }
+                None => evaluation.remove(&to),
+            }
+        }
+    }
+    Ok(Reply::OK)
+}
+
+/// Gives `take` the sizes of a value's records, until it refuses one. Nothing is copied.
+fn measure(
+    evaluation: &Evaluation<'_>,
+    record: &Record,
+    take: &mut impl FnMut(usize) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    let key_bytes = record.data_key().len();
+    take(key_bytes + record.len())?;
+    let Some(generation) = record.head.generation.filter(|_| record.head.kind != Kind::String) else { return Ok(()) };
+    let mut taken = Ok(());
+    Records::new(evaluation.view, record.data_key(), generation).each(&mut |rest, stored| {
+        taken = take(key_bytes + rest.len() + stored.len());
+        if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    taken
+}
+
+/// Copies the value and expiry of `from` to `to`.
+fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot) -> Result<(), Stop> {
+    let (record, expires_at_ms) = (from.live().expect("the caller has looked"), from.expires_at_ms());
+    let view = evaluation.view;
+    if record.head.kind != Kind::String {
+        return evaluation.copy_collection(to, record, expires_at_ms);
+    }
+    let same_chunks = record.chunks().zip(record.head.chunked);
+    let Some((chunks, chunked)) = same_chunks.filter(|(chunks, _)| chunk_bits(to.data_key()) <= chunks.bits) else {
+        return evaluation.put_unbounded(&to, &record.value(view)?, expires_at_ms).map(|_| ());
+    };
+    let mut copies: Vec<(usize, Bytes)> = Vec::new();
+    let count = record.len().div_ceil(1 << chunked.bits);
+    chunks.visit(view, 0..count, &mut |index, chunk| copies.push((index, Bytes::copy_from_slice(chunk))))?;
+    evaluation.put_new_chunks(&to, chunked, copies.into_iter(), expires_at_ms).map(|_| ())
+}
+
+/// The number of a database.
+fn database(evaluation: &Evaluation<'_>, text: &Bytes) -> Result<u8, Stop> {
+    let index = parse_int(text)?;
+    let known = u8::try_from(index).ok().filter(|db| *db < evaluation.context.limits.databases);
+    known.ok_or_else(|| Stop::error("ERR DB index is out of range"))
+}

@@ -1,0 +1,264 @@
+//! [`Records`]: the sub-records of a large collection, with the command's own changes on top, so that it sees them.
+//!
+//! ```text
+//! data key of the head | 0x02 | generation (u64) | table (u8) | ...
+//! ```
+//!
+//! All records below a collection's head are accessed through this type. The command stores the changes at its end.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeMap;
+use std::ops::{Bound, Range};
+
+use bytes::Bytes;
+use dstore_storage::layout::collection;
+use dstore_storage::layout::key::{self, KeyBuf};
+use dstore_storage::{Direction, join};
+use smallvec::SmallVec;
+
+use crate::eval::change::{Change, Changes};
+use crate::eval::error::ViewError;
+use crate::eval::layer::{Bounds, Layer, scan_through};
+use crate::eval::view::{View, Visitor};
+
+/// Room for a key behind its prefix that is kept for the next lookup. A command may have thousands of collections open.
+const KEPT_KEY_BYTES_MAX: usize = 1 << 10;
+
+/// Each changed record has its own copy of the collection's name, so a short request with a long name and many members could take
+/// gigabytes. The meter therefore counts the part of each copy beyond this length.
+const FREE_NAME_BYTES: usize = 512;
+/// What the meter charges for each byte beyond that length.
+const NAME_BYTE_COST: usize = 8;
+
+/// The part of a collection that a record belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Table {
+    /// Members, ordered by hash: see [`members`](super::members).
+    Members = 1,
+    /// Members of a sorted set, ordered by score.
+    Order = 2,
+    /// Element counts of the parts of an ordered table: see [`counts`](super::counts).
+    Counts = 3,
+    /// The nodes of a list or a stream.
+    Nodes = 4,
+    /// Fields of a hash, ordered by deadline.
+    Deadlines = 5,
+    /// The consumer groups of a stream, by name.
+    Groups = 6,
+    /// The consumers of each group, by name.
+    Consumers = 7,
+    /// The pending entries of each group.
+    Pending = 8,
+    /// The pending entries of each consumer.
+    Held = 9,
+    /// Boundaries of the parts counted in `Counts`.
+    Boundaries = 10,
+    /// The pages of a sorted set that the sweep has yet to delete: see [`detached`](crate::types::zset::detached).
+    Detached = collection::DETACHED_TABLE,
+    /// The pending entries of a group, in the order in which they are claimed.
+    ClaimOrder = 20,
+    /// A stream's one record about idempotent XADD.
+    Idempotence = 21,
+    /// Its producers, by name.
+    Producers = 22,
+    /// The messages of each producer, by idempotent id.
+    Messages = 23,
+    /// The same, oldest first.
+    MessageQueue = 24,
+}
+
+/// See the [module](self).
+pub(crate) struct Records<'a> {
+    view: &'a dyn View,
+    /// The last key that was used. It begins with the common prefix of all their keys, which includes the generation.
+    key: RefCell<Vec<u8>>,
+    prefix_len: usize,
+    generation: u64,
+    changed: Changed,
+}
+
+/// Changed records by key; `None` if removed.
+#[derive(Default)]
+struct Changed(BTreeMap<Bytes, Option<Bytes>>);
+
+impl Layer for Changed {
+    fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
+        let mut records = self.0.range::<[u8], _>(bounds);
+        let (key, record) = match direction {
+            Direction::Forward => records.next(),
+            Direction::Backward => records.next_back(),
+        }?;
+        Some((key, record.as_ref()))
+    }
+
+    fn hides(&self, _: &[u8]) -> bool {
+        false
+    }
+}
+
+/// Whether a record belongs to this table, by its key.
+pub(crate) fn is_of(data_key: &[u8], table: Table) -> bool {
+    let sub = key::head(data_key).map(|head| &data_key[head.len()..]);
+    sub.is_ok_and(|sub| collection::decode(sub).is_some_and(|(_, number, _)| number == table as u8))
+}
+
+/// The parts of a record with `new` in place of some of its bytes.
+pub(crate) fn spliced<'a>(record: &'a [u8], (start, end): (usize, usize), new: &'a [u8]) -> [&'a [u8]; 3] {
+    [&record[..start], new, &record[end..]]
+}
+
+impl<'a> Records<'a> {
+    /// The records of one generation of the collection whose head is at `data_key`.
+    pub(crate) fn new(view: &'a dyn View, data_key: &[u8], generation: u64) -> Records<'a> {
+        let prefix = collection::generation(generation).prefix(data_key);
+        let prefix_len = prefix.len();
+        Records { view, key: RefCell::new(prefix), prefix_len, generation, changed: Changed::default() }
+    }
+
+    /// The generation, which also keys the hash of members.
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The key of a record, in place of the last one.
+    fn at(&self, table: Table, rest: &[u8]) -> RefMut<'_, Vec<u8>> {
+        let mut key = self.key.borrow_mut();
+        key.truncate(self.prefix_len);
+        key.push(table as u8);
+        key.extend_from_slice(rest);
+        key
+    }
+
+    fn prefix(&self) -> KeyBuf {
+        KeyBuf::from_slice(&self.key.borrow()[..self.prefix_len])
+    }
+
+    fn key(&self, table: Table, rest: &[u8]) -> KeyBuf {
+        KeyBuf::from_slice(&self.at(table, rest))
+    }
+
+    /// Reads the record at `rest` in a table.
+    pub(crate) fn get(&self, table: Table, rest: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if rest.len() > KEPT_KEY_BYTES_MAX {
+            return self.get_at(&[&self.at(table, &[]), rest].concat());
+        }
+        self.get_at(&self.at(table, rest))
+    }
+
+    fn get_at(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        match self.changed.0.get(key) {
+            Some(record) => {
+                // The view does not see it, but the command spends as much time on it.
+                self.count_unread(record.as_ref().map_or(0, Bytes::len))?;
+                Ok(record.clone())
+            }
+            None => self.view.get(key),
+        }
+    }
+
+    /// Tells the meter of work on a record that is not read from the view.
+    pub(crate) fn count_unread(&self, bytes: usize) -> Result<(), ViewError> {
+        self.view.meter().map_or(Ok(()), |meter| meter.count_own_record(bytes))
+    }
+
+    /// Says that two records are about to be read.
+    pub(crate) fn preload(&self, table: Table, [one, other]: [&[u8]; 2]) {
+        let one = self.key(table, one);
+        self.view.preload(&[&one, &self.at(table, other)]);
+    }
+
+    /// Notes a new value of a record, or its removal.
+    fn change(&mut self, key: Bytes, record: Option<Bytes>) {
+        if self.prefix_len > FREE_NAME_BYTES
+            && let Some(meter) = self.view.meter()
+        {
+            // A meter that has run out also fails the next read.
+            let _ran_out = meter.spend(((self.prefix_len - FREE_NAME_BYTES) * NAME_BYTE_COST) as u64);
+        }
+        self.changed.0.insert(key, record);
+    }
+
+    /// Writes a record.
+    pub(crate) fn put(&mut self, table: Table, rest: &[u8], record: Bytes) {
+        let key = join(&[&self.at(table, rest)]);
+        self.change(key, Some(record));
+    }
+
+    /// Writes a record that consists of these parts. It shares one allocation with its key.
+    pub(crate) fn put_parts(&mut self, table: Table, rest: &[u8], parts: &[&[u8]]) {
+        let (key, record) = {
+            let key = self.at(table, rest);
+            let mut all = SmallVec::<[&[u8]; 4]>::from_slice(&[&key]);
+            all.extend_from_slice(parts);
+            let mut record = join(&all);
+            (record.split_to(key.len()), record)
+        };
+        self.change(key, Some(record));
+    }
+
+    /// Removes an existing record.
+    pub(crate) fn remove(&mut self, table: Table, rest: &[u8]) {
+        let key = join(&[&self.at(table, rest)]);
+        self.change(key, None);
+    }
+
+    /// Visits the records of a table within these bounds, in order. Their keys are passed without the part up to the table.
+    pub(crate) fn scan(
+        &self,
+        table: Table,
+        bounds: Bounds<'_>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        let span = self.span(table, bounds);
+        let rest_at = self.prefix_len + 1;
+        let visit = &mut |key: &[u8], value: &[u8]| visit(&key[rest_at..], value);
+        let span = &span.start[..]..&span.end[..];
+        if self.changed.0.is_empty() {
+            return self.view.scan(span, direction, visit);
+        }
+        scan_through(&self.changed, span.clone(), direction, visit, |visit| self.view.scan(span, direction, visit))
+    }
+
+    fn span(&self, table: Table, (start, end): Bounds<'_>) -> Range<KeyBuf> {
+        let behind = |rest: &[u8]| {
+            let mut key = self.key(table, rest);
+            key.push(0);
+            key
+        };
+        let start = match start {
+            Bound::Included(rest) => self.key(table, rest),
+            Bound::Excluded(rest) => behind(rest),
+            Bound::Unbounded => self.key(table, &[]),
+        };
+        let end = match end {
+            Bound::Included(rest) => behind(rest),
+            Bound::Excluded(rest) => self.key(table, rest),
+            Bound::Unbounded => {
+                let mut key = self.prefix();
+                key.push(table as u8 + 1);
+                key
+            }
+        };
+        start..end
+    }
+
+    /// Visits the stored records of all tables. Their keys are passed without the part up to the generation.
+    pub(crate) fn each(&self, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        debug_assert!(self.changed.0.is_empty(), "the command's own changes are not visited");
+        let prefix = self.prefix();
+        let end = key::prefix_successor(&prefix).expect("it begins with tag 0x03");
+        self.view.scan(&prefix..&end, Direction::Forward, &mut |key, value| visit(&key[prefix.len()..], value))
+    }
+
+    /// Writes a record whose key, without the part up to the generation, is `rest`: see [`Records::each`].
+    pub(crate) fn put_at(&mut self, rest: &[u8], record: Bytes) {
+        self.change([&self.prefix(), rest].concat().into(), Some(record));
+    }
+
+    /// Adds the command's changes to `changes`.
+    pub(crate) fn store(self, changes: &mut Changes) {
+        changes.extend(self.changed.0.into_iter().map(|(key, record)| Change::Sub { key, record }));
+    }
+}

@@ -1,0 +1,267 @@
+//! HSET, HGET and related commands.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+
+use super::{Fields, Hash};
+use crate::eval::draws::parse_count_with;
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
+use crate::eval::extended::Extended;
+use crate::eval::number::parse_i64;
+use crate::eval::stop::Stop;
+use crate::types::collection::members;
+use crate::types::collection::records::Records;
+use crate::types::collection::sample::Sampled;
+use crate::types::collection::scan::MemberScan;
+
+/// `HSET key field value ...`
+pub(crate) fn hset(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let added = set(evaluation, command)?;
+    Ok(Reply::Integer(added))
+}
+
+/// `HMSET key field value ...`
+pub(crate) fn hmset(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    set(evaluation, command)?;
+    Ok(Reply::OK)
+}
+
+fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<i64, Stop> {
+    let pairs = &command.args[2..];
+    if !pairs.len().is_multiple_of(2) {
+        return Err(Stop::Reply(command.spec.arity_error()));
+    }
+    let mut hash = Hash::open(evaluation, &command.args[1])?;
+    let mut added = 0;
+    for pair in pairs.chunks_exact(2) {
+        added += i64::from(!hash.put(evaluation, &pair[0], &pair[1], None)?);
+    }
+    hash.tell(evaluation, "hset", pairs.iter().step_by(2));
+    hash.store(evaluation)?;
+    Ok(added)
+}
+
+/// `HSETNX key field value`
+pub(crate) fn hsetnx(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let mut hash = Hash::open(evaluation, &command.args[1])?;
+    if hash.get(evaluation, &command.args[2])?.is_some() {
+        return Ok(Reply::Integer(0));
+    }
+    hash.put(evaluation, &command.args[2], &command.args[3], None)?;
+    hash.tell(evaluation, "hset", [&command.args[2]]);
+    hash.store(evaluation)?;
+    Ok(Reply::Integer(1))
+}
+
+/// `HGET key field`
+pub(crate) fn hget(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let Some(hash) = Hash::read(evaluation, &command.args[1])? else { return Ok(Reply::Null) };
+    Ok(hash.get(evaluation, &command.args[2])?.map_or(Reply::Null, |field| Reply::Bulk(field.value)))
+}
+
+/// `HMGET key field ...`
+pub(crate) fn hmget(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let hash = Hash::open(evaluation, &command.args[1])?;
+    let mut room = ReplyRoom::new(evaluation);
+    let mut found = Vec::with_capacity(command.args.len() - 2);
+    for name in &command.args[2..] {
+        let field = hash.get(evaluation, name)?;
+        room.take(field.as_ref().map_or(0, |field| field.value.len()))?;
+        found.push(field.map_or(Reply::Null, |field| Reply::Bulk(field.value)));
+    }
+    Ok(Reply::Array(found))
+}
+
+/// `HDEL key field ...`
+pub(crate) fn hdel(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let mut hash = Hash::open(evaluation, &command.args[1])?;
+    let (before, mut removed) = (hash.len, 0);
+    for name in &command.args[2..] {
+        if hash.remove(evaluation, name)? {
+            hash.tell(evaluation, "hdel", [name]);
+            removed += 1;
+        }
+    }
+    if hash.len < before {
+        hash.store(evaluation)?;
+    }
+    Ok(Reply::Integer(removed))
+}
+
+/// `HLEN key`
+pub(crate) fn hlen(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    Ok(Reply::Integer(Hash::open(evaluation, &command.args[1])?.len as i64))
+}
+
+/// `HSTRLEN key field`
+pub(crate) fn hstrlen(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let field = Hash::open(evaluation, &command.args[1])?.get(evaluation, &command.args[2])?;
+    Ok(Reply::Integer(field.map_or(0, |field| field.value.len() as i64)))
+}
+
+/// `HEXISTS key field`
+pub(crate) fn hexists(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let field = Hash::open(evaluation, &command.args[1])?.get(evaluation, &command.args[2])?;
+    Ok(Reply::Integer(field.is_some().into()))
+}
+
+/// `HKEYS key`
+pub(crate) fn hkeys(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    list(evaluation, command, |name, _| name)
+}
+
+/// `HVALS key`
+pub(crate) fn hvals(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    list(evaluation, command, |_, value| value)
+}
+
+fn list(
+    evaluation: &mut Evaluation<'_>,
+    command: Command<'_>,
+    choose: fn(Bytes, Bytes) -> Bytes,
+) -> Result<Reply, Stop> {
+    let found = pairs(evaluation, &Hash::open(evaluation, &command.args[1])?)?;
+    Ok(Reply::Array(found.into_iter().map(|(name, value)| Reply::Bulk(choose(name, value))).collect()))
+}
+
+/// `HGETALL key`
+pub(crate) fn hgetall(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let found = pairs(evaluation, &Hash::open(evaluation, &command.args[1])?)?;
+    Ok(Reply::Map(found.into_iter().map(|(name, value)| (Reply::Bulk(name), Reply::Bulk(value))).collect()))
+}
+
+/// All fields; an error if they exceed a reply.
+fn pairs(evaluation: &Evaluation<'_>, hash: &Hash<'_>) -> Result<Vec<(Bytes, Bytes)>, Stop> {
+    let mut room = ReplyRoom::new(evaluation);
+    let mut found = Vec::new();
+    hash.each(evaluation, &mut |name, field| {
+        room.take(name.len())?;
+        room.take(field.value.len())?;
+        found.push((name, field.value));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
+}
+
+/// `HINCRBY key field increment`
+pub(crate) fn hincrby(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let increment = parse_i64(&command.args[3]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
+    let mut hash = Hash::open(evaluation, &command.args[1])?;
+    let (old, deadline_ms) = match hash.get(evaluation, &command.args[2])? {
+        None => (0, None),
+        Some(field) => {
+            let old = parse_i64(&field.value).ok_or_else(|| Stop::error("ERR hash value is not an integer"))?;
+            (old, field.deadline_ms)
+        }
+    };
+    let new = old.checked_add(increment).ok_or_else(|| Stop::error(errors::OVERFLOW))?;
+    hash.put(evaluation, &command.args[2], new.to_string().as_bytes(), deadline_ms)?;
+    hash.tell(evaluation, "hincrby", [&command.args[2]]);
+    hash.store(evaluation)?;
+    Ok(Reply::Integer(new))
+}
+
+/// `HINCRBYFLOAT key field increment`
+pub(crate) fn hincrbyfloat(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    const NAN: &str = "ERR value is NaN or Infinity";
+    let increment = Extended::parse(&command.args[3]).ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?;
+    if increment.sum(Extended::ZERO).and_then(Extended::to_decimal).is_none() {
+        return Err(Stop::error(NAN));
+    }
+    let mut hash = Hash::open(evaluation, &command.args[1])?;
+    let (old, deadline_ms) = match hash.get(evaluation, &command.args[2])? {
+        None => (Extended::ZERO, None),
+        Some(field) => {
+            let old = Extended::parse(&field.value).ok_or_else(|| Stop::error("ERR hash value is not a float"))?;
+            (old, field.deadline_ms)
+        }
+    };
+    let new = old.sum(increment).and_then(Extended::to_decimal);
+    let new = Bytes::from(new.ok_or_else(|| Stop::error(errors::NAN_OR_INFINITY))?);
+    hash.put(evaluation, &command.args[2], &new, deadline_ms)?;
+    hash.tell(evaluation, "hincrbyfloat", [&command.args[2]]);
+    hash.store(evaluation)?;
+    Ok(Reply::Bulk(new))
+}
+
+/// `HSCAN key cursor [MATCH pattern] [COUNT n] [NOVALUES]`
+pub(crate) fn hscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let cursor = MemberScan::cursor(&command.args[2])?;
+    let Some(hash) = Hash::read(evaluation, &command.args[1])? else {
+        return Ok(MemberScan::reply(0, Vec::new()));
+    };
+    let scan = MemberScan::new(evaluation, cursor, command)?;
+    let mut room = ReplyRoom::new(evaluation);
+    let mut found = Vec::new();
+    let mut take = |name: Bytes, value: Bytes| {
+        if scan.wants(evaluation, &name)? {
+            room.take(name.len())?;
+            found.push(Reply::Bulk(name));
+            if !scan.without_values() {
+                room.take(value.len())?;
+                found.push(Reply::Bulk(value));
+            }
+        }
+        Ok(())
+    };
+    let next = match &hash.fields {
+        Fields::Large(records) if !MemberScan::is_whole(evaluation, hash.encoding(), hash.len) => {
+            let mut names = Vec::new();
+            let next = members::page(records, scan.cursor, scan.count(evaluation), &mut |name, _| {
+                names.push(Bytes::copy_from_slice(name));
+            })?;
+            for name in names {
+                if let Some(field) = hash.get(evaluation, &name)? {
+                    take(name, field.value)?;
+                }
+            }
+            next
+        }
+        _ => {
+            hash.each(evaluation, &mut |name, field| take(name, field.value).map(ControlFlow::Continue))?;
+            0
+        }
+    };
+    Ok(MemberScan::reply(next, found))
+}
+
+/// `HRANDFIELD key [count [WITHVALUES]]`
+pub(crate) fn hrandfield(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let Some(count) = command.args.get(2) else {
+        let Some(hash) = Hash::read(evaluation, &command.args[1])? else { return Ok(Reply::Null) };
+        return Ok(hash.draw(evaluation)?.map_or(Reply::Null, |(name, _)| Reply::Bulk(name)));
+    };
+    let (count, with_values) = parse_count_with(count, &command.args[3..], b"WITHVALUES")?;
+    let Some(hash) = Hash::read(evaluation, &command.args[1])? else { return Ok(Reply::Array(Vec::new())) };
+    let found = hash.sample(evaluation, count)?;
+    if with_values {
+        return Ok(Reply::Pairs(
+            found.into_iter().map(|(name, value)| (Reply::Bulk(name), Reply::Bulk(value))).collect(),
+        ));
+    }
+    Ok(Reply::Array(found.into_iter().map(|(name, _)| Reply::Bulk(name)).collect()))
+}
+
+impl Sampled for Hash<'_> {
+    fn len(&self) -> u64 {
+        self.len
+    }
+
+    fn records(&self) -> Option<&Records<'_>> {
+        match &self.fields {
+            Fields::Small { .. } => None,
+            Fields::Large(records) => Some(records),
+        }
+    }
+
+    fn seen(&self, evaluation: &Evaluation<'_>, member: &Bytes) -> Result<Option<Bytes>, Stop> {
+        Ok(self.get(evaluation, member)?.map(|field| field.value))
+    }
+
+    fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<(Bytes, Bytes)>, Stop> {
+        pairs(evaluation, self)
+    }
+}

@@ -1,0 +1,411 @@
+//! [`Hash`]: fields with values and optional deadlines.
+//!
+//! ```text
+//! small    flags | listpack: field, value, field, value ...
+//!                  or, where a field has a deadline: field, value, deadline (0: none) ...
+//! large    flags | fields (u64) | [next rank (u64)]
+//!          member record: tags (u8) | [deadline (u64), tag 1] | [rank (u64), tag 2] | value
+//!          table 5:       deadline (u64) | field  =  nothing
+//! ```
+//!
+//! Redis returns the fields of a `listpack` in the order of their insertion. While a large hash has that encoding, *ranks* keep this order.
+//!
+//! A field is invisible as soon as its deadline has passed; the sweep removes it soon after. The head stores when the next field may be due.
+
+pub(crate) mod commands;
+pub(crate) mod deadlines;
+pub(crate) mod handlers;
+mod options;
+pub(crate) mod sweep;
+
+use std::ops::ControlFlow;
+
+use bytes::{Buf, Bytes};
+use dstore_rdb::{Entry, Position};
+use dstore_storage::layout::{Head, Kind};
+
+use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::stop::Stop;
+use crate::eval::value::Record;
+use crate::types::collection::records::{Records, Table};
+use crate::types::collection::{FLAG_OUTGROWN, Small, members, parts};
+
+/// The listpack of a small hash contains deadlines.
+const FLAG_DEADLINES: u8 = 0x01;
+
+const TAG_DEADLINE: u8 = 0x01;
+const TAG_RANK: u8 = 0x02;
+
+/// Fields are sorted by rank in memory. So a hash with more or longer fields has no order, whatever the settings for encodings are.
+const RANKED_FIELDS_MAX: u64 = 4096;
+const RANKED_FIELD_BYTES_MAX: usize = 4096;
+
+/// A hash that a command reads or changes.
+pub(crate) struct Hash<'a> {
+    slot: Slot,
+    fields: Fields<'a>,
+    /// Number of fields. As in Redis, this includes expired fields that are not removed yet.
+    len: u64,
+    /// See [`FLAG_OUTGROWN`].
+    outgrown: bool,
+    /// The rank of the next new field, if this is a large hash that keeps its order.
+    next_rank: Option<u64>,
+    /// No field has an earlier deadline.
+    expire_from_ms: Option<u64>,
+    pub(crate) expires_at_ms: Option<u64>,
+    /// The version that it will get, if it was needed already.
+    version: Option<u64>,
+}
+
+enum Fields<'a> {
+    /// All fields in a listpack, with this many entries per field: two, or three with deadlines.
+    Small { listpack: Small, entries: usize },
+    /// One record per field.
+    Large(Records<'a>),
+}
+
+/// The value and deadline of a field.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Field {
+    pub(crate) value: Bytes,
+    pub(crate) deadline_ms: Option<u64>,
+    rank: Option<u64>,
+}
+
+impl Field {
+    fn decode(record: &Bytes) -> Option<Field> {
+        let tags = record.first().filter(|tags| **tags <= TAG_DEADLINE | TAG_RANK)?;
+        let mut value = record.slice(1..);
+        let mut number = |tag: u8| (tags & tag != 0).then(|| value.try_get_u64()).transpose().ok();
+        let (deadline_ms, rank) = (number(TAG_DEADLINE)?, number(TAG_RANK)?);
+        Some(Field { value, deadline_ms, rank })
+    }
+
+    fn put(records: &mut Records<'_>, name: &[u8], value: &[u8], deadline_ms: Option<u64>, rank: Option<u64>) {
+        let tags = deadline_ms.map_or(0, |_| TAG_DEADLINE) | rank.map_or(0, |_| TAG_RANK);
+        let (deadline, rank) = (deadline_ms.map(u64::to_be_bytes), rank.map(u64::to_be_bytes));
+        members::put(
+            records,
+            name,
+            &[&[tags], deadline.as_slice().as_flattened(), rank.as_slice().as_flattened(), value],
+        );
+    }
+}
+
+/// The rank for a new field, if the hash keeps its order.
+fn take_rank(next_rank: &mut Option<u64>) -> Option<u64> {
+    let rank = (*next_rank)?;
+    next_rank.replace(rank + 1)
+}
+
+/// The text of a listpack entry.
+fn text(entry: Entry<'_>) -> Bytes {
+    Bytes::copy_from_slice(&entry.text())
+}
+
+/// The deadline in a listpack entry.
+fn deadline(entry: Option<Entry<'_>>) -> Option<u64> {
+    entry.and_then(Entry::integer).and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms != 0)
+}
+
+/// Moves a field of a large hash within the index of deadlines.
+fn move_deadline(records: &mut Records<'_>, name: &[u8], from_ms: Option<u64>, to_ms: Option<u64>) {
+    let place = |deadline_ms: u64| [&deadline_ms.to_be_bytes()[..], name].concat();
+    if from_ms != to_ms {
+        from_ms.into_iter().for_each(|from_ms| records.remove(Table::Deadlines, &place(from_ms)));
+        to_ms.into_iter().for_each(|to_ms| records.put(Table::Deadlines, &place(to_ms), Bytes::new()));
+    }
+}
+
+impl<'a> Hash<'a> {
+    /// The hash at a key, as clients see it.
+    pub(crate) fn read(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<Option<Hash<'a>>, Stop> {
+        let hash = Hash::open(evaluation, key)?;
+        Ok(hash.slot.live().is_some().then_some(hash))
+    }
+
+    /// The hash at a key, for changes; an empty one if there is none.
+    pub(crate) fn open(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<Hash<'a>, Stop> {
+        Hash::of(evaluation, evaluation.open_as(Kind::Hash, key)?)
+    }
+
+    /// The hash in a slot.
+    pub(crate) fn of(evaluation: &Evaluation<'a>, slot: Slot) -> Result<Hash<'a>, Stop> {
+        let Some(record) = slot.live() else { return Ok(Hash::new(slot)) };
+        let (flags, rest) = parts(&slot, record, evaluation)?;
+        let (fields, len, next_rank) = match record.head.generation {
+            Some(generation) => {
+                let ([len, next_rank @ ..], []) = rest.as_chunks::<8>() else {
+                    return Err(Record::corrupt(slot.data_key()));
+                };
+                let records = Records::new(evaluation.view, slot.data_key(), generation);
+                (Fields::Large(records), u64::from_be_bytes(*len), next_rank.first().copied().map(u64::from_be_bytes))
+            }
+            None => {
+                let entries = if flags & FLAG_DEADLINES != 0 { 3 } else { 2 };
+                let listpack = Small::Stored(rest);
+                let len = listpack.read().len() / entries;
+                (Fields::Small { listpack, entries }, len as u64, None)
+            }
+        };
+        let (outgrown, expire_from_ms) = (flags & FLAG_OUTGROWN != 0, record.head.members_expire_from_ms);
+        let expires_at_ms = slot.expires_at_ms();
+        Ok(Hash { slot, fields, len, outgrown, next_rank, expire_from_ms, expires_at_ms, version: None })
+    }
+
+    /// An empty hash that replaces the value in a slot.
+    pub(crate) fn new(slot: Slot) -> Hash<'a> {
+        let fields = Fields::Small { listpack: Small::new(), entries: 2 };
+        Hash {
+            slot,
+            fields,
+            len: 0,
+            outgrown: false,
+            next_rank: None,
+            expire_from_ms: None,
+            expires_at_ms: None,
+            version: None,
+        }
+    }
+
+    /// Number of fields; see [`Hash`].
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// The name of its encoding in Redis.
+    pub(crate) fn encoding(&self) -> &'static str {
+        let had_deadlines = self.expire_from_ms.is_some() || matches!(self.fields, Fields::Small { entries: 3, .. });
+        match (self.outgrown, had_deadlines) {
+            (true, _) => "hashtable",
+            (false, true) => "listpackex",
+            (false, false) => "listpack",
+        }
+    }
+
+    /// Reports a keyspace event about these fields.
+    fn tell<'f>(
+        &self,
+        evaluation: &mut Evaluation<'_>,
+        event: &'static str,
+        fields: impl IntoIterator<Item = &'f Bytes>,
+    ) {
+        evaluation.tell(&self.slot, b'h', event, fields);
+    }
+
+    /// The field as clients see it.
+    pub(crate) fn get(&self, evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Field>, Stop> {
+        match self.find(name)? {
+            Some(field) if !evaluation.has_passed(field.deadline_ms)? => Ok(Some(field)),
+            _ => Ok(None),
+        }
+    }
+
+    /// The stored field, expired or not.
+    fn find(&self, name: &[u8]) -> Result<Option<Field>, Stop> {
+        match &self.fields {
+            Fields::Small { listpack, entries } => {
+                let listpack = listpack.read();
+                let Some(at) = listpack.find(name, *entries) else { return Ok(None) };
+                let mut found = listpack.iter_from(at).skip(1);
+                let value = found.next().map(text).unwrap_or_default();
+                let deadline_ms = if *entries == 3 { deadline(found.next()) } else { None };
+                Ok(Some(Field { value, deadline_ms, rank: None }))
+            }
+            Fields::Large(records) => match members::get(records, name)? {
+                None => Ok(None),
+                Some(record) => Field::decode(&record).map(Some).ok_or_else(|| self.corrupt()),
+            },
+        }
+    }
+
+    fn corrupt(&self) -> Stop {
+        Record::corrupt(self.slot.data_key())
+    }
+
+    /// Sets a field with this deadline, or none. Returns whether clients saw the field before.
+    pub(crate) fn put(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        name: &[u8],
+        value: &[u8],
+        deadline_ms: Option<u64>,
+    ) -> Result<bool, Stop> {
+        if let Some(deadline_ms) = deadline_ms {
+            self.widen();
+            self.expire_from_ms = Some(self.expire_from_ms.map_or(deadline_ms, |from_ms| from_ms.min(deadline_ms)));
+        }
+        let (is_new, before_ms) = match &mut self.fields {
+            Fields::Small { listpack, entries } => {
+                let found = listpack.read().find(name, *entries);
+                let before_ms =
+                    found.filter(|_| *entries == 3).and_then(|at| deadline(listpack.read().iter_from(at).nth(2)));
+                let deadline = deadline_ms.unwrap_or(0).to_string();
+                let listpack = listpack.edit();
+                let mut at = found.unwrap_or_else(|| listpack.as_listpack().end());
+                let mut write = |at: Position, text: &[u8]| match found {
+                    Some(_) => listpack.replace(at, text),
+                    None => listpack.insert(at, text),
+                };
+                at = write(at, name);
+                at = write(at, value);
+                if *entries == 3 {
+                    write(at, deadline.as_bytes());
+                }
+                (found.is_none(), before_ms)
+            }
+            Fields::Large(records) => {
+                let before = members::get(records, name)?;
+                let field = before.as_ref().and_then(Field::decode);
+                let before_ms = field.as_ref().and_then(|field| field.deadline_ms);
+                move_deadline(records, name, before_ms, deadline_ms);
+                let rank = field.as_ref().map_or_else(|| take_rank(&mut self.next_rank), |field| field.rank);
+                // Applications often write all fields of an object, of which few have changed.
+                if before_ms != deadline_ms || field.is_none_or(|field| field.value != value) {
+                    Field::put(records, name, value, deadline_ms, rank);
+                }
+                (before.is_none(), before_ms)
+            }
+        };
+        self.len += u64::from(is_new);
+        let limits = evaluation.context.limits;
+        self.outgrown |=
+            name.len().max(value.len()) > limits.hash_max_listpack_value || self.len > limits.hash_max_listpack_entries;
+        self.enlarge(evaluation)?;
+        if self.outgrown || self.len > RANKED_FIELDS_MAX || name.len() + value.len() > RANKED_FIELD_BYTES_MAX {
+            self.next_rank = None;
+        }
+        Ok(!is_new && !evaluation.has_passed(before_ms)?)
+    }
+
+    /// Adds deadlines to the listpack of a small hash.
+    fn widen(&mut self) {
+        let Fields::Small { listpack, entries: entries @ 2 } = &mut self.fields else { return };
+        let wide = listpack.read().pairs().flat_map(|(name, value)| [name, value, Entry::Integer(0)]).collect();
+        (*listpack, *entries) = (Small::Changed(wide), 3);
+    }
+
+    /// Converts a small hash that has become too large into records.
+    fn enlarge(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+        let Fields::Small { listpack, .. } = &self.fields else { return Ok(()) };
+        if !listpack.is_too_large() {
+            return Ok(());
+        }
+        let generation = evaluation.next_version();
+        self.version = Some(generation);
+        let mut records = Records::new(evaluation.view, self.slot.data_key(), generation);
+        let mut next_rank = (!self.outgrown && evaluation.context.state.features.has_redis_8).then_some(0);
+        self.each_stored(&mut |name, field| {
+            move_deadline(&mut records, &name, None, field.deadline_ms);
+            Field::put(&mut records, &name, &field.value, field.deadline_ms, take_rank(&mut next_rank));
+            ControlFlow::Continue(())
+        })?;
+        (self.fields, self.next_rank) = (Fields::Large(records), next_rank);
+        Ok(())
+    }
+
+    /// Removes a field. Returns whether clients saw it.
+    pub(crate) fn remove(&mut self, evaluation: &Evaluation<'_>, name: &[u8]) -> Result<bool, Stop> {
+        match self.take(name)? {
+            Some(field) => Ok(!evaluation.has_passed(field.deadline_ms)?),
+            None => Ok(false),
+        }
+    }
+
+    /// Removes a field, expired or not.
+    fn take(&mut self, name: &[u8]) -> Result<Option<Field>, Stop> {
+        let Some(field) = self.find(name)? else { return Ok(None) };
+        match &mut self.fields {
+            Fields::Small { listpack, entries } => {
+                let at = listpack.read().find(name, *entries).expect("it has just been found");
+                listpack.edit().remove(at, *entries);
+            }
+            Fields::Large(records) => {
+                move_deadline(records, name, field.deadline_ms, None);
+                members::remove(records, name);
+            }
+        }
+        self.len -= 1;
+        Ok(Some(field))
+    }
+
+    /// Visits the fields that clients see, until `visit` breaks or fails.
+    pub(crate) fn each(
+        &self,
+        evaluation: &Evaluation<'_>,
+        visit: &mut dyn FnMut(Bytes, Field) -> Result<ControlFlow<()>, Stop>,
+    ) -> Result<(), Stop> {
+        let mut ended = Ok(());
+        self.each_stored(&mut |name, field| {
+            let flow = match evaluation.has_passed(field.deadline_ms) {
+                Ok(true) => Ok(ControlFlow::Continue(())),
+                Ok(false) => visit(name, field),
+                Err(stop) => Err(stop),
+            };
+            flow.unwrap_or_else(|stop| {
+                ended = Err(stop);
+                ControlFlow::Break(())
+            })
+        })?;
+        ended
+    }
+
+    /// Visits all fields, expired or not.
+    fn each_stored(&self, visit: &mut dyn FnMut(Bytes, Field) -> ControlFlow<()>) -> Result<(), Stop> {
+        let records = match &self.fields {
+            Fields::Small { listpack, entries } => {
+                let mut all = listpack.read().iter();
+                while let (Some(name), Some(value)) = (all.next(), all.next()) {
+                    let deadline_ms = if *entries == 3 { deadline(all.next()) } else { None };
+                    if visit(text(name), Field { value: text(value), deadline_ms, rank: None }).is_break() {
+                        break;
+                    }
+                }
+                return Ok(());
+            }
+            Fields::Large(records) => records,
+        };
+        let (mut is_sound, mut ranked) = (true, Vec::new());
+        members::walk(records, 0, &mut |name, record| match Field::decode(&Bytes::copy_from_slice(record)) {
+            Some(field) if self.next_rank.is_some() => {
+                ranked.push((Bytes::copy_from_slice(name), field));
+                ControlFlow::Continue(())
+            }
+            Some(field) => visit(Bytes::copy_from_slice(name), field),
+            None => {
+                is_sound = false;
+                ControlFlow::Break(())
+            }
+        })?;
+        ranked.sort_unstable_by_key(|(_, field)| field.rank);
+        let _ = ranked.into_iter().try_for_each(|(name, field)| visit(name, field));
+        if is_sound { Ok(()) } else { Err(self.corrupt()) }
+    }
+
+    /// Stores the changes. A hash without fields is removed.
+    pub(crate) fn store(self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
+        if self.len == 0 {
+            // The sweep removes the remaining records of the generation.
+            evaluation.remove(&self.slot);
+            return Ok(());
+        }
+        let version = self.version.unwrap_or_else(|| evaluation.next_version());
+        let outgrown = if self.outgrown { FLAG_OUTGROWN } else { 0 };
+        let head =
+            Head { members_expire_from_ms: self.expire_from_ms, ..Head::of(Kind::Hash, version, self.expires_at_ms) };
+        match self.fields {
+            Fields::Small { listpack, entries } => {
+                let flags = outgrown | if entries == 3 { FLAG_DEADLINES } else { 0 };
+                evaluation.put_collection(self.slot, head, flags, listpack.read().as_bytes())
+            }
+            Fields::Large(records) => {
+                let head = Head { generation: Some(records.generation()), ..head };
+                let numbers = [self.len, self.next_rank.unwrap_or(0)].map(u64::to_be_bytes);
+                let stored = if self.next_rank.is_some() { &numbers[..] } else { &numbers[..1] };
+                evaluation.put_collection(self.slot, head, outgrown, stored.as_flattened())?;
+                records.store(&mut evaluation.changes);
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Operations on several sets: SINTER, SUNION, SDIFF, and their storing forms.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+
+use super::Set;
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
+use crate::eval::number::parse_i64;
+use crate::eval::stop::Stop;
+
+/// The operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Intersection,
+    Union,
+    Difference,
+}
+
+/// `SINTER key ...`
+pub(crate) fn sinter(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    tell(evaluation, &command.args[1..], Operation::Intersection)
+}
+
+/// `SUNION key ...`
+pub(crate) fn sunion(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    tell(evaluation, &command.args[1..], Operation::Union)
+}
+
+/// `SDIFF key ...`
+pub(crate) fn sdiff(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    tell(evaluation, &command.args[1..], Operation::Difference)
+}
+
+/// `SINTERSTORE destination key ...`
+pub(crate) fn sinterstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    store(evaluation, command, Operation::Intersection)
+}
+
+/// `SUNIONSTORE destination key ...`
+pub(crate) fn sunionstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    store(evaluation, command, Operation::Union)
+}
+
+/// `SDIFFSTORE destination key ...`
+pub(crate) fn sdiffstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    store(evaluation, command, Operation::Difference)
+}
+
+/// `SINTERCARD numkeys key ... [LIMIT n]`
+pub(crate) fn sintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let count = parse_i64(&command.args[1]).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
+    let count = count.ok_or_else(|| Stop::error("ERR numkeys should be greater than 0"))?;
+    let Some((keys, options)) = command.args[2..].split_at_checked(count) else {
+        return Err(Stop::error("ERR Number of keys can't be greater than number of args"));
+    };
+    let limit = parse_limit(options)?;
+    let mut found = 0;
+    combine(evaluation, keys, Operation::Intersection, &mut |_| {
+        found += 1;
+        Ok(if found == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(Reply::Integer(found as i64))
+}
+
+/// The options of SINTERCARD and ZINTERCARD; 0 for no limit.
+pub(crate) fn parse_limit(options: &[Bytes]) -> Result<u64, Stop> {
+    let mut limit = 0;
+    let mut options = options.iter();
+    while let Some(option) = options.next() {
+        let value = options.next().filter(|_| option.eq_ignore_ascii_case(b"LIMIT"));
+        let value = value.ok_or_else(|| Stop::error(errors::SYNTAX))?;
+        let value = parse_i64(value).and_then(|limit| u64::try_from(limit).ok());
+        limit = value.ok_or_else(|| Stop::error("ERR LIMIT can't be negative"))?;
+    }
+    Ok(limit)
+}
+
+fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -> Result<Reply, Stop> {
+    let mut room = ReplyRoom::new(evaluation);
+    let mut found = Vec::new();
+    combine(evaluation, keys, operation, &mut |member| {
+        room.take(member.len())?;
+        found.push(Reply::Bulk(member));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(Reply::Set(found))
+}
+
+fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {
+    let mut found = Vec::new();
+    combine(evaluation, &command.args[2..], operation, &mut |member| {
+        found.push(member);
+        Ok(ControlFlow::Continue(()))
+    })?;
+    let mut set = Set::new(evaluation.open(&command.args[1])?);
+    let len = found.len() as i64;
+    // Each member is freed as it enters the set, so the result is not in memory twice.
+    for member in found {
+        set.add(evaluation, &member)?;
+    }
+    set.store(evaluation)?;
+    Ok(Reply::Integer(len))
+}
+
+/// Visits each member of the result once, until `visit` breaks or fails.
+fn combine(
+    evaluation: &Evaluation<'_>,
+    keys: &[Bytes],
+    operation: Operation,
+    visit: &mut dyn FnMut(Bytes) -> Result<ControlFlow<()>, Stop>,
+) -> Result<(), Stop> {
+    let mut sets = keys.iter().map(|key| Set::open(evaluation, key)).collect::<Result<Vec<_>, Stop>>()?;
+    match operation {
+        Operation::Union => {
+            let mut seen = BTreeSet::new();
+            for set in &sets {
+                set.each(&mut |member| {
+                    if seen.contains(&member) {
+                        return Ok(ControlFlow::Continue(()));
+                    }
+                    seen.insert(member.clone());
+                    visit(member)
+                })?;
+            }
+            return Ok(());
+        }
+        // Start with the smallest set: it has the fewest members to look up in the others.
+        Operation::Intersection => sets.sort_by_key(Set::len),
+        Operation::Difference => {}
+    }
+    let Some((first, others)) = sets.split_first() else { return Ok(()) };
+    let wanted = operation == Operation::Intersection;
+    first.each(&mut |member| {
+        for other in others {
+            if other.contains(&member)? != wanted {
+                return Ok(ControlFlow::Continue(()));
+            }
+        }
+        visit(member)
+    })
+}

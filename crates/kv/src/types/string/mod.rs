@@ -1,0 +1,10 @@
+//! Strings, and strings as numbers.
+
+pub(crate) mod commands;
+mod comparison;
+mod counters;
+pub(crate) mod draft;
+pub(crate) mod handlers;
+mod increx;
+mod lcs;
+pub(crate) mod options;

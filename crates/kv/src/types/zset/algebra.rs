@@ -1,0 +1,291 @@
+//! Operations on several sorted sets or sets: ZUNION, ZINTER, ZDIFF, and their storing forms.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+use dstore_storage::layout::Kind;
+
+use super::SortedSet;
+use super::bounds::parse_score;
+use super::place::END;
+use crate::eval::errors;
+use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
+use crate::eval::number::parse_i64;
+use crate::eval::stop::Stop;
+use crate::types::set::Set;
+use crate::types::set::algebra::parse_limit;
+
+/// The operation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Operation {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// How to combine the scores of a member that is in several sets.
+#[derive(Clone, Copy, Default)]
+enum Aggregate {
+    #[default]
+    Sum,
+    Min,
+    Max,
+    /// The sum of the weights.
+    Count,
+}
+
+impl Aggregate {
+    fn of(self, one: f64, other: f64) -> f64 {
+        match self {
+            // Infinities of opposite sign add up to 0.
+            Aggregate::Sum | Aggregate::Count => Some(one + other).filter(|sum| !sum.is_nan()).unwrap_or(0.0),
+            Aggregate::Min => one.min(other),
+            Aggregate::Max => one.max(other),
+        }
+    }
+}
+
+/// Called with a member and its weighed score; returns whether to continue.
+type Visit<'v> = dyn FnMut(Bytes, f64) -> Result<ControlFlow<()>, Stop> + 'v;
+
+/// Members of a sorted set that are read before the next look at whether to continue.
+const MEMBERS_AT_ONCE: u64 = 1_000;
+
+/// One of the sets, with its weight. Members of a plain set have a score of 1.
+struct Source<'a> {
+    members: Members<'a>,
+    weight: f64,
+    /// Whether every score counts as 1.
+    only_counts: bool,
+}
+
+enum Members<'a> {
+    Set(Set<'a>),
+    SortedSet(SortedSet<'a>),
+}
+
+impl<'a> Source<'a> {
+    fn open(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<Source<'a>, Stop> {
+        let is_set = evaluation.read(key)?.is_some_and(|record| record.head.kind == Kind::Set);
+        let members = if is_set {
+            Members::Set(Set::open(evaluation, key)?)
+        } else {
+            Members::SortedSet(SortedSet::open(evaluation, key)?)
+        };
+        Ok(Source { members, weight: 1.0, only_counts: false })
+    }
+
+    fn len(&self) -> u64 {
+        match &self.members {
+            Members::Set(set) => set.len(),
+            Members::SortedSet(set) => set.len(),
+        }
+    }
+
+    fn weighed(&self, score: f64) -> f64 {
+        let score = if self.only_counts { 1.0 } else { score };
+        Some(score * self.weight).filter(|score| !score.is_nan()).unwrap_or(0.0)
+    }
+
+    fn score(&self, member: &[u8]) -> Result<Option<f64>, Stop> {
+        let score = match &self.members {
+            Members::Set(set) => set.contains(member)?.then_some(1.0),
+            Members::SortedSet(set) => set.score(member)?,
+        };
+        // Infinity times 0 stays NaN here: it makes a sum 0, and MIN and MAX pass over it.
+        Ok(score.map(|score| if self.only_counts { self.weight } else { score * self.weight }))
+    }
+
+    /// Visits the members, until `visit` breaks or fails.
+    fn each(&self, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        let set = match &self.members {
+            Members::Set(set) => return set.each(&mut |member| visit(member, self.weighed(1.0))),
+            Members::SortedSet(set) => set,
+        };
+        let mut flow = ControlFlow::Continue(());
+        for skip in (0..set.len()).step_by(MEMBERS_AT_ONCE as usize) {
+            set.each((&[], END), false, (skip, MEMBERS_AT_ONCE), &mut |member, score| {
+                if flow.is_continue() {
+                    flow = visit(Bytes::copy_from_slice(member), self.weighed(score))?;
+                }
+                Ok(())
+            })?;
+            if flow.is_break() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A parsed request.
+struct Request<'a> {
+    sources: Vec<Source<'a>>,
+    aggregate: Aggregate,
+    with_scores: bool,
+}
+
+impl<'a> Request<'a> {
+    /// Parses `numkeys key ...`. Returns the keys and the arguments after them.
+    fn keys(command: Command<'_>, at: usize) -> Result<(&[Bytes], &[Bytes]), Stop> {
+        let args = command.args;
+        let count = parse_i64(&args[at]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
+        let Some(count) = usize::try_from(count).ok().filter(|count| *count > 0) else {
+            let name = command.spec.full_name;
+            return Err(Stop::Reply(Reply::error(format!("ERR at least 1 input key is needed for '{name}' command"))));
+        };
+        args[at + 1..].split_at_checked(count).ok_or_else(|| Stop::error(errors::SYNTAX))
+    }
+
+    fn parse(
+        evaluation: &Evaluation<'a>,
+        command: Command<'_>,
+        at: usize,
+        operation: Operation,
+    ) -> Result<Request<'a>, Stop> {
+        let (keys, options) = Request::keys(command, at)?;
+        let sources = keys.iter().map(|key| Source::open(evaluation, key)).collect::<Result<Vec<_>, Stop>>()?;
+        let mut request = Request { sources, aggregate: Aggregate::default(), with_scores: false };
+        let (weighs, tells) = (operation != Operation::Difference, at == 1);
+        let mut rest = options.iter();
+        while let Some(option) = rest.next() {
+            match option.to_ascii_uppercase().as_slice() {
+                b"WEIGHTS" if weighs && rest.len() >= keys.len() => {
+                    for (source, weight) in request.sources.iter_mut().zip(rest.by_ref()) {
+                        let weight = parse_score(weight);
+                        source.weight = weight.ok_or_else(|| Stop::error("ERR weight value is not a float"))?;
+                    }
+                }
+                b"AGGREGATE" if weighs => {
+                    request.aggregate = match rest.next().map(|word| word.to_ascii_uppercase()).as_deref() {
+                        Some(b"SUM") => Aggregate::Sum,
+                        Some(b"MIN") => Aggregate::Min,
+                        Some(b"MAX") => Aggregate::Max,
+                        Some(b"COUNT") => Aggregate::Count,
+                        _ => return Err(Stop::error(errors::SYNTAX)),
+                    };
+                }
+                b"WITHSCORES" if tells => request.with_scores = true,
+                _ => return Err(Stop::error(errors::SYNTAX)),
+            }
+        }
+        let only_counts = matches!(request.aggregate, Aggregate::Count);
+        request.sources.iter_mut().for_each(|source| source.only_counts = only_counts);
+        Ok(request)
+    }
+
+    /// Visits the members of the first set that all others have, or that none of them has.
+    fn select(&self, operation: Operation, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        let Some((first, others)) = self.sources.split_first() else { return Ok(()) };
+        first.each(&mut |member, mut score| {
+            for other in others {
+                score = match (other.score(&member)?, operation) {
+                    (Some(other), Operation::Intersection) => self.aggregate.of(score, other),
+                    (None, Operation::Difference) => score,
+                    _ => return Ok(ControlFlow::Continue(())),
+                };
+            }
+            visit(member, score)
+        })
+    }
+
+    /// The resulting members, ordered by score.
+    fn combine(mut self, evaluation: &Evaluation<'_>, operation: Operation) -> Result<Vec<(Bytes, f64)>, Stop> {
+        let mut room = ReplyRoom::new(evaluation);
+        let mut found = BTreeMap::new();
+        if operation != Operation::Difference {
+            self.sources.sort_by_key(Source::len);
+        }
+        let aggregate = self.aggregate;
+        let mut add = |member: Bytes, score| {
+            match found.entry(member) {
+                Entry::Occupied(mut sum) => *sum.get_mut() = aggregate.of(*sum.get(), score),
+                Entry::Vacant(new) => {
+                    room.take(new.key().len())?;
+                    new.insert(score);
+                }
+            }
+            Ok(ControlFlow::Continue(()))
+        };
+        match operation {
+            Operation::Union => self.sources.iter().try_for_each(|source| source.each(&mut add))?,
+            _ => self.select(operation, &mut add)?,
+        }
+        // They are ordered by name already, so a stable sort by score is enough.
+        let mut found: Vec<(Bytes, f64)> = found.into_iter().collect();
+        found.sort_by(|(_, one), (_, other)| (one + 0.0).total_cmp(&(other + 0.0)));
+        Ok(found)
+    }
+}
+
+/// Stores these members as the new value of a key. Returns their number.
+pub(crate) fn replace(evaluation: &mut Evaluation<'_>, key: &[u8], found: Vec<(Bytes, f64)>) -> Result<Reply, Stop> {
+    let mut set = SortedSet::new(evaluation.open(key)?);
+    set.fill(evaluation, found)?;
+    let count = set.len() as i64;
+    set.store(evaluation)?;
+    Ok(Reply::Integer(count))
+}
+
+fn tell(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {
+    let request = Request::parse(evaluation, command, 1, operation)?;
+    let with_scores = request.with_scores;
+    let found = request.combine(evaluation, operation)?.into_iter();
+    if with_scores {
+        return Ok(Reply::Pairs(found.map(|(member, score)| (Reply::Bulk(member), Reply::Double(score))).collect()));
+    }
+    Ok(Reply::Array(found.map(|(member, _)| Reply::Bulk(member)).collect()))
+}
+
+fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {
+    let found = Request::parse(evaluation, command, 2, operation)?.combine(evaluation, operation)?;
+    replace(evaluation, &command.args[1], found)
+}
+
+/// `ZUNION numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`
+pub(crate) fn zunion(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    tell(evaluation, command, Operation::Union)
+}
+
+/// `ZINTER numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`
+pub(crate) fn zinter(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    tell(evaluation, command, Operation::Intersection)
+}
+
+/// `ZDIFF numkeys key ... [WITHSCORES]`
+pub(crate) fn zdiff(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    tell(evaluation, command, Operation::Difference)
+}
+
+/// `ZUNIONSTORE destination numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT]`
+pub(crate) fn zunionstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    store(evaluation, command, Operation::Union)
+}
+
+/// `ZINTERSTORE destination numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT]`
+pub(crate) fn zinterstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    store(evaluation, command, Operation::Intersection)
+}
+
+/// `ZDIFFSTORE destination numkeys key ...`
+pub(crate) fn zdiffstore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    store(evaluation, command, Operation::Difference)
+}
+
+/// `ZINTERCARD numkeys key ... [LIMIT n]`
+pub(crate) fn zintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let (keys, options) = Request::keys(command, 1)?;
+    let sources = keys.iter().map(|key| Source::open(evaluation, key)).collect::<Result<Vec<_>, Stop>>()?;
+    let limit = parse_limit(options)?;
+    let mut request = Request { sources, aggregate: Aggregate::default(), with_scores: false };
+    request.sources.sort_by_key(Source::len);
+    let mut found = 0;
+    request.select(Operation::Intersection, &mut |_, _| {
+        found += 1;
+        Ok(if found == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    })?;
+    Ok(Reply::Integer(found as i64))
+}

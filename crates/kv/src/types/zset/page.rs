@@ -1,0 +1,489 @@
+//! [`Large`]: a sorted set with too many members for one record. Neighbouring members share *pages*, one record each.
+//!
+//! ```text
+//! table 1:  hash of the member, member                       =  score (f64)
+//! table 2:  place, the first that belongs to the page        =  score (8) | length (varint) | member ...   in the order of their places
+//! ```
+//!
+//! [`Counts`] finds the page for a place or position, so an access takes a few lookups of single records, however large
+//! the set is. Scores in a page are in their order-preserving form: see [`ordered`](super::place::ordered).
+
+use std::cmp::Ordering;
+use std::ops::Range;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::detached::Detached;
+use super::place::{ordered, place, score_of, short_place};
+use crate::eval::error::ViewError;
+use crate::eval::stop::Stop;
+use crate::eval::sweep_room::SweepRoom;
+use crate::eval::value::Record;
+use crate::eval::view::View;
+use crate::types::collection::counts::{Counts, Found};
+use crate::types::collection::late::Late;
+use crate::types::collection::members;
+use crate::types::collection::records::{Records, Table, spliced};
+
+/// Called with each member and its score.
+pub(super) type Visit<'v> = dyn FnMut(&[u8], f64) -> Result<(), Stop> + 'v;
+
+/// Maximum size of a page with more than one member. Each change writes a page to the log.
+const PAGE_BYTES_MAX: usize = 512;
+
+/// The same for pages of a new sorted set, so that there is room for others.
+const NEW_PAGE_BYTES_MAX: usize = 384;
+
+const SCORE_BYTES: usize = 8;
+
+/// There may be [detached](super::detached) pages.
+const FLAG_DETACHED: u8 = 0x01;
+
+/// Fewer neighbours are removed one by one: they hardly fill a page.
+const CUT_MEMBERS_MIN: u64 = 32;
+
+/// The records of fewer members are deleted at once. That takes about as long as one sweep.
+const DETACHED_MEMBERS_MIN: u64 = 256;
+
+/// See the [module](self).
+pub(super) struct Large<'a> {
+    pub(super) records: Records<'a>,
+    counts: Counts,
+    detached: Detached,
+}
+
+/// A member in a page.
+#[derive(Clone, Copy)]
+struct Entry<'p> {
+    /// The offsets of this entry and of the next.
+    start: usize,
+    end: usize,
+    score: &'p [u8; SCORE_BYTES],
+    member: &'p [u8],
+}
+
+impl Entry<'_> {
+    fn place(&self) -> Vec<u8> {
+        [self.score, self.member].concat()
+    }
+
+    fn show(&self, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        visit(self.member, score_of(self.score).unwrap_or(f64::NAN))
+    }
+
+    /// Compares it with a place.
+    fn compare(&self, place: &[u8]) -> Ordering {
+        let Some((score, member)) = place.split_first_chunk() else { return self.score[..].cmp(place) };
+        let (own, other) = (u64::from_be_bytes(*self.score), u64::from_be_bytes(*score));
+        own.cmp(&other).then_with(|| self.member.cmp(member))
+    }
+}
+
+/// Iterates over the members of a page.
+struct Entries<'p> {
+    page: &'p [u8],
+    at: usize,
+}
+
+impl<'p> Iterator for Entries<'p> {
+    type Item = Entry<'p>;
+
+    fn next(&mut self) -> Option<Entry<'p>> {
+        let start = self.at;
+        let (score, rest) = self.page[start..].split_first_chunk()?;
+        let (mut len, mut shift, mut digits) = (0usize, 0, 0usize);
+        for byte in rest {
+            len |= usize::from(byte & 0x7F).checked_shl(shift)?;
+            (shift, digits) = (shift + 7, digits + 1);
+            if *byte < 0x80 {
+                break;
+            }
+        }
+        let member = rest.get(digits..digits.checked_add(len)?)?;
+        self.at = start + SCORE_BYTES + digits + len;
+        Some(Entry { start, end: self.at, score, member })
+    }
+}
+
+fn entries(page: &[u8]) -> Entries<'_> {
+    Entries { page, at: 0 }
+}
+
+/// Encodes an entry of a page.
+fn encode(place: &[u8]) -> SmallVec<[u8; 64]> {
+    let (score, member) = place.split_at(SCORE_BYTES);
+    let mut entry = SmallVec::with_capacity(place.len() + 3);
+    entry.extend_from_slice(score);
+    let mut len = member.len();
+    while len >= 0x80 {
+        entry.push(len as u8 | 0x80);
+        len >>= 7;
+    }
+    entry.push(len as u8);
+    entry.extend_from_slice(member);
+    entry
+}
+
+/// The parts of a page with another member: its place, and its encoded entry.
+fn with<'p>(page: &'p [u8], place: &[u8], new: &'p [u8]) -> [&'p [u8]; 3] {
+    let at = entries(page).find(|entry| entry.compare(place).is_gt()).map_or(page.len(), |entry| entry.start);
+    spliced(page, (at, at), new)
+}
+
+/// The parts of a page without one of its members; none if that is its last.
+fn without<'p>(page: &'p [u8], place: &[u8]) -> Result<Option<[&'p [u8]; 3]>, Stop> {
+    let entry = entries(page).find(|entry| entry.compare(place).is_eq());
+    let entry = entry.ok_or_else(|| Record::corrupt(place))?;
+    Ok((entry.end - entry.start < page.len()).then(|| spliced(page, (entry.start, entry.end), &[])))
+}
+
+/// The shortest place after one and not after the other.
+fn boundary(before: &[u8], behind: &[u8]) -> Vec<u8> {
+    let alike = before.iter().zip(behind).take_while(|(one, other)| one == other).count();
+    behind[..(alike + 1).min(behind.len())].to_vec()
+}
+
+impl<'a> Large<'a> {
+    /// Creates an empty one. With `counts_late`, changed members may wait in the head before they are counted.
+    pub(super) fn new(records: Records<'a>, counts_late: bool) -> Large<'a> {
+        let counts = Counts { late: Late::new(counts_late), ..Counts::default() };
+        Large { records, counts, detached: Detached::default() }
+    }
+
+    /// What follows the head, in two parts.
+    pub(super) fn encode(&self, flags: u8, len: u64) -> ([u8; 14], &[u8]) {
+        let Counts { levels, nodes, late } = &self.counts;
+        let mut fields = [0; 14];
+        fields[0] = if self.detached.is_empty() { flags } else { flags | FLAG_DETACHED };
+        fields[1..9].copy_from_slice(&len.to_be_bytes());
+        fields[9] = *levels;
+        fields[10..].copy_from_slice(&nodes.to_be_bytes());
+        (fields, late.as_bytes())
+    }
+
+    /// The set of this generation with this head record, and the number of its members.
+    pub(super) fn open(
+        view: &'a dyn View,
+        head: &Record,
+        generation: u64,
+        counts_late: bool,
+    ) -> Result<(Large<'a>, u64), Stop> {
+        let decode = |stored: &[u8]| {
+            let (flags, rest) = stored.split_first()?;
+            let (len, rest) = rest.split_first_chunk::<8>()?;
+            let (levels, rest) = rest.split_first()?;
+            let (nodes, late) = rest.split_first_chunk::<4>()?;
+            let late = Late::decode(late, *levels, counts_late)?;
+            Some((
+                *flags,
+                u64::from_be_bytes(*len),
+                Counts { levels: *levels, nodes: u32::from_be_bytes(*nodes), late },
+            ))
+        };
+        let (flags, len, counts) = decode(head.behind_head()).ok_or_else(|| Record::corrupt(head.data_key()))?;
+        let records = Records::new(view, head.data_key(), generation);
+        let detached = if flags & FLAG_DETACHED == 0 { Detached::default() } else { Detached::read(&records)? };
+        Ok((Large { records, counts, detached }, len))
+    }
+
+    /// The score of a member.
+    pub(super) fn score(&self, member: &[u8]) -> Result<Option<f64>, Stop> {
+        let Some(score) = self.recorded_score(member)? else { return Ok(None) };
+        Ok((!self.is_stale(member, score)?).then_some(score))
+    }
+
+    fn recorded_score(&self, member: &[u8]) -> Result<Option<f64>, Stop> {
+        let decode = |record: Bytes| record[..].try_into().map(f64::from_be_bytes).map_err(|_| Record::corrupt(member));
+        members::get(&self.records, member)?.map(decode).transpose()
+    }
+
+    /// Whether a member's record with this score is left from a bulk removal.
+    pub(super) fn is_stale(&self, member: &[u8], score: f64) -> Result<bool, Stop> {
+        if self.detached.is_empty() {
+            return Ok(false);
+        }
+        let place = short_place(score, member);
+        let Some(path) = self.counts.path(&self.records, &place)? else { return Ok(true) };
+        Ok(!entries(&self.page(&path.place)?).any(|entry| entry.compare(&place).is_eq()))
+    }
+
+    fn page(&self, place: &[u8]) -> Result<Bytes, Stop> {
+        self.records.get(Table::Order, place)?.ok_or_else(|| Record::corrupt(place))
+    }
+
+    fn put_page(&mut self, at: &[u8], parts: &[&[u8]]) {
+        self.records.put_parts(Table::Order, at, parts);
+    }
+
+    /// Adds members to an empty one, in the order of their places. `count` is told of each.
+    pub(super) fn fill(
+        &mut self,
+        members: &[(Bytes, f64)],
+        count: &dyn Fn(usize) -> Result<(), ViewError>,
+    ) -> Result<(), Stop> {
+        let (mut at, mut page, mut len, mut last) = (Vec::new(), Vec::new(), 0, Vec::new());
+        for (member, score) in members {
+            count(member.len())?;
+            members::put(&mut self.records, member, &[&score.to_be_bytes()]);
+            let place = place(*score, member);
+            let entry = encode(&place);
+            if len > 0 && page.len() + entry.len() > NEW_PAGE_BYTES_MAX {
+                self.put_page(&at, &[&page]);
+                page.clear();
+                self.counts.added(&mut self.records, &at, len)?;
+                (at, len) = (boundary(&last, &place), 0);
+            }
+            page.extend_from_slice(&entry);
+            (last, len) = (place, len + 1);
+        }
+        self.put_page(&at, &[&page]);
+        Ok(self.counts.added(&mut self.records, &at, len)?)
+    }
+
+    /// Adds a member that does not exist yet.
+    pub(super) fn insert(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
+        // In this order: until a page has the member, its record would count as stale.
+        self.add(place(score, member))?;
+        members::put(&mut self.records, member, &[&score.to_be_bytes()]);
+        Ok(())
+    }
+
+    /// Changes the score of a member.
+    pub(super) fn rescore(&mut self, member: &[u8], before: f64, score: f64) -> Result<(), Stop> {
+        let (before, after) = (short_place(before, member), short_place(score, member));
+        if self.shift(&before, &after)? {
+            members::put(&mut self.records, member, &[&score.to_be_bytes()]);
+            return Ok(());
+        }
+        self.take(&before)?;
+        self.insert(member, score)
+    }
+
+    /// Moves a member from one place to another, if each page stays where it is and neither becomes empty or too large.
+    fn shift(&mut self, before: &[u8], after: &[u8]) -> Result<bool, Stop> {
+        let [from, to] = self.counts.paths(&self.records, [before, after])?;
+        let (Some(from), Some(to)) = (from, to) else { return Err(Record::corrupt(before)) };
+        if after < &to.place[..] {
+            return Ok(false);
+        }
+        self.records.preload(Table::Order, [&from.place, &to.place]);
+        let (old, entry) = (self.page(&from.place)?, encode(after));
+        let Some(left) = without(&old, before)? else { return Ok(false) };
+        if from.place == to.place {
+            self.put_page(&to.place, &with(&left.concat(), after, &entry));
+            return Ok(true);
+        }
+        let into = self.page(&to.place)?;
+        if into.len() + entry.len() > PAGE_BYTES_MAX {
+            return Ok(false);
+        }
+        self.put_page(&from.place, &left);
+        self.put_page(&to.place, &with(&into, after, &entry));
+        self.counts.changed_along(&mut self.records, &from, -1)?;
+        self.counts.changed_along(&mut self.records, &to, 1)?;
+        Ok(true)
+    }
+
+    /// Adds a member to the pages.
+    fn add(&mut self, place: Vec<u8>) -> Result<(), Stop> {
+        let Some(mut path) = self.counts.path(&self.records, &place)? else {
+            self.vacate(&[])?;
+            self.put_page(&[], &[&encode(&place)]);
+            return Ok(self.counts.added(&mut self.records, &[], 1)?);
+        };
+        let old = self.page(&path.place)?;
+        if place < path.place {
+            // No earlier page covers this place, so this page must start earlier from now on.
+            let members = entries(&old).count() as u64;
+            self.vacate(&place)?;
+            self.records.remove(Table::Order, &path.place);
+            self.put_page(&place, &[&old]);
+            self.counts.removed(&mut self.records, &path.place, members)?;
+            self.counts.added(&mut self.records, &place, members)?;
+            path = self.counts.path(&self.records, &place)?.ok_or_else(|| Record::corrupt(&place))?;
+        }
+        let at = path.place.clone();
+        let new = encode(&place);
+        let parts = with(&old, &place, &new);
+        if old.len() + new.len() <= PAGE_BYTES_MAX || old.is_empty() {
+            self.put_page(&at, &parts);
+            return Ok(self.counts.changed_along(&mut self.records, &path, 1)?);
+        }
+        let page = parts.concat();
+        // Split in the middle; or at the new entry if it is the last, so that ordered insertion fills pages.
+        let is_last = page.starts_with(&old);
+        let middle = if is_last { old.len() } else { page.len() / 2 };
+        let mut before: Option<Entry<'_>> = None;
+        for entry in entries(&page) {
+            if let Some(before) = before.filter(|_| entry.end > middle) {
+                let second = boundary(&before.place(), &entry.place());
+                let moved = entries(&page[entry.start..]).count() as u64;
+                self.vacate(&second)?;
+                self.put_page(&at, &[&page[..entry.start]]);
+                self.put_page(&second, &[&page[entry.start..]]);
+                self.counts.changed_along(&mut self.records, &path, 1 - moved as i64)?;
+                return Ok(self.counts.added(&mut self.records, &second, moved)?);
+            }
+            before = Some(entry);
+        }
+        Err(Record::corrupt(&at))
+    }
+
+    /// Removes an existing member with this score.
+    pub(super) fn remove(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
+        members::remove(&mut self.records, member);
+        self.take(&short_place(score, member))
+    }
+
+    /// Removes the members at these positions. With `may_detach`, whole pages may be left to the sweep.
+    pub(super) fn remove_span(&mut self, mut span: Range<u64>, may_detach: bool) -> Result<(), Stop> {
+        if span.end - span.start >= CUT_MEMBERS_MIN {
+            let cut = self.counts.cut(&mut self.records, span.clone())?;
+            span.end -= cut.elements;
+            if may_detach && cut.elements >= DETACHED_MEMBERS_MIN {
+                self.detached.extend(&mut self.records, &cut.places);
+            } else {
+                cut.places.iter().try_for_each(|at| self.delete_page(at))?;
+            }
+        }
+        let mut left = Vec::new();
+        self.each(span.start, span.end, &mut |member, score| {
+            left.push((member.to_vec(), score));
+            Ok(())
+        })?;
+        left.iter().try_for_each(|(member, score)| self.remove(member, *score))
+    }
+
+    /// Deletes a page that this command has cut, with its members.
+    fn delete_page(&mut self, at: &[u8]) -> Result<(), Stop> {
+        for entry in entries(&self.page(at)?) {
+            self.records.count_unread(entry.member.len())?;
+            members::remove(&mut self.records, entry.member);
+        }
+        self.records.remove(Table::Order, at);
+        Ok(())
+    }
+
+    /// Deletes the detached page, if there is one, at a place that no counted page has.
+    fn vacate(&mut self, at: &[u8]) -> Result<(), Stop> {
+        if self.detached.is_empty() {
+            return Ok(());
+        }
+        self.records.get(Table::Order, at)?.map_or(Ok(()), |page| self.delete_detached(at, &page))
+    }
+
+    /// Deletes a detached page, and the records of its members that were not added again.
+    fn delete_detached(&mut self, at: &[u8], page: &[u8]) -> Result<(), Stop> {
+        for entry in entries(page) {
+            if let Some(score) = self.recorded_score(entry.member)?
+                && ordered(score) == *entry.score
+                && self.is_stale(entry.member, score)?
+            {
+                members::remove(&mut self.records, entry.member);
+            }
+        }
+        self.records.remove(Table::Order, at);
+        Ok(())
+    }
+
+    /// Deletes detached pages while there is room. The set's key has `key_bytes`. Returns whether none is left.
+    pub(super) fn sweep(&mut self, key_bytes: usize, room: &mut SweepRoom) -> Result<bool, Stop> {
+        while let Some(at) = self.detached.front(&self.records)? {
+            let is_counted = self.counts.path(&self.records, &at)?.is_some_and(|path| path.place == at);
+            let page = if is_counted { None } else { self.records.get(Table::Order, &at)? };
+            let (members, bytes) = page.as_ref().map_or((0, 0), |page| (entries(page).count(), page.len()));
+            if !room.take_member((members + 1) * key_bytes + at.len() + bytes) {
+                return Ok(false);
+            }
+            room.records = room.records.saturating_sub(members);
+            page.map_or(Ok(()), |page| self.delete_detached(&at, &page))?;
+            self.detached.pop_front(&mut self.records)?;
+        }
+        Ok(true)
+    }
+
+    /// Removes a member from the pages.
+    fn take(&mut self, place: &[u8]) -> Result<(), Stop> {
+        let path = self.counts.path(&self.records, place)?.ok_or_else(|| Record::corrupt(place))?;
+        let at = &path.place[..];
+        let page = self.page(at)?;
+        let Some(left) = without(&page, place)? else {
+            self.records.remove(Table::Order, at);
+            return Ok(self.counts.removed(&mut self.records, at, 1)?);
+        };
+        self.put_page(at, &left);
+        Ok(self.counts.changed_along(&mut self.records, &path, -1)?)
+    }
+
+    /// Number of members before this place.
+    pub(super) fn position(&self, place: &[u8]) -> Result<u64, Stop> {
+        let Some(Found { place: at, before }) = self.counts.find(&self.records, place)? else { return Ok(0) };
+        let page = self.page(&at)?;
+        Ok(before + entries(&page).take_while(|entry| entry.compare(place).is_lt()).count() as u64)
+    }
+
+    /// Visits the members at these positions, in ascending order.
+    pub(super) fn each(&self, mut from: u64, to: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        while from < to {
+            let row = self.counts.row_at(&self.records, from)?.ok_or_else(|| Record::corrupt(&from.to_be_bytes()))?;
+            let mut skipped = (from - row.before) as usize;
+            for place in row.places() {
+                let (page, first) = (self.page(place)?, from);
+                for entry in entries(&page).skip(std::mem::take(&mut skipped)) {
+                    entry.show(visit)?;
+                    from += 1;
+                    if from == to {
+                        return Ok(());
+                    }
+                }
+                if from == first {
+                    return Err(Record::corrupt(place));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The same in descending order.
+    pub(super) fn each_reversed(&self, from: u64, mut to: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        while from < to {
+            let found = self.counts.at(&self.records, to - 1)?;
+            let Found { place, before } = found.ok_or_else(|| Record::corrupt(&to.to_be_bytes()))?;
+            let page = self.page(&place)?;
+            let skipped = from.saturating_sub(before) as usize;
+            let wanted: Vec<Entry<'_>> = entries(&page).take((to - before) as usize).skip(skipped).collect();
+            if wanted.is_empty() {
+                return Err(Record::corrupt(&place));
+            }
+            wanted.iter().rev().try_for_each(|entry| entry.show(visit))?;
+            to -= wanted.len() as u64;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_gives_back_what_was_put_into_it() {
+        let members = [&b""[..], b"a", &[7; 200], &[8; 40_000]];
+        let page: Vec<u8> = members.iter().flat_map(|member| encode(&place(1.5, member))).collect();
+        let found: Vec<&[u8]> = entries(&page).map(|entry| entry.member).collect();
+        assert_eq!(found, members);
+        assert!(entries(&page).all(|entry| score_of(entry.score) == Some(1.5)));
+    }
+
+    #[test]
+    fn a_boundary_is_short_and_between_its_neighbours() {
+        let page = [place(1.0, b"abcdef"), place(1.0, b"abd"), place(2.0, b"a")].map(|place| encode(&place)).concat();
+        let all: Vec<Entry<'_>> = entries(&page).collect();
+        for (pair, len) in all.windows(2).zip([11, 1]) {
+            let between = boundary(&pair[0].place(), &pair[1].place());
+            assert!(between.len() <= len + 1, "{between:?}");
+            assert!(pair[0].compare(&between).is_lt() && pair[1].compare(&between).is_ge(), "{between:?}");
+        }
+    }
+}
