@@ -11,6 +11,6 @@ mod subscribers;
 
 pub use caller::{Caller, ScriptOptions};
 pub use calls::{CallCount, ScriptCalls};
-pub use limits::Limits;
+pub use limits::{DATABASES, Limits};
 pub use message::Message;
 pub use subscribers::{Subscribed, Subscribers};

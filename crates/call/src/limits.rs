@@ -1,5 +1,8 @@
 //! [`Limits`]: the bounds and settings that a command runs under.
 
+/// Number of databases for SELECT.
+pub const DATABASES: u8 = 16;
+
 /// Limits for a single command: what it may store, do and return.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -47,8 +50,12 @@ pub struct Limits {
     pub stream_idmp_duration_s: u64,
     /// How many of them it remembers for each producer.
     pub stream_idmp_maxsize: u64,
-    /// A policy that looks at the use of keys evicts at most one of so many drawn keys.
+    /// Eviction ranks a range's keys again before it has taken one in so many.
     pub maxmemory_samples: usize,
+    /// The use count of a key is halved after so many minutes; 0 for never.
+    pub lfu_decay_time: u64,
+    /// How slowly OBJECT FREQ grows with the use count.
+    pub lfu_log_factor: u64,
 }
 
 impl Default for Limits {
@@ -60,7 +67,7 @@ impl Default for Limits {
             pattern_bytes_max: 1 << 10,
             walk_keys_max: 10_000_000,
             scan_count_max: 10_000,
-            databases: 16,
+            databases: DATABASES,
             script_memory_bytes_max: 64 << 20,
             measures_scripts: true,
             hash_max_listpack_entries: 512,
@@ -77,6 +84,8 @@ impl Default for Limits {
             stream_idmp_duration_s: 100,
             stream_idmp_maxsize: 100,
             maxmemory_samples: 5,
+            lfu_decay_time: 1,
+            lfu_log_factor: 10,
         }
     }
 }

@@ -26,8 +26,8 @@ pub trait LocalNode {
     /// Answers INFO and MEMORY, which concern the whole node.
     fn describe(&self, now: Now, command: CommandId, args: &[Bytes], clients: &ClientStats<'_>) -> Reply;
 
-    /// The error reply for a command that a range on this node must not run because disks are full.
-    fn refuses(&self, range: RangeId, command: &CommandSpec) -> Option<String>;
+    /// The error reply for a command that a range on this node must not run because its database or the disks are full.
+    fn refuses(&self, range: RangeId, command: &CommandSpec, db: u8) -> Option<String>;
 
     /// The members of the cluster, this node included, for a client of the first port or of a port with TLS beside it.
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode>;

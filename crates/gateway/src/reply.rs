@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use dstore_resp::{Decoded, ProtocolVersion, Reply, ReplyDecoder, ReplyLimits, encode, parse_i64};
+use dstore_wire::DATABASES;
 
 /// A value, or the error reply for the client.
 pub(crate) type OrError<T = Reply> = Result<T, Reply>;
@@ -66,4 +67,13 @@ pub(crate) fn array_of(reply: &Reply) -> Option<Vec<Reply>> {
     encode(reply, ProtocolVersion::Resp2, &mut bytes);
     let decoded = ReplyDecoder::new(ReplyLimits::default()).decode(&bytes);
     if let Ok(Decoded::Message(Reply::Array(items), _)) = decoded { Some(items) } else { None }
+}
+
+/// Parses the database number of SELECT.
+pub(crate) fn database(index: &[u8]) -> OrError<u8> {
+    let Ok(number) = i32::try_from(integer(index)?) else {
+        return fail(format!("ERR value is out of range, value must between {} and {}", i32::MIN, i32::MAX));
+    };
+    let db = u8::try_from(number).ok().filter(|db| *db < DATABASES);
+    db.ok_or_else(|| Reply::error("ERR DB index is out of range"))
 }

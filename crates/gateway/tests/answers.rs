@@ -26,7 +26,7 @@ impl LocalNode for Alone {
         Reply::OK
     }
 
-    fn refuses(&self, _: RangeId, _: &CommandSpec) -> Option<String> {
+    fn refuses(&self, _: RangeId, _: &CommandSpec, _: u8) -> Option<String> {
         None
     }
 

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dstore_kv::PerDatabase;
 use dstore_raft::{EntryId, NodeId, Time};
-use dstore_range::{DataSize, SYSTEM_RANGE, Shape};
+use dstore_range::{SYSTEM_RANGE, Shape};
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::placement::RangeNews;
 
@@ -29,7 +30,7 @@ pub(crate) struct Sighting {
     /// Since when this node knows of its term, and of its generation.
     pub(crate) led_since: Time,
     pub(crate) shaped_since: Time,
-    heard_at: Time,
+    pub(crate) heard_at: Time,
 }
 
 impl Sighting {
@@ -42,9 +43,17 @@ impl Sighting {
         self.shape.as_ref().map_or(0, |shape| shape.generation)
     }
 
-    pub(crate) fn size(&self) -> DataSize {
-        let bytes = if self.shape.is_some() { self.news.bytes } else { 0 };
-        DataSize { bytes, evictable_bytes: if self.news.is_exhausted { 0 } else { bytes } }
+    /// Its size in each database; zeros if that is not measured.
+    pub(crate) fn database_bytes(&self) -> PerDatabase {
+        // Until all nodes tell the size of each database, there is one limit for all, and any database will do.
+        let whole = [if self.shape.is_some() { self.news.bytes } else { 0 }];
+        let told = if self.news.database_bytes.is_empty() { &whole[..] } else { &self.news.database_bytes };
+        std::array::from_fn(|db| told.get(db).copied().unwrap_or(0))
+    }
+
+    /// The same if the key space is cut, and zeros otherwise.
+    pub(crate) fn size(&self) -> PerDatabase {
+        if self.shape.is_some() { self.database_bytes() } else { PerDatabase::default() }
     }
 
     /// Whether this range has absorbed the other.
@@ -77,7 +86,7 @@ impl Atlas {
         let (id, shape) = (RangeId(news.range), news.shape.as_deref().and_then(Shape::decode));
         let is_sound = id != SYSTEM_RANGE
             && shape.is_some() == news.shape.is_some()
-            && news.bytes < BYTES_MAX
+            && news.database_bytes.iter().chain([&news.bytes]).all(|bytes| *bytes < BYTES_MAX)
             && news.keys.len() <= dstore_wire::DATABASES.into()
             && news.keys.iter().chain([&news.reads, &news.writes]).all(|count| *count < COUNT_MAX);
         let mut new =

@@ -7,32 +7,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{has_size, size_of_record};
-use dstore_storage::layout::{key, local};
-use dstore_storage::{Direction, EngineError, RangeId, Reader, WriteOp};
-use dstore_wire::DATABASES;
+use dstore_storage::layout::local;
+use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
-/// The number of keys and the size of each database; or how they change, modulo 2^64.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Tally {
-    pub(crate) keys: [u64; DATABASES as usize],
-    pub(crate) bytes: [u64; DATABASES as usize],
-}
-
-impl Tally {
-    /// Counts a record `times` times: once, or minus once.
-    fn count(&mut self, data_key: &[u8], stored: &[u8], times: i64) {
-        let Some(db) = data_key.get(1).filter(|db| **db < DATABASES && has_size(data_key)) else { return };
-        let (keys, bytes) = (&mut self.keys[usize::from(*db)], &mut self.bytes[usize::from(*db)]);
-        *keys = keys.wrapping_add_signed(times * i64::from(key::is_head(data_key) == Ok(true)));
-        *bytes = bytes.wrapping_add_signed(times.wrapping_mul(size_of_record(data_key, stored).cast_signed()));
-    }
-
-    fn add(&mut self, other: &Tally) {
-        let sums = self.keys.iter_mut().chain(&mut self.bytes);
-        sums.zip(other.keys.iter().chain(&other.bytes)).for_each(|(sum, more)| *sum = sum.wrapping_add(*more));
-    }
-}
+use crate::tally::Tally;
 
 /// See the [module](self).
 #[derive(Debug)]
@@ -59,20 +37,7 @@ impl Division {
         span: Range<Bytes>,
         data: Box<dyn Reader + Send + Sync>,
     ) -> (Division, impl FnOnce() -> Result<Option<Tally>, EngineError>) {
-        let wanted = Arc::new(());
-        let (is_wanted, counted) = (Arc::downgrade(&wanted), span.clone());
-        let count = move || {
-            let (mut cursor, mut tally) =
-                (data.scan(&counted.start..&counted.end, Direction::Forward)?, Tally::default());
-            while let Some((key, stored)) = cursor.entry() {
-                if is_wanted.strong_count() == 0 {
-                    return Ok(None);
-                }
-                tally.count(key, stored, 1);
-                cursor.advance()?;
-            }
-            Ok(Some(tally))
-        };
+        let (wanted, count) = Tally::count(data, span.clone());
         let (counting, tally, changed) = (Some(token), Tally::default(), BTreeSet::new());
         (Division { range, span, counting, _wanted: wanted, tally, changed }, count)
     }
@@ -99,21 +64,16 @@ impl Division {
         ops: impl Iterator<Item = &'a WriteOp>,
         data: &dyn Reader,
     ) -> Result<Changes, EngineError> {
-        let (mut newest, mut tally, mut changed) = (BTreeMap::new(), Tally::default(), Vec::new());
+        let (mut newest, mut changed) = (BTreeMap::new(), Vec::new());
         for op in ops {
+            let value = if let WriteOp::Put { value, .. } = op { Some(value) } else { None };
             match op.key() {
-                Some(key) if self.span.contains(key) && has_size(key) => _ = newest.insert(key, op),
+                Some(key) if self.span.contains(key) => _ = newest.insert(key, value),
                 Some(key) if local::annex_of(key) == Some(self.range) => changed.push(Bytes::copy_from_slice(key)),
                 _ => {}
             }
         }
-        for (key, op) in newest {
-            data.get(key)?.iter().for_each(|replaced| tally.count(key, replaced, -1));
-            if let WriteOp::Put { value, .. } = op {
-                tally.count(key, value, 1);
-            }
-        }
-        Ok(Changes(tally, changed))
+        Ok(Changes(Tally::of_changes(newest.into_iter(), data)?, changed))
     }
 
     /// Those operations are applied.

@@ -9,11 +9,11 @@ use dstore_transaction::Drafted;
 use dstore_transaction::messages::fetch::Page;
 use dstore_wire::Done;
 
-use crate::division::Tally;
 use crate::error::NodeError;
 use crate::eval::misses::Misses;
 use crate::eval::read_set::ReadSet;
 use crate::eval::staged::Staged;
+use crate::tally::Tally;
 
 /// Names a job, a waiting batch, or both if the batch waits for the job. Tokens of a range increase.
 pub(crate) type Token = u64;
@@ -47,9 +47,11 @@ pub(crate) enum Read {
     Prefetched(Box<Prefetched>),
     /// The result of a long write.
     Written(Box<Written>),
-    /// The size of the data in bytes.
-    Size(u64),
-    /// The keys of a range's future child.
+    /// A survey of keys to evict: its lap, and the candidates.
+    Survey(Box<(dstore_kv::Lap, Vec<dstore_kv::Candidate>)>),
+    /// The recorded uses of some keys, and the key at which to go on.
+    Uses(dstore_kv::KnownUses, Option<Bytes>),
+    /// The keys of a range, or of its future child.
     Tally(Box<Tally>),
     /// Where to split a range; empty if there is no good cut.
     Cut(Bytes),

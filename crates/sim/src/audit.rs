@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use dstore_kv::PerDatabase;
 use dstore_node::{Phase, Shape};
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, Head, chunk, key, local};
@@ -31,6 +32,8 @@ struct Books<'a> {
     orphans: BTreeSet<(&'a [u8], Generation)>,
     /// Key counts per database.
     counts: BTreeMap<u8, u64>,
+    /// Those of keys with an expiry, if the range has counted them.
+    expiring: Option<PerDatabase>,
     may_be_stale: bool,
 }
 
@@ -107,6 +110,8 @@ impl<'a> Books<'a> {
         } else if (&counts.start[..]..&counts.end[..]).contains(&&record[..]) {
             let count = local::decode_count(value).ok_or_else(|| damaged("count"))?;
             self.counts.insert(*record.last().expect("it names a database"), count);
+        } else if *record == local::expiring_key(range) {
+            self.expiring = Some(local::decode_counts(value).ok_or_else(|| damaged("list of counts"))?);
         } else if key::is_users(record) {
             let decoded = key::decode(record).map_err(|error| format!("{}: {error}", printed(record)))?;
             let (head, sub) = record.split_at(record.len() - decoded.sub.len());
@@ -134,6 +139,13 @@ impl<'a> Books<'a> {
         }
         if found != self.counts {
             return Err(format!("the keys of each database are counted as {:?}, and are {found:?}", self.counts));
+        }
+        let mut expiring = PerDatabase::default();
+        self.heads
+            .iter()
+            .for_each(|(key, head)| expiring[usize::from(key[1])] += u64::from(head.expires_at_ms.is_some()));
+        if let Some(counted) = self.expiring.filter(|counted| *counted != expiring) {
+            return Err(format!("the keys with an expiry are counted as {counted:?}, and are {expiring:?}"));
         }
         for (data_key, deadline_ms) in &self.deadlines {
             let of_head: Vec<u64> = self.heads.get(data_key).into_iter().flat_map(deadlines).collect();

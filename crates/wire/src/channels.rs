@@ -233,6 +233,9 @@ pub struct RangeTold {
     /// By database; only for INFO.
     #[prost(message, repeated, tag = "5")]
     pub expires: Vec<Expires>,
+    /// Its size in each database, if that is measured.
+    #[prost(uint64, repeated, tag = "6")]
+    pub database_bytes: Vec<u64>,
 }
 
 /// Keys with an expiry, as far as they were counted.

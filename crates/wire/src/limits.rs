@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
+pub use dstore_call::DATABASES;
 use dstore_call::Limits;
 
 use crate::placement::Policy;
-
-/// Number of databases for SELECT.
-pub const DATABASES: u8 = 16;
 
 /// Limits for a node's memory and work, and its timeouts.
 #[derive(Clone, Debug)]

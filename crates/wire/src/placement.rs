@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use dstore_rpc::service::MessageMethod;
 
+use crate::eviction::Scores;
+
 /// What a node tells all others about itself and the ranges that it leads.
 pub const NEWS: MessageMethod<News> = MessageMethod::new(23, "news");
 /// See [`Order`].
@@ -230,7 +232,7 @@ pub struct RangeNews {
     /// Its size as `maxmemory` counts it; an estimate if the key space is not cut.
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
-    /// Whether eviction has found no key.
+    /// Whether eviction finds no key. Only nodes below feature level 9 depend on it.
     #[prost(bool, tag = "8")]
     pub is_exhausted: bool,
     /// The number of keys in each database, without zeros at the end.
@@ -245,6 +247,12 @@ pub struct RangeNews {
     /// The answer to an [`Order`] to find a cut; empty if there is none.
     #[prost(bytes = "bytes", optional, tag = "12")]
     pub cut: Option<Bytes>,
+    /// Its size in each database, without zeros at the end. Empty if that is not measured, and from a node below feature level 9.
+    #[prost(uint64, repeated, tag = "13")]
+    pub database_bytes: Vec<u64>,
+    /// How its keys rank, for each quota that is near its limit.
+    #[prost(message, repeated, tag = "14")]
+    pub scores: Vec<Scores>,
 }
 
 impl RangeNews {

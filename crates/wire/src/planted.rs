@@ -35,6 +35,8 @@ planted_bugs! {
     AnswerBeforeDurable,
     /// A node that believes it leads answers reads from the applied state, even without a lease.
     ReadWithoutLease,
+    /// Eviction takes a key that a transaction has locked.
+    EvictLocked,
     /// A resent batch is executed again.
     ForgetRequests,
     /// A local batch whose entry was committed after leadership was lost is executed again.

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, parse_i64};
-use dstore_wire::{Command, DATABASES};
+use dstore_wire::Command;
 
 use crate::auth::{Auth, Refusal, audit, brings_password};
 use crate::env::Env;
-use crate::reply::{OrError, SYNTAX, fail, integer, one_line};
+use crate::reply::{OrError, SYNTAX, fail, one_line};
 use crate::session::Session;
 
 /// The Redis version whose behaviour we reproduce, as reported by HELLO and INFO.
@@ -34,15 +34,6 @@ pub(crate) fn ping(args: &[Bytes], takes_only_messages: bool) -> Reply {
         [_, message] => Reply::Bulk(message.clone()),
         _ => dstore_resp::CommandSpec::of(CommandId::Ping).arity_error(),
     }
-}
-
-/// Parses the database number of SELECT.
-pub(crate) fn database(index: &[u8]) -> OrError<u8> {
-    let Ok(number) = i32::try_from(integer(index)?) else {
-        return fail(format!("ERR value is out of range, value must between {} and {}", i32::MIN, i32::MAX));
-    };
-    let db = u8::try_from(number).ok().filter(|db| *db < DATABASES);
-    db.ok_or_else(|| Reply::error("ERR DB index is out of range"))
 }
 
 /// AUTH [username] password, and HELLO. Also returns the refusal for ACL LOG if the password is wrong.

@@ -15,8 +15,8 @@ use dstore_storage::layout::key;
 use dstore_wire::Command;
 use dstore_wire::plan::{Reshape, ReshapeKind};
 
-use super::connection::database;
 use crate::output::OperatorRequest;
+use crate::reply::database;
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail};
 use crate::session::Session;
 

@@ -20,7 +20,7 @@ use crate::commands::{client, cluster, config, connection, discovery, operator, 
 use crate::env::{ClientStats, Env};
 use crate::output::{OperatorRequest, Output};
 use crate::pubsub::{ACK_TIMEOUT, Topic};
-use crate::reply::{OrError, either, error_text, fail, joined};
+use crate::reply::{OrError, database, either, error_text, fail, joined};
 use crate::router::leader_publishes_for;
 use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
 use crate::stats::Answered;
@@ -138,7 +138,7 @@ impl Gateway {
             CommandId::Ping => connection::ping(args, self.pubsub.takes_only_messages(session)),
             CommandId::Echo => Reply::Bulk(args[1].clone()),
             CommandId::Select => {
-                session.client.db = connection::database(&args[1])?;
+                session.client.db = database(&args[1])?;
                 Reply::OK
             }
             CommandId::Auth | CommandId::Hello => {
@@ -384,7 +384,7 @@ impl Gateway {
                 Step::Settings(command)
             } else {
                 if spec.id == CommandId::Select {
-                    db = connection::database(&args[1]).unwrap_or(db);
+                    db = database(&args[1]).unwrap_or(db);
                 }
                 Step::Here(command)
             });

@@ -175,7 +175,13 @@ impl Gateway {
         }
         // For a full range on another node, its leader refuses the whole block.
         if in_multi && spec.is_evaluated() {
-            self.router.map().ranges().iter().find_map(|range| env.node.refuses(*range, spec)).map_or(Ok(()), fail)?;
+            let db = session.transaction.selected().unwrap_or(session.client.db);
+            self.router
+                .map()
+                .ranges()
+                .iter()
+                .find_map(|range| env.node.refuses(*range, spec, db))
+                .map_or(Ok(()), fail)?;
         }
         Ok(spec)
     }

@@ -380,9 +380,14 @@ fn wait_of(work: &Work) -> Option<Duration> {
     command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
 }
 
+/// Whether only the replicas of the key's range know the answer.
+fn asks_for_uses(command: &dstore_wire::Command) -> bool {
+    matches!(command.spec.id, dstore_resp::CommandId::ObjectFreq | dstore_resp::CommandId::ObjectIdleTime)
+}
+
 /// Whether it is a single command that neither blocks nor runs a script.
 fn is_plain(work: &Work) -> bool {
-    matches!(work, Work::One(command) if !command.may_wait() && !work.runs_script())
+    matches!(work, Work::One(command) if !command.may_wait() && !work.runs_script() && !asks_for_uses(command))
 }
 
 /// Whether it is plain, and its arguments show all its keys. SORT reads keys by patterns; MOVE and COPY write to other databases.

@@ -1,11 +1,11 @@
 //! [`Transaction`]: the commands that a session has queued since MULTI, and the keys that it watches.
 
 use bytes::Bytes;
-use dstore_resp::{ARG_OVERHEAD_BYTES, CommandSpec, Reply};
+use dstore_resp::{ARG_OVERHEAD_BYTES, CommandId, CommandSpec, Reply};
 use dstore_wire::{Command, Done, Watched, Work, bytes_of};
 
 use super::WAITING_OVERHEAD_BYTES;
-use crate::reply::{OrError, WRONG_OUTCOME, fail};
+use crate::reply::{OrError, WRONG_OUTCOME, database, fail};
 
 /// Commands queued by one MULTI, or the number of their keys: no other client is served while they run. Their bytes are
 /// limited too, by the maximum request size.
@@ -44,6 +44,8 @@ pub(crate) struct Multi {
     weight: usize,
     /// Whether a command could not be queued: EXEC returns EXECABORT.
     is_aborted: bool,
+    /// The database that its last SELECT names.
+    selected: Option<u8>,
 }
 
 impl Multi {
@@ -86,6 +88,11 @@ impl Transaction {
         self.multi.is_some()
     }
 
+    /// The database of the next queued command, if a queued SELECT has changed it.
+    pub(crate) fn selected(&self) -> Option<u8> {
+        self.multi.as_ref()?.selected
+    }
+
     /// The keys that are watched, and the WATCH commands without a reply yet.
     pub(crate) fn watched_len(&self) -> usize {
         self.watched.len() + self.watches_pending
@@ -115,6 +122,9 @@ impl Transaction {
             multi.bytes += bytes;
             multi.args += args.len();
             multi.weight += weight;
+            if spec.id == CommandId::Select {
+                multi.selected = database(&args[1]).ok().or(multi.selected);
+            }
             multi.commands.push((spec, args));
         }
         Reply::Simple("QUEUED")

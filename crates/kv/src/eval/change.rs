@@ -16,6 +16,7 @@ use dstore_storage::{Direction, RangeId, WriteOp};
 use smallvec::SmallVec;
 
 use crate::eval::error::{CorruptReason, ViewError};
+use crate::eval::settings::quota::PerDatabase;
 use crate::eval::view::View;
 
 /// The changes of a command, in order.
@@ -97,7 +98,7 @@ pub fn settle(
     effects: &mut Vec<WriteOp>,
 ) -> Result<(), ViewError> {
     let (databases, chunks_left) = (Databases::default(), CHUNKS_REMOVED_MAX);
-    let mut settling = Settling { owner, stamp, view, effects, databases, chunks_left };
+    let mut settling = Settling { owner, stamp, view, effects, databases, chunks_left, changes_expiring: false };
     for change in changes {
         match change {
             Change::Key { key, record, was } => settling.key(key, record, was)?,
@@ -105,6 +106,9 @@ pub fn settle(
             Change::Emptied { db: Some(db) } => settling.empty(db)?,
             Change::Emptied { db: None } => settling.empty_all()?,
         }
+    }
+    if settling.changes_expiring {
+        settling.put_expiring()?;
     }
     settling.put_counts()
 }
@@ -124,6 +128,8 @@ struct Settling<'a> {
     databases: Databases,
     /// How many chunks may still be removed directly; see [`CHUNKS_REMOVED_MAX`].
     chunks_left: u32,
+    /// Whether the number of keys with an expiry may have changed in any database.
+    changes_expiring: bool,
 }
 
 impl Settling<'_> {
@@ -135,6 +141,10 @@ impl Settling<'_> {
             |head: &Option<Head>| head.map_or([None; 2], |head| [head.expires_at_ms, head.members_expire_from_ms]);
         let (before, after) = (deadlines(&was), deadlines(&is));
         if before != after {
+            if before[0].is_some() != after[0].is_some() {
+                self.databases.get_or_insert(key[1]).expiring_added += if after[0].is_some() { 1 } else { -1 };
+                self.changes_expiring = true;
+            }
             let index_key = |deadline_ms: u64| local::expiry_key(range, deadline_ms, &key);
             let gone = before.into_iter().flatten().filter(|deadline_ms| !after.contains(&Some(*deadline_ms)));
             self.effects.extend(gone.map(|deadline_ms| WriteOp::Delete { key: index_key(deadline_ms) }));
@@ -179,6 +189,7 @@ impl Settling<'_> {
             self.effects.push(WriteOp::Delete { key });
         }
         self.databases.empty(Some(db));
+        self.changes_expiring = true;
         Ok(())
     }
 
@@ -187,6 +198,7 @@ impl Settling<'_> {
         self.delete_span(local::count_span(self.owner.range))?;
         self.delete_span(local::expiry_span(self.owner.range))?;
         self.databases.empty(None);
+        self.changes_expiring = true;
         Ok(())
     }
 
@@ -211,6 +223,22 @@ impl Settling<'_> {
         })?;
         if !is_empty {
             self.effects.push(WriteOp::DeleteRange { start: span.start.into(), end: span.end.into() });
+        }
+        Ok(())
+    }
+
+    /// Writes the numbers of keys with an expiry, if the range has counted them.
+    fn put_expiring(&mut self) -> Result<(), ViewError> {
+        let key = local::expiring_key(self.owner.range);
+        let Some(before) = read_expiring(self.view, &key)? else { return Ok(()) };
+        let mut after = if self.databases.all_emptied { PerDatabase::default() } else { before };
+        for database in &self.databases.changed {
+            if let Some(count) = after.get_mut(usize::from(database.db)) {
+                *count = if database.emptied { 0 } else { *count }.saturating_add_signed(database.expiring_added);
+            }
+        }
+        if after != before {
+            self.effects.push(WriteOp::Put { key, value: local::encode_counts(&after) });
         }
         Ok(())
     }
@@ -241,6 +269,8 @@ struct Database {
     emptied: bool,
     /// Keys added minus keys removed, since the database was emptied if it was.
     added: i64,
+    /// The same for keys with an expiry.
+    expiring_added: i64,
 }
 
 impl Databases {
@@ -256,7 +286,7 @@ impl Databases {
         match db {
             Some(db) => {
                 let database = self.get_or_insert(db);
-                (database.emptied, database.added) = (true, 0);
+                *database = Database { db, emptied: true, added: 0, expiring_added: 0 };
             }
             None => *self = Databases { changed: SmallVec::new(), all_emptied: true },
         }
@@ -265,7 +295,7 @@ impl Databases {
     fn get_or_insert(&mut self, db: u8) -> &mut Database {
         let found = self.changed.iter().position(|database| database.db == db);
         let at = found.unwrap_or_else(|| {
-            self.changed.push(Database { db, emptied: self.all_emptied, added: 0 });
+            self.changed.push(Database { db, emptied: self.all_emptied, added: 0, expiring_added: 0 });
             self.changed.len() - 1
         });
         &mut self.changed[at]
@@ -321,6 +351,20 @@ fn orphans_due_ms(stamp: Stamp) -> u64 {
 /// If the view fails.
 pub fn key_count(view: &dyn View, range: RangeId, db: u8) -> Result<u64, ViewError> {
     read_count(view, &local::count_key(range, db))
+}
+
+/// The numbers of keys with an expiry in a range, including expired keys that are not removed yet. None until it has counted them.
+///
+/// # Errors
+/// If the view fails.
+pub fn expiring_counts(view: &dyn View, range: RangeId) -> Result<Option<PerDatabase>, ViewError> {
+    read_expiring(view, &local::expiring_key(range))
+}
+
+fn read_expiring(view: &dyn View, key: &[u8]) -> Result<Option<PerDatabase>, ViewError> {
+    let decode =
+        |value: Bytes| local::decode_counts(&value).ok_or_else(|| ViewError::corrupt(key, CorruptReason::Count));
+    view.get(key)?.map(decode).transpose()
 }
 
 /// Reads a key count; 0 if there is no record.

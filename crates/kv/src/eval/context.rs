@@ -1,13 +1,18 @@
 //! The input ([`Context`]) and output ([`Outcome`]) of an evaluation.
 
+use std::sync::Arc;
+
 use dstore_call::{Limits, Message};
 use dstore_resp::{CommandFlags, CommandSpec, Reply};
 use dstore_storage::layout::Stamp;
 
 use crate::eval::change::Changes;
 use crate::eval::cursors::CursorTable;
+use crate::eval::errors;
 use crate::eval::growth::Growth;
+use crate::eval::key_use::UseRecorder;
 use crate::eval::meter::Meter;
+use crate::eval::settings::quota::DatabaseSet;
 use crate::eval::settings::shared::Shared;
 
 /// Everything that a command's result depends on besides its arguments and the data.
@@ -59,23 +64,25 @@ pub enum Mode {
 }
 
 /// The state of a range that commands depend on, besides its data.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct RangeState {
     /// What the cluster's level allows.
     pub features: Features,
     /// The cluster-wide settings.
     pub shared: Shared,
-    /// Whether the data has reached `maxmemory` and nothing can be evicted.
-    pub is_full: bool,
+    /// The databases that have reached their limit, and in which nothing can be evicted.
+    pub full: DatabaseSet,
+    /// When and how often keys were used; none unless the settings [ask for that](Shared::records_uses).
+    pub uses: Option<Arc<UseRecorder>>,
     /// Which writes are refused because disks are nearly full.
     pub growth: Option<Growth>,
 }
 
 impl RangeState {
-    /// The error reply for a command that must not run for lack of space.
-    pub fn refusal(&self, spec: &CommandSpec) -> Option<String> {
-        if self.is_full && spec.flags.has(CommandFlags::DENYOOM) {
-            return Some("OOM command not allowed when used memory > 'maxmemory'.".to_owned());
+    /// The error reply for a command that must not run in this database for lack of space.
+    pub fn refusal(&self, spec: &CommandSpec, db: u8) -> Option<String> {
+        if self.full.has(db) && spec.flags.has(CommandFlags::DENYOOM) {
+            return Some(errors::FULL.to_owned());
         }
         self.growth.as_ref()?.refusal(spec)
     }
@@ -96,6 +103,8 @@ pub struct Features {
     pub has_short_cursors: bool,
     /// What the commands and options of Redis 8 store.
     pub has_redis_8: bool,
+    /// Quotas for single databases, counts of the keys with an expiry, HOTKEYS, and users that are limited to databases.
+    pub has_quotas: bool,
 }
 
 impl Default for Features {
@@ -107,6 +116,7 @@ impl Default for Features {
             has_late_counts: true,
             has_short_cursors: true,
             has_redis_8: true,
+            has_quotas: true,
         }
     }
 }

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-/// State that a node lends to evaluation: the positions of SCAN cursors, and random numbers for RANDOMKEY.
+use crate::eval::key_sample::KeySample;
+
+/// State that a node lends to evaluation: the positions of SCAN cursors, random numbers, and samples of keys for RANDOMKEY.
 pub trait CursorTable {
     /// Where to continue a scan of this database, if the cursor is known.
     fn position(&self, db: u8, cursor: u64) -> Option<Bytes>;
@@ -23,6 +25,12 @@ pub trait CursorTable {
 
     /// A random number from the table's seed.
     fn draw(&mut self) -> u64;
+
+    /// The sample of a database's keys that was last kept.
+    fn key_sample(&self, db: u8) -> KeySample;
+
+    /// Replaces it.
+    fn keep_key_sample(&mut self, db: u8, sample: KeySample);
 }
 
 /// A bounded [`CursorTable`].
@@ -45,6 +53,8 @@ pub struct Cursors {
     seed: u64,
     issued: u64,
     drawn: u64,
+    /// By database. The flag is set for those that this table has changed, rather than copied.
+    samples: BTreeMap<u8, (KeySample, bool)>,
 }
 
 #[derive(Clone, Debug)]
@@ -75,14 +85,25 @@ impl Cursors {
     pub fn with_bounds(seed: u64, entries_max: usize, bytes_max: usize) -> Cursors {
         assert!(entries_max >= 2, "one scan needs two entries");
         let (entries, oldest) = (BTreeMap::new(), VecDeque::new());
-        Cursors { entries, oldest, bytes: 0, entries_max, bytes_max, seed, issued: 0, drawn: 0 }
+        Cursors {
+            entries,
+            oldest,
+            bytes: 0,
+            entries_max,
+            bytes_max,
+            seed,
+            issued: 0,
+            drawn: 0,
+            samples: BTreeMap::new(),
+        }
     }
 
     /// A copy with only the given cursors that will return the same numbers as this table: for an evaluation on another
     /// thread that must take the same path.
     #[must_use]
     pub fn twin(&self, cursors: &[u64]) -> Cursors {
-        let mut twin = Cursors { issued: self.issued, drawn: self.drawn, ..Cursors::new(self.seed) };
+        let samples = self.samples.iter().map(|(db, (sample, _))| (*db, (sample.clone(), false))).collect();
+        let mut twin = Cursors { issued: self.issued, drawn: self.drawn, samples, ..Cursors::new(self.seed) };
         for cursor in cursors {
             if let Some(entry) = self.entries.get(cursor) {
                 twin.oldest.push_back(*cursor);
@@ -103,7 +124,8 @@ impl Cursors {
 
     /// Merges the cursors that a copy has created.
     pub fn join(&mut self, branch: Cursors) {
-        let Cursors { mut entries, oldest, .. } = branch;
+        let Cursors { mut entries, oldest, samples, .. } = branch;
+        self.samples.extend(samples.into_iter().filter(|(_, (_, is_changed))| *is_changed));
         for cursor in oldest {
             if let Some(entry) = entries.remove(&cursor).filter(|_| !self.entries.contains_key(&cursor)) {
                 self.make_room(entry.position.len());
@@ -188,10 +210,18 @@ impl CursorTable for Cursors {
         // A different sequence than that of the cursors, which clients see.
         scramble(!self.seed, self.drawn)
     }
+
+    fn key_sample(&self, db: u8) -> KeySample {
+        self.samples.get(&db).map(|(sample, _)| sample.clone()).unwrap_or_default()
+    }
+
+    fn keep_key_sample(&mut self, db: u8, sample: KeySample) {
+        self.samples.insert(db, (sample, true));
+    }
 }
 
 /// SplitMix64 (Steele, Lea and Flood, 2014): for each seed a permutation of the counter.
-fn scramble(seed: u64, counter: u64) -> u64 {
+pub(crate) fn scramble(seed: u64, counter: u64) -> u64 {
     let mut z = seed.wrapping_add(counter.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

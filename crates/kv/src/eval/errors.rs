@@ -18,6 +18,7 @@ pub(crate) const NO_STREAMS: &str =
 /// The error for a command or option of Redis 8 during an upgrade.
 pub const NO_REDIS_8: &str =
     "ERR this command or option cannot be used yet: some node of the cluster runs a version that does not know it";
+pub(crate) const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";

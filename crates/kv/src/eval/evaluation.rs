@@ -145,6 +145,12 @@ impl Evaluation<'_> {
         }
     }
 
+    /// Whether a key exists. Its absence is no `keymiss`.
+    pub(crate) fn is_present(&self, user_key: &[u8]) -> Result<bool, Stop> {
+        let record = Record::get(self.view, &key::encode_buf(self.context.db, user_key))?;
+        record.map_or(Ok(false), |record| self.is_live(&record.head))
+    }
+
     #[inline]
     fn note_missed(&self, data_key: &[u8]) {
         if let Some(missed) = &self.missed {

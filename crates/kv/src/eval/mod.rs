@@ -14,6 +14,8 @@ pub(crate) mod evaluation;
 pub(crate) mod events;
 pub(crate) mod extended;
 pub(crate) mod growth;
+pub(crate) mod key_sample;
+pub(crate) mod key_use;
 pub(crate) mod keymiss;
 pub(crate) mod layer;
 pub(crate) mod meter;

@@ -18,7 +18,7 @@ use crate::eval::view::View;
 pub(crate) struct Entry<'a> {
     pub(crate) user_key: Vec<u8>,
     pub(crate) head: Head,
-    data_key: &'a [u8],
+    pub(crate) data_key: &'a [u8],
     stored: &'a [u8],
 }
 
@@ -46,11 +46,21 @@ pub(crate) fn walk(
     direction: Direction,
     visit: &mut dyn FnMut(Entry<'_>) -> Result<ControlFlow<()>, Stop>,
 ) -> Result<(), Stop> {
-    let mut keys_left = evaluation.context.limits.walk_keys_max;
+    walk_view(evaluation.view, evaluation.context.limits.walk_keys_max, span, direction, visit)
+}
+
+/// The same outside of a command. It fails after `keys_left` records.
+pub(crate) fn walk_view(
+    view: &dyn View,
+    mut keys_left: u64,
+    span: Range<&[u8]>,
+    direction: Direction,
+    visit: &mut dyn FnMut(Entry<'_>) -> Result<ControlFlow<()>, Stop>,
+) -> Result<(), Stop> {
     let (mut start, mut end) = (span.start.to_vec(), span.end.to_vec());
     while start < end {
         let mut ended: Result<Leap, Stop> = Ok(Leap::End);
-        evaluation.view.scan(&start..&end, direction, &mut |data_key, stored| {
+        view.scan(&start..&end, direction, &mut |data_key, stored| {
             let step = take_key(&mut keys_left).and_then(|()| visit_record(data_key, stored, direction, visit));
             match step {
                 Ok(Leap::No) => ControlFlow::Continue(()),

@@ -1,6 +1,5 @@
 //! Expiry: commands that set it (EXPIRE and others) and read it (TTL and others).
 
-use bytes::Bytes;
 use dstore_resp::Reply;
 
 use crate::eval::deadline::{Condition, TimeForm, deadline_ms, invalid_expire_time, told};

@@ -2,7 +2,7 @@
 
 pub(crate) mod administer;
 pub(crate) mod dump;
-pub(crate) mod evict;
+pub(crate) mod eviction;
 pub(crate) mod expiry;
 pub(crate) mod feed;
 pub(crate) mod glob;

@@ -4,10 +4,11 @@
 use std::ops::ControlFlow;
 
 use dstore_resp::{CommandId, Reply, help};
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::{Kind, Stamp, key};
 
 use crate::eval::errors::{NOT_AN_INTEGER, SYNTAX};
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::key_use::{KeyHash, Use, use_of};
 use crate::eval::number::parse_i64;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
@@ -71,22 +72,26 @@ pub(crate) fn refcount(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
     Ok(evaluation.read(&command.args[2])?.map_or(Reply::Null, |_| Reply::Integer(1)))
 }
 
-/// `OBJECT IDLETIME key`: seconds since the last write. Reads are not tracked.
-pub(crate) fn idletime(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let Some(record) = evaluation.read(&command.args[2])? else {
-        return Ok(Reply::Null);
-    };
-    let written_ms = dstore_storage::layout::Stamp::from_u64(record.head.version).ms();
-    let idle_s = evaluation.time_ms().saturating_sub(written_ms) / 1000;
-    Ok(Reply::Integer(idle_s.cast_signed()))
+/// What this node knows of the uses of a key, if that exists.
+fn uses_of(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Use>, Stop> {
+    let (uses, key) = (evaluation.context.state.uses.as_deref(), key::encode_buf(evaluation.context.db, name));
+    let written_ms = evaluation.read(name)?.map(|record| Stamp::from_u64(record.head.version).ms());
+    Ok(written_ms.map(|written_ms| use_of(uses, evaluation.time_ms(), KeyHash::of(&key), written_ms)))
 }
 
-/// `OBJECT FREQ key`: not tracked, as in Redis with its default settings.
+/// `OBJECT IDLETIME key`: seconds since the last use, or since the last write if uses are not recorded.
+pub(crate) fn idletime(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let Some(known) = uses_of(evaluation, &command.args[2])? else { return Ok(Reply::Null) };
+    Ok(Reply::Integer((evaluation.time_ms().saturating_sub(known.at_ms) / 1000).cast_signed()))
+}
+
+/// `OBJECT FREQ key`
 pub(crate) fn freq(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    match evaluation.read(&command.args[2])? {
-        None => Ok(Reply::Null),
-        Some(_) => Err(Stop::error(NO_FREQUENCY)),
+    let Some(known) = uses_of(evaluation, &command.args[2])? else { return Ok(Reply::Null) };
+    if !evaluation.context.state.shared.quota_of(evaluation.context.db).policy.counts_uses() {
+        return Err(Stop::error(NO_FREQUENCY));
     }
+    Ok(Reply::Integer(known.frequency(evaluation.time_ms(), evaluation.context.limits).cast_signed()))
 }
 
 /// `MEMORY USAGE key [SAMPLES count]`: approximate size of the key's records. Strings need no sampling.

@@ -1,11 +1,11 @@
-//! RANDOMKEY.
+//! RANDOMKEY: every key is equally likely, whatever it is called.
 //!
-//! Keys are ordered but not numbered, so a random key in a large database is found by narrowing down a range. Up to
-//! [`COUNTED_KEYS_MAX`] keys, the choice is exactly uniform. Beyond that, one byte after the other is drawn between
-//! those of the first and last remaining key, until at most one key is left; then one of the following keys is drawn.
-//! So every key can be chosen, but keys in sparse regions are more likely.
+//! Keys are ordered but not numbered, so only a walk through all of them can choose fairly. A small database is walked for each
+//! draw. For a larger one, the node keeps a [`KeySample`], and walks again when that is used up or the keys have changed. One call
+//! walks at most [`FIRST_PORTION_KEYS`] keys. In a larger database, the first calls therefore draw from the part that was walked.
 
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
@@ -14,103 +14,102 @@ use dstore_storage::layout::key;
 
 use crate::eval::draws::below;
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::key_sample::{KeySample, Names};
 use crate::eval::stop::Stop;
-use crate::eval::walk::{first_user_key, walk};
+use crate::eval::walk::walk_view;
 
-/// Up to this many keys, the whole database is read.
-const COUNTED_KEYS_MAX: u64 = 512;
+/// Up to this many keys, each draw reads the whole database.
+const SMALL_KEYS_MAX: u64 = 512;
 
-/// Number of keys after the drawn position from which one is chosen.
-const WINDOW_KEYS: usize = 32;
+/// Keys that one call walks while there is no complete sample, and while there is an older one.
+const FIRST_PORTION_KEYS: u64 = 1 << 18;
+const LATER_PORTION_KEYS: u64 = 1 << 15;
 
-/// Maximum bytes drawn for a position. More would only distinguish nearly equal keys.
-const DRAWN_BYTES_MAX: usize = 24;
+/// A sample serves for a second, and for a millisecond more for each so many keys. So walks take a few percent of one thread at most.
+const AGE_MS_MIN: u64 = 1_000;
+const KEYS_PER_MS_OF_AGE: u64 = 50;
 
-/// How often to retry when a window has only expired keys.
-const TRIES: usize = 16;
+/// It is outdated at once when the number of keys has changed by this share.
+const CHANGED_SHARE: u64 = 32;
+
+/// After a smaller change, it is outdated when there was one draw for each so many keys.
+const KEYS_PER_DRAW: u64 = 64;
+
+/// So many draws in a row may find their keys gone before the sample is dropped.
+const TRIES: u64 = 16;
 
 /// `RANDOMKEY`
 pub(crate) fn randomkey(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<Reply, Stop> {
-    let mut names = random_names(evaluation)?;
-    if names.is_empty() {
-        return Ok(Reply::Null);
-    }
-    let chosen = below(evaluation, names.len() as u64) as usize;
-    Ok(Reply::Bulk(names.swap_remove(chosen)))
-}
-
-/// Neighbouring keys at a random place of the selected database; all of them if it is small.
-pub(crate) fn random_names(evaluation: &mut Evaluation<'_>) -> Result<Vec<Bytes>, Stop> {
-    let span = key::db_span(evaluation.context.db);
-    let count = evaluation.view.key_count(evaluation.context.db)?;
-    if count <= COUNTED_KEYS_MAX {
-        return live_names(evaluation, span, COUNTED_KEYS_MAX as usize);
-    }
-    for _ in 0..TRIES {
-        let start = draw_position(evaluation, span.clone())?;
-        let found = live_names(evaluation, start..span.end.clone(), WINDOW_KEYS)?;
-        if !found.is_empty() {
-            return Ok(found);
-        }
-    }
-    // Nearly everything has expired: take the first key that has not.
-    let mut found = Vec::new();
-    walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
-        if !evaluation.is_live(&entry.head)? {
-            return Ok(ControlFlow::Continue(()));
-        }
-        found.push(Bytes::from(entry.user_key));
-        Ok(ControlFlow::Break(()))
-    })?;
-    Ok(found)
-}
-
-/// Those of the first `window` keys in a span that are not expired.
-fn live_names(evaluation: &Evaluation<'_>, span: Range<Vec<u8>>, window: usize) -> Result<Vec<Bytes>, Stop> {
-    let mut left = window;
-    let mut keys = Vec::new();
-    walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
-        if evaluation.is_live(&entry.head)? {
-            keys.push(Bytes::from(entry.user_key));
-        }
-        left -= 1;
-        Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
-    })?;
-    Ok(keys)
-}
-
-/// A random position among the keys of a database.
-fn draw_position(evaluation: &mut Evaluation<'_>, span: Range<Vec<u8>>) -> Result<Vec<u8>, Stop> {
     let db = evaluation.context.db;
-    let ends = |start: &[u8], end: &[u8]| {
-        let first = first_user_key(evaluation.view, start..end, Direction::Forward)?;
-        let last = first_user_key(evaluation.view, start..end, Direction::Backward)?;
-        Ok::<_, Stop>(first.zip(last))
-    };
-    let Some((mut first, mut last)) = ends(&span.start, &span.end)? else {
-        return Ok(span.start);
-    };
-    for _ in 0..DRAWN_BYTES_MAX {
-        let shared = first.iter().zip(&last).take_while(|(a, b)| a == b).count();
-        let (low, high) = (first.get(shared).copied(), last.get(shared).copied());
-        let Some(high) = high else {
-            // Only one key is left.
-            return Ok(key::encode_prefix(db, &first));
-        };
-        let low = low.unwrap_or(0);
-        let byte = low + below(evaluation, u64::from(high - low) + 1) as u8;
-        first.truncate(shared);
-        first.push(byte);
-        let start = key::encode_prefix(db, &first);
-        let end = key::prefix_successor(&start).expect("tag 0x03 has a successor");
-        let corner = (
-            first_user_key(evaluation.view, &start..&end, Direction::Forward)?,
-            first_user_key(evaluation.view, &start..&end, Direction::Backward)?,
-        );
-        match corner {
-            (Some(corner_first), Some(corner_last)) => (first, last) = (corner_first, corner_last),
-            _ => return Ok(start),
-        }
+    let keys = evaluation.view.key_count(db)?;
+    let mut sample =
+        if keys > SMALL_KEYS_MAX { evaluation.context.cursors.key_sample(db) } else { KeySample::default() };
+    if sample.partial.is_some() || is_outdated(&sample, keys, evaluation.time_ms()) {
+        walk_on(evaluation, &mut sample, keys)?;
     }
-    Ok(key::encode_prefix(db, &first))
+    let mut drawn = draw(evaluation, &mut sample)?;
+    if drawn.is_none() && sample.misses > 0 {
+        sample = KeySample::default();
+        walk_on(evaluation, &mut sample, keys)?;
+        drawn = draw(evaluation, &mut sample)?;
+    }
+    if keys > SMALL_KEYS_MAX {
+        evaluation.context.cursors.keep_key_sample(db, sample);
+    }
+    Ok(drawn.map_or(Reply::Null, Reply::Bulk))
+}
+
+fn is_outdated(sample: &KeySample, keys: u64, now_ms: u64) -> bool {
+    let Some(names) = &sample.complete else { return true };
+    let changed = keys.abs_diff(names.keys);
+    names.len() == 0
+        || now_ms.abs_diff(names.at_ms) > AGE_MS_MIN + keys / KEYS_PER_MS_OF_AGE
+        || changed > keys / CHANGED_SHARE
+        || (changed + sample.misses > 0 && sample.draws > keys / KEYS_PER_DRAW)
+        || sample.misses > 2 + sample.draws / CHANGED_SHARE
+        // Otherwise the keys in the sample would repeat more often than chance allows.
+        || (!names.has_all() && sample.draws > names.len() / 4)
+}
+
+/// Walks the next portion of the database, and at least to a key that has not expired.
+fn walk_on(evaluation: &mut Evaluation<'_>, sample: &mut KeySample, keys: u64) -> Result<(), Stop> {
+    let span = key::db_span(evaluation.context.db);
+    let (mut names, from) = match sample.partial.take() {
+        Some((names, from)) => (Arc::unwrap_or_clone(names), from),
+        None => (Names::new(evaluation.time_ms(), keys), span.start.into()),
+    };
+    let is_later = sample.complete.as_ref().is_some_and(|old| old.len() > 0 && keys > FIRST_PORTION_KEYS);
+    let (mut left, mut next) = (if is_later { LATER_PORTION_KEYS } else { FIRST_PORTION_KEYS }, None);
+    let view = evaluation.view;
+    walk_view(view, u64::MAX, &from[..]..&span.end, Direction::Forward, &mut |entry| {
+        if left == 0 && names.len() > 0 {
+            next = Some(Bytes::copy_from_slice(entry.data_key));
+            return Ok(ControlFlow::Break(()));
+        }
+        left = left.saturating_sub(1);
+        if evaluation.is_live(&entry.head)? {
+            names.offer(evaluation.context.cursors.draw(), entry.user_key);
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    match next {
+        Some(next) => sample.partial = Some((names.into(), next)),
+        None => *sample = KeySample { complete: Some(names.into()), ..KeySample::default() },
+    }
+    Ok(())
+}
+
+/// A key of the sample that still exists.
+fn draw(evaluation: &mut Evaluation<'_>, sample: &mut KeySample) -> Result<Option<Bytes>, Stop> {
+    let complete = sample.complete.as_ref().filter(|names| names.len() > 0);
+    let Some(names) = complete.or(sample.partial.as_ref().map(|(names, _)| names)) else { return Ok(None) };
+    for _ in 0..TRIES {
+        let Some(name) = names.get(below(evaluation, names.len())) else { break };
+        sample.draws += 1;
+        if evaluation.is_present(name)? {
+            return Ok(Some(name.clone()));
+        }
+        sample.misses += 1;
+    }
+    Ok(None)
 }

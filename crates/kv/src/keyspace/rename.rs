@@ -81,6 +81,7 @@ pub(crate) fn copy(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     if to.live().is_some() && !replace {
         return Ok(Reply::Integer(0));
     }
+    check_room(evaluation, db)?;
     transfer(evaluation, &from, to)?;
     Ok(Reply::Integer(1))
 }
@@ -100,9 +101,19 @@ pub(crate) fn move_to(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     if to.live().is_some() {
         return Ok(Reply::Integer(0));
     }
+    check_room(evaluation, db)?;
     transfer(evaluation, &from, to)?;
     evaluation.remove(&from);
     Ok(Reply::Integer(1))
+}
+
+/// Refuses to bring a key into a full database from one with another quota.
+fn check_room(evaluation: &Evaluation<'_>, db: u8) -> Result<(), Stop> {
+    let state = evaluation.context.state;
+    if state.full.has(db) && !state.shared.quota_of(db).databases.has(evaluation.context.db) {
+        return Err(Stop::error(errors::FULL));
+    }
+    Ok(())
 }
 
 /// `SWAPDB index index`

@@ -3,8 +3,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_call::Limits;
-use dstore_resp::{CommandId, Reply, glob_matches};
+use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::{Kind, key};
 

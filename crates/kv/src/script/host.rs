@@ -106,10 +106,13 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         if (spec.writes() || matches!(spec.id, CommandId::Publish | CommandId::SPublish)) && self.flags.no_writes {
             return error("ERR Write commands are not allowed from read-only scripts.");
         }
-        // A script that has already written may continue, so that its work is not left half done.
+        // A script that has already written may continue, so that its work is not left half done. But a write to one database
+        // must not open another that is full.
+        let Context { state, db, .. } = self.evaluation.context;
+        let has_begun = self.block.bytes_len() > 0 && (!state.full.has(self.db) || state.full.has(db));
         if !self.flags.allow_oom
-            && self.block.bytes_len() == 0
-            && let Some(oom) = self.evaluation.context.state.refusal(spec)
+            && !has_begun
+            && let Some(oom) = state.refusal(spec, self.db)
         {
             return Err(Reply::error(oom));
         }
@@ -139,6 +142,9 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             self.spend(reply.bytes_len() as u64)?;
             return self.has_room().map(|()| reply);
         };
+        if let Some(uses) = &self.evaluation.context.state.uses {
+            uses.note_command(self.evaluation.context.now_ms, self.db, spec, args);
+        }
         let mode = self.evaluation.context.mode;
         let context = Context { db: self.db, ..self.evaluation.context.borrowed() };
         // The script's own changes are read from memory but metered like other reads.

@@ -86,8 +86,8 @@ fn run(
 
 /// Refuses a script or function with flags if the data has reached `maxmemory` and its flags do not allow it to run then.
 fn check_memory(evaluation: &Evaluation<'_>, flags: Flags) -> Result<(), Stop> {
-    if evaluation.context.state.is_full && !flags.allow_oom && !flags.no_writes {
-        return Err(Stop::error("OOM command not allowed when used memory > 'maxmemory'."));
+    if evaluation.context.state.full.has(evaluation.context.db) && !flags.allow_oom && !flags.no_writes {
+        return Err(Stop::error(errors::FULL));
     }
     Ok(())
 }

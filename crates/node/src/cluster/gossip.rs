@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dstore_kv::Quota;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{Range, SYSTEM_RANGE, Shape};
 use dstore_storage::{Engine, RangeId};
@@ -22,7 +23,7 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(700);
 /// A leader is unknown again after so many election timeouts without news.
 const SILENT_TIMEOUTS_MAX: u32 = 3;
 
-/// With a `maxmemory`, a range tells its size when that has changed by this share: a hundredth.
+/// A range tells its size at once when its part of a quota has changed by this share, and by this share of an average range's limit.
 const SIZE_SHARE: u64 = 100;
 
 /// News is sent in messages of about this size at most.
@@ -61,11 +62,13 @@ impl Gossip {
     pub(crate) fn note_replica<E: Engine>(&mut self, replica: &Range<E>, ranges: &Ranges<E>) {
         let Some(size) = replica.stored_size().filter(|_| replica.leads()) else { return };
         let is_told = ranges.atlas().get(replica.id()).is_some_and(|told| {
-            let is_near = |a: u64, b: u64| a.abs_diff(b) <= size.bytes / SIZE_SHARE;
-            let has_size =
-                is_near(told.size().bytes, size.bytes) && is_near(told.size().evictable_bytes, size.evictable_bytes);
-            told.shape.as_ref() == replica.shape()
-                && (has_size || ranges.library().is_none_or(|it| it.shared().data_bytes_max == 0))
+            let is_near = |quota: Quota| {
+                let (before, now) = (quota.databases.sum(&told.size()), quota.databases.sum(size));
+                let average = quota.bytes_max / ranges.described().ranges.len().max(1) as u64;
+                quota.bytes_max == 0 || before.abs_diff(now) <= now.max(average) / SIZE_SHARE
+            };
+            let shared = ranges.library().map(Range::shared).filter(|shared| shared.has_limit());
+            told.shape.as_ref() == replica.shape() && shared.is_none_or(|shared| shared.quotas().all(is_near))
         });
         if !is_told {
             self.hurry(replica.id());
@@ -160,8 +163,11 @@ fn news_of<E: Engine>(now: Now, replica: &Range<E>, ranges: &Ranges<E>) -> Resul
         Some(told) => told.news.keys.clone(),
         None => (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?,
     };
-    while keys.pop_if(|count| *count == 0).is_some() {}
-    let (size, (reads, writes)) = (replica.stored_size(), replica.request_rates(now));
+    let mut database_bytes = replica.database_bytes().map(Vec::from).unwrap_or_default();
+    for numbers in [&mut keys, &mut database_bytes] {
+        while numbers.pop_if(|number| *number == 0).is_some() {}
+    }
+    let (scores, (reads, writes)) = (replica.scores(now), replica.request_rates(now));
     Ok(Some(RangeNews {
         range: id.0,
         term: at.term.0,
@@ -170,11 +176,13 @@ fn news_of<E: Engine>(now: Now, replica: &Range<E>, ranges: &Ranges<E>) -> Resul
         voters,
         learners,
         bytes: replica.data_bytes().unwrap_or_else(|| estimate_bytes(replica, ranges)),
-        is_exhausted: size.is_some_and(|size| size.evictable_bytes < size.bytes),
+        is_exhausted: scores.iter().any(|scores| scores.is_exhausted),
         keys,
         reads,
         writes,
         cut: replica.cut(now),
+        database_bytes,
+        scores,
     }))
 }
 

@@ -234,6 +234,7 @@ impl Controller {
         ranges: &mut Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
+        ranges.share_eviction(now).into_iter().for_each(|range| self.gossip.hurry(range));
         if !self.gossip.is_due(now.mono) || !(ranges.is_cut() || self.is_placing(ranges)) {
             return Ok(());
         }

@@ -376,6 +376,7 @@ impl<E: Engine> Node<E> {
                 }
                 FromGateway::ResetStats => {
                     self.ranges.iter_mut().for_each(dstore_range::Range::count_anew);
+                    *self.ranges.resources().pool.removals() = dstore_range::Removals::default();
                     continue;
                 }
             };
@@ -431,6 +432,7 @@ impl<E: Engine> Node<E> {
             self.ranges.remove_leftovers()?;
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
             self.ranges.engine().tick();
+            self.ranges.grow_use_table()?;
             self.gateway.tick(now);
             self.invalidations.tick(now.mono, &mut self.outputs);
             self.follow_changes(true);

@@ -11,6 +11,7 @@ use dstore_storage::snapshot::Install;
 use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_transaction::messages::Envelope;
 use dstore_wire::channels::CLIENTS;
+use dstore_wire::eviction::USES;
 use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::overview::OVERVIEW;
@@ -110,6 +111,9 @@ impl<E: Engine> Node<E> {
             number if number == SUBSCRIPTION.number => {
                 self.invalidations.handle_subscription(now.mono, peer, decode(body), out);
                 self.follow_changes(false);
+            }
+            number if number == USES.number => {
+                ranges.library().iter().for_each(|it| it.hear_uses(now, &decode(body.clone())))
             }
             number if number == INVALIDATION.number => self.handle_invalidation(now, peer, decode(body)),
             _ => {

@@ -2,6 +2,7 @@
 
 mod leftovers;
 mod lifecycle;
+mod quotas;
 mod residence;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,10 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_cache::{Cached, WriteBack};
+use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{
-    DataSize, HandOverError, LIBRARY_RANGE, LeaseReader, Leases, NodeError, NodePool, Output, Range, RangeParts,
-    SYSTEM_RANGE, Uncommitted,
+    HandOverError, LIBRARY_RANGE, LeaseReader, Leases, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE,
+    Uncommitted,
 };
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
@@ -21,6 +23,7 @@ use dstore_wire::{NodeLimits, Now};
 
 use self::leftovers::Leftovers;
 use self::lifecycle::Lifecycle;
+use self::quotas::Quotas;
 use self::residence::Residence;
 use crate::group_commit::GroupCommit;
 use crate::metadata::USER_RANGE;
@@ -48,6 +51,7 @@ pub(crate) struct Ranges<E> {
     lifecycle: Lifecycle,
     residence: Residence,
     leftovers: Leftovers,
+    quotas: Quotas,
     /// Replicas that were reshaped, created or removed in this turn.
     reshaped: Vec<RangeId>,
     /// Whether clients need to know which keys change, to invalidate their caches.
@@ -108,7 +112,7 @@ struct Resident<E> {
     is_touched: bool,
     deadline: Time,
     load: Load,
-    size: DataSize,
+    size: PerDatabase,
 }
 
 /// Data in flight to the log and the engine.
@@ -155,6 +159,7 @@ impl<E: Engine> Ranges<E> {
             lifecycle: Lifecycle::default(),
             residence: Residence::default(),
             leftovers: Leftovers::default(),
+            quotas: Quotas::default(),
             reshaped: Vec::new(),
             reports_changes: false,
             leases: None,
@@ -192,7 +197,7 @@ impl<E: Engine> Ranges<E> {
                 is_touched: true,
                 deadline: Time::default(),
                 load: Load::default(),
-                size: DataSize::default(),
+                size: PerDatabase::default(),
             }),
         );
         self.summary.deadlines.insert((Time::default(), id));
@@ -208,7 +213,7 @@ impl<E: Engine> Ranges<E> {
         self.summary.behind.remove(&id);
         self.touched.retain(|touched| *touched != id);
         self.reshaped.push(id);
-        self.update_size(size, DataSize::default());
+        self.update_size(|total| total.replace(&size, &PerDatabase::default()));
         Some(range)
     }
 
@@ -361,11 +366,11 @@ impl<E: Engine> Ranges<E> {
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);
-            if let Some(size) = resident.range.stored_size() {
+            if let Some(&size) =
+                resident.range.stored_size().filter(|size| **size != resident.size || id == LIBRARY_RANGE)
+            {
                 let before = std::mem::replace(&mut resident.size, size);
-                if before != size || id == LIBRARY_RANGE {
-                    self.update_size(before, size);
-                }
+                self.update_size(|total| total.replace(&before, &size));
             }
         }
         output
@@ -376,16 +381,6 @@ impl<E: Engine> Ranges<E> {
     fn poll_last_output(&mut self, id: RangeId) -> Option<Output> {
         let at = self.lifecycle.outputs.iter().position(|(range, _)| *range == id)?;
         self.lifecycle.outputs.remove(at).map(|(_, output)| output)
-    }
-
-    /// Tells the ranges their total size, after the turn of one of them. That may also have changed `maxmemory`.
-    fn update_size(&mut self, before: DataSize, after: DataSize) {
-        let (cluster, unlimited) = (&self.resources.pool.size, dstore_kv::Shared::default());
-        let mut total = cluster.get();
-        total.replace(before, after);
-        if cluster.set(total, self.library().map_or(&unlimited, Range::shared)) {
-            _ = self.touch_all();
-        }
     }
 
     /// The ranges to visit at the beginning of a turn: those with new input, and those with work left from the last turn.
@@ -473,6 +468,7 @@ impl<E: Engine> Ranges<E> {
         let write_back = Some(self.next_write_back).filter(|at| *at > now);
         let apply = (self.is_behind() || self.has_pending_change()).then(|| now + BUSY_RETRY);
         let deadlines = first.into_iter().chain(self.group_commit.deadline()).chain(write_back).chain(apply);
+        let deadlines = deadlines.chain(self.quotas.deadline());
         deadlines.min().map_or(Duration::MAX, |deadline| deadline.since(now))
     }
 

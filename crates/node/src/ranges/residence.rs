@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use dstore_kv::PerDatabase;
 use dstore_raft::{EntryId, NodeId};
 use dstore_range::{DataSize, LIBRARY_RANGE, Marker, NodeError, Range, SYSTEM_RANGE, Shape, departed_at, spans_of};
 use dstore_storage::layout::key;
@@ -24,7 +25,7 @@ pub(super) struct Residence {
     atlas: Atlas,
     is_cut: bool,
     /// The size of the ranges that have no data here.
-    remote_size: DataSize,
+    remote_size: PerDatabase,
     /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
     jobs: BTreeMap<RangeId, usize>,
 }
@@ -196,10 +197,10 @@ impl<E: Engine> Ranges<E> {
             let id = RangeId(sighting.news.range);
             let is_unborn = self.described().running().is_some_and(|plan| plan.right == id.0) && self.is_covered(id);
             if !self.get(id).is_some_and(Range::has_data) && !is_unborn {
-                size.replace(DataSize::default(), sighting.size());
+                size.replace(&PerDatabase::default(), &sighting.size());
             }
         }
-        let before = std::mem::replace(&mut self.residence.remote_size, size);
-        self.update_size(before, size);
+        let before = std::mem::replace(&mut self.residence.remote_size, size.bytes);
+        self.update_size(|total| total.replace(&before, &size.bytes));
     }
 }

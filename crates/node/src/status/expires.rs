@@ -1,7 +1,8 @@
 //! Counts the keys with an expiry, for INFO at this node or another.
 
+use dstore_range::Range;
 use dstore_storage::layout::{key, local};
-use dstore_storage::{RangeId, Reader};
+use dstore_storage::{Engine, Reader};
 use dstore_wire::channels::Expires;
 use dstore_wire::{DATABASES, Now};
 
@@ -9,12 +10,22 @@ use crate::{NodeError, metadata};
 
 /// One INFO reads at most this many records of a node's expiry indexes. Bounds how long it blocks the loop.
 pub(super) const RECORDS_MAX: usize = 10_000;
+const RECORDS_MIN: usize = 8;
 
-/// Counts in a range of this node by database, soonest first, while records are `left`.
-pub(super) fn count(now: Now, data: &dyn Reader, range: RangeId, left: &mut usize) -> Result<Vec<Expires>, NodeError> {
+/// The keys with an expiry in a range of this node, by database. Their mean time to live is that of the soonest, which are read while
+/// records are `left`. So is their number, until the range has counted them.
+pub(super) fn count<E: Engine>(
+    now: Now,
+    data: &dyn Reader,
+    replica: &Range<E>,
+    left: &mut usize,
+) -> Result<Vec<Expires>, NodeError> {
+    let counted = replica.expiring_counts()?;
+    // Each range gets a few records, whatever the others have taken.
+    let records = if counted.is_some() { (*left / 4).max(RECORDS_MIN) } else { *left };
     let mut expires = vec![Expires::default(); usize::from(DATABASES)];
-    metadata::scan(data, local::expiry_span(range), *left, |index_key, _| {
-        *left -= 1;
+    metadata::scan(data, local::expiry_span(replica.id()), records, |index_key, _| {
+        *left = left.saturating_sub(1);
         let (deadline_ms, data_key) = local::decode_expiry(index_key)?;
         // A longer data key is left from a deleted value, not a key of its own.
         let decoded = key::decode(data_key).ok().filter(|decoded| decoded.sub.is_empty())?;
@@ -22,6 +33,9 @@ pub(super) fn count(now: Now, data: &dyn Reader, range: RangeId, left: &mut usiz
         add(expires.get_mut(usize::from(decoded.db))?, one);
         Some(())
     })?;
+    for (seen, keys) in expires.iter_mut().zip(counted.into_iter().flatten()) {
+        *seen = Expires { keys, left_ms: seen.left_ms.checked_div(seen.keys).unwrap_or(0).saturating_mul(keys) };
+    }
     Ok(expires)
 }
 

@@ -209,7 +209,7 @@ fn count_expires(
     let (mut sums, mut left) = ([Expires::default(); DATABASES as usize], expires::RECORDS_MAX);
     let mut add = |counts: &[Expires]| sums.iter_mut().zip(counts).for_each(|(sum, more)| expires::add(sum, *more));
     for replica in ranges.locals() {
-        add(&expires::count(now, ranges.engine(), replica.id(), &mut left)?);
+        add(&expires::count(now, ranges.engine(), replica, &mut left)?);
     }
     clients.told.iter().filter(|(range, _)| ranges.local(**range).is_none()).for_each(|(_, told)| add(&told.expires));
     Ok(sums)

@@ -48,9 +48,9 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         })
     }
 
-    fn refuses(&self, range: RangeId, command: &CommandSpec) -> Option<String> {
+    fn refuses(&self, range: RangeId, command: &CommandSpec, db: u8) -> Option<String> {
         let library = self.ranges.library()?;
-        self.ranges.local(range).unwrap_or(library).refuses(command, library)
+        self.ranges.local(range).unwrap_or(library).refuses(command, db, library)
     }
 
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {
@@ -124,8 +124,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         let known = self.ranges.atlas().iter().map(|sighting| RangeId(sighting.news.range));
         let remote = known.filter(|range| self.ranges.local(*range).is_none());
         // Without cuts only the leader measures the data.
-        let is_measured =
-            !self.ranges.is_cut() && self.ranges.library().is_some_and(|it| it.shared().data_bytes_max > 0);
+        let is_measured = !self.ranges.is_cut() && self.ranges.library().is_some_and(|it| it.shared().has_limit());
         let with_leader = |range| Some((range, self.ranges.leader(range).filter(|it| *it != self.ranges.me())?.0));
         remote.chain(is_measured.then_some(USER_RANGE)).filter_map(with_leader).collect()
     }
@@ -135,10 +134,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         let served = self.ranges.locals().filter(|it| it.serving().is_some() && ranges.contains(&it.id().0));
         let tell = |replica: &Range<E>| {
             let Replication { last, matched, .. } = self.replication(replica.id());
-            let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica.id(), &mut left));
+            let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica, &mut left));
             let expires = expires.transpose().map_err(|error| self.process.fail(error)).ok()?.unwrap_or_default();
             let bytes = replica.data_bytes().unwrap_or(0);
-            Some(RangeTold { range: replica.id().0, last, matched: matched?, bytes, expires })
+            let database_bytes = replica.database_bytes().map(Vec::from).unwrap_or_default();
+            Some(RangeTold { range: replica.id().0, last, matched: matched?, bytes, expires, database_bytes })
         };
         served.filter_map(tell).collect()
     }
@@ -185,17 +185,16 @@ impl<E: Engine> NodeView<'_, E> {
         let removed = registry.all().filter(|record| !belongs(record)).map(|record| record.node).collect();
         let (mut stats, mut commit_us) = (Stats::default(), PowerHistogram::default());
         for replica in self.ranges.iter() {
-            let RangeCounts { entries, entry_bytes, expired_keys, evicted_keys, prefetches, checks, checks_failed } =
-                replica.counts();
+            let RangeCounts { entries, entry_bytes, prefetches, checks, checks_failed } = replica.counts();
             commit_us.add(replica.commit_times());
             stats.entries += entries;
             stats.entry_bytes += entry_bytes;
-            stats.expired_keys += expired_keys;
-            stats.evicted_keys += evicted_keys;
             stats.rehearsals += prefetches;
             stats.checks += checks;
             stats.checks_failed += checks_failed;
         }
+        let removals = *self.ranges.resources().pool.removals();
+        (stats.expired_keys, stats.evicted_keys) = (removals.expired.iter().sum(), removals.evicted.iter().sum());
         (stats.splits, stats.merges) = self.ranges.splits_and_merges();
         Ok(NodeStatus {
             cluster: self.ranges.resources().identity.cluster,

@@ -139,7 +139,7 @@ impl Drafts {
     /// Queues a request.
     pub fn push(&mut self, request: DraftRequest) {
         // A draft with a date has holds, which others wait for.
-        let waits = self.pool.size.is_outrun() && request.date_ms.is_none() && may_grow(&request.batch);
+        let waits = request.date_ms.is_none() && may_grow(&request.batch, self.pool.size.outrun());
         if waits { self.throttled.push_back(request) } else { self.new.push_back(Task::new(request)) }
     }
 
@@ -193,7 +193,8 @@ impl Drafts {
         mut spawn: impl FnMut(Reading),
     ) -> Result<Option<(u64, Drafted)>, NodeError> {
         while let Some(request) = self.throttled.pop_front_if(|request| {
-            !self.pool.size.is_outrun() || now.mono.since(request.batch.items[0].arrived) >= WAIT_MAX
+            !may_grow(&request.batch, self.pool.size.outrun())
+                || now.mono.since(request.batch.items[0].arrived) >= WAIT_MAX
         }) {
             self.new.push_back(Task::new(request));
         }

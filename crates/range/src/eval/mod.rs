@@ -10,11 +10,10 @@ pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Outcome, Policy, RangeState, ScriptCalls,
-    View, ViewError,
+    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Outcome, RangeState, ScriptCalls, View,
+    ViewError, Wanted,
 };
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
-use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
@@ -36,10 +35,10 @@ impl Settings {
     #[inline]
     pub(crate) fn has_no_room(&self, work: &Work) -> Option<Done> {
         let state = &self.state;
-        if state.growth.is_none() && !state.is_full {
+        if state.growth.is_none() && state.full.is_empty() {
             return None;
         }
-        let oom = work.commands().iter().find_map(|command| state.refusal(command.spec))?;
+        let oom = work.commands().iter().find_map(|command| state.refusal(command.spec, command.db))?;
         let text = match work {
             Work::Block { .. } => format!("EXECABORT Transaction discarded because of: {oom}"),
             _ => oom,
@@ -127,15 +126,9 @@ impl<'a> Evaluator<'a> {
         self.context(command.db, mode, command.user.as_ref())
     }
 
-    /// Chooses keys to evict.
-    pub(crate) fn evict(
-        &mut self,
-        (view, range): (&dyn View, RangeId),
-        mode: Mode,
-        wanted: (Policy, u64),
-        age: &dyn Fn(&[u8]) -> u64,
-    ) -> Result<Evicted, ViewError> {
-        dstore_kv::evict(view, range, self.context(0, mode, None), wanted, age)
+    /// Deletes keys for eviction.
+    pub(crate) fn evict(&mut self, view: &dyn View, mode: Mode, wanted: Wanted<'_>) -> Result<Evicted, ViewError> {
+        dstore_kv::evict(view, self.context(0, mode, None), wanted)
     }
 
     /// Evaluates a command.

@@ -55,15 +55,21 @@ impl<E: Engine> LeaseReader<E> {
         let first = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
         // The order matters: a lease that was loaded before the pin could describe an earlier state.
         let data = self.engine.try_pin()?;
-        let (reply, range, notes_key_use) = self.leases.with(&first, |lease| {
-            Some((evaluate(now, command, &data, lease, &mut self.cursors)?, lease.range, lease.notes_key_use))
+        let (reply, range) = self.leases.with(&first, |lease| {
+            let reply = evaluate(now, command, &data, lease, &mut self.cursors)?;
+            if let Some(uses) = &lease.settings.state.uses {
+                uses.note_command(
+                    lease.verdict.date_ms(now, lease.last_stamp),
+                    command.db,
+                    command.spec,
+                    &command.args,
+                );
+            }
+            Some((reply, lease.range))
         })?;
         drop(data);
         if !self.pool.replies.is_small(reply.bytes_len()) {
             return None;
-        }
-        if notes_key_use {
-            self.pool.key_use.note_command(now.mono, command);
         }
         mark!(ReadOnThread);
         Some((reply, self.sampler.is_next().then_some(range)))

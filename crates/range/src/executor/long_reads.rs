@@ -23,7 +23,7 @@ use dstore_kv::{Meter, ViewError};
 use dstore_raft::Time;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Caching, Engine};
-use dstore_wire::{Batch, Claim, Command, Done, Now, Origin, Refused};
+use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused};
 
 use super::Executor;
 use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};

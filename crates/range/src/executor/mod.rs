@@ -13,11 +13,15 @@ mod load;
 pub(crate) mod long_reads;
 pub(crate) mod prefetch;
 pub(crate) mod preload;
+pub(crate) mod uses;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_kv::{Changes, Cursors, Message, Meter, Mode, RangeState, ScriptCalls, Shared, ViewError};
+use dstore_kv::{
+    Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, Shared, UseRecorder, ViewError,
+};
+use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, Reader};
@@ -36,6 +40,7 @@ use crate::format::request_record::RECORD_BYTES_MAX;
 use crate::format::spans::LIBRARY_RANGE;
 use crate::pool::NodePool;
 use crate::pool::absent_keys::AbsentKeys;
+use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
 /// The limit for a script that may write: restarting it on another thread costs more than restarting a read.
@@ -55,10 +60,8 @@ pub(crate) struct Executor {
     cursors: Cursors,
     hot_keys: HotKeySampler,
     load: LoadMeter,
-    /// Whether eviction needs to know which keys are used.
-    notes_key_use: bool,
-    /// Whether the client of the current batch has set CLIENT NO-TOUCH.
-    no_touch: bool,
+    /// When the other replicas next hear which keys were used.
+    tells_uses_at: Time,
     /// What scripts of the current batch have called.
     script_calls: Option<Box<ScriptCalls>>,
     /// The keyspace events of its reads outside the log.
@@ -80,8 +83,7 @@ impl Executor {
             cursors: Cursors::new(seed),
             hot_keys: HotKeySampler::default(),
             load: LoadMeter::default(),
-            notes_key_use: false,
-            no_touch: false,
+            tells_uses_at: Time::default(),
             script_calls: None,
             read_events: Vec::new(),
             spare: Changes::new(),
@@ -121,32 +123,19 @@ impl Executor {
         }
     }
 
-    /// Sets whether the data has reached `maxmemory`.
+    /// Sets the databases in which commands must not grow the data.
     #[inline]
-    pub(crate) fn set_full(&mut self, is_full: bool) {
-        if self.settings.state.is_full != is_full {
-            self.settings_mut().state.is_full = is_full;
+    pub(crate) fn set_full(&mut self, full: DatabaseSet) {
+        if self.settings.state.full != full {
+            self.settings_mut().state.full = full;
         }
     }
 
-    /// The same by the size of all ranges, if the key space is cut.
-    fn set_full_by_cluster(&mut self) {
-        self.set_full(self.pool.size.get().is_full(&self.settings.state.shared));
-    }
-
-    /// A transaction has used these keys.
-    pub(crate) fn note_used(&self, now: Now, data_keys: &[Bytes]) {
-        if self.notes_key_use {
-            data_keys.iter().for_each(|data_key| self.pool.key_use.note_use(now.mono, data_key));
-        }
-    }
-
-    pub(crate) fn notes_key_use(&self) -> bool {
-        self.notes_key_use
-    }
-
-    pub(crate) fn note_key_use(&mut self, is_wanted: bool) {
-        self.notes_key_use = is_wanted;
+    /// The same by a size, which is only asked for if there is a limit.
+    #[inline]
+    pub(crate) fn set_full_by(&mut self, size: impl FnOnce(&NodePool) -> DataSize) {
+        let shared = &self.settings.state.shared;
+        self.set_full(if shared.has_limit() { size(&self.pool).full(shared) } else { DatabaseSet::NONE });
     }
 
     /// Reads the cluster's settings again if applied entries may have changed them.
@@ -167,9 +156,12 @@ impl Executor {
     }
 
     fn read_shared(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
-        let Settings { limits, state, .. } = self.settings_mut();
+        let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
         state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
         state.shared.tuning.apply(&mut limits.commands);
+        // Drafts run with the library's settings. They may run often, and the leaders record the keys of their parts.
+        let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != LIBRARY_RANGE);
+        state.uses = state.shared.records_uses().then(|| recorder().into());
         Ok(())
     }
 
@@ -181,7 +173,7 @@ impl Executor {
             self.library_version = library_version(stored.as_deref());
             self.read_shared(replica)?;
         }
-        self.set_full_by_cluster();
+        self.set_full_by(|pool| pool.size.get());
         Ok(self.library_version >= version)
     }
 
@@ -191,7 +183,6 @@ impl Executor {
 
     /// Prepares the lookups of a batch with several commands. For a single one the node has done it.
     pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
-        self.no_touch = batch.items.iter().all(|item| item.no_touch);
         self.script_calls = None;
         self.read_events.clear();
         if batch.items.len() > 1 {
@@ -227,12 +218,6 @@ impl Executor {
     ) -> Result<Tried, ViewError> {
         if let Some(refusal) = self.settings.has_no_room(work) {
             return Ok(Tried::Done(refusal, false));
-        }
-        if let Work::One(command) = work
-            && self.notes_key_use
-            && (!self.no_touch || command.spec.id == dstore_resp::CommandId::Touch)
-        {
-            self.pool.key_use.note_command(now.mono, command);
         }
         if self.hot_keys.is_next() {
             self.sample(now, work, replica);

@@ -9,6 +9,7 @@
 //! level 6    several ranges: shapes, plans and transactions
 //! level 7    nodes with only some ranges: the policy, assignments, and markers of dropped replicas
 //! level 8    the commands and options of Redis 8, and what they store
+//! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
 //! ```
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 8;
+pub const LEVEL: u32 = 9;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -46,6 +47,9 @@ pub const PLACEMENT: u32 = 7;
 /// The level that adds the commands and options of Redis 8, and what they store.
 pub const REDIS_8: u32 = 8;
 
+/// The level that adds quotas for databases, counts of keys with an expiry, HOTKEYS, and users that are limited to databases.
+pub const QUOTAS: u32 = 9;
+
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {
     Features {
@@ -55,6 +59,7 @@ pub(crate) fn features(level: u32) -> Features {
         has_late_counts: level >= LATE_COUNTS,
         has_short_cursors: level >= SHORT_CURSORS,
         has_redis_8: level >= REDIS_8,
+        has_quotas: level >= QUOTAS,
     }
 }
 

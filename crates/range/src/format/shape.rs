@@ -58,6 +58,9 @@ pub struct Divided {
     /// Its size in each database.
     #[prost(uint64, repeated, tag = "4")]
     pub bytes: Vec<u64>,
+    /// Its record of the keys with an expiry; none if the parent has not counted them.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub expiring: Option<Bytes>,
 }
 
 /// The state of a sealed range.

@@ -27,7 +27,7 @@ use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::layout::key;
 use dstore_transaction::messages::Subject;
-use dstore_wire::{Command, Done, Item, Work};
+use dstore_wire::{Done, Item, Work};
 
 use crate::executor::prefetch::Prefetches;
 use crate::job::Token;

@@ -5,9 +5,9 @@
 //! and `steps.rs` the steps of transactions.
 
 mod blocked;
+mod briefing;
 pub(crate) mod check;
 pub(crate) mod eviction;
-mod eviction_share;
 mod execute;
 mod feeds;
 pub(crate) mod gateways;
@@ -19,6 +19,7 @@ mod portions;
 pub(crate) mod proposals;
 pub(crate) mod reshape;
 pub(crate) mod results;
+mod sizes;
 pub(crate) mod steps;
 mod sweep;
 mod versions;
@@ -26,13 +27,14 @@ mod versions;
 use std::sync::Arc;
 
 use dstore_kv::ViewError;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Term};
 use dstore_transaction::{History, Holds, LockTable, PreparedPart};
 use dstore_wire::{Done, Now, Refused, Work, planted};
 
 use self::blocked::{BlockedClients, has_nothing};
+use self::briefing::Briefing;
 use self::check::CheckStatus;
 use self::eviction::Eviction;
 use self::gateways::Gateways;
@@ -41,6 +43,7 @@ use self::participant::Participant;
 use self::proposals::Proposals;
 use self::reshape::{Around, Reshaper};
 use self::results::Unresolved;
+use self::sizes::Sizes;
 use self::sweep::Sweeper;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
@@ -65,6 +68,7 @@ pub(crate) struct Leader {
     gateways: Gateways,
     sweeper: Sweeper,
     eviction: Eviction,
+    briefing: Briefing,
     reshaper: Reshaper,
     /// The last comparison of replicas.
     check: Option<CheckStatus>,
@@ -84,6 +88,7 @@ impl Leader {
         if !planted!(replica, ForgetFeeds) {
             proposals.read_feeds(replica)?;
         }
+        *proposals.sizes_mut() = Sizes::read(replica)?;
         let (mut locks, mut participant) = (LockTable::default(), Participant::default());
         if let Some(ownership) = replica.state().ownership() {
             let begins = if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { replica.state().last_stamp() };
@@ -108,6 +113,7 @@ impl Leader {
             gateways: Gateways::default(),
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
+            briefing: Briefing::default(),
             reshaper: Reshaper::new(now, replica),
             check: None,
             _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.take_share()),
@@ -139,6 +145,15 @@ impl Leader {
 
     pub(crate) fn eviction(&self) -> &Eviction {
         &self.eviction
+    }
+
+    pub(crate) fn eviction_mut(&mut self) -> &mut Eviction {
+        &mut self.eviction
+    }
+
+    /// The connection to another node is lost.
+    pub(crate) fn peer_lost(&mut self, peer: NodeId) {
+        self.briefing.peer_lost(peer);
     }
 
     pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
@@ -212,7 +227,7 @@ impl Leader {
 
     /// Applies committed entries.
     pub(crate) fn apply(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
-        self.proposals.apply(self.eviction.size(), replica)
+        self.proposals.apply(replica)
     }
 
     /// Whether locks were released since the last call. The batches that wait for locks must then be resumed.
@@ -232,8 +247,11 @@ impl Leader {
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) -> Result<bool, NodeError> {
-        let is_full = self.eviction.watch_size(executor, replica, scheduler);
-        executor.set_full(is_full);
+        self.keep_census(&mut Around { now, replica, executor, scheduler })?;
+        if self.proposals.ownership().is_none() {
+            let size = executor.settings().state.shared.has_limit().then(|| self.data_size(replica, executor));
+            executor.set_full_by(|_| size.unwrap_or_default());
+        }
         self.proposals.release(replica, scheduler);
         self.participant.release(replica.state().applied().stamp, scheduler);
         if self.long_writes.first().is_some() && self.serves(replica) {
@@ -264,7 +282,7 @@ impl Leader {
         self.blocked.deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Sweeps and evicts, unless the node holds that back or a long write has locks; and answers blocked clients whose timeout has ended.
+    /// Sweeps, unless the node holds that back or a long write has locks; and answers blocked clients whose timeout has ended.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Now,
@@ -275,23 +293,20 @@ impl Leader {
     ) -> Result<(), NodeError> {
         replica.raft_mut().set_log_cache_bytes_max(executor.pool().log_cache.share_bytes());
         self.end_overdue(now.mono, executor.settings().limits.election_timeout, scheduler);
+        self.eviction.hold(holds_sweeps);
         let is_held_up = holds_sweeps || replica.state().is_behind() || self.locks.has_long_write();
         if !replica.is_system()
             && self.sweeper.is_due(now.mono)
             && !is_held_up
-            && let Some(is_sweeping) = self.sweeper.sweep_keys(
-                now,
-                executor.settings(),
-                &self.locks,
-                &mut self.proposals,
-                replica,
-                scheduler,
-            )?
+            && let Some(is_sweeping) =
+                self.sweeper.sweep_keys(now, executor, &self.locks, &mut self.proposals, replica, scheduler)?
         {
             self.proposals.signal_feeds(&mut self.blocked);
             self.proposals.make_room_for_cleanup(replica);
             let has_more = self.sweeper.sweep_feeds(now, &mut self.proposals, replica, scheduler)?;
-            if self.evict(now, is_sweeping, replica, executor, scheduler)? || has_more || is_sweeping {
+            self.eviction.swept(now.mono, is_sweeping);
+            self.briefing.step(&mut Around { now, replica, executor, scheduler });
+            if has_more || is_sweeping {
                 self.sweeper.hurry(now.mono);
             }
         }
@@ -301,46 +316,6 @@ impl Leader {
             self.unblock(now, token, None, replica, scheduler);
         }
         Ok(())
-    }
-
-    /// Evicts keys if the data is too large. True if there may be more to evict.
-    fn evict(
-        &mut self,
-        now: Now,
-        is_sweeping: bool,
-        replica: &mut Replica<impl Engine>,
-        executor: &mut Executor,
-        scheduler: &mut Scheduler,
-    ) -> Result<bool, NodeError> {
-        let shared = &executor.settings().state.shared;
-        let bytes = self.eviction.bytes_wanted(now, is_sweeping, executor, &mut self.proposals, replica)?;
-        executor.note_key_use(shared.policy.looks_at_use());
-        if bytes == 0 {
-            return Ok(self.eviction.share().is_waiting());
-        }
-        let io = self.eviction.prefetches().io();
-        let chosen = self.eviction.choose(now, bytes, &self.locks, &mut self.proposals, replica, executor);
-        match chosen.and_then(|mut evicted| Ok((self.append(now, &mut evicted.outcome, io, replica)?, evicted))) {
-            Ok((Some(has_changed), evicted)) => {
-                replica.counts_mut().evicted_keys += evicted.keys;
-                self.eviction.evicted(now.mono, has_changed, evicted.orphan_bytes);
-                if self.proposals.ownership().is_some() {
-                    self.eviction.share().evicted(
-                        now,
-                        has_changed,
-                        evicted.orphan_bytes,
-                        &mut self.proposals,
-                        replica,
-                    )?;
-                }
-                return Ok(has_changed);
-            }
-            // The next sweep has a new entry.
-            Ok((None, _)) => {}
-            Err(ViewError::NotInMemory) => self.eviction.prefetch(now, bytes, replica, executor, scheduler),
-            Err(error) => return Err(error.into()),
-        }
-        Ok(true)
     }
 
     /// A job of a leader has ended. That of an earlier term has a token that no part knows.
@@ -354,19 +329,21 @@ impl Leader {
         scheduler: &mut Scheduler,
     ) -> Result<(), NodeError> {
         self.blocked.prefetches().ended(token);
-        self.eviction.prefetches().ended(token);
+        self.eviction.prefetch_ended(token);
         self.sweeper.prefetch_ended(token);
         self.reshaper.prefetch_ended(token);
-        if let Read::Size(bytes) = read
-            && let Some(size) = self.eviction.size()
-        {
-            size.measured(token, bytes);
-        } else if matches!(read, Read::Elsewhere) && self.long_writes.first() == Some(token) {
-            self.step_long_write(now, Step::Elsewhere, replica, executor, scheduler)?;
-        } else if let Read::Written(written) = read
-            && self.long_writes.first() == Some(token)
-        {
-            self.step_long_write(now, Step::Validate(written), replica, executor, scheduler)?;
+        let is_long_write = self.long_writes.first() == Some(token);
+        match read {
+            Read::Tally(tally) => self.proposals.sizes_mut().counted(token, *tally),
+            Read::Survey(surveyed) => self.eviction.take_survey(now.mono, token, *surveyed),
+            Read::Uses(known, next) => self.briefing.send(now, token, (known, next), replica, scheduler),
+            Read::Elsewhere if is_long_write => {
+                self.step_long_write(now, Step::Elsewhere, replica, executor, scheduler)?
+            }
+            Read::Written(written) if is_long_write => {
+                self.step_long_write(now, Step::Validate(written), replica, executor, scheduler)?
+            }
+            _ => {}
         }
         Ok(())
     }

@@ -11,7 +11,7 @@
 //! the next leader may write it all again.
 
 use bytes::Bytes;
-use dstore_kv::{Change, Changes, Outcome, View, ViewError};
+use dstore_kv::{Change, Changes, DatabaseSet, Outcome, View, ViewError};
 use dstore_resp::Reply;
 use dstore_storage::layout::{Head, Stamp, local};
 use dstore_storage::{Engine, RangeId, WriteOp};
@@ -48,7 +48,7 @@ pub(super) fn adoptions(range: RangeId, part: &Part, changes: &[WireChange]) -> 
 /// What the range refuses for lack of space, if that is more than a draft has assumed. `has_staged`: its own records may have filled it.
 pub(super) fn lacks_room(basis: &Basis, has_staged: bool, executor: &Executor) -> Option<Room> {
     let own = Room::of(&executor.settings().state);
-    let room = basis.room.join(&Room { is_full: own.is_full && !has_staged, ..own });
+    let room = basis.room.join(&if has_staged { own.with_full(DatabaseSet::NONE) } else { own });
     (room != basis.room).then_some(room)
 }
 

@@ -27,6 +27,7 @@ use dstore_wire::{Done, Now, Origin, Outgoing, ReplyBudget, planted};
 
 use super::blocked::BlockedClients;
 use super::results::{Pending, PendingResults};
+use super::sizes::Sizes;
 use super::versions::FeedVersions;
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
@@ -35,13 +36,12 @@ use crate::eval::refusals::changes_too_large;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::entry::Entry;
 use crate::format::feeds::LocalFeeds;
-use crate::format::stored_size::add_sizes;
 use crate::format::{entry, request_record};
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
-use crate::replica::size::{Size, growth};
 use crate::replica::validator::STAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
+use crate::tally::{Delta, Tally};
 
 /// See the [module](self).
 #[derive(Debug)]
@@ -68,6 +68,7 @@ pub(crate) struct Proposals {
     last_version: u64,
     /// Set while the changes of a prepared part are appended.
     prepared_versions: Option<FeedVersions>,
+    sizes: Sizes,
 }
 
 #[derive(Debug, Default)]
@@ -129,6 +130,7 @@ impl Proposals {
             shard: None,
             last_version: 0,
             prepared_versions: None,
+            sizes: Sizes::default(),
         }
     }
 
@@ -296,7 +298,7 @@ impl Proposals {
         if let Some(bug) = replica.planted {
             super::planted::spoil(bug, replica.id(), stamp, &mut effects);
         }
-        self.add_sizes(&mut effects, replica)?;
+        let delta = self.add_sizes(&mut effects, replica)?;
         let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id());
         if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
@@ -307,6 +309,7 @@ impl Proposals {
         }
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
+        self.sizes.note_delta(delta);
         let open = self.add(effects.drain(..), versions, replica);
         open.carries_time |= outcome.needs_time;
         open.unsigned = outcome.messages.len();
@@ -368,7 +371,7 @@ impl Proposals {
         messages: Vec<Message>,
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
-        self.add_sizes(&mut effects, replica)?;
+        let delta = self.add_sizes(&mut effects, replica)?;
         let (versions, bytes) = self.feed(&mut effects, 0, replica.id());
         let fits = bytes <= self.entry_bytes_max;
         if fits {
@@ -376,18 +379,31 @@ impl Proposals {
             let removed =
                 effects.iter().filter_map(|op| if let WriteOp::Delete { key } = op { Some(key) } else { None });
             self.to_signal.extend(removed.cloned());
+            self.sizes.note_delta(delta);
             self.add(effects.into_iter(), versions, replica).messages.extend(messages.into_iter().map(Outgoing::from));
         }
         Ok(fits)
     }
 
-    /// Adds the range's new size to the effects, if it stores one.
+    /// How the effects change the counts of the databases, if these are followed. Adds the range's new size to them, if it stores one.
     #[inline]
-    fn add_sizes(&self, effects: &mut Vec<WriteOp>, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
-        if self.shard.is_none() {
-            return Ok(());
+    fn add_sizes(
+        &self,
+        effects: &mut Vec<WriteOp>,
+        replica: &Replica<impl Engine>,
+    ) -> Result<Option<Delta>, ViewError> {
+        if !self.sizes.are_followed() {
+            return Ok(None);
         }
-        add_sizes(effects, replica.id(), &self.view(IoMode::Blocking, replica))
+        self.sizes.add_to(effects, replica.id(), &self.view(IoMode::Blocking, replica)).map(Some)
+    }
+
+    pub(crate) fn sizes(&self) -> &Sizes {
+        &self.sizes
+    }
+
+    pub(super) fn sizes_mut(&mut self) -> &mut Sizes {
+        &mut self.sizes
     }
 
     /// Adds an operation that does not come from a command to the open entry.
@@ -429,6 +445,7 @@ impl Proposals {
                 if versions > 0 {
                     self.last_version = open.next_version - 1;
                 }
+                self.sizes.note_op(&op);
                 if Ownership::follows(&op) { ownership.note(&op) } else { history.note(open.stamp, &op) }
             }
             replica.state_mut().tracking().note(&op, index, &self.writer);
@@ -524,12 +541,8 @@ impl Proposals {
     }
 
     /// Applies committed entries. Their effects leave the overlay.
-    pub(crate) fn apply(
-        &mut self,
-        size: &mut Option<Size>,
-        replica: &mut Replica<impl Engine>,
-    ) -> Result<(), NodeError> {
-        replica.apply(Some(&mut self.overlay), size)?;
+    pub(crate) fn apply(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
+        replica.apply(Some(&mut self.overlay))?;
         assert!(
             replica.state().has_unapplied() || self.is_open() || self.overlay.is_empty(),
             "effects left in the overlay"
@@ -537,9 +550,9 @@ impl Proposals {
         Ok(())
     }
 
-    /// By how many bytes the data will grow when everything is applied, if that is known.
-    pub(super) fn growth(&self, replica: &Replica<impl Engine>) -> Result<Option<i64>, EngineError> {
-        self.overlay.user_records().map(|records| growth(records, replica.state().engine())).transpose()
+    /// How the data will change when everything is applied. None while a flush is not applied.
+    pub(super) fn unapplied(&self, replica: &Replica<impl Engine>) -> Result<Option<Tally>, EngineError> {
+        self.overlay.user_records().map(|records| Tally::of_changes(records, replica.state().engine())).transpose()
     }
 
     /// Sends the result of a batch, or holds it until the open entry is applied.

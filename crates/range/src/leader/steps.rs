@@ -87,7 +87,7 @@ impl Leader {
     ) -> Result<(), ViewError> {
         let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
         if let Action::Validate(part) | Action::Prepare(part) = &action {
-            executor.note_used(now, &part.locks.reads.keys);
+            executor.note_keys(now, &part.locks.reads.keys, replica);
         }
         let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
         let send = match action {

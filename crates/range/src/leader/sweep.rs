@@ -13,10 +13,11 @@ use dstore_transaction::LockTable;
 use dstore_wire::{NodeLimits, Now, planted};
 
 use super::proposals::Proposals;
-use crate::eval::Settings;
+use crate::executor::Executor;
 use crate::executor::prefetch::Prefetches;
 use crate::format::feeds;
 use crate::job::Token;
+use crate::pool::removals::expired_by;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
 
@@ -94,13 +95,14 @@ impl Sweeper {
     pub(super) fn sweep_keys(
         &mut self,
         now: Now,
-        settings: &Settings,
+        executor: &Executor,
         locks: &LockTable,
         proposals: &mut Proposals,
         replica: &mut Replica<impl Engine>,
         scheduler: &mut Scheduler,
     ) -> Result<Option<bool>, ViewError> {
         proposals.seal(replica);
+        let settings = executor.settings();
         let stamp = proposals.stamp(now, replica);
         let stamp = if planted!(replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
         let (from, io, records_max) = (self.from.clone(), self.prefetches.io(), records_max(&settings.limits));
@@ -128,13 +130,14 @@ impl Sweeper {
                 mark!(SweepRemoves);
             }
             resume = sweep.resume.min(view.skipped_ms.get().into());
+            let expired = expired_by(&sweep.effects);
             if proposals.append_swept(sweep.effects, settings.state.shared.events.messages(&sweep.happened), replica)? {
                 self.prefetches.succeeded();
                 self.from = resume;
                 if sweep.more && proposals.uncommitted(replica).sealed_entries <= BULK_ENTRIES_MAX {
                     self.deadline = now.mono + SWEEP_BULK_INTERVAL;
                 }
-                replica.counts_mut().expired_keys += sweep.keys_removed;
+                executor.pool().removals().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);
                 return Ok(Some(sweep.more));
             }
         }

@@ -1,77 +1,90 @@
-//! [`DataSize`]: the size of data compared with `maxmemory`; and [`ClusterSize`], by which a node tells its ranges their sum.
+//! [`ClusterSize`], by which a node tells its ranges the size of all ranges; and the rules for what a size forbids.
 
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use dstore_kv::{Policy, Shared};
+use dstore_kv::{DatabaseSet, PerDatabase, Policy, Quota, Shared};
 
-/// What counts as the size of no data at all. So a `maxmemory` of 1 refuses every write, as in Redis: tests of applications rely on it.
-const EMPTY_BYTES: u64 = 100;
+/// Writes wait for eviction if the data exceeds its limit by this share of it, and by so many bytes. The writes that are already
+/// admitted come on top, and the sum should stay below an eighth.
+const OVER_SHARE: u64 = 16;
+const OVER_BYTES_MIN: u64 = 64 << 10;
 
-/// Writes wait if the data exceeds the limit by this share of it (an eighth), and by so many bytes.
-const OVER_SHARE: u64 = 8;
-const OVER_BYTES_MIN: u64 = 1 << 20;
-
-/// By how many bytes data of this size is too large. Data of unknown size counts as empty.
-pub(crate) fn bytes_over(shared: &Shared, bytes: Option<u64>) -> u64 {
-    match shared.data_bytes_max {
-        0 => 0,
-        bytes_max => bytes.unwrap_or(0).saturating_add(EMPTY_BYTES).saturating_sub(bytes_max),
-    }
-}
-
-/// Whether writes must wait for eviction at this excess.
-pub(crate) fn is_far_over(shared: &Shared, over: u64) -> bool {
-    over > (shared.data_bytes_max / OVER_SHARE).max(OVER_BYTES_MIN)
-}
-
-/// The stored size of one range, or the sum of several.
+/// The size of a cluster's databases, and in which of them eviction finds nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DataSize {
-    /// Of all data.
-    pub bytes: u64,
-    /// Of the ranges in which eviction may find keys.
-    pub evictable_bytes: u64,
+    /// As `maxmemory` counts it.
+    pub bytes: PerDatabase,
+    /// The databases of the quotas that have no key left to evict.
+    pub exhausted: DatabaseSet,
 }
 
 impl DataSize {
-    /// Replaces one term of a sum.
-    pub fn replace(&mut self, old: DataSize, new: DataSize) {
-        self.bytes = self.bytes.wrapping_sub(old.bytes).wrapping_add(new.bytes);
-        self.evictable_bytes = self.evictable_bytes.wrapping_sub(old.evictable_bytes).wrapping_add(new.evictable_bytes);
+    /// Replaces one range's share of the sum.
+    pub fn replace(&mut self, old: &PerDatabase, new: &PerDatabase) {
+        for (db, sum) in self.bytes.iter_mut().enumerate() {
+            *sum = sum.wrapping_sub(old[db]).wrapping_add(new[db]);
+        }
     }
 
-    /// Whether commands must not grow the data of a cluster of this size.
-    pub(crate) fn is_full(self, shared: &Shared) -> bool {
-        bytes_over(shared, Some(self.bytes)) > 0 && (shared.policy == Policy::NoEviction || self.evictable_bytes == 0)
+    fn can_evict(&self, quota: &Quota) -> bool {
+        quota.policy != Policy::NoEviction && self.exhausted.0 & quota.databases.0 == 0
+    }
+
+    /// The databases in which commands must not grow the data.
+    pub(crate) fn full(&self, shared: &Shared) -> DatabaseSet {
+        let is_full = |quota: &Quota| !self.can_evict(quota) && quota.excess(&self.bytes, 0) > 0;
+        shared.quotas().filter(is_full).map(|quota| quota.databases).collect()
+    }
+
+    /// The databases in which eviction does not keep up with the writes.
+    pub(crate) fn outrun(&self, shared: &Shared) -> DatabaseSet {
+        let is_far_over =
+            |quota: &Quota| quota.excess(&self.bytes, 0) > (quota.bytes_max / OVER_SHARE).max(OVER_BYTES_MIN);
+        shared
+            .quotas()
+            .filter(|quota| self.can_evict(quota) && is_far_over(quota))
+            .map(|quota| quota.databases)
+            .collect()
     }
 }
 
 /// The size of all ranges of a cluster with cuts.
 #[derive(Debug, Default)]
-pub struct ClusterSize {
-    bytes: AtomicU64,
-    evictable_bytes: AtomicU64,
-    is_outrun: AtomicBool,
+pub struct ClusterSize(Mutex<Judged>);
+
+/// A size, and what it forbids under the library's settings.
+#[derive(Clone, Copy, Debug, Default)]
+struct Judged {
+    size: DataSize,
+    full: DatabaseSet,
+    outrun: DatabaseSet,
 }
 
 impl ClusterSize {
-    /// Sets it. True if that changes which writes are admitted: then every range needs a turn.
-    pub fn set(&self, size: DataSize, shared: &Shared) -> bool {
-        let (before, is_full) = ((self.get().is_full(shared), self.is_outrun()), size.is_full(shared));
-        self.bytes.store(size.bytes, Relaxed);
-        self.evictable_bytes.store(size.evictable_bytes, Relaxed);
-        self.is_outrun.store(!is_full && is_far_over(shared, bytes_over(shared, Some(size.bytes))), Relaxed);
-        before != (is_full, self.is_outrun())
+    /// Changes it, or only the settings. True if that changes which writes are admitted: then every range needs a turn.
+    pub fn update(&self, shared: &Shared, change: impl FnOnce(&mut DataSize)) -> bool {
+        let mut judged = self.lock();
+        let before = (judged.full, judged.outrun);
+        change(&mut judged.size);
+        (judged.full, judged.outrun) = if shared.has_limit() {
+            (judged.size.full(shared), judged.size.outrun(shared))
+        } else {
+            Default::default()
+        };
+        before != (judged.full, judged.outrun)
     }
 
     /// The size that was last set.
     pub fn get(&self) -> DataSize {
-        DataSize { bytes: self.bytes.load(Relaxed), evictable_bytes: self.evictable_bytes.load(Relaxed) }
+        self.lock().size
     }
 
-    /// Whether eviction does not keep up with the writes.
-    pub(crate) fn is_outrun(&self) -> bool {
-        self.is_outrun.load(Relaxed)
+    /// The databases in which eviction does not keep up with the writes.
+    pub(crate) fn outrun(&self) -> DatabaseSet {
+        self.lock().outrun
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Judged> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

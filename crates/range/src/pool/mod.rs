@@ -5,18 +5,19 @@
 pub(crate) mod absent_keys;
 pub(crate) mod creations;
 pub(crate) mod data_size;
-pub(crate) mod key_use;
+pub(crate) mod removals;
 
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use dstore_kv::UseTable;
 use dstore_wire::{NodeLimits, ReplyBudget};
 
 use self::absent_keys::KeyTurnover;
 use self::data_size::ClusterSize;
-use self::key_use::KeyUse;
+use self::removals::Removals;
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
 const PORTIONS_A_TURN: u64 = 4;
@@ -31,9 +32,11 @@ pub struct NodePool {
     pub replies: ReplyBudget,
     /// The size of all ranges, if the key space is cut. The node keeps it current.
     pub size: Arc<ClusterSize>,
+    /// When and how often keys were used. The node lets it grow.
+    pub uses: Arc<UseTable>,
+    removals: Arc<Mutex<Removals>>,
     pub(crate) turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
-    pub(crate) key_use: Arc<KeyUse>,
     pub(crate) key_turnover: Arc<KeyTurnover>,
 }
 
@@ -47,9 +50,15 @@ impl NodePool {
             size: Arc::default(),
             turn: turn.into(),
             log_cache: log_cache.into(),
-            key_use: Arc::default(),
+            uses: Arc::default(),
+            removals: Arc::default(),
             key_turnover: Arc::default(),
         }
+    }
+
+    /// How many keys the leaders on this node have evicted and swept.
+    pub fn removals(&self) -> MutexGuard<'_, Removals> {
+        self.removals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Renews the budget for client work. Call it once in each turn, before [`Range::begin_turn`](crate::Range::begin_turn).
@@ -111,8 +120,13 @@ impl LogCacheBudget {
         self.shares.clone()
     }
 
+    /// The number of shares, which is that of the node's leaders; at least 1.
+    pub(crate) fn shares(&self) -> usize {
+        (Arc::strong_count(&self.shares) - 1).max(1)
+    }
+
     pub(crate) fn share_bytes(&self) -> u64 {
-        (self.bytes_max / (Arc::strong_count(&self.shares) - 1).max(1)) as u64
+        (self.bytes_max / self.shares()) as u64
     }
 }
 

@@ -27,7 +27,6 @@ use crate::format::level::{decode_level, encode_level};
 use crate::format::shape::Shape;
 use crate::leader::Leader;
 use crate::leader::check::CheckStatus;
-use crate::pool::data_size::DataSize;
 use crate::replica::applied::Applied;
 use crate::replica::date::Verdict;
 use crate::replica::{RangeCounts, validator};
@@ -327,9 +326,9 @@ impl<E: Engine> Range<E> {
     }
 
     /// The error reply for a command that must not run for lack of space. Only the node's `library` has the newest `maxmemory`.
-    pub fn refuses(&self, spec: &CommandSpec, library: &Range<E>) -> Option<String> {
+    pub fn refuses(&self, spec: &CommandSpec, db: u8, library: &Range<E>) -> Option<String> {
         let for_disks = || self.executor.settings().state.growth.as_ref()?.refusal(spec);
-        library.executor.settings().state.refusal(spec).or_else(for_disks)
+        library.executor.settings().state.refusal(spec, db).or_else(for_disks)
     }
 
     /// Passes on who has written the entries that were proposed since the last call.
@@ -494,22 +493,9 @@ impl<E: Engine> Range<E> {
         self.replica.commits().queueing()
     }
 
-    /// The applied size that the range stores; none if the key space is not cut.
-    #[inline]
-    pub fn stored_size(&self) -> Option<DataSize> {
-        let stored = self.span().map(|_| self.replica.state().stored_size())?;
-        let bytes = stored.bytes();
-        Some(DataSize { bytes, evictable_bytes: if stored.is_exhausted { 0 } else { bytes } })
-    }
-
     /// The parts of transactions that are prepared in this range, if this node leads it.
     pub fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
         self.leader.iter().flat_map(|leader| leader.prepared())
-    }
-
-    /// The size of the data as `maxmemory` counts it. If the key space is not cut, only a leader with a `maxmemory` knows it.
-    pub fn data_bytes(&self) -> Option<u64> {
-        self.stored_size().map(|size| size.bytes).or_else(|| self.leader.as_ref()?.eviction().data_bytes())
     }
 
     /// The most used keys with their commands per second, in no order.

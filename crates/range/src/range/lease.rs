@@ -24,7 +24,7 @@ impl<E: Engine> Range<E> {
         if self.leader.is_none() {
             self.replica.listing().iter_mut().for_each(Listing::unlist);
         } else if self.is_latest(now) && self.may_run()? {
-            self.replica.publish_lease(self.executor.settings().clone(), self.executor.notes_key_use());
+            self.replica.publish_lease(self.executor.settings().clone());
         } else {
             self.replica.withdraw_lease();
         }

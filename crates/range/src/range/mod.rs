@@ -1,12 +1,13 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
 //! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, `reshape.rs` splits and merges,
-//! `load.rs` what the planner asks, `lease.rs` what I/O threads get, `currency.rs` how current the state is, and `control.rs` what the
+//! `eviction.rs` sizes and scores, `load.rs` what the planner asks, `lease.rs` what I/O threads get, `currency.rs` how current the state is, and `control.rs` what the
 //! node asks and sets besides.
 
 mod control;
 mod currency;
 mod cut;
+mod eviction;
 mod lease;
 mod load;
 mod requests;
@@ -20,9 +21,10 @@ use crate::error::NodeError;
 use crate::executor::Executor;
 use crate::executor::long_reads::LongReads;
 use crate::leader::Leader;
-use crate::leader::eviction::is_full_when_empty;
+use crate::leader::reshape::Around;
 use crate::leader::results::Unresolved;
 use crate::output::{Event, Output};
+use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
 use crate::replica::start::RangeParts;
@@ -144,6 +146,8 @@ impl<E: Engine> Range<E> {
         self.resume_writes(now)?;
         if let Some(leader) = &mut self.leader {
             leader.wake_blocked(now, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
+            let (replica, executor, scheduler) = (&mut self.replica, &mut self.executor, &mut self.scheduler);
+            leader.evict(&mut Around { now, replica, executor, scheduler })?;
             leader.proposals_mut().seal_or_keep(seals, &mut self.replica);
         }
         self.tell_writers();
@@ -155,8 +159,10 @@ impl<E: Engine> Range<E> {
         match leader {
             Some(leader) => has_more |= leader.end_turn(now, replica, executor, scheduler)?,
             None if replica.state().ownership().is_some() => {}
-            None => executor.set_full(is_full_when_empty(&executor.settings().state.shared)),
+            // Only the leader knows the size.
+            None => executor.set_full_by(|_| DataSize::default()),
         }
+        executor.tell_uses(now, replica, scheduler);
         if let Some(touched) = replica.state_mut().tracking().take() {
             scheduler.tell(Told::Changed(touched));
         }
@@ -167,7 +173,7 @@ impl<E: Engine> Range<E> {
         // A long write may have sealed an entry, which must be written and sent in this turn.
         has_more |= replica.raft().last_index() != pumped;
         self.publish_lease(now)?;
-        Ok(has_more)
+        Ok(has_more || self.may_resume_evicting(now))
     }
 
     /// The next output to carry out.
@@ -240,9 +246,9 @@ impl<E: Engine> Range<E> {
         }
         #[cfg(feature = "planted")]
         if let Some(leaked) = &mut self.leaked {
-            leaked.apply(&mut None, &mut self.replica)?;
+            leaked.apply(&mut self.replica)?;
         }
-        self.replica.apply(None, &mut None)
+        self.replica.apply(None)
     }
 
     /// Creates the leader once the first entry of this node's term is applied, and its clock is checked.

@@ -36,6 +36,7 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn handle_request(&mut self, now: Now, request: Request) -> Result<(), NodeError> {
         let task = Task::new(request);
+        self.executor.note_batch(now, task.batch(), &self.replica);
         if !task.batch().only_reads() {
             self.write(now, task, None)
         } else if self.is_latest(now) {
@@ -208,7 +209,7 @@ impl<E: Engine> Range<E> {
         if is_busy {
             mark!(BatchPutOff);
             leader.park(now, task, Reason::NextTurn, replica, executor, scheduler);
-        } else if leader.eviction().is_outrun_by(&task) && waited != Some(Reason::Eviction) {
+        } else if waited != Some(Reason::Eviction) && leader.is_outrun_by(task.batch(), replica, executor) {
             leader.park(now, task, Reason::Eviction, replica, executor, scheduler);
         } else if let Some(long_read) = leader.execute(now, task, replica, executor, scheduler)? {
             if self.is_latest(now) {
@@ -262,9 +263,8 @@ impl<E: Engine> Range<E> {
             mark!(BatchLeavesLock);
             self.scheduler.refuse(waiter.task, Refused::Elsewhere);
         }
-        while let Some(eviction) = self.leader.as_deref().map(Leader::eviction)
-            && let Some(waiter) =
-                self.scheduler.pop_if(Reason::Eviction, |waiter| eviction.lets_pass(now.mono.since(waiter.since)))
+        while self.may_resume_evicting(now)
+            && let Some(waiter) = self.scheduler.pop_if(Reason::Eviction, |_| true)
         {
             self.resume(now, waiter, Reason::Eviction)?;
         }
@@ -307,10 +307,18 @@ impl<E: Engine> Range<E> {
             Read::Elsewhere if scheduler.waiting(Reason::LongRead).contains_key(&token) => {
                 long_reads.cancel(token, Refused::Elsewhere, scheduler)
             }
-            Read::Tally(tally) => replica.state_mut().division().into_iter().for_each(|own| own.counted(token, &tally)),
             Read::Cut(cut) => self.found_cut(now, token, cut),
             Read::Draft(_) | Read::Page(_) | Read::Spilled => unreachable!("drafts belong to no range"),
-            Read::Elsewhere | Read::Nothing | Read::Prefetched(_) | Read::Written(_) | Read::Size(_) => {
+            Read::Elsewhere
+            | Read::Nothing
+            | Read::Prefetched(_)
+            | Read::Written(_)
+            | Read::Tally(_)
+            | Read::Survey(_)
+            | Read::Uses(..) => {
+                if let (Read::Tally(tally), Some(division)) = (&read, replica.state_mut().division()) {
+                    division.counted(token, tally);
+                }
                 if let Some(leader) = leader {
                     leader.handle_read(now, token, read, replica, executor, scheduler)?;
                 }
@@ -371,6 +379,7 @@ impl<E: Engine> Range<E> {
     /// The connection to another node is lost.
     pub fn peer_lost(&mut self, now: Time, peer: NodeId) {
         self.replica.raft_mut().peer_lost(now, peer);
+        self.leader.iter_mut().for_each(|leader| leader.peer_lost(peer));
         // Nobody would get the elements that its blocked clients take. If it lives, it sends them again, with their times of arrival.
         for token in self.scheduler.select(Reason::Key, |origin| origin.node == peer.0) {
             self.cancel(Reason::Key, token);

@@ -34,6 +34,7 @@ pub fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Re
         let keys = (0..=u8::MAX).map(|db| local::count_key(child, db)).zip(&divided.keys);
         let bytes = (0..=u8::MAX).map(|db| local::size_key(child, db)).zip(&divided.bytes);
         let numbers = keys.chain(bytes).filter(|(_, number)| **number > 0);
+        ops.extend(divided.expiring.clone().map(|value| WriteOp::Put { key: local::expiring_key(child), value }));
         ops.extend(numbers.map(|(key, number)| WriteOp::Put { key, value: local::encode_count(*number) }));
     }
     Ok(ops)

@@ -34,7 +34,6 @@ pub(crate) struct Lease {
     pub(crate) last_stamp: Stamp,
     pub(crate) ownership: Option<Arc<Ownership>>,
     pub(crate) settings: Arc<Settings>,
-    pub(crate) notes_key_use: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }

@@ -20,7 +20,6 @@ mod log_writes;
 mod members;
 pub(crate) mod pause;
 pub(crate) mod retention;
-pub(crate) mod size;
 mod snapshot;
 pub(crate) mod start;
 mod state_machine;
@@ -49,7 +48,6 @@ use self::log_writes::{LogWrites, Write};
 use self::members::MemberChanges;
 use self::pause::PauseDetector;
 use self::retention::Retention;
-use self::size::Size;
 use self::snapshot::Installation;
 use self::start::RangeParts;
 use self::state_machine::StateMachine;
@@ -69,10 +67,6 @@ pub struct RangeCounts {
     pub entries: u64,
     /// Bytes of their payloads.
     pub entry_bytes: u64,
-    /// Keys removed after they expired.
-    pub expired_keys: u64,
-    /// Keys evicted because the data had reached `maxmemory`.
-    pub evicted_keys: u64,
     /// Batches, sweeps and evictions that had to wait for data to be read into memory.
     pub prefetches: u64,
     /// Comparisons of the replicas.
@@ -256,7 +250,7 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Lets I/O threads read the applied state, which must be the [latest](Self::is_latest).
-    pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>, notes_key_use: bool) {
+    pub(crate) fn publish_lease(&mut self, settings: Arc<Settings>) {
         let Some(listing) = &mut self.listing else { return };
         listing.publish(Lease {
             range: self.state.range(),
@@ -267,7 +261,6 @@ impl<E: Engine> Replica<E> {
             last_stamp: self.state.last_stamp(),
             ownership: self.state.ownership().cloned(),
             settings,
-            notes_key_use,
             #[cfg(feature = "planted")]
             planted: self.planted,
         });
@@ -413,12 +406,12 @@ impl<E: Engine> Replica<E> {
     }
 
     /// See [`StateMachine::apply`].
-    pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>, size: &mut Option<Size>) -> Result<(), NodeError> {
+    pub(crate) fn apply(&mut self, overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
         let keeps_lease = [planted!(self, ThreadSeesHalfEntry), planted!(self, ThreadKeepsLease)].contains(&true);
         if self.state.is_behind() && !keeps_lease {
             self.withdraw_lease();
         }
-        self.state.apply(overlay, size)?;
+        self.state.apply(overlay)?;
         let applied = self.state.applied().position.index;
         if applied > self.raft.applied_index() {
             self.raft.applied(applied);

@@ -6,7 +6,7 @@
 //! Invariants: `applied <= committed <= last`. `logged` holds the entries from `applied + 1` to `last`, in order without gaps.
 //! Stamps increase along the log. An entry with a new shape is applied alone; if it moves the boundary, only when the node says so.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -19,7 +19,6 @@ use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, WriteOp};
 
 use super::applied::Applied;
 use super::boundary;
-use super::size::{Size, growth};
 use super::tracking::Tracking;
 use crate::division::Division;
 use crate::error::NodeError;
@@ -306,12 +305,8 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Applies committed entries. Returns early without an error if the engine is busy; see [`Self::is_behind`].
-    /// On a leader, their effects leave its `overlay` and count for its `size`.
-    pub(crate) fn apply(
-        &mut self,
-        mut overlay: Option<&mut Overlay>,
-        size: &mut Option<Size>,
-    ) -> Result<(), NodeError> {
+    /// On a leader, their effects leave its `overlay`.
+    pub(crate) fn apply(&mut self, mut overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
         while self.is_behind() {
             let run = self.next_run();
             let mut besides = Vec::new();
@@ -326,7 +321,6 @@ impl<E: Engine> StateMachine<E> {
             let divided = self.division.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
             let entries = self.logged.iter().take(if self.tracking.is_on() { run.entries } else { 0 });
             let touched: Vec<_> = entries.map(|logged| self.tracking.of(logged.position, &logged.ops)).collect();
-            let grown_bytes = if size.is_some() && !run.removes_ranges { self.growth_of(&run)? } else { 0 };
             match self.apply_run(&run, besides, overlay.as_deref_mut()) {
                 Ok(()) => {}
                 Err(EngineError::Busy(_)) => {
@@ -337,10 +331,6 @@ impl<E: Engine> StateMachine<E> {
             }
             self.applied = run.applied;
             self.logged_bytes -= run.bytes;
-            match &mut *size {
-                Some(size) if !run.removes_ranges => size.grown_bytes += grown_bytes,
-                size => *size = None,
-            }
             if let Some((division, changes)) = self.division.as_mut().zip(divided) {
                 division.applied(changes);
                 self.division.take_if(|_| run.removes_ranges);
@@ -446,19 +436,6 @@ impl<E: Engine> StateMachine<E> {
         engine.write(&ops.chain(std::iter::once(applied)).chain(besides).collect::<Vec<_>>())?;
         self.logged.drain(..run.entries).for_each(|logged| drop(leave_overlay(logged)));
         Ok(())
-    }
-
-    /// By how many bytes the data grows with a run.
-    fn growth_of(&self, run: &Run) -> Result<i64, EngineError> {
-        let mut newest = BTreeMap::new();
-        for op in self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops) {
-            match op {
-                WriteOp::Put { key, value } => newest.insert(key, Some(value)),
-                WriteOp::Delete { key } => newest.insert(key, None),
-                WriteOp::DeleteRange { .. } => None,
-            };
-        }
-        growth(newest.into_iter(), &self.engine)
     }
 }
 

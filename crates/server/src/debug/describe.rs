@@ -131,6 +131,9 @@ fn range_local(bytes: &[u8]) -> Option<String> {
     if bytes == local::balance_key(id) {
         return Some(format!("balance of transactions in range {id}"));
     }
+    if bytes == local::expiring_key(id) {
+        return Some(format!("counts of keys with an expiry in range {id}"));
+    }
     if bytes == local::exhausted_key(id) {
         return Some(format!("nothing to evict in range {id}"));
     }

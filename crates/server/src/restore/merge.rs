@@ -297,7 +297,7 @@ mod tests {
             key: local::span_key(USER_RANGE),
             value: Shape { span: start.clone()..end.clone(), generation: 4, phase: Some(phase) }.encode(),
         };
-        let divided = Divided { child: CHILD.0, end: end.clone(), keys: vec![2], bytes: Vec::new() };
+        let divided = Divided { child: CHILD.0, end: end.clone(), keys: vec![2], bytes: Vec::new(), expiring: None };
         let absorbed = Absorbed { range: CHILD.0, seal: Seal { index: 9, term: 2 } };
         let index = local::expiry_span(USER_RANGE);
         let flush = WriteOp::DeleteRange { start: index.start.into(), end: index.end.into() };

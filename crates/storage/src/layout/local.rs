@@ -15,12 +15,14 @@
 //! field 0x0a                                        the range's shape: its data keys (the node's format); absent is all
 //! field 0x0b                                        the version of scripts, functions, users and settings (u64); absent is 0
 //! field 0x0c | node | incarnation | number          the range's part of a transaction (the node's format); all three u64
-//! field 0x0d                                        eviction has found no key; the value is empty
+//! field 0x0d                                        eviction has found no key; the value is empty. Only levels 6 to 8 write it
 //! field 0x0d | db (u8)                              size of a database in a range with a span (u64); absent is 0
 //! field 0x0e | key of a feed or of a change         KV.WATCH for the range's keys, if it has a span
 //! field 0x10                                        the range's balance of committed transactions (u64); absent is 0
 //! field 0x11                                        the replica is removed: the index of its seal (u64), or empty;
 //!                                                   or it has moved away: term (u64) | index (u64)
+//! field 0x12                                        the keys with an expiry in each database (u64 each, without zeros at the
+//!                                                   end); absent until they have been counted
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -52,6 +54,7 @@ const FIELD_SIZE: u8 = 0x0d;
 const FIELD_FEED: u8 = 0x0e;
 const FIELD_BALANCE: u8 = 0x10;
 const FIELD_RETIRED: u8 = 0x11;
+const FIELD_EXPIRING: u8 = 0x12;
 
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
@@ -278,6 +281,11 @@ pub fn count_span(range: RangeId) -> Range<Vec<u8>> {
     prefix(range, FIELD_COUNT)..prefix(range, FIELD_COUNT + 1)
 }
 
+/// The key of the numbers of keys with an expiry. The value is that of [`encode_counts`].
+pub fn expiring_key(range: RangeId) -> Bytes {
+    join(&[&[tag::RANGE_LOCAL], &range.0.to_be_bytes(), &[FIELD_EXPIRING]])
+}
+
 /// The key of a database's size. The value is encoded like a key count.
 pub fn size_key(range: RangeId, db: u8) -> Bytes {
     join(&[&[tag::RANGE_LOCAL], &range.0.to_be_bytes(), &[FIELD_SIZE, db]])
@@ -308,6 +316,19 @@ pub fn encode_count(count: u64) -> Bytes {
 /// Decodes a key count; none if it is not eight bytes.
 pub fn decode_count(value: &[u8]) -> Option<u64> {
     value.try_into().ok().map(u64::from_be_bytes)
+}
+
+/// Encodes a count for each database.
+pub fn encode_counts(counts: &[u64]) -> Bytes {
+    let len = counts.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1);
+    counts[..len].iter().flat_map(|count| count.to_be_bytes()).collect()
+}
+
+/// Decodes the counts of `N` databases; none if the value has more, or a part of one.
+pub fn decode_counts<const N: usize>(value: &[u8]) -> Option<[u64; N]> {
+    let (stored, rest) = value.as_chunks();
+    (rest.is_empty() && stored.len() <= N)
+        .then(|| std::array::from_fn(|db| stored.get(db).copied().map_or(0, u64::from_be_bytes)))
 }
 
 #[cfg(test)]
@@ -371,5 +392,8 @@ mod tests {
         );
         assert_eq!(decode_count(&encode_count(77)), Some(77));
         assert_eq!(decode_count(b"short"), None);
+        assert_eq!(encode_counts(&[0, 7, 0]).len(), 16);
+        assert_eq!(decode_counts(&encode_counts(&[0, 7, 0])), Some([0, 7, 0, 0]));
+        assert_eq!((decode_counts::<1>(&[0; 16]), decode_counts::<1>(b"short")), (None, None));
     }
 }

@@ -18,7 +18,7 @@ use dstore_resp::{CommandId, Group, Reply};
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Kind, key};
 use dstore_wire::messages::UNBLOCKED;
-use dstore_wire::{Command, Done, Item, Outcome, Refused, Request, Told, Work};
+use dstore_wire::{Done, Item, Outcome, Refused, Request, Told, Work};
 
 use super::Context;
 use super::following::{Following, Next};

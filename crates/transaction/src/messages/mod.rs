@@ -5,7 +5,7 @@ pub mod fetch;
 use std::fmt;
 
 use bytes::Bytes;
-use dstore_kv::{Change, Growth, RangeState};
+use dstore_kv::{Change, DatabaseSet, Growth, RangeState};
 use dstore_storage::layout::{Head, key};
 
 use self::fetch::{Fetch, Page, Pin};
@@ -410,7 +410,7 @@ pub struct InDoubt {
 /// Which commands a range refuses for lack of space.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Room {
-    /// The data has reached `maxmemory`.
+    /// Some database is full. From a node below feature level 9, it means all of them.
     #[prost(bool, tag = "1")]
     pub is_full: bool,
     /// See [`Growth::why`].
@@ -419,6 +419,9 @@ pub struct Room {
     /// See [`Growth::all_but_removals`].
     #[prost(bool, tag = "3")]
     pub only_removals: bool,
+    /// If some database is full: those that are not, one bit for each.
+    #[prost(uint32, tag = "4")]
+    pub not_full: u32,
 }
 
 /// [`Locks`](crate::Locks), encoded.
@@ -500,27 +503,33 @@ impl Room {
     /// That of a range.
     pub fn of(state: &RangeState) -> Room {
         let only_removals = state.growth.as_ref().is_some_and(|growth| growth.all_but_removals);
-        Room {
-            is_full: state.is_full,
-            full_disks: state.growth.as_ref().map(|growth| growth.why.clone()),
-            only_removals,
-        }
+        let full_disks = state.growth.as_ref().map(|growth| growth.why.clone());
+        Room { full_disks, only_removals, ..Room::default() }.with_full(state.full)
+    }
+
+    /// The same with these full databases instead of its own.
+    #[must_use]
+    pub fn with_full(self, full: DatabaseSet) -> Room {
+        let not_full = if full.is_empty() { 0 } else { DatabaseSet::ALL.0 & !full.0 };
+        Room { is_full: !full.is_empty(), not_full: not_full.into(), ..self }
+    }
+
+    fn full(&self) -> DatabaseSet {
+        if self.is_full { DatabaseSet(DatabaseSet::ALL.0 & !(self.not_full as u16)) } else { DatabaseSet::NONE }
     }
 
     /// Makes a state refuse these commands.
     pub fn apply_to(&self, state: &mut RangeState) {
-        state.is_full = self.is_full;
+        state.full = self.full();
         state.growth = self.full_disks.clone().map(|why| Growth { all_but_removals: self.only_removals, why });
     }
 
     /// Refuses what either refuses.
     #[must_use]
     pub fn join(&self, other: &Room) -> Room {
-        Room {
-            is_full: self.is_full || other.is_full,
-            full_disks: self.full_disks.as_ref().or(other.full_disks.as_ref()).cloned(),
-            only_removals: self.only_removals || other.only_removals,
-        }
+        let full_disks = self.full_disks.as_ref().or(other.full_disks.as_ref()).cloned();
+        let only_removals = self.only_removals || other.only_removals;
+        Room { full_disks, only_removals, ..Room::default() }.with_full(self.full() | other.full())
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the whole cluster shares and commands depend on: its settings and its users.
 
 pub(crate) mod policy;
+pub(crate) mod quota;
 pub(crate) mod shared;
 pub(crate) mod tuning;
 pub(crate) mod users;

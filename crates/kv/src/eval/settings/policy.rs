@@ -1,37 +1,44 @@
-//! [`Policy`]: which keys are evicted when the data has reached `maxmemory`.
+//! [`Policy`]: which keys are evicted when the data has reached its limit.
 
-/// The values of Redis's `maxmemory-policy`.
+/// The values of Redis's `maxmemory-policy`. Nodes tell each other the numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Policy {
     /// Evict nothing; refuse writes that grow the data.
     #[default]
-    NoEviction,
+    NoEviction = 0,
     /// Any key.
-    AllRandom,
+    AllRandom = 1,
     /// The least recently used key.
-    AllLru,
+    AllLru = 2,
     /// The least frequently used key.
-    AllLfu,
+    AllLfu = 3,
     /// Any key with an expiry.
-    VolatileRandom,
+    VolatileRandom = 4,
     /// The least recently used key with an expiry.
-    VolatileLru,
+    VolatileLru = 5,
     /// The least frequently used key with an expiry.
-    VolatileLfu,
+    VolatileLfu = 6,
     /// The key that expires next.
-    VolatileTtl,
+    VolatileTtl = 7,
+    /// The least recently modified key.
+    AllLrm = 8,
+    /// The least recently modified key with an expiry.
+    VolatileLrm = 9,
 }
 
 impl Policy {
-    const NAMES: [(Policy, &str); 8] = [
-        (Policy::NoEviction, "noeviction"),
-        (Policy::AllRandom, "allkeys-random"),
-        (Policy::AllLru, "allkeys-lru"),
-        (Policy::AllLfu, "allkeys-lfu"),
-        (Policy::VolatileRandom, "volatile-random"),
+    /// In the order of Redis's error.
+    const NAMES: [(Policy, &str); 10] = [
         (Policy::VolatileLru, "volatile-lru"),
         (Policy::VolatileLfu, "volatile-lfu"),
+        (Policy::VolatileRandom, "volatile-random"),
         (Policy::VolatileTtl, "volatile-ttl"),
+        (Policy::VolatileLrm, "volatile-lrm"),
+        (Policy::AllLru, "allkeys-lru"),
+        (Policy::AllLfu, "allkeys-lfu"),
+        (Policy::AllRandom, "allkeys-random"),
+        (Policy::AllLrm, "allkeys-lrm"),
+        (Policy::NoEviction, "noeviction"),
     ];
 
     /// Parses a policy name.
@@ -42,6 +49,11 @@ impl Policy {
     /// The name used by Redis.
     pub fn name(self) -> &'static str {
         Policy::NAMES.iter().find(|(policy, _)| *policy == self).map_or("noeviction", |(_, name)| name)
+    }
+
+    /// All names, for an error.
+    pub(crate) fn names() -> String {
+        Policy::NAMES.map(|(_, name)| name).join(", ")
     }
 
     /// Whether it depends on how often keys are used.
@@ -55,7 +67,8 @@ impl Policy {
     }
 
     /// Whether only keys with an expiry are evicted.
-    pub(crate) fn is_volatile(self) -> bool {
-        matches!(self, Policy::VolatileRandom | Policy::VolatileLru | Policy::VolatileLfu | Policy::VolatileTtl)
+    pub fn is_volatile(self) -> bool {
+        use Policy::*;
+        matches!(self, VolatileRandom | VolatileLru | VolatileLfu | VolatileTtl | VolatileLrm)
     }
 }

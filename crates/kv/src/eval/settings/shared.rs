@@ -8,6 +8,7 @@ use dstore_storage::layout::library::{Table, key};
 use crate::eval::error::ViewError;
 use crate::eval::events::Events;
 use crate::eval::settings::policy::Policy;
+use crate::eval::settings::quota::{DatabaseQuotas, Quota};
 use crate::eval::settings::tuning::{Tuning, parse_bytes};
 use crate::eval::settings::users;
 use crate::eval::view::View;
@@ -17,10 +18,12 @@ use crate::eval::view::View;
 pub struct Shared {
     /// `notify-keyspace-events`
     pub events: Events,
-    /// `maxmemory`: approximate limit for the size of all keys; 0 for no limit besides the disks.
+    /// `maxmemory`: the limit for the databases without a quota of their own; 0 for no limit besides the disks.
     pub data_bytes_max: u64,
     /// `maxmemory-policy`: what to do at the limit.
     pub policy: Policy,
+    /// `maxmemory-db`
+    pub database_quotas: DatabaseQuotas,
     /// `acl-pubsub-default`: whether new users may use all channels.
     pub all_channels: bool,
     /// The settings that replace [`Limits`](crate::Limits).
@@ -49,7 +52,9 @@ impl Shared {
     /// If the view fails.
     pub fn read(before: &Shared, view: &dyn View) -> Result<Shared, ViewError> {
         let mut shared = Shared::default();
-        for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(["protected-mode"]) {
+        for name in
+            Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(["protected-mode", "maxmemory-db"])
+        {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
                 let _ = shared.set(name, &value);
@@ -66,7 +71,51 @@ impl Shared {
 
     /// Changes a setting. None if there is no such setting; an error if the value is invalid.
     pub fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), String>> {
-        self.tuning.set(name, value).or_else(|| Some(self.set_own(name, value)?.map_err(str::to_owned)))
+        match name {
+            "maxmemory-db" => Some(DatabaseQuotas::parse(value).map(|quotas| self.database_quotas = quotas)),
+            "maxmemory-policy" => Some(
+                Policy::named(value)
+                    .map(|policy| self.policy = policy)
+                    .ok_or_else(|| format!("argument(s) must be one of the following: {}", Policy::names())),
+            ),
+            _ => self.tuning.set(name, value).or_else(|| Some(self.set_own(name, value)?.map_err(str::to_owned))),
+        }
+    }
+
+    /// Whether nodes below feature level 9 would ignore this setting, or this value of it.
+    pub(crate) fn needs_quotas(name: &str, value: &[u8]) -> bool {
+        match name {
+            "maxmemory-policy" => matches!(Policy::named(value), Some(Policy::AllLrm | Policy::VolatileLrm)),
+            _ => matches!(name, "maxmemory-db" | "lfu-decay-time" | "lfu-log-factor"),
+        }
+    }
+
+    /// The quota that the databases without one of their own share.
+    pub fn common_quota(&self) -> Quota {
+        Quota { databases: self.database_quotas.others(), bytes_max: self.data_bytes_max, policy: self.policy }
+    }
+
+    /// The quotas, with or without a limit. Each database is in exactly one.
+    pub fn quotas(&self) -> impl Iterator<Item = Quota> {
+        let common = Some(self.common_quota()).filter(|quota| !quota.databases.is_empty());
+        self.database_quotas.all().iter().copied().chain(common)
+    }
+
+    /// The quota of a database.
+    pub fn quota_of(&self, db: u8) -> Quota {
+        let own = self.database_quotas.all().iter().find(|quota| quota.databases.has(db));
+        own.copied().unwrap_or_else(|| self.common_quota())
+    }
+
+    /// Whether any database has a limit.
+    #[inline]
+    pub fn has_limit(&self) -> bool {
+        self.data_bytes_max > 0 || self.database_quotas.all().iter().any(|quota| quota.bytes_max > 0)
+    }
+
+    /// Whether nodes record the uses of keys. That takes some time for each command, so only a cache pays for it.
+    pub fn records_uses(&self) -> bool {
+        self.has_limit() || self.quotas().any(|quota| quota.policy.looks_at_use())
     }
 
     fn set_own(&mut self, name: &str, value: &[u8]) -> Option<Result<(), &'static str>> {
@@ -84,16 +133,6 @@ impl Shared {
                     Ok(())
                 }
                 None => Err("argument must be a memory value"),
-            }),
-            "maxmemory-policy" => Some(match Policy::named(value) {
-                Some(policy) => {
-                    self.policy = policy;
-                    Ok(())
-                }
-                None => Err(
-                    "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, \
-                     allkeys-lru, allkeys-lfu, allkeys-random, noeviction",
-                ),
             }),
             "acl-pubsub-default" => Some(match value.to_ascii_lowercase().as_slice() {
                 word @ (b"allchannels" | b"resetchannels") => {

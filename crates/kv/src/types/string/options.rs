@@ -1,7 +1,7 @@
 //! The options of SET and GETEX.
 
 use bytes::Bytes;
-use dstore_resp::{CommandSpec, Reply};
+use dstore_resp::CommandSpec;
 
 use crate::eval::deadline::{TimeForm, invalid_expire_time};
 use crate::eval::errors;

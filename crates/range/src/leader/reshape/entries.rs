@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{View, ViewError};
+use dstore_kv::{PerDatabase, View, ViewError, expiring_counts};
 use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::DATABASES;
 
-use crate::division::Tally;
 use crate::format::feeds::{LocalFeeds, covers};
 use crate::format::spans::UNSHARDED;
+use crate::tally::Tally;
 
 /// The only range begins to store its size, and its feeds among its own records.
 pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
-    for (db, bytes) in (0..).zip(all.bytes) {
+    for (db, bytes) in (0..).zip(all.bytes()) {
         ops.extend(added(local::size_key(range, db), bytes, view)?);
     }
     let feeds = LocalFeeds { view, range: UNSHARDED }.all()?;
@@ -28,10 +28,13 @@ pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Resul
 /// A range loses the keys of its child.
 pub(super) fn of_split(range: RangeId, child: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
-    for (db, (keys, bytes)) in (0..).zip(child.keys.into_iter().zip(child.bytes)) {
+    for (db, (keys, bytes)) in (0..).zip(child.keys().into_iter().zip(child.bytes())) {
         ops.extend(added(local::count_key(range, db), keys.wrapping_neg(), view)?);
         ops.extend(added(local::size_key(range, db), bytes.wrapping_neg(), view)?);
     }
+    ops.extend(
+        expiring_counts(view, range)?.map(|own| put_expiring(range, own, child.expiring(), u64::saturating_sub)),
+    );
     Ok(ops)
 }
 
@@ -47,6 +50,12 @@ pub(super) fn of_merge(
     for key in numbers.chain([local::balance_key(right)]) {
         ops.extend(added(local::moved_to(left, &key), number(&key, view)?, view)?);
     }
+    ops.extend(match (expiring_counts(view, left)?, expiring_counts(view, right)?) {
+        (Some(ours), Some(theirs)) => Some(put_expiring(left, ours, theirs, u64::saturating_add)),
+        // The leader counts again.
+        (Some(_), None) => Some(WriteOp::Delete { key: local::expiring_key(left) }),
+        (None, _) => None,
+    });
     if let Some(theirs) = view.get(&local::suspects_key(right))? {
         let ours = view.get(&local::suspects_key(left))?.unwrap_or_default();
         let nodes: BTreeSet<&[u8]> = ours.chunks(size_of::<u64>()).chain(theirs.chunks(size_of::<u64>())).collect();
@@ -83,6 +92,11 @@ fn added(key: Bytes, more: u64, view: &dyn View) -> Result<Option<WriteOp>, View
         0 => Some(WriteOp::Delete { key }),
         sum => Some(WriteOp::Put { key, value: local::encode_count(sum) }),
     })
+}
+
+fn put_expiring(range: RangeId, own: PerDatabase, other: PerDatabase, by: fn(u64, u64) -> u64) -> WriteOp {
+    let counts: PerDatabase = std::array::from_fn(|db| by(own[db], other[db]));
+    WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) }
 }
 
 fn put_feed(range: RangeId, prefix: &[u8], feed: Feed) -> WriteOp {

@@ -78,7 +78,7 @@ impl<E: Engine> Around<'_, E> {
         self.replica.state().shape().cloned().unwrap_or_default()
     }
 
-    fn election_timeout(&self) -> Duration {
+    pub(super) fn election_timeout(&self) -> Duration {
         self.executor.settings().limits.election_timeout
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::Caching;
-use dstore_storage::layout::key;
+use dstore_storage::layout::{key, local};
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::plan::Plan;
@@ -13,12 +13,13 @@ use dstore_wire::planted;
 
 use super::mover::Mover;
 use super::{Around, Job, Leader, entries};
-use crate::division::{Division, Tally};
+use crate::division::Division;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::shape::{Divided, Phase, Shape};
 use crate::format::spans::LIBRARY_RANGE;
 use crate::job::Read;
+use crate::tally::Tally;
 
 /// A split waits for long work for so many election timeouts. Then that begins again: it may never pause, and all later plans wait too.
 const YIELD_TIMEOUTS: u32 = 30;
@@ -137,7 +138,9 @@ impl Leader {
             (entries::of_sharding(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))
         } else {
             let Range { start: cut, end } = split.counted.clone();
-            let child = Divided { child: split.child.0, end, keys: tally.keys.into(), bytes: tally.bytes.into() };
+            let expiring = dstore_kv::expiring_counts(&view, range)?.map(|_| local::encode_counts(&tally.expiring()));
+            let (keys, bytes) = (tally.keys().into(), tally.bytes().into());
+            let child = Divided { child: split.child.0, end, keys, bytes, expiring };
             (entries::of_split(range, tally, &view)?, at.shape().span.start..cut, Phase::Divided(child))
         };
         let ops = if planted!(at.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };

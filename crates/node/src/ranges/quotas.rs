@@ -1,0 +1,174 @@
+//! [`Quotas`]: a node's part in keeping the limits of a cluster with cuts. It adds up the sizes of all ranges, and gives those that it
+//! leads their shares of what must be evicted. See `docs/internals/eviction.md`.
+
+use std::time::Duration;
+
+use dstore_kv::{DatabaseSet, PerDatabase, Quota, Shared};
+use dstore_raft::Time;
+use dstore_range::{DataSize, NEAR_SHARE, NodeError, Range, divide};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::eviction::{ScoreStep, Scores};
+use dstore_wire::{DATABASES, Now};
+
+use super::Ranges;
+use crate::atlas::Sighting;
+
+/// The time between two looks at the shares; and what each range of the cluster adds to it, since a look visits them all.
+const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const INTERVAL_PER_RANGE: Duration = Duration::from_micros(250);
+
+/// Other ranges wait so many election timeouts for one without a leader, whose keys may be the worst. Then they evict their own.
+const SILENT_TIMEOUTS_MAX: u32 = 8;
+
+/// The table of uses takes at most this share of the record cache's size, and this much.
+const USES_SHARE: usize = 8;
+const USES_BYTES_MAX: usize = 192 << 20;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Quotas {
+    next_look: Time,
+    /// Whether the last look found keys that must go.
+    is_evicting: bool,
+    /// Whether it found a quota without any.
+    has_exhausted: bool,
+}
+
+impl Quotas {
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.is_evicting.then_some(self.next_look)
+    }
+}
+
+/// A range that is led here.
+struct Led {
+    range: RangeId,
+    size: PerDatabase,
+    scores: Vec<Scores>,
+}
+
+/// What the ranges offer for one quota.
+#[derive(Default)]
+struct Offers<'a> {
+    /// The steps of each range. Those that are led here come first.
+    steps: Vec<&'a [ScoreStep]>,
+    /// The size of the ranges that have not ranked their keys yet. These may be the worst, so the others leave that much to them.
+    unranked_bytes: u64,
+    has_candidates: bool,
+}
+
+impl<'a> Offers<'a> {
+    fn add(&mut self, quota: &Quota, size: &PerDatabase, all: &'a [Scores]) {
+        let (bytes, scores) = (quota.databases.sum(size), scores_for(quota, all));
+        let has_candidates = bytes > 0 && !scores.is_some_and(|scores| scores.is_exhausted);
+        let steps = scores.filter(|_| has_candidates).map_or(&[][..], |scores| &scores.steps);
+        self.unranked_bytes += if has_candidates && steps.is_empty() { bytes } else { 0 };
+        self.has_candidates |= has_candidates;
+        self.steps.push(steps);
+    }
+
+    fn add_told(&mut self, quota: &Quota, sighting: &'a Sighting) {
+        if sighting.news.database_bytes.is_empty() {
+            // A leader below feature level 9 takes a share by its size, and more if an excess remains.
+            self.has_candidates |= sighting.news.bytes > 0 && !sighting.news.is_exhausted;
+        } else {
+            self.add(quota, &sighting.size(), &sighting.news.scores);
+        }
+    }
+}
+
+fn scores_for<'a>(quota: &Quota, all: &'a [Scores]) -> Option<&'a Scores> {
+    all.iter().find(|scores| (scores.databases, scores.policy) == (quota.databases.0.into(), quota.policy as u32))
+}
+
+/// Whether other nodes would divide wrongly by the scores that a range has last told. Scores above the ceiling do not matter yet.
+fn is_misleading(told: Option<&Scores>, now: Option<&Scores>, ceiling: u64) -> bool {
+    let gist = |scores: Option<&Scores>| {
+        let lowest = scores.and_then(|it| it.steps.first()).map(|step| step.score.min(ceiling));
+        (scores.is_some_and(|it| it.is_exhausted), lowest)
+    };
+    gist(told) != gist(now)
+}
+
+impl<E: Engine> Ranges<E> {
+    /// Changes the total size that the ranges see. The library's turn calls it too, since that may have changed the limits.
+    pub(super) fn update_size(&mut self, change: impl FnOnce(&mut DataSize)) {
+        let has_changed = match self.library() {
+            Some(library) => self.resources.pool.size.update(library.shared(), change),
+            None => self.resources.pool.size.update(&Shared::default(), change),
+        };
+        if has_changed {
+            _ = self.touch_all();
+        }
+    }
+
+    /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose news cannot wait.
+    #[inline]
+    pub(crate) fn share_eviction(&mut self, now: Now) -> Vec<RangeId> {
+        if now.mono < self.quotas.next_look || !self.is_cut() { Vec::new() } else { self.look_at_quotas(now) }
+    }
+
+    #[inline(never)]
+    fn look_at_quotas(&mut self, now: Now) -> Vec<RangeId> {
+        let size = self.resources.pool.size.get().bytes;
+        let is_near = |quota: &Quota| quota.evicts() && quota.excess(&size, quota.bytes_max / NEAR_SHARE) > 0;
+        let near = Vec::from_iter(self.library().into_iter().flat_map(|it| it.shared().quotas()).filter(is_near));
+        let ranges = self.described().ranges.len() as u32;
+        let before = std::mem::replace(
+            &mut self.quotas,
+            Quotas { next_look: now.mono + LOOK_INTERVAL + INTERVAL_PER_RANGE * ranges, ..Quotas::default() },
+        );
+        if near.is_empty() && !before.has_exhausted {
+            return Vec::new();
+        }
+        let led = |it: &Range<E>| Some(Led { range: it.id(), size: *it.stored_size()?, scores: it.scores(now) });
+        let led = Vec::from_iter(self.user_ranges().filter(|replica| replica.leads()).filter_map(led));
+        let (mut exhausted, mut urgent) = (DatabaseSet::NONE, Vec::new());
+        for quota in &near {
+            if self.divide_quota(now, quota, &led, &mut urgent) {
+                self.quotas.is_evicting |= quota.excess(&size, 0) > 0;
+            } else {
+                exhausted = exhausted | quota.databases;
+            }
+        }
+        self.quotas.has_exhausted = !exhausted.is_empty();
+        self.update_size(|total| total.exhausted = exhausted);
+        urgent
+    }
+
+    /// Divides one quota's excess, and a little more for the writes until the next look. False if no range has a key to evict.
+    fn divide_quota(&mut self, now: Now, quota: &Quota, led: &[Led], urgent: &mut Vec<RangeId>) -> bool {
+        let silence_max = SILENT_TIMEOUTS_MAX * self.resources.limits.election_timeout;
+        let mut offers = Offers::default();
+        led.iter().for_each(|led| offers.add(quota, &led.size, &led.scores));
+        let is_led = |sighting: &Sighting| led.binary_search_by_key(&sighting.news.range, |led| led.range.0).is_ok();
+        for sighting in self.atlas().iter().filter(|it| !is_led(it) && now.mono.since(it.heard_at) < silence_max) {
+            offers.add_told(quota, sighting);
+        }
+        // A node that has just started has not heard of all ranges yet.
+        let is_unheard = |id: &RangeId| !self.is_everywhere(*id) && self.atlas().get(*id).is_none();
+        let has_candidates = offers.has_candidates || self.described().ranges.keys().any(is_unheard);
+        let wanted = quota.excess(&self.resources.pool.size.get().bytes, quota.bytes_max / NEAR_SHARE);
+        let allowances = divide(&offers.steps, wanted.saturating_sub(offers.unranked_bytes));
+        for (Led { range, scores, .. }, allowance) in led.iter().zip(allowances) {
+            let told = self.atlas().get(*range).and_then(|told| scores_for(quota, &told.news.scores));
+            urgent.extend(is_misleading(told, scores_for(quota, scores), allowance.ceiling).then_some(*range));
+            let replica = match allowance.bytes > 0 {
+                true => self.get_mut(*range),
+                false => self.all.get_mut(range).map(|resident| &mut resident.range),
+            };
+            replica.into_iter().for_each(|replica| replica.allow_eviction(quota, allowance));
+        }
+        has_candidates
+    }
+
+    /// Lets the table of uses grow with the keys of this node's replicas. To be called once a second.
+    pub(crate) fn grow_use_table(&self) -> Result<(), NodeError> {
+        if self.library().is_some_and(|library| library.shared().records_uses()) {
+            let counts = self.user_ranges().flat_map(|replica| (0..DATABASES).map(|db| replica.key_count(db)));
+            let bytes_max = (self.resources.limits.cache_bytes_max / USES_SHARE).min(USES_BYTES_MAX);
+            self.resources.pool.uses.make_room(counts.sum::<Result<u64, _>>()?, bytes_max);
+        }
+        Ok(())
+    }
+}

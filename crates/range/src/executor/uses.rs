@@ -1,0 +1,81 @@
+//! Records which keys a replica's commands use, and tells the other replicas. So each of them could lead, and evict well.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::{KeyHash, USES_TOLD_EVERY_MS, Use};
+use dstore_raft::NodeId;
+use dstore_resp::CommandId;
+use dstore_storage::Engine;
+use dstore_wire::eviction::{USES, Uses};
+use dstore_wire::{Batch, Now};
+
+use super::Executor;
+use crate::output::Output;
+use crate::replica::Replica;
+use crate::scheduler::Scheduler;
+
+/// Keys in one message: about 200 KiB.
+pub(crate) const TOLD_KEYS_MAX: usize = 1 << 14;
+
+impl Executor {
+    /// Records the keys of a batch when it arrives. It may be evaluated several times.
+    #[inline]
+    pub(crate) fn note_batch(&self, now: Now, batch: &Batch, replica: &Replica<impl Engine>) {
+        let Some(uses) = &self.settings.state.uses else { return };
+        let now_ms = replica.date_ms(now);
+        for item in &batch.items {
+            for command in item.work.commands().iter().filter(|it| !item.no_touch || it.spec.id == CommandId::Touch) {
+                uses.note_command(now_ms, command.db, command.spec, &command.args);
+            }
+        }
+    }
+
+    /// A transaction has used these keys.
+    pub(crate) fn note_keys(&self, now: Now, data_keys: &[Bytes], replica: &Replica<impl Engine>) {
+        if let Some(uses) = &self.settings.state.uses {
+            data_keys.iter().for_each(|data_key| uses.note(replica.date_ms(now), data_key));
+        }
+    }
+
+    /// Tells the other members which keys were used here, if it is time. A lost message only makes eviction a little worse.
+    #[inline]
+    pub(crate) fn tell_uses(&mut self, now: Now, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+        let Some(uses) = self.settings.state.uses.as_ref().filter(|_| now.mono >= self.tells_uses_at) else { return };
+        self.tells_uses_at = now.mono + Duration::from_millis(USES_TOLD_EVERY_MS);
+        let (now_ms, raft) = (replica.date_ms(now), replica.raft());
+        for keys in uses.take_untold().chunks(TOLD_KEYS_MAX) {
+            let known = keys.iter().filter_map(|key| Some((*key, uses.get(now_ms, *key)?)));
+            let others = Vec::from_iter(raft.configuration().members().into_iter().filter(|node| *node != raft.id()));
+            send_uses(now_ms, known, &others, scheduler);
+        }
+    }
+
+    /// Takes in what a replica of any range has told.
+    pub(crate) fn hear_uses(&self, now: Now, told: &Uses, replica: &Replica<impl Engine>) {
+        let (Some(uses), now_ms) = (&self.settings.state.uses, replica.date_ms(now)) else { return };
+        for ((key, idle_ms), count) in told.keys.iter().zip(&told.idle_ms).zip(&told.counts).take(TOLD_KEYS_MAX) {
+            uses.merge(now_ms, KeyHash(*key), Use { at_ms: told.now_ms.saturating_sub(*idle_ms), count: *count });
+        }
+    }
+}
+
+/// Sends the uses of at most [`TOLD_KEYS_MAX`] keys.
+pub(crate) fn send_uses(
+    now_ms: u64,
+    known: impl Iterator<Item = (KeyHash, Use)>,
+    to: &[NodeId],
+    scheduler: &mut Scheduler,
+) {
+    if to.is_empty() {
+        return;
+    }
+    let mut uses = Uses { now_ms, ..Uses::default() };
+    for (key, Use { at_ms, count }) in known {
+        uses.keys.push(key.0);
+        uses.idle_ms.push(now_ms.saturating_sub(at_ms));
+        uses.counts.push(count);
+    }
+    let body = USES.encode(&uses);
+    to.iter().for_each(|to| scheduler.push(Output::Send { to: *to, method: USES.number, body: body.clone() }));
+}

@@ -1,0 +1,84 @@
+//! [`Briefing`]: tells a new or restarted member what the leader knows of the use of the range's keys.
+//!
+//! Members hear of each use soon after it. One that was absent has missed them, and would evict badly if it became the leader.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dstore_kv::KnownUses;
+use dstore_raft::{NodeId, PeerStatus};
+use dstore_storage::{Caching, Engine};
+use dstore_wire::Now;
+
+use super::reshape::Around;
+use crate::eval::view::OverlayView;
+use crate::executor::uses::{TOLD_KEYS_MAX, send_uses};
+use crate::format::spans::LIBRARY_RANGE;
+use crate::job::{Read, Token};
+use crate::replica::Replica;
+use crate::scheduler::Scheduler;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Briefing {
+    /// The members that have missed nothing. None until the first look.
+    informed: Option<BTreeSet<NodeId>>,
+    /// The members that are being told, and the next key for them.
+    listeners: Vec<NodeId>,
+    next: Bytes,
+    running: Option<Token>,
+}
+
+impl Briefing {
+    /// The connection to a node is lost. It may be restarting.
+    pub(super) fn peer_lost(&mut self, peer: NodeId) {
+        self.informed.iter_mut().for_each(|informed| _ = informed.remove(&peer));
+        self.listeners.retain(|listener| *listener != peer);
+    }
+
+    /// Reads the next portion of keys, if a member needs it. Call it at each sweep, which paces it.
+    pub(super) fn step(&mut self, at: &mut Around<'_, impl Engine>) {
+        let uses = at.executor.settings().state.uses.as_ref().filter(|_| at.replica.id() != LIBRARY_RANGE);
+        let Some(uses) = uses.filter(|_| self.running.is_none()).cloned() else { return };
+        if self.listeners.is_empty() {
+            let is_heard =
+                |peer: &PeerStatus| peer.matched.0 > 0 && at.now.mono.since(peer.heard_at) < at.election_timeout();
+            let heard =
+                BTreeSet::from_iter(at.replica.raft().status().peers.into_iter().filter(is_heard).map(|it| it.id));
+            let before = self.informed.replace(heard.clone());
+            self.listeners = before.map(|before| heard.difference(&before).copied().collect()).unwrap_or_default();
+            self.next = Bytes::new();
+        }
+        if self.listeners.is_empty() {
+            return;
+        }
+        let (state, token, from) = (at.replica.state(), at.scheduler.next_token(), self.next.clone());
+        let (data, owner, now_ms) =
+            (state.engine().freeze(Caching::Pass), state.owner().clone(), at.replica.date_ms(at.now));
+        self.running = Some(token);
+        at.scheduler.spawn(owner.range, token, move || {
+            let view = OverlayView::frozen(owner.range, &*data);
+            let (known, next) = dstore_kv::known_uses((&view, &owner), (&uses, now_ms), &from, TOLD_KEYS_MAX)?;
+            Ok(Read::Uses(known, next))
+        });
+    }
+
+    /// Sends a portion that was read.
+    pub(super) fn send(
+        &mut self,
+        now: Now,
+        token: Token,
+        (known, next): (KnownUses, Option<Bytes>),
+        replica: &Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) {
+        if self.running.take_if(|running| *running == token).is_some() {
+            mark!(MemberBriefed);
+            send_uses(replica.date_ms(now), known.into_iter(), &self.listeners, scheduler);
+            match next {
+                Some(next) => self.next = next,
+                None => self.listeners.clear(),
+            }
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! [`Sizes`]: the size of each database in log order, for a leader.
+//!
+//! A range with a span stores its sizes. The only range does not, so that a cluster without a limit pays nothing for them. Its leader takes
+//! a [`Census`] when a limit is set. A leader also takes one if its range has not yet counted its keys with an expiry.
+
+use dstore_kv::{PerDatabase, View, ViewError};
+use dstore_storage::layout::local;
+use dstore_storage::{Caching, Engine, RangeId, WriteOp};
+
+use crate::error::NodeError;
+use crate::eval::view::IoMode;
+use crate::format::stored_size::StoredSize;
+use crate::job::{Read, Token};
+use crate::replica::Replica;
+use crate::tally::{Census, Delta, Tally};
+
+use super::Leader;
+use super::reshape::Around;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Sizes {
+    /// None if the key space is not cut.
+    stored: Option<Box<StoredSize>>,
+    census: Option<Box<Census>>,
+    /// Whether the range has its record of the keys with an expiry.
+    has_expiring: bool,
+}
+
+impl Sizes {
+    /// Those of the applied state.
+    pub(super) fn read(replica: &Replica<impl Engine>) -> Result<Sizes, ViewError> {
+        let state = replica.state();
+        let has_expiring = dstore_kv::expiring_counts(&state.view(IoMode::Blocking), replica.id())?.is_some();
+        Ok(Sizes { stored: state.span().map(|_| state.stored_size().clone().into()), census: None, has_expiring })
+    }
+
+    /// The sizes, if they are known.
+    pub(crate) fn bytes(&self) -> Option<PerDatabase> {
+        self.stored.as_ref().map(|stored| stored.0).or_else(|| Some(self.census.as_ref()?.tally()?.bytes()))
+    }
+
+    #[inline]
+    pub(super) fn are_followed(&self) -> bool {
+        self.stored.is_some() || self.census.is_some()
+    }
+
+    /// What these effects will do to `view`. Adds the new sizes to them, if the range stores its sizes.
+    pub(super) fn add_to(
+        &self,
+        effects: &mut Vec<WriteOp>,
+        range: RangeId,
+        view: &dyn View,
+    ) -> Result<Delta, ViewError> {
+        let delta = Delta::of(effects, view)?;
+        if let Some(stored) = &self.stored {
+            for (db, grown) in &delta.changes {
+                effects.extend(stored.change(range, *db, delta.emptied.has(*db), grown.bytes.cast_signed()));
+            }
+        }
+        Ok(delta)
+    }
+
+    /// The effects with this delta are logged.
+    #[inline]
+    pub(super) fn note_delta(&mut self, delta: Option<Delta>) {
+        if let Some((delta, census)) = delta.zip(self.census.as_mut()) {
+            census.note(&delta);
+        }
+    }
+
+    /// An operation is logged.
+    #[inline]
+    pub(super) fn note_op(&mut self, op: &WriteOp) {
+        self.stored.iter_mut().for_each(|stored| stored.note(op));
+    }
+
+    pub(super) fn counted(&mut self, token: Token, frozen: Tally) {
+        if let Some(census) = &mut self.census {
+            census.counted(token, frozen);
+        }
+    }
+}
+
+impl Leader {
+    /// Begins or ends the census, and stores the number of keys with an expiry once it is known.
+    #[inline]
+    pub(super) fn keep_census(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
+        let (sizes, state) = (self.proposals.sizes_mut(), &at.executor.settings().state);
+        let lacks_expiring = !sizes.has_expiring && state.features.has_quotas && !at.replica.is_system();
+        if lacks_expiring || (state.shared.has_limit() && sizes.stored.is_none()) {
+            return self.take_census(lacks_expiring, at);
+        }
+        sizes.census = None;
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn take_census(&mut self, lacks_expiring: bool, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
+        let (range, census) = (at.replica.id(), self.proposals.sizes().census.as_ref());
+        if lacks_expiring && self.serves(at.replica) {
+            let counted = match census {
+                Some(census) => census.tally().map(Tally::expiring),
+                // A new cluster needs no census.
+                None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, at.replica), range, 0)?
+                    .is_none()
+                    .then(PerDatabase::default)
+                    .filter(|_| at.replica.state().shape().is_none_or(|shape| shape.annex().is_none())),
+            };
+            if let Some(counts) = counted {
+                let op = WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) };
+                self.proposals.put(at.now, op, at.replica);
+                self.proposals.sizes_mut().has_expiring = true;
+                return self.keep_census(at);
+            }
+        }
+        if census.is_none()
+            && let Some(unapplied) = self.proposals.unapplied(at.replica)?
+        {
+            let (state, token) = (at.replica.state(), at.scheduler.next_token());
+            let (wanted, count) = Tally::count(state.engine().freeze(Caching::Pass), state.owner().span.clone());
+            at.scheduler.spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(tally.into()))));
+            self.proposals.sizes_mut().census = Some(Census::new(token, wanted, unapplied).into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! [`Removals`]: how many keys the leaders on a node have evicted and swept.
+
+use dstore_kv::{EvictedKey, PerDatabase};
+use dstore_storage::WriteOp;
+use dstore_storage::layout::key;
+
+/// Counters by database, since the start or the last reset.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Removals {
+    /// Keys removed after they expired.
+    pub expired: PerDatabase,
+    /// Keys evicted because their databases had reached the limit.
+    pub evicted: PerDatabase,
+    /// Those of them that had been read within the last minute, after their last write.
+    pub evicted_in_use: PerDatabase,
+}
+
+impl Removals {
+    pub(crate) fn count_evicted(&mut self, keys: &[EvictedKey]) {
+        for key in keys {
+            self.evicted[usize::from(key.db)] += 1;
+            self.evicted_in_use[usize::from(key.db)] += u64::from(key.was_in_use);
+        }
+    }
+}
+
+/// The keys that the effects of a sweep remove.
+pub(crate) fn expired_by(effects: &[WriteOp]) -> PerDatabase {
+    let mut expired = PerDatabase::default();
+    for op in effects {
+        if let WriteOp::Delete { key } = op
+            && key::is_users(key)
+            && key::is_head(key) == Ok(true)
+            && let Some(count) = expired.get_mut(usize::from(key[1]))
+        {
+            *count += 1;
+        }
+    }
+    expired
+}

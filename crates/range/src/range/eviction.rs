@@ -1,0 +1,66 @@
+//! What a node asks of a range and tells it about sizes and eviction.
+
+use dstore_kv::{PerDatabase, Quota};
+use dstore_storage::Engine;
+use dstore_wire::Now;
+use dstore_wire::eviction::{Scores, Uses};
+
+use super::Range;
+use crate::error::NodeError;
+use crate::eval::view::IoMode;
+use crate::leader::eviction::WAIT_MAX;
+use crate::scheduler::Reason;
+use crate::shares::Allowance;
+
+impl<E: Engine> Range<E> {
+    /// The applied sizes that the range stores; none if the key space is not cut.
+    #[inline]
+    pub fn stored_size(&self) -> Option<&PerDatabase> {
+        self.span().map(|_| &self.replica.state().stored_size().0)
+    }
+
+    /// The size of each database as `maxmemory` counts it. If the key space is not cut, only a leader with a limit knows it.
+    pub fn database_bytes(&self) -> Option<PerDatabase> {
+        self.stored_size().copied().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
+    }
+
+    /// Their sum.
+    pub fn data_bytes(&self) -> Option<u64> {
+        self.database_bytes().map(|sizes| dstore_kv::DatabaseSet::ALL.sum(&sizes))
+    }
+
+    /// The number of keys with an expiry in each database; none until the range has counted them.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed.
+    pub fn expiring_counts(&self) -> Result<Option<PerDatabase>, NodeError> {
+        Ok(dstore_kv::expiring_counts(&self.replica.state().view(IoMode::Blocking), self.id())?)
+    }
+
+    /// On the leader: how its keys rank, for each quota that is near its limit.
+    pub fn scores(&self, now: Now) -> Vec<Scores> {
+        let now_ms = self.replica.date_ms(now);
+        self.leader.as_ref().map(|leader| leader.eviction().scores(now_ms, &self.executor)).unwrap_or_default()
+    }
+
+    /// On the leader: sets its share of what the cluster must evict for a quota.
+    pub fn allow_eviction(&mut self, quota: &Quota, allowance: Allowance) {
+        self.leader.iter_mut().for_each(|leader| leader.eviction_mut().allow(quota, allowance));
+    }
+
+    /// Takes in the uses of keys that another node has seen. All ranges of a node share what it knows, so any of them will do.
+    pub fn hear_uses(&self, now: Now, uses: &Uses) {
+        self.executor.hear_uses(now, uses, &self.replica);
+    }
+
+    /// Whether the first batch that waits for eviction may go on: eviction has caught up, or it has waited long enough.
+    #[inline]
+    pub(super) fn may_resume_evicting(&self, now: Now) -> bool {
+        let first = self.scheduler.waiting(Reason::Eviction).first_key_value().zip(self.leader.as_ref());
+        first.is_some_and(|((_, waiter), leader)| {
+            now.mono.since(waiter.since) >= WAIT_MAX
+                || !leader.is_outrun_by(waiter.task.batch(), &self.replica, &self.executor)
+        })
+    }
+}

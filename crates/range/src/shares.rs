@@ -1,0 +1,75 @@
+//! [`divide`]: which ranges evict how much, so that the keys with the lowest scores in the cluster go first.
+//!
+//! Every node computes this from the news, for the ranges that it leads. No message assigns a share.
+
+use dstore_wire::eviction::ScoreStep;
+
+/// The ceiling is the score below which this share of all ranked bytes lies, besides those to evict now.
+const CEILING_SHARE: u64 = 5;
+
+/// What a range may evict until its node looks again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Allowance {
+    /// Its share of the bytes.
+    pub bytes: u64,
+    /// The lowest score in the cluster.
+    pub floor: u64,
+    /// Keys above this score will not be evicted soon.
+    pub ceiling: u64,
+}
+
+/// Divides `bytes` among ranges with these steps. Ranges with equal scores share in proportion to their bytes.
+pub fn divide(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<Allowance> {
+    let steps = ranges.iter().enumerate().flat_map(|(range, steps)| steps.iter().map(move |step| (*step, range)));
+    let mut steps = Vec::from_iter(steps);
+    steps.sort_by_key(|(step, _)| step.score);
+    let sum = |steps: &[(ScoreStep, usize)]| steps.iter().fold(0, |sum: u64, (step, _)| sum.saturating_add(step.bytes));
+    let (mut shares, mut left) = (vec![0_u64; ranges.len()], bytes);
+    let (mut ceiling, mut left_below_ceiling) = (u64::MAX, bytes.saturating_add(sum(&steps) / CEILING_SHARE));
+    for equal in steps.chunk_by(|(a, _), (b, _)| a.score == b.score) {
+        let (all, taken) = (sum(equal), sum(equal).min(left));
+        for (step, range) in equal.iter().filter(|_| taken > 0) {
+            let share = (u128::from(step.bytes) * u128::from(taken)).div_ceil(all.into()) as u64;
+            shares[*range] = shares[*range].saturating_add(share);
+        }
+        left -= taken;
+        if left_below_ceiling == 0 {
+            ceiling = equal[0].0.score;
+            break;
+        }
+        left_below_ceiling = left_below_ceiling.saturating_sub(all);
+    }
+    let floor = steps.first().map_or(0, |(step, _)| step.score);
+    shares.into_iter().map(|bytes| Allowance { bytes, floor, ceiling }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shares(ranges: &[&[(u64, u64)]], bytes: u64) -> Vec<u64> {
+        let steps =
+            |steps: &&[(u64, u64)]| Vec::from_iter(steps.iter().map(|&(score, bytes)| ScoreStep { score, bytes }));
+        let ranges = Vec::from_iter(ranges.iter().map(steps));
+        divide(&Vec::from_iter(ranges.iter().map(Vec::as_slice)), bytes).iter().map(|it| it.bytes).collect()
+    }
+
+    #[test]
+    fn the_lowest_scores_go_first_wherever_they_are() {
+        let (cold, hot) = (&[(10, 100), (20, 100), (90, 100)][..], &[(15, 10), (80, 1_000)][..]);
+        assert_eq!(shares(&[cold, hot], 50), [50, 0]);
+        assert_eq!(shares(&[cold, hot], 150), [140, 10]);
+        assert_eq!(shares(&[cold, hot], 310), [200, 110]);
+        assert_eq!(shares(&[cold, hot], u64::MAX), [300, 1_010]);
+    }
+
+    #[test]
+    fn ranges_with_equal_scores_share_by_their_size() {
+        assert_eq!(shares(&[&[(7, 100)], &[(7, 300)], &[]], 40), [10, 30, 0]);
+    }
+
+    #[test]
+    fn absurd_news_does_no_harm() {
+        assert_eq!(shares(&[&[(0, u64::MAX), (0, u64::MAX)], &[(0, 0)]], 5), [10, 0]);
+    }
+}

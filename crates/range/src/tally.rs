@@ -1,0 +1,203 @@
+//! [`Tally`]: the keys and bytes of each database in some data; [`Delta`], by which effects change it; and [`Census`], which keeps it
+//! current for a leader.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_kv::{DatabaseSet, PerDatabase, View, ViewError, has_size, size_of_record};
+use dstore_storage::layout::{Head, key};
+use dstore_storage::{Direction, EngineError, Reader, WriteOp};
+use dstore_wire::DATABASES;
+
+use crate::job::Token;
+
+/// The figures of one database; or how they change, modulo 2^64.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    pub(crate) keys: u64,
+    /// Those with an expiry.
+    pub(crate) expiring: u64,
+    /// As `maxmemory` counts them.
+    pub(crate) bytes: u64,
+}
+
+impl Counts {
+    /// Those of one record that [has a size](has_size).
+    fn of(data_key: &[u8], stored: &[u8]) -> Counts {
+        let is_head = key::is_head(data_key) == Ok(true);
+        let expires = is_head && Head::decode(stored).is_ok_and(|head| head.expires_at_ms.is_some());
+        Counts { keys: is_head.into(), expiring: expires.into(), bytes: size_of_record(data_key, stored) }
+    }
+
+    /// How they change if a record is replaced, created or deleted.
+    fn of_change(data_key: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) -> Counts {
+        let [old, new] = [old, new].map(|stored| stored.map(|it| Counts::of(data_key, it)).unwrap_or_default());
+        new.combined(old, u64::wrapping_sub)
+    }
+
+    fn combined(self, other: Counts, by: fn(u64, u64) -> u64) -> Counts {
+        let (keys, expiring) = (by(self.keys, other.keys), by(self.expiring, other.expiring));
+        Counts { keys, expiring, bytes: by(self.bytes, other.bytes) }
+    }
+
+    fn add(&mut self, more: Counts) {
+        *self = self.combined(more, u64::wrapping_add);
+    }
+}
+
+/// The database of a record that counts.
+fn database_of(data_key: &[u8]) -> Option<u8> {
+    data_key.get(1).copied().filter(|db| *db < DATABASES && has_size(data_key))
+}
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tally([Counts; DATABASES as usize]);
+
+impl Tally {
+    /// The work of counting frozen data, for another thread. It ends without a result once the other value is dropped.
+    pub(crate) fn count(
+        data: Box<dyn Reader + Send + Sync>,
+        span: Range<Bytes>,
+    ) -> (Arc<()>, impl FnOnce() -> Result<Option<Tally>, EngineError>) {
+        let wanted = Arc::new(());
+        let is_wanted = Arc::downgrade(&wanted);
+        let count = move || {
+            let (mut cursor, mut tally) = (data.scan(&span.start..&span.end, Direction::Forward)?, Tally::default());
+            while let Some((key, stored)) = cursor.entry() {
+                if is_wanted.strong_count() == 0 {
+                    return Ok(None);
+                }
+                if let Some(db) = database_of(key) {
+                    tally.0[usize::from(db)].add(Counts::of(key, stored));
+                }
+                cursor.advance()?;
+            }
+            Ok(Some(tally))
+        };
+        (wanted, count)
+    }
+
+    /// By how much `data` changes with these records; one without a value is deleted. No key may occur twice. Commands read
+    /// what they replace, so this seldom waits for the disk.
+    pub(crate) fn of_changes<'a>(
+        records: impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
+        data: &dyn Reader,
+    ) -> Result<Tally, EngineError> {
+        let mut tally = Tally::default();
+        for (key, new) in records {
+            if let Some(db) = database_of(key) {
+                tally.0[usize::from(db)].add(Counts::of_change(key, data.get(key)?.as_ref(), new));
+            }
+        }
+        Ok(tally)
+    }
+
+    pub(crate) fn add(&mut self, other: &Tally) {
+        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| sum.add(more));
+    }
+
+    pub(crate) fn keys(&self) -> PerDatabase {
+        self.0.map(|counts| counts.keys)
+    }
+
+    pub(crate) fn expiring(&self) -> PerDatabase {
+        self.0.map(|counts| counts.expiring)
+    }
+
+    pub(crate) fn bytes(&self) -> PerDatabase {
+        self.0.map(|counts| counts.bytes)
+    }
+}
+
+/// What the effects of one command do to a tally: first some databases are emptied, then the counts change.
+#[derive(Debug, Default)]
+pub(crate) struct Delta {
+    pub(crate) emptied: DatabaseSet,
+    /// Has each emptied database too.
+    pub(crate) changes: Vec<(u8, Counts)>,
+}
+
+impl Delta {
+    /// That of effects which are about to change `view`. Commands read what they replace, so this seldom waits for the disk.
+    pub(crate) fn of(effects: &[WriteOp], view: &dyn View) -> Result<Delta, ViewError> {
+        let (mut newest, mut delta) = (BTreeMap::<&Bytes, Option<&Bytes>>::new(), Delta::default());
+        for op in effects {
+            match op {
+                WriteOp::Put { key, value } if key::is_users(key) => _ = newest.insert(key, Some(value)),
+                WriteOp::Delete { key } if key::is_users(key) => _ = newest.insert(key, None),
+                WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
+                // It takes everything that the range has of a database, or nothing.
+                WriteOp::DeleteRange { start, end } => {
+                    newest.retain(|key, _| !(start..end).contains(key));
+                    let is_met = |span: Range<Vec<u8>>| span.start[..] < end[..] && start[..] < span.end[..];
+                    for db in (0..DATABASES).filter(|db| is_met(key::db_span(*db))) {
+                        delta.emptied = delta.emptied | DatabaseSet::of(db);
+                        delta.add(db, Counts::default());
+                    }
+                }
+            }
+        }
+        for (key, new) in newest {
+            if let Some(db) = database_of(key) {
+                let old = if delta.emptied.has(db) { None } else { view.get(key)? };
+                delta.add(db, Counts::of_change(key, old.as_ref(), new));
+            }
+        }
+        Ok(delta)
+    }
+
+    fn add(&mut self, db: u8, more: Counts) {
+        match self.changes.iter_mut().find(|(known, _)| *known == db) {
+            Some((_, counts)) => counts.add(more),
+            None => self.changes.push((db, more)),
+        }
+    }
+}
+
+/// The tally of a leader's data in log order.
+///
+/// Another thread counts the data once, frozen at an applied entry. The loop adds what each later command changes. So the tally is
+/// exact, and costs nothing while no leader needs it.
+#[derive(Debug)]
+pub(crate) struct Census {
+    /// Names the job that counts the frozen data, which ends when this is dropped. None once it is done.
+    counting: Option<(Token, Arc<()>)>,
+    /// The databases that were emptied meanwhile. What the job finds in them no longer counts.
+    emptied: DatabaseSet,
+    tally: Tally,
+}
+
+impl Census {
+    /// `unapplied` is what the leader has logged beyond the frozen data.
+    pub(crate) fn new(token: Token, wanted: Arc<()>, unapplied: Tally) -> Census {
+        Census { counting: Some((token, wanted)), emptied: DatabaseSet::NONE, tally: unapplied }
+    }
+
+    /// Takes the result of a job, unless it is that of another one.
+    pub(crate) fn counted(&mut self, token: Token, mut frozen: Tally) {
+        if self.counting.take_if(|(counting, _)| *counting == token).is_some() {
+            self.emptied.iter().for_each(|db| frozen.0[usize::from(db)] = Counts::default());
+            self.tally.add(&frozen);
+        }
+    }
+
+    /// Takes in the next effects of the log.
+    pub(crate) fn note(&mut self, delta: &Delta) {
+        self.emptied = self.emptied | delta.emptied;
+        for (db, more) in &delta.changes {
+            let counts = &mut self.tally.0[usize::from(*db)];
+            if delta.emptied.has(*db) {
+                *counts = Counts::default();
+            }
+            counts.add(*more);
+        }
+    }
+
+    /// The tally, once it is known.
+    pub(crate) fn tally(&self) -> Option<&Tally> {
+        self.counting.is_none().then_some(&self.tally)
+    }
+}
