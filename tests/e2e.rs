@@ -23,6 +23,7 @@ mod import;
 mod joining;
 mod kernel;
 mod languages;
+mod manual;
 mod membership;
 mod messages;
 mod placement;
