@@ -17,6 +17,9 @@ impl Bug {
         if self == Bug::Core(CoreBug::CursorPassesSlowRange) && habits.clear_permille == 0 {
             habits.watchers = 3;
         }
+        if matches!(self, Bug::Core(CoreBug::EvictLocked | CoreBug::KeepExpiringCounts)) {
+            habits.flooders = 4;
+        }
         if self == Bug::Core(CoreBug::ForgetDetachedPages) {
             habits.trimmers = 1;
         }
@@ -87,7 +90,7 @@ impl Bug {
             }
             Bug::Core(CoreBug::CallUnfetchedNotExecuted) => &[Kind::Cut],
             Bug::Core(CoreBug::RetryCommitted) => &[Kind::Pause, Kind::Partition],
-            Bug::Core(CoreBug::SkipFences | CoreBug::ReadPastPrepared) => &[],
+            Bug::Core(CoreBug::SkipFences | CoreBug::ReadPastPrepared | CoreBug::EvictLocked) => &[],
             Bug::Core(CoreBug::CursorPassesSlowRange) => &[Kind::Slow, Kind::HandOver],
             // A harmless fault, so that messages of transactions are lost too.
             Bug::Core(

@@ -163,9 +163,14 @@ pub(crate) fn is_redundant(members: &[&Machine]) -> bool {
 
 /// Describes a node that has dropped its replica, although it votes at that entry or a later one, which `witness` has applied.
 /// The marker of a range that is gone names no entry.
-pub(crate) fn dropped_voter(machines: &[Machine], witness: &Machine, range: RangeId) -> Option<String> {
+pub(crate) fn dropped_voter(
+    machines: &[Machine],
+    witness: &Machine,
+    range: RangeId,
+    is_trusted: impl Fn(usize) -> bool,
+) -> Option<String> {
     let applied = witness.applied(range)?.position.index;
-    voters(&witness.members_of(range)?).into_iter().find_map(|voter| {
+    voters(&witness.members_of(range)?).into_iter().filter(|voter| is_trusted(machine_of(*voter))).find_map(|voter| {
         let dropped = machines
             .get(machine_of(voter))?
             .dropped_at(range)

@@ -252,6 +252,7 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     // No other choice depends on the remainder by 23.
     habits.trimmers = usize::from(options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 5 | 6));
     habits.contenders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 7 | 8) { 4 } else { 0 };
+    habits.flooders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 12..=15) { 4 } else { 0 };
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_others(&mut habits));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };

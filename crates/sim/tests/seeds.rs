@@ -94,6 +94,15 @@ fn contenders_agree_with_and_without_moves() {
     }
 }
 
+#[test]
+fn a_cache_keeps_its_limit_and_harms_no_other_database() {
+    // This seed and the next three have flooders.
+    for narrow in [Narrow { cuts: Some(false), ..Narrow::default() }, Narrow { moves: Some(true), ..Narrow::default() }]
+    {
+        assert_all_good(2_300_012, 3, narrow);
+    }
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -35,8 +35,6 @@ planted_bugs! {
     AnswerBeforeDurable,
     /// A node that believes it leads answers reads from the applied state, even without a lease.
     ReadWithoutLease,
-    /// Eviction takes a key that a transaction has locked.
-    EvictLocked,
     /// A resent batch is executed again.
     ForgetRequests,
     /// A local batch whose entry was committed after leadership was lost is executed again.
@@ -200,6 +198,8 @@ planted_bugs! {
     TrustEndedHold,
     /// A new leader takes its empty history for a complete one.
     HistoryFromZero,
+    /// Eviction takes a key that a transaction has locked.
+    EvictLocked,
     /// KV.WATCH returns changes as far as the fastest of its ranges has got.
     CursorPassesSlowRange,
     // The simulator splits and merges for the bugs from here on.
@@ -209,6 +209,8 @@ planted_bugs! {
     CopyOnce,
     /// A parent goes on counting the keys of its child.
     KeepCounts,
+    /// The same for its keys with an expiry alone.
+    KeepExpiringCounts,
     /// A split does not wait for the transactions that have locked keys of the child.
     SplitPastPrepared,
     /// A range is sealed although it has records of transactions.

@@ -21,7 +21,7 @@ pub(crate) fn del(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Resu
     Ok(Reply::Integer(removed))
 }
 
-/// `EXISTS key ...` and `TOUCH key ...`. A repeated key counts each time. (Reads are not tracked, so TOUCH has no effect.)
+/// `EXISTS key [key ...]`; also TOUCH, which differs only in that it counts as a use of its keys.
 pub(crate) fn exists(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut found = 0;
     for key in &command.args[1..] {

@@ -11,10 +11,15 @@ fn limited(limit: &str, policy: &str) -> (Driver, dstore_node::SessionId) {
     (driver, client)
 }
 
+/// Time for a sweep passes, and other threads keep up.
+fn pass(driver: &mut Driver) {
+    driver.pass(100);
+    driver.read_all();
+}
+
 /// The size of the data when the sweep has had time.
 fn size(driver: &mut Driver, client: dstore_node::SessionId) -> u64 {
-    (0..30).for_each(|_| driver.pass(100));
-    driver.read_all();
+    (0..30).for_each(|_| pass(driver));
     driver.settle(client, "DEL nothing");
     let info = driver.settle(client, "INFO memory");
     info.split("used_memory_dataset:").nth(1).unwrap().split_whitespace().next().unwrap().parse().unwrap()
@@ -28,9 +33,9 @@ fn filled(policy: &str, options: &str) -> (Driver, dstore_node::SessionId) {
         let reply = driver.settle(client, &format!("SET key:{number} {value}{options}"));
         assert!(reply == "+OK" || reply.starts_with("-OOM command not allowed when used memory"), "{reply}");
         driver.settle(client, "GET key:7");
-        driver.pass(100);
+        pass(&mut driver);
     }
-    (0..100).for_each(|_| driver.pass(100));
+    (0..100).for_each(|_| pass(&mut driver));
     (driver, client)
 }
 
@@ -70,7 +75,7 @@ fn reads_of_a_client_with_no_touch_keep_no_key() {
         driver.settle(client, &format!("SET key:{number} {}", "v".repeat(100)));
         driver.settle(scanner, "GET key:7");
         driver.settle(scanner, "TOUCH key:8");
-        driver.pass(100);
+        pass(&mut driver);
     }
     assert_eq!(["EXISTS key:7", "EXISTS key:8"].map(|line| driver.settle(client, line)), [":0", ":1"]);
 }
@@ -175,8 +180,8 @@ fn volatile_keys_that_are_used_stay_although_they_expire_first() {
     let (mut driver, client) = limited("20kb", "volatile-lru");
     for number in 0..400 {
         assert_eq!(driver.settle(client, &format!("SET {number} {} EX 600", "v".repeat(100))), "+OK");
-        assert_eq!(driver.settle(client, "EXISTS 0 1 2 3 4 5 6 7 8 9"), format!(":{}", 10.min(number + 1)));
-        driver.pass(100);
+        assert_eq!(driver.settle(client, "TOUCH 0 1 2 3 4 5 6 7 8 9"), format!(":{}", 10.min(number + 1)));
+        pass(&mut driver);
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod abuse;
 mod basics;
+mod caches;
 mod channels;
 mod cold;
 mod connections;

@@ -65,6 +65,9 @@ pub struct Contend {
     asked: Moment,
     /// Whether the first requests of a connection still await the reply to SELECT, their last.
     is_greeting: bool,
+    /// Whether the connection speaks RESP3. A node that doubts its users may refuse HELLO, and accept the next request.
+    has_said_hello: bool,
+    awaits_select: bool,
     has_heard_miss: bool,
     is_recovering: bool,
     is_done: bool,
@@ -190,17 +193,15 @@ impl Contest {
 
 impl Errand for Contend {
     fn connects(&mut self) {
-        self.is_greeting = true;
+        (self.is_greeting, self.has_said_hello) = (true, false);
     }
 
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
         if self.is_greeting {
-            // SUBSCRIBE has a reply only if it is refused.
             self.step = Step::Other;
-            return (
-                [request("HELLO 3"), request(&format!("SUBSCRIBE __keyspace@{DB}__:queue")), select(DB)].concat(),
-                0,
-            );
+            // SUBSCRIBE has a reply only if it is refused.
+            let rest = [request(&format!("SUBSCRIBE __keyspace@{DB}__:queue")), select(DB)].concat();
+            return (if self.has_said_hello { rest } else { request("HELLO 3") }, 0);
         }
         let (step, request) = recorder.contest.draw(random, self.is_recovering);
         (self.step, self.asked) = (step, now);
@@ -208,6 +209,8 @@ impl Errand for Contend {
     }
 
     fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
+        self.awaits_select = self.is_greeting && self.has_said_hello && !matches!(reply, Reply::Status(_));
+        self.has_said_hello |= matches!(reply, Reply::Map(_));
         self.is_greeting &= !matches!(reply, Reply::Status(_));
         if self.has_heard_miss {
             return Err("a key that exists had the event keymiss".to_owned());
@@ -225,7 +228,7 @@ impl Errand for Contend {
     }
 
     fn awaits_more(&self) -> bool {
-        self.is_greeting
+        self.awaits_select
     }
 
     fn recover(&mut self, _: Moment) {

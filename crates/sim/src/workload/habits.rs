@@ -68,6 +68,8 @@ pub struct Habits {
     pub contenders: usize,
     /// Number of clients that revoke rights, or try to get in by them.
     pub wardens: usize,
+    /// Number of clients that overfill a cache database.
+    pub flooders: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// Number of transactions that all clients begin before the end of the faults.
@@ -133,6 +135,7 @@ impl Habits {
             trimmers: 0,
             contenders: 0,
             wardens: 0,
+            flooders: 0,
             pollers: Vec::new(),
             transactions_max: usize::MAX,
         }

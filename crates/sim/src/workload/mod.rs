@@ -7,7 +7,7 @@
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
-//! [`Warden`]s revoke rights, and try to get in by them.
+//! [`Flooder`]s overfill a cache database. [`Warden`]s revoke rights, and try to get in by them.
 //! Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
@@ -20,6 +20,7 @@ mod caller;
 mod client;
 mod contender;
 mod cuts;
+mod flooder;
 mod habits;
 mod jobs;
 mod poller;
@@ -41,6 +42,7 @@ pub use cacher::{Cache, Cacher};
 pub use client::Client;
 pub use contender::{Contend, Contender};
 pub use cuts::{all_places, draw_cuts};
+pub use flooder::{Flood, Flooder};
 pub use habits::Habits;
 pub use jobs::Jobs;
 pub use poller::{Poll, Poller, Role};

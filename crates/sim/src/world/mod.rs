@@ -34,8 +34,8 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Habits, Poll, Poller, Publish, Publisher,
-    Recorder, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
+    Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller,
+    Publish, Publisher, Recorder, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -143,7 +143,7 @@ impl World {
 
 /// The clients whose results are checked separately.
 fn visitors(
-    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens]: [usize; 8],
+    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders]: [usize; 9],
     founders: &[MachineId],
     cache: fn() -> Cache,
     random: &mut Random,
@@ -165,6 +165,8 @@ fn visitors(
     others.extend((0..contenders).map(|_| contender(random.fork())));
     let warden = |random: Random, changes_users| Warden::new(random, founders.to_vec(), Ward::new(changes_users));
     others.extend((0..wardens).map(|number| Connected::new(warden(random.fork(), number == 0))));
+    let flooder = |random: Random| Connected::new(Flooder::new(random, founders.to_vec(), Flood::default()));
+    others.extend((0..flooders).map(|_| flooder(random.fork())));
     others
 }
 
@@ -180,8 +182,9 @@ impl World {
         // The last machines belong to the operator, to a non-member, to an operator who splits and merges, and to one who moves.
         let machines = settings.machines + 2 + usize::from(settings.has_churn) + usize::from(settings.has_moves);
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
-        let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
-        let others = [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens];
+        let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, .. } =
+            *habits;
+        let others = [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders];
         let others = others.map(|some| some.min(narrow.clients_max));
         let readers = machines + 1;
         let mut network = Network::new(

@@ -31,6 +31,13 @@ pub(super) struct Rollbacks {
     starts: BTreeSet<(MachineId, u64)>,
 }
 
+impl Rollbacks {
+    /// Whether a machine's disk is a snapshot. The node must not take part then, which is checked after each of its turns.
+    pub(super) fn runs_on_snapshot(&self, number: MachineId) -> bool {
+        self.restored.is_some_and(|(restored, _)| restored == number)
+    }
+}
+
 /// Everything on the disk of a machine.
 struct Snapshot {
     engine: MemoryEngine,
@@ -130,7 +137,7 @@ impl World {
 
     /// A process has stopped by itself. True if it was right to do so because it runs on its snapshot.
     pub(super) fn excuse_rollback(&mut self, number: MachineId, error: &Fatal) -> bool {
-        let is_restored = self.rollbacks.restored.is_some_and(|(restored, _)| restored == number);
+        let is_restored = self.rollbacks.runs_on_snapshot(number);
         let is_excused = is_restored && matches!(error, Fatal::RolledBack(_) | Fatal::Duplicate { .. });
         if is_excused {
             self.trace.note(self.now, format_args!("n{} ends by itself: {error}", number + 1));

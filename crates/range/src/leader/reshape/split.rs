@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::Caching;
 use dstore_storage::layout::{key, local};
-use dstore_storage::{Engine, RangeId};
+use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
@@ -144,6 +144,9 @@ impl Leader {
             (entries::of_split(range, tally, &view)?, at.shape().span.start..cut, Phase::Divided(child))
         };
         let ops = if planted!(at.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
+        let is_lost =
+            |op: &WriteOp| planted!(at.replica, KeepExpiringCounts) && op.key() == Some(&local::expiring_key(range));
+        let ops = Vec::from_iter(ops.into_iter().filter(|op| !is_lost(op)));
         ops.into_iter().for_each(|op| self.proposals.put(at.now, op, at.replica));
         self.log_shape(&Shape { span, generation: split.plan, phase: Some(phase) }, at);
         Ok(())
