@@ -1,10 +1,13 @@
 //! Side by side against peers: the load that drives both, what was measured, and how it is put beside another's.
 
 pub mod base;
+pub mod clients;
 pub mod collections;
 pub mod disk;
 pub mod load;
+pub mod options;
 pub mod report;
+pub mod servers;
 pub mod usage;
 
 use std::time::Duration;

@@ -4,7 +4,6 @@
 
 #![allow(clippy::print_stdout)] // it is a program that prints
 
-mod clients;
 mod grow;
 mod idle;
 mod moves;

@@ -14,10 +14,10 @@ use dstore_testkit::process::run;
 use dstore_testkit::{ranges, spread};
 
 use crate::Ratios;
-use crate::clients::Clients;
+use dstore_bench::clients::Clients;
 
 const VALUE_BYTES: usize = 1000;
-const WRITERS: Clients = Clients { connections: 50, pipeline: 1, is_by_key: false };
+const WRITERS: Clients = Clients { connections: 50, pipeline: 1, is_by_key: false, database: 0 };
 const IDLE_MOVES: usize = 3;
 const ROUNDS: u64 = 2;
 const REST: Duration = Duration::from_secs(5);

@@ -12,7 +12,7 @@ use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::spread;
 
 use crate::Ratios;
-use crate::clients::Clients;
+use dstore_bench::clients::Clients;
 
 const KEYS: usize = 90_000;
 const VALUE: [u8; 100] = [b'x'; 100];
@@ -41,8 +41,9 @@ impl Sum {
         let (connections, pipeline) = (CONNECTIONS_PER_NODE * cluster.len(), if is_pipelined { 16 } else { 1 });
         let cpu = || Vec::from_iter(cluster.nodes().map(|node| usage::cpu(&[cluster.pid(node)])));
         let (mut random, zipf, mut start) = (Seeded::new(seed), Zipf::new(KEYS), None);
-        let latencies =
-            Clients { connections, pipeline, is_by_key }.run(&cluster.addresses(cluster.nodes()), |output| {
+        let latencies = Clients { connections, pipeline, is_by_key, database: 0 }.run(
+            &cluster.addresses(cluster.nodes()),
+            |output| {
                 // The run begins once all connections are open.
                 if start.get_or_insert_with(|| (cpu(), Instant::now())).1.elapsed() >= DURING {
                     return false;
@@ -54,7 +55,8 @@ impl Sum {
                     pack(output, &[b"GET", key.as_bytes()]);
                 }
                 true
-            })?;
+            },
+        )?;
         let (before, begun) = start.expect("a request was made");
         self.took += begun.elapsed();
         self.cpu.resize(cluster.len(), Duration::ZERO);

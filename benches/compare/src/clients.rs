@@ -9,26 +9,32 @@ use dstore_testkit::client::pack;
 use dstore_testkit::process::PATIENCE;
 
 /// How the clients send their requests.
-#[derive(Clone, Copy)]
-pub(crate) struct Clients {
+#[derive(Clone, Copy, Debug)]
+pub struct Clients {
     /// At all nodes together.
-    pub(crate) connections: usize,
-    pub(crate) pipeline: usize,
+    pub connections: usize,
+    /// Requests that each connection has under way.
+    pub pipeline: usize,
     /// Whether a pipeline is ordered only for each key.
-    pub(crate) is_by_key: bool,
+    pub is_by_key: bool,
+    /// The database that they select.
+    pub database: u32,
 }
 
 impl Clients {
     /// `request` appends one request, or returns false to end the run. Returns the latencies.
-    pub(crate) fn run(
-        self,
-        nodes: &[SocketAddr],
-        request: impl FnMut(&mut Vec<u8>) -> bool,
-    ) -> anyhow::Result<Histogram> {
+    ///
+    /// # Errors
+    ///
+    /// A connection breaks, or a reply is an error or has no value.
+    pub fn run(self, nodes: &[SocketAddr], request: impl FnMut(&mut Vec<u8>) -> bool) -> anyhow::Result<Histogram> {
         let addresses = nodes.iter().map(ToString::to_string).collect();
         let mut target = Target { addresses, tls: None, greeting: Vec::new() };
         if self.is_by_key {
             pack(&mut target.greeting, &[b"KV.ORDER", b"KEY"]);
+        }
+        if self.database != 0 {
+            pack(&mut target.greeting, &[b"SELECT", self.database.to_string().as_bytes()]);
         }
         let mut run = Run { request, latencies: Histogram::default(), heard: Instant::now() };
         drive(&target, self.connections, self.pipeline, &mut run)?;
