@@ -17,79 +17,30 @@ CHECK_PACKAGES := git redis-server redis-tools python3 python3-venv
 TEST_PACKAGES := $(CHECK_PACKAGES) iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
 
-.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-libraries test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis bench-single bench-types bench-scripts bench-tls bench-costs bench-keys bench-memory bench-steady bench-large bench-cold bench-cluster bench-net bench-raft bench-rpc test-deb test-alerts audit fuzz
+.PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-libraries test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis test-deb test-alerts audit fuzz
 .PHONY: lint check golden e2e test-upgrade check-packages
-.PHONY: test-disks bench-reads bench-instructions bench-ranges bench-split bench-scale bench-moves bench-idle bench-grow
+.PHONY: test-disks bench
 
 help:
-	@echo "make run [ARGS=\"--nodes 5 --keep\"]   build and start a cluster on this machine"
-	@echo "make fmt                  format Rust and Python"
-	@echo "make check                format, lints and the quick tests; make lint leaves the tests out"
-	@echo "make golden [UPDATE=1]    run the scripts of requests and answers; UPDATE=1 writes the present answers into them"
-	@echo "make e2e TEST=name        build the server and run one end-to-end test"
-	@echo "make test                 format, lints, docs, and all tests"
-	@echo "make test-upgrade [OLD=PROGRAM]   upgrade three nodes of the last release one by one, under load; then shard and grow to six"
-	@echo "make audit                known holes, licences and sources of the dependencies"
-	@echo "make fuzz [MINUTES=m] [TARGET=t]   look for inputs that break something, 5 minutes for each kind by default"
-	@echo "make test-power-loss      lose power 20 times in a row under write load"
-	@echo "make test-redis           compare a million requests with Redis, fuzz, and measure hostile clients and long commands"
-	@echo "make test-grammar [REQUESTS=1000000]   requests drawn from Redis's COMMAND DOCS, through a follower while ranges split and merge"
-	@echo "make test-redis-suite     Redis's own test suite on a node and on a real Redis, and what passes there alone"
-	@echo "make test-applications [APPLICATIONS=\"bullmq rq\"]   real applications on three nodes, while the leader is killed"
-	@echo "make test-libraries   client libraries in each mode, with TLS too, while the primary is killed, stopped or removed"
-	@echo "make test-redis-suite or test-applications with CHURN=1   the same while ranges split and merge; the applications on six nodes, with moves"
-	@echo "make test-replies         fifty clients ask for the largest replies; prints the memory of the nodes"
-	@echo "make test-import          20 live imports from Redis 8.8 under load, stopped now and then, and compared"
-	@echo "make test-failover        kill the leader 20 times and pause it 5 times, and print the gaps"
-	@echo "make test-disks           as root: 20 seeds on nearly full disks; each file of a data directory removed and cut short"
-	@echo "make test-membership      nodes that come and go, a snapshot of 1 GB under load, 50 power cuts during snapshots"
-	@echo "make test-bucket          archive the log through a faulty proxy and ten minutes of outage, and compare 19 restores"
-	@echo "make sim [SEEDS=n] [SEED=s] [TRACE=1] [SHRINK=1]   simulated clusters on seeds, 200 of them from a fresh one by default"
-	@echo "make sim-planted          plants known bugs into simulated clusters, and sees each caught"
-	@echo "make sim-placement        the planner with 200 simulated nodes and 50,000 ranges"
-	@echo "make sim-porcupine [SEEDS=n]   make sim, and a second checker judges the histories of the registers"
-	@echo "make model [SEARCHES=\"holds read\"]   model-check the protocol for transactions across ranges, with Spin"
-	@echo "make chaos [MINUTES=m] [SEED=s]    five real nodes under real faults, 5 minutes by default"
-	@echo "make chaos-redis [MINUTES=m]       the same clients and judge on a Redis primary with a replica"
-	@echo "make build                build the dstore binary, optimized as a whole"
-	@echo "make profile              record what runs often, by which the compiler optimizes the next builds"
-	@echo "make deb                  build a Debian package with a systemd service"
-	@echo "make test-deb             as root: install, upgrade and remove the package on a bare Debian with systemd"
-	@echo "make dist                 build the files of a release: archive, Debian package, Helm chart and checksums"
-	@echo "make test-dist            run a demo from the archive and from the package; make test-install: after cargo install"
-	@echo "make test-helm            as root: install, upgrade and uninstall the chart against a real API server"
-	@echo "make test-kubernetes [PROGRAM=PATH] [PARTS=\"scale repair\"]   as root: run the chart's pods under load; scale, update and kill them, and lose volumes"
-	@echo "make test-workflows       check the workflows for GitHub Actions"
-	@echo "make test-alerts          check the alert rules for Prometheus"
-	@echo "make bench-stock          one node beside Redis 8.8, Valkey 9.1 and Kvrocks, by redis-benchmark and without privileges"
-	@echo "make bench-bulk           ZREMRANGEBYSCORE, LTRIM and keys that expire together, beside Redis 8.8"
-	@echo "make bench-cores          0 to 8 I/O threads: the rate, and the busiest thread's processor time for a request"
-	@echo "make bench-stock, bench-bulk or bench-cores with PROGRAM=PATH ROUNDS=3 ROWS=\"get zadd\"   that build, fewer rounds, some rows"
-	@echo "make bench-single         one node beside redis-server and valkey-server, with ratios"
-	@echo "make bench-types          hashes, lists, sets and sorted sets beside redis-server, with ratios"
-	@echo "make bench-costs [MEMBERS=n]   what commands cost on collections of 10^3 members up to n, 10^7 by default"
-	@echo "make bench-scripts        scripts and messages beside redis-server, with ratios"
-	@echo "make bench-tls            clients with TLS beside plain ones, and beside redis-server with TLS, with ratios"
-	@echo "make bench-keys           one node with 10^5, 10^6 and 10^7 keys"
-	@echo "make bench-memory         a million keys of 1 KB in memory, beside valkey-server, with ratios"
-	@echo "make bench-steady [MINUTES=n]   a mixed load at full speed: latency and disk space, minute by minute"
-	@echo "make bench-large          one node with ten times more data than memory"
-	@echo "make bench-cold           one node on a disk with every cache empty; as root"
-	@echo "make bench-cluster        three nodes beside three of etcd"
-	@echo "make bench-single, bench-cluster or bench-large with BASE=PROGRAM   beside another build of dstore"
-	@echo "make bench-cluster BASE=PROGRAM SYNC_MS=2 ROUND_TRIP_MS=1   the same with a slower disk and network"
-	@echo "make bench-instructions [BASE=PROGRAM]   instructions for each SET and GET, counted by callgrind"
-	@echo "make bench-ranges         three nodes with 3 and with 30 ranges, beside three with one"
-	@echo "make bench-split          split and merge a range of 2 GiB under 50 writers"
-	@echo "make bench-scale          the busiest node's processor time for a request, with 3, 6 and 9 nodes"
-	@echo "make bench-moves [MB=n]   how fast a replica moves, and what 50 writers notice"
-	@echo "make bench-idle [RANGES=n]   1,000 idle ranges: processor, memory, restart and failover"
-	@echo "make bench-grow [MB=n]    six nodes get 4 GB, a seventh joins, and one dies"
-	@echo "make bench-scale, bench-moves, bench-idle or bench-grow with PROGRAM=PATH   measure that build of dstore"
-	@echo "make bench-reads          what a read costs by lease and by read-index"
-	@echo "make bench-net            the network framework beside tokio, a bare epoll loop and DelayQueue"
-	@echo "make bench-raft           consensus in memory beside the raft crate"
-	@echo "make bench-rpc            calls and streams beside tonic and plain TCP"
+	@echo "make run [ARGS=\"--nodes 5 --keep\"]    build and start a cluster on this machine"
+	@echo "make fmt                              format Rust and Python"
+	@echo "make lint                             check the format, and run the lints"
+	@echo "make check                            the same, and the quick tests"
+	@echo "make golden [UPDATE=1]                run the scripts of requests and answers, or update them"
+	@echo "make e2e TEST=name                    build the server and run one end-to-end test"
+	@echo "make test                             format, lints, docs, and all tests"
+	@echo "make sim [SEEDS=n] [SEED=s]           simulate clusters with faults, 200 by default"
+	@echo "make chaos [MINUTES=m] [SEED=s]       five real nodes under real faults, 5 minutes by default"
+	@echo "make fuzz [MINUTES=m] [TARGET=t]      look for inputs that break something"
+	@echo "make model [SEARCHES=\"holds read\"]    model-check transactions across ranges, with Spin"
+	@echo "make audit                            check the dependencies: vulnerabilities, licences, sources"
+	@echo "make bench [NAME=name]                run a benchmark, or list them"
+	@echo "make build                            build the dstore program, optimized as a whole"
+	@echo "make profile                          record what runs often, to optimize the next builds"
+	@echo "make deb                              build a Debian package with a systemd service"
+	@echo "make dist                             build a release: archive, package, Helm chart, checksums"
+	@echo
+	@echo "docs/internals/testing.md lists the longer runs: make test-failover, sim-planted and others."
 
 packages:
 	@scripts/need-compilers
@@ -286,78 +237,7 @@ test-failover: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) CLUSTER_KILLS=20 CLUSTER_PAUSES=5 cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- \
 		--nocapture --test-threads 1 writes_go_on_when_the_leader_is_killed stood_still packets_are_dropped
 
-# Benchmarks print their own tables and close with lines `ratio NAME VALUE`, higher is better. Run them on a quiet machine.
-# BASE, the path of another dstore program, has bench-single, bench-cluster and bench-large compare this build with that one, in about 15 minutes at most.
-# ROUNDS is another number of rounds.
-bench-single: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- $(if $(BASE),base $(BASE),all) $(ROUNDS)
-
-# The benchmark reads ROUNDS, ROWS, BESIDE and BASE from its environment.
-.PHONY: bench-stock bench-bulk bench-cores
-bench-stock bench-bulk bench-cores: check-packages $(if $(PROGRAM),,build)
-	DSTORE_BIN=$(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/release/dstore)) \
-		cargo run --locked -p dstore-bench --bin bench-stock -- $(@:bench-%=%)
-
-bench-scripts: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-scripts -- $(ROUNDS)
-
-bench-tls: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-tls -- $(ROUNDS)
-
-bench-types: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-types -- $(ROUNDS)
-
-bench-costs: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-types -- costs $(MEMBERS)
-
-bench-keys: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- keys $(ROUNDS)
-
-bench-memory: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- memory $(ROUNDS)
-
-bench-steady: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- steady $(MINUTES)
-
-bench-large: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- $(if $(BASE),large-base $(BASE) $(ROUNDS),large)
-
-bench-cold: test-packages build
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-single -- cold $(ROUNDS)
-
-bench-cluster: test-packages build
-	@$(if $(BASE),,scripts/need etcd-server)
-	cargo run $(CARGO_FLAGS) -p dstore-bench --bin bench-cluster -- $(if $(BASE),base $(BASE)) $(ROUNDS)
-
-bench-ranges: packages
-	cargo build --profile quick --locked -p dstore-server
-	cargo run --profile quick --locked -p dstore-bench --bin bench-ranges -- $(ROUNDS)
-
-bench-split: packages
-	cargo build --profile quick --locked -p dstore-server
-	cargo run --profile quick --locked -p dstore-bench --bin bench-ranges -- large
-
-# PROGRAM is the dstore program to measure. Without it, this tree is built.
-bench-scale: SIZE = $(ROUNDS)
-bench-idle: SIZE = $(RANGES)
-bench-moves bench-grow: SIZE = $(MB)
-bench-scale bench-moves bench-idle bench-grow: check-packages
-	$(if $(PROGRAM),,cargo build --profile quick --locked -p dstore-server)
-	$(if $(PROGRAM),DSTORE_BIN=$(abspath $(PROGRAM))) cargo run --profile quick --locked -p dstore-bench --bin bench-placement -- $(@:bench-%=%) $(SIZE)
-
-bench-reads: test-packages build
-	@scripts/bench-reads $(CARGO_TARGET_DIR)/release/dstore
-
-bench-instructions: check-packages
-	@scripts/need valgrind
-	cargo build --profile quick --locked -p dstore-server
-	@scripts/bench-instructions $(CARGO_TARGET_DIR)/quick/dstore $(BASE)
-
-bench-net: packages
-	cargo run $(CARGO_FLAGS) -p dstore-bench-net
-
-bench-raft: packages
-	cargo run $(CARGO_FLAGS) -p dstore-bench-raft
-
-bench-rpc: packages
-	cargo run $(CARGO_FLAGS) -p dstore-bench-rpc
+# Options such as PROGRAM and ROUNDS reach the script through its environment. NAME counts only on the command line, since some systems
+# export the host's name in it.
+bench:
+	@scripts/bench $(if $(filter command line,$(origin NAME)),"$(NAME)")

@@ -14,7 +14,7 @@ use crate::{Run, in_turn, middle};
 pub const ROUNDS: usize = 21;
 
 /// Rounds after which both sides begin anew.
-const LIFE: usize = 7;
+pub const LIFE: usize = 7;
 
 /// What a round may take on the average: with [`ROUNDS`] of them the loads are over within a quarter of an hour.
 const ROUND_MAX: Duration = Duration::from_secs(40);

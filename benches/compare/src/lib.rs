@@ -49,6 +49,11 @@ pub fn in_turn<T, E>(
     }
 }
 
+/// Whose turn it is, through all rounds. Who begins changes with every round.
+pub fn turns(rounds: usize, sides: usize) -> impl Iterator<Item = usize> {
+    (0..rounds).flat_map(move |round| (0..sides).map(move |side| (round + side) % sides))
+}
+
 /// The number in the middle: one slow or lucky run does not decide.
 ///
 /// # Panics

@@ -4,19 +4,16 @@
 //! first byte sent to the last one received.
 
 use std::net::SocketAddr;
-use std::path::Path;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use dstore_load::{Histogram, Player, Target, Zipf, drive};
 use dstore_testkit::client::pack;
 use dstore_testkit::powerloss::{Choose, Seeded};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
+use dstore_testkit::process::Server;
 
-use crate::collections::Ask;
+use crate::usage;
 
 /// As the duration of a fill, which ends when it is done.
 pub const UNTIL_FILLED: Duration = Duration::from_secs(3600);
@@ -36,8 +33,6 @@ pub enum Verb {
     Get,
     /// GET of a key by Zipf's law, as most data is read: few keys often, most seldom.
     GetZipf,
-    /// MGET of so many random keys.
-    Mget(usize),
     /// So many keys in order from a random one on: `KV.RANGE`, which Redis does not have.
     Range(usize),
     /// SET of every key, in order, with a value of so many bytes. Ends when all are written.
@@ -48,14 +43,12 @@ pub enum Verb {
     FillDistinct(usize),
     /// As many reads as writes of such values.
     MixedDistinct(usize),
-    /// A command on a collection of as many members as there are keys. One that takes members away ends when so many are gone.
-    Ask(Ask),
 }
 
 impl Verb {
     /// Whether a run ends when as many requests are answered as there are keys.
     fn is_counted(self) -> bool {
-        matches!(self, Verb::Fill(_) | Verb::FillDistinct(_) | Verb::Ask(Ask::Lpop))
+        matches!(self, Verb::Fill(_) | Verb::FillDistinct(_))
     }
 }
 
@@ -87,6 +80,15 @@ pub struct Figures {
     pub p999_ms: f64,
 }
 
+impl Figures {
+    /// The figures of a run with these latencies, which took so long.
+    pub fn of(latencies: &Histogram, took: Duration) -> Figures {
+        let (requests, [p50_ms, p99_ms, p999_ms]) =
+            (latencies.total(), [0.5, 0.99, 0.999].map(|part| latencies.at(part)));
+        Figures { requests, rate: requests as f64 / took.as_secs_f64(), p50_ms, p99_ms, p999_ms }
+    }
+}
+
 /// The name of a key. All are equally long.
 pub fn key(number: usize) -> String {
     format!("key:{number:012}")
@@ -99,33 +101,31 @@ impl Load {
     ///
     /// A connection breaks, or a reply is an error, or missing where there should be a value.
     pub fn run(&self, server: SocketAddr, during: Duration, seed: u64) -> anyhow::Result<Figures> {
-        Ok(self.record(server, None, during, seed)?.0)
+        Ok(self.record(server, during, seed)?.0)
     }
 
-    /// As [`Load::run`], over connections with TLS if `tls` is given. Also returns all latencies.
+    /// As [`Load::run`], with the processor time that the server has spent.
     ///
     /// # Errors
     ///
     /// As [`Load::run`].
-    pub fn record(
-        &self,
-        server: SocketAddr,
-        tls: Option<&Arc<ClientConfig>>,
-        during: Duration,
-        seed: u64,
-    ) -> anyhow::Result<(Figures, Histogram)> {
-        let target = Target { addresses: vec![server.to_string()], tls: tls.cloned(), greeting: Vec::new() };
+    pub fn measure(&self, server: &Server, during: Duration, seed: u64) -> anyhow::Result<crate::Run> {
+        let before = usage::cpu(&[server.pid()]);
+        let figures = self.run(server.address(), during, seed)?;
+        Ok(crate::Run::of(figures, usage::cpu(&[server.pid()]) - before))
+    }
+
+    /// As [`Load::run`], and also returns all latencies.
+    ///
+    /// # Errors
+    ///
+    /// As [`Load::run`].
+    pub fn record(&self, server: SocketAddr, during: Duration, seed: u64) -> anyhow::Result<(Figures, Histogram)> {
+        let target = Target { addresses: vec![server.to_string()], tls: None, greeting: Vec::new() };
         let mut run = Run::new(*self, during, seed);
         drive(&target, self.connections, self.pipeline, &mut run)?;
         let Run { latencies, begun, .. } = run;
-        let figures = Figures {
-            requests: latencies.total(),
-            rate: latencies.total() as f64 / begun.map_or(0.0, |begun| begun.elapsed().as_secs_f64()),
-            p50_ms: latencies.at(0.5),
-            p99_ms: latencies.at(0.99),
-            p999_ms: latencies.at(0.999),
-        };
-        Ok((figures, latencies))
+        Ok((Figures::of(&latencies, begun.map_or(Duration::ZERO, |begun| begun.elapsed())), latencies))
     }
 }
 
@@ -178,12 +178,6 @@ impl Run {
                 let number = self.zipf.draw(self.random.next_u64());
                 pack(output, &[b"GET", key(number).as_bytes()]);
             }
-            Verb::Mget(many) => {
-                let keys: Vec<String> = (0..many).map(|_| random_key()).collect();
-                let mut arguments: Vec<&[u8]> = vec![b"MGET"];
-                arguments.extend(keys.iter().map(String::as_bytes));
-                pack(output, &arguments);
-            }
             Verb::Range(many) => {
                 let first = random_key();
                 pack(output, &[b"KV.RANGE", first.as_bytes(), b"key;", b"LIMIT", many.to_string().as_bytes()]);
@@ -194,7 +188,6 @@ impl Run {
                 (key, 0) => self.set_distinct(output, &key, bytes),
                 (key, _) => pack(output, &[b"GET", key.as_bytes()]),
             },
-            Verb::Ask(ask) => ask.pack(output, keys, &mut self.random),
             Verb::Mixed(_) => {
                 let key = random_key();
                 if self.random.choose(4) == 0 {
@@ -234,20 +227,6 @@ impl Player for Run {
     fn goes_on(&mut self) -> bool {
         self.heard.elapsed() < PATIENCE
     }
-}
-
-/// Settings of clients that trust the authority in the file `authority`.
-///
-/// # Errors
-///
-/// The file has no certificate.
-pub fn trusting(authority: &Path) -> anyhow::Result<Arc<ClientConfig>> {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange, which a benchmark does not need")]
-    let provider = rustls::crypto::ring::default_provider();
-    let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(authority)?)?;
-    let builder = ClientConfig::builder_with_provider(provider.into()).with_safe_default_protocol_versions()?;
-    Ok(builder.with_root_certificates(roots).with_no_client_auth().into())
 }
 
 /// Bytes that do not compress to nothing.

@@ -3,7 +3,10 @@
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+
+/// The usual number of rounds. It is odd, so that one is in the middle.
+pub const ROUNDS: usize = 7;
 
 /// The value of a variable, unless it is missing or empty.
 pub fn text(name: &str) -> Option<String> {
@@ -26,7 +29,41 @@ pub fn number(name: &str, otherwise: usize) -> anyhow::Result<usize> {
     text.parse().map(NonZeroUsize::get).ok().with_context(|| format!("{name} must be a positive number, not `{text}`"))
 }
 
+/// The rows of a table whose names begin with a word of `ROWS`. Without that variable, all of them.
+///
+/// # Errors
+///
+/// A word matches no row.
+pub fn rows<T: Copy>(table: &[T], name: impl Fn(&T) -> &str) -> anyhow::Result<Vec<T>> {
+    choose(table, name, &words("ROWS"))
+}
+
+fn choose<T: Copy>(table: &[T], name: impl Fn(&T) -> &str, words: &[String]) -> anyhow::Result<Vec<T>> {
+    let names = Vec::from_iter(table.iter().map(&name));
+    for word in words {
+        ensure!(names.iter().any(|name| name.starts_with(word)), "no row begins with `{word}`: {}", names.join(" "));
+    }
+    let is_wanted = |row: &T| words.is_empty() || words.iter().any(|word| name(row).starts_with(word));
+    Ok(table.iter().copied().filter(is_wanted).collect())
+}
+
 /// `BASE`: another build of dstore to compare with.
 pub fn base() -> Option<PathBuf> {
     text("BASE").map(PathBuf::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_are_chosen_by_their_beginning_and_a_stray_word_is_refused() {
+        let chosen = |words: &[&str]| {
+            let words = Vec::from_iter(words.iter().map(|word| word.to_string()));
+            choose(&["get-c1", "get-p16", "tls-get"], |name| name, &words).ok()
+        };
+        assert_eq!(chosen(&[]), Some(vec!["get-c1", "get-p16", "tls-get"]));
+        assert_eq!(chosen(&["get"]), Some(vec!["get-c1", "get-p16"]));
+        assert_eq!(chosen(&["get", "p16"]), None);
+    }
 }

@@ -3,7 +3,7 @@
 use crate::{Run, middle, shown};
 
 /// All that was measured, row by row.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Report {
     names: Vec<String>,
     pairs: Vec<Vec<(Run, Run)>>,
@@ -15,6 +15,20 @@ impl Report {
         let names: Vec<String> = names.into_iter().map(Into::into).collect();
         let pairs = vec![Vec::new(); names.len()];
         Report { names, pairs }
+    }
+
+    /// The number of the row with this name. It is added if it is new.
+    pub fn row(&mut self, name: &str) -> usize {
+        self.names.iter().position(|known| known == name).unwrap_or_else(|| {
+            self.names.push(name.to_owned());
+            self.pairs.push(Vec::new());
+            self.names.len() - 1
+        })
+    }
+
+    /// The names of the rows.
+    pub fn names(&self) -> &[String] {
+        &self.names
     }
 
     /// Adds a pair of runs, ours first, to a row.
@@ -55,6 +69,14 @@ impl Report {
                 middle(&rates)
             );
         }
+    }
+}
+
+/// Prints the closing lines of a benchmark, `ratio NAME VALUE`.
+#[allow(clippy::print_stdout)] // belongs to the output of a benchmark
+pub fn print_ratios(ratios: &[(String, f64)]) {
+    for (name, ratio) in ratios {
+        println!("ratio {name} {ratio:.3}");
     }
 }
 

@@ -8,13 +8,16 @@ use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::process::{Dstore, PATIENCE, Server};
 use dstore_testkit::scratch::Scratch;
 
-/// Starts a single node of `program`, or of the program under test, with its files in the directory `data` of `scratch`.
+/// The name of a single node's data directory, in its scratch directory.
+pub const DATA: &str = "data";
+
+/// Starts a single node of `program`, or of the program under test, with its files in [`DATA`] of `scratch`.
 ///
 /// # Errors
 ///
 /// The node refuses to start.
 pub fn start_dstore(scratch: &Scratch, program: Option<&Path>, flags: &[&str]) -> anyhow::Result<Server> {
-    let data = scratch.path().join("data");
+    let data = scratch.path().join(DATA);
     std::fs::create_dir_all(&data)?;
     let mut node = Dstore::on(&data).flags(flags);
     if let Some(program) = program {

@@ -32,6 +32,11 @@ pub fn cpu_of_threads(pid: u32) -> BTreeMap<u32, Duration> {
     std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten().filter_map(of).collect()
 }
 
+/// The number of processors that this process may use.
+pub fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZeroUsize::get)
+}
+
 /// Resident memory of a process.
 ///
 /// # Panics

@@ -1,12 +1,65 @@
-//! The benchmarks of the server.
+//! The benchmarks of the server, one module for each. `make bench` lists them, and `docs/internals/tuning.md` has their options and methods.
+//!
+//! The only argument is a benchmark's name. Options come from the environment, and `DSTORE_BIN` names the program to measure.
+//! A comparison closes with lines `ratio NAME VALUE`, where higher is better.
 
 #![allow(clippy::print_stdout)] // it is a program that prints
 
 mod cache;
+mod cluster;
+mod cold;
+mod contender;
+mod cores;
+mod costs;
+mod grow;
+mod idle;
+mod keys;
+mod large;
+mod moves;
+mod ranges;
+mod scale;
+mod single;
+mod split;
+mod steady;
+mod stock;
+
+type Benchmark = fn() -> anyhow::Result<()>;
+
+const BENCHMARKS: [(&str, Benchmark); 15] = [
+    ("single", single::run),
+    ("cores", cores::run),
+    ("keys", keys::run),
+    ("costs", costs::run),
+    ("large", large::run),
+    ("cold", cold::run),
+    ("steady", steady::run),
+    ("cache", cache::run),
+    ("cluster", cluster::run),
+    ("ranges", ranges::run),
+    ("scale", scale::run),
+    ("split", split::run),
+    ("moves", moves::run),
+    ("idle", idle::run),
+    ("grow", grow::run),
+];
 
 fn main() -> anyhow::Result<()> {
-    match std::env::args().nth(1).as_deref() {
-        Some("cache") => cache::run(),
-        _ => anyhow::bail!("usage: bench cache"),
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    match BENCHMARKS.iter().find(|(name, _)| arguments == [*name]) {
+        Some((_, run)) => run(),
+        None => anyhow::bail!("usage: bench {}", BENCHMARKS.map(|(name, _)| name).join(" | ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn make_bench_lists_every_benchmark() {
+        let script = include_str!("../../../../../scripts/bench");
+        for (name, _) in BENCHMARKS {
+            assert!(script.contains(&format!("\n  {name}  ")), "scripts/bench does not list {name}");
+        }
     }
 }

@@ -11,6 +11,7 @@ mod pool;
 
 use anyhow::ensure;
 use dstore_bench::options;
+use dstore_bench::report::print_ratios;
 
 use self::layout::{LAYOUTS, Layout};
 use self::patterns::{PATTERNS, Pattern};
@@ -71,9 +72,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     }
     ensure!(!outcome.ratios.is_empty() || !outcome.faults.is_empty(), "ROWS leaves nothing to measure");
     println!();
-    for (name, ratio) in &outcome.ratios {
-        println!("ratio {name} {ratio:.3}");
-    }
+    print_ratios(&outcome.ratios);
     ensure!(outcome.faults.is_empty(), "out of bounds:\n{}", outcome.faults.join("\n"));
     Ok(())
 }

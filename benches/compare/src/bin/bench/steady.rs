@@ -7,13 +7,12 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use dstore_bench::load::{Figures, Load, UNTIL_FILLED, Verb, key};
-use dstore_bench::usage;
+use dstore_bench::servers::{DATA, start_dstore};
+use dstore_bench::{options, usage};
 use dstore_load::Histogram;
 use dstore_testkit::scratch::Scratch;
 
-use crate::dstore_on;
-
-pub(crate) const MINUTES: usize = 60;
+const MINUTES: usize = 60;
 
 const KEYS: usize = 2_000_000;
 const VALUE_BYTES: usize = 1024;
@@ -26,21 +25,22 @@ const SPACE_TARGET: f64 = 1.6;
 /// How often the disk space is measured.
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(crate) fn run(minutes: usize) -> anyhow::Result<()> {
+pub(crate) fn run() -> anyhow::Result<()> {
+    let (minutes, keys) = (options::number("MINUTES", MINUTES)?, options::number("KEYS", KEYS)?);
     let scratch = Scratch::new("bench-steady");
-    let directory = scratch.directory("dstore");
-    let server = dstore_on(&directory, &scratch, &[])?;
-    let load = |verb, pipeline| Load { verb, connections: CONNECTIONS, pipeline, keys: KEYS };
+    let directory = scratch.path().join(DATA);
+    let server = start_dstore(&scratch, None, &[])?;
+    let load = |verb, pipeline| Load { verb, connections: CONNECTIONS, pipeline, keys };
     load(Verb::FillDistinct(VALUE_BYTES), 16).run(server.address(), UNTIL_FILLED, 0)?;
     println!(
-        "{KEYS} keys with values of {VALUE_BYTES} bytes, {CONNECTIONS} connections; files as multiples of the data\n"
+        "{keys} keys with values of {VALUE_BYTES} bytes, {CONNECTIONS} connections; files as multiples of the data\n"
     );
     println!("minute     req/s    p50 ms  p99.9 ms  data files  with the log  resident MiB");
     let (mix, address) = (load(Verb::MixedDistinct(VALUE_BYTES), 1), server.address());
     let (mut latencies, mut space_max) = (Histogram::default(), 0.0);
     for minute in 1..=minutes {
         let (figures, data, all) =
-            with_space(&directory, || mix.record(address, None, Duration::from_secs(60), minute as u64));
+            with_space(&directory, keys, || mix.record(address, Duration::from_secs(60), minute as u64));
         let (Figures { rate, p50_ms, p999_ms, .. }, of_minute) = figures?;
         latencies.merge(&of_minute);
         space_max = all.max(space_max);
@@ -57,8 +57,8 @@ pub(crate) fn run(minutes: usize) -> anyhow::Result<()> {
 }
 
 /// Does some work. Also returns the most space that files took meanwhile, as multiples of the data: without the log, and with it.
-fn with_space<T>(directory: &Path, work: impl FnOnce() -> T) -> (T, f64, f64) {
-    let times_data = |part| files_bytes(&directory.join(part)) as f64 / (KEYS * (key(0).len() + VALUE_BYTES)) as f64;
+fn with_space<T>(directory: &Path, keys: usize, work: impl FnOnce() -> T) -> (T, f64, f64) {
+    let times_data = |part| files_bytes(&directory.join(part)) as f64 / (keys * (key(0).len() + VALUE_BYTES)) as f64;
     let (working, ended) = channel::<()>();
     std::thread::scope(|scope| {
         let watcher = scope.spawn(move || {

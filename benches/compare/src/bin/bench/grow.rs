@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dstore_bench::load::key;
+use dstore_bench::options;
+use dstore_bench::report::print_ratios;
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::PATIENCE;
 use dstore_testkit::spread;
-
-use crate::Ratios;
 
 const NODES: usize = 6;
 const VALUE_BYTES: usize = 4000;
@@ -98,7 +98,8 @@ fn settle(cluster: &Cluster, ids: &[String], phase: &str, begun: Instant) -> any
     }
 }
 
-pub(crate) fn measure(megabytes: usize) -> anyhow::Result<Ratios> {
+pub(crate) fn run() -> anyhow::Result<()> {
+    let megabytes = options::number("MB", 4000)?;
     // By default each node would take a quarter of the machine's memory.
     let mut plan =
         Plan::new("bench-grow").nodes(NODES).flags(&["--memory-bytes-max", "512MiB", "--repair-after", REPAIR_AFTER]);
@@ -111,7 +112,7 @@ pub(crate) fn measure(megabytes: usize) -> anyhow::Result<Ratios> {
         (0..PROBE_KEYS).try_for_each(|turn| client.call(&[b"SET", probe_key(node, turn).as_bytes(), b""]).map(drop))?;
         std::thread::spawn(move || probe(client, node, &seen));
     }
-    let (mut ratios, mut errors) = (Ratios::new(), 0);
+    let (mut ratios, mut errors) = (Vec::new(), 0);
     let mut finish = |cluster: &Cluster, ids: &[String], phase: &str, begun| {
         ratios.push((format!("grow-{phase}"), SHARE.end() / settle(cluster, ids, phase, begun)?));
         let seen = std::mem::take(&mut *seen.lock().expect("no probe panics"));
@@ -135,5 +136,6 @@ pub(crate) fn measure(megabytes: usize) -> anyhow::Result<Ratios> {
     let repaired = finish(&cluster, &ids, "repair", Instant::now())?;
     ensure!(matches!(filled, Reply::Integer(_)) && repaired == filled, "DBSIZE was {filled:?}, and is {repaired:?}");
     ensure!(errors == 0, "clients have seen {errors} errors");
-    Ok(ratios)
+    print_ratios(&ratios);
+    Ok(())
 }

@@ -7,15 +7,20 @@
 use std::time::Duration;
 
 use dstore_bench::load::{Figures, Load, UNTIL_FILLED, Verb};
-use dstore_bench::{Run, shown, usage};
+use dstore_bench::servers::start_dstore;
+use dstore_bench::{Run, options, shown, usage};
 use dstore_testkit::process::Server;
 use dstore_testkit::scratch::Scratch;
 
-use crate::{FILL, VALUE_BYTES, dstore};
+const VALUE_BYTES: usize = 100;
 
-const SIZES: [usize; 3] = [100_000, 1_000_000, 10_000_000];
+/// The largest node's keys. The other two nodes have a tenth and a hundredth of them.
+const KEYS: usize = 10_000_000;
 
-const REST: Duration = Duration::from_secs(600);
+/// Writes every key once.
+const FILL: Load = Load { verb: Verb::Fill(VALUE_BYTES), connections: 50, pipeline: 16, keys: KEYS };
+
+const REST_MINUTES: usize = 10;
 
 /// A load of SETs writes at least this share of the keys, in percent. Fewer writes may not start a compaction.
 const WRITTEN_PERCENT_MIN: u64 = 20;
@@ -33,7 +38,10 @@ const LOADS: [(&str, Verb, usize); 4] = [
     ("get-c50-p16", Verb::Get, 16),
 ];
 
-pub(crate) fn run(rounds: usize) -> anyhow::Result<()> {
+pub(crate) fn run() -> anyhow::Result<()> {
+    let (rounds, keys) = (options::number("ROUNDS", options::ROUNDS)?, options::number("KEYS", KEYS)?);
+    let sizes = [keys.div_ceil(100), keys.div_ceil(10), keys];
+    let rest = Duration::from_secs(60 * options::number("MINUTES", REST_MINUTES)? as u64);
     println!(
         "one dstore node, {VALUE_BYTES}-byte values; medians of {rounds} runs or more, processor time as their mean\n"
     );
@@ -42,18 +50,18 @@ pub(crate) fn run(rounds: usize) -> anyhow::Result<()> {
         "keys", "", "req/s", "p50 ms", "p99 ms", "CPU us", "resident MiB"
     );
     let (mut nodes, mut fresh) = (Vec::new(), Vec::new());
-    for keys in SIZES {
+    for keys in sizes {
         let node = Filled::start(keys)?;
         fresh.push(node.costs(rounds)?);
         nodes.push(node);
     }
-    println!("\nand after a rest of {REST:?}:");
-    std::thread::sleep(REST);
+    println!("\nand after a rest of {rest:?}:");
+    std::thread::sleep(rest);
     let rested = nodes.iter().map(|node| node.costs(rounds)).collect::<anyhow::Result<Vec<_>>>()?;
     println!();
     for (when, costs) in [("", fresh), ("-rested", rested)] {
         for (at, (name, ..)) in LOADS.iter().enumerate() {
-            println!("ratio keys-{name}{when} {:.2}", costs[0][at] / costs[SIZES.len() - 1][at]);
+            println!("ratio keys-{name}{when} {:.2}", costs[0][at] / costs[sizes.len() - 1][at]);
         }
     }
     Ok(())
@@ -69,7 +77,7 @@ struct Filled {
 impl Filled {
     fn start(keys: usize) -> anyhow::Result<Filled> {
         let scratch = Scratch::new("bench-keys");
-        let node = Filled { keys, server: dstore(&scratch, &[])?, _scratch: scratch };
+        let node = Filled { keys, server: start_dstore(&scratch, None, &[])?, _scratch: scratch };
         node.cost("fill", || Ok(vec![Load { keys, ..FILL }.run(node.server.address(), UNTIL_FILLED, 0)?]))?;
         Ok(node)
     }

@@ -4,13 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use dstore_bench::load::key;
-use dstore_bench::usage;
+use dstore_bench::report::print_ratios;
+use dstore_bench::{options, usage};
 use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::PATIENCE;
 use dstore_testkit::spread;
-
-use crate::Ratios;
 
 /// The time for the splits' cleanup, and that of the measurement.
 const SETTLE: Duration = Duration::from_secs(5);
@@ -35,7 +34,8 @@ fn write_all(cluster: &Cluster, ranges: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) fn measure(ranges: usize) -> anyhow::Result<Ratios> {
+pub(crate) fn run() -> anyhow::Result<()> {
+    let ranges = options::number("RANGES", 1000)?;
     let begun = Instant::now();
     let mut cluster = spread::start(Plan::new("bench-idle"), &Vec::from_iter((1..ranges).map(key)).join(","));
     spread::wait_for_leaders(&cluster);
@@ -69,5 +69,6 @@ pub(crate) fn measure(ranges: usize) -> anyhow::Result<Ratios> {
     for (name, measured, target, unit) in rows {
         println!("{name:<10}{measured:>8.2} {unit}; the target is {target}");
     }
-    Ok(rows.map(|(name, measured, target, _)| (format!("idle-{name}"), target / measured)).into())
+    print_ratios(&rows.map(|(name, measured, target, _)| (format!("idle-{name}"), target / measured)));
+    Ok(())
 }

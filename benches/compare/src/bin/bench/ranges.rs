@@ -1,17 +1,13 @@
-//! Three nodes with 3 and with 30 ranges, beside three nodes with one range: what the cuts cost. `bench-ranges [ROUNDS [PART_OF_A_NAME]]`
+//! Three nodes with 3 and with 30 ranges, beside three nodes with one range: what the cuts cost.
 //!
-//! The closing lines are `ratio NAME VALUE`, the rate with many ranges over that with one. `bench-ranges large` splits and merges a large range instead.
-
-#![allow(clippy::print_stdout)] // it is a program that prints
-
-mod large;
+//! The closing lines are `ratio NAME VALUE`, the rate with many ranges over that with one.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use dstore_bench::load::Figures;
-use dstore_bench::report::Report;
-use dstore_bench::{Run, in_turn, middle, usage};
+use dstore_bench::report::{Report, print_ratios};
+use dstore_bench::{Run, in_turn, middle, options, usage};
 use dstore_load::{Histogram, NOTHING, Player, Target, drive};
 use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::cluster::{Cluster, Plan};
@@ -121,7 +117,7 @@ fn call(cluster: &Cluster, words: &[String]) -> anyhow::Result<Reply> {
 }
 
 /// One run of a row, and its longest wait in milliseconds. A single client is one of the first range's leader.
-fn run(
+fn measure(
     cluster: &Cluster,
     round: usize,
     (name, connections, group): (&str, usize, Group),
@@ -137,9 +133,7 @@ fn run(
         pack(&mut greeting, &[b"KV.ORDER", b"KEY"]);
     }
     drive(&Target { addresses, tls: None, greeting }, connections, PIPELINE, &mut clients)?;
-    let requests = clients.latencies.total();
-    let [p50_ms, p99_ms, p999_ms, longest_ms] = [0.5, 0.99, 0.999, 1.0].map(|part| clients.latencies.at(part));
-    let figures = Figures { requests, rate: requests as f64 / begun.elapsed().as_secs_f64(), p50_ms, p99_ms, p999_ms };
+    let (figures, longest_ms) = (Figures::of(&clients.latencies, begun.elapsed()), clients.latencies.at(1.0));
     Ok((Run::of(figures, usage::cpu(&pids) - cpu), longest_ms))
 }
 
@@ -160,24 +154,18 @@ fn counts(cluster: &Cluster) -> [f64; 2] {
     })
 }
 
-fn main() -> anyhow::Result<()> {
-    if std::env::args().nth(1).is_some_and(|word| word == "large") {
-        return large::measure();
-    }
-    let rounds = std::env::args().nth(1).map_or(Ok(ROUNDS), |rounds| rounds.parse())?;
-    let (wanted, mut ratios) = (std::env::args().nth(2).unwrap_or_default(), Vec::new());
-    for ranges in [3, 30] {
-        let full_name = |name| format!("ranges-{ranges}-{name}");
-        let rows = Vec::from_iter(ROWS.into_iter().filter(|(name, ..)| full_name(*name).contains(&wanted)));
-        if rows.is_empty() {
-            continue;
-        }
+pub(crate) fn run() -> anyhow::Result<()> {
+    let (rows, rounds) = (options::rows(&ROWS, |row| row.0)?, options::number("ROUNDS", ROUNDS)?);
+    let range_counts =
+        if options::text("RANGES").is_some() { vec![options::number("RANGES", 1)?] } else { vec![3, 30] };
+    let mut ratios = Vec::new();
+    for ranges in range_counts {
         let (many, one) = (start(ranges)?, start(1)?);
         let (mut report, mut longest_ms) = (Report::new(rows.iter().map(|(name, ..)| *name)), 0f64);
         let mut counted = vec![Vec::new(); rows.len()];
         for round in 0..rounds {
             for (row, load) in rows.iter().enumerate() {
-                let (run, before) = (|cluster| run(cluster, round, *load), [counts(&many), counts(&one)]);
+                let (run, before) = (|cluster| measure(cluster, round, *load), [counts(&many), counts(&one)]);
                 let ((ours, waited_ms), (theirs, _)) = in_turn(round, || run(&many), || run(&one))?;
                 let after = [counts(&many), counts(&one)];
                 let each = |side: usize, count: usize, run: Run| {
@@ -195,11 +183,10 @@ fn main() -> anyhow::Result<()> {
             let [ours, theirs, conflicts] =
                 [0, 1, 2].map(|at| middle(&Vec::from_iter(counted.iter().map(|it| it[at]))));
             println!("{name:<16}each request: {ours:.3} log entries against {theirs:.3}; {conflicts:.3} conflicts");
-            ratios.push(format!("ratio {} {:.3}", full_name(name), middle(&report.rates(row))));
+            ratios.push((format!("ranges-{ranges}-{name}"), middle(&report.rates(row))));
         }
         println!("longest wait with {ranges} ranges: {longest_ms:.0} ms\n");
     }
-    ensure!(!ratios.is_empty(), "no row has `{wanted}` in its name");
-    println!("{}", ratios.join("\n"));
+    print_ratios(&ratios);
     Ok(())
 }

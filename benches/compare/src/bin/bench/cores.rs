@@ -1,17 +1,13 @@
 //! One node with 0 to 8 I/O threads. The busiest thread's time for a request bounds the rate that enough cores would give.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::process::Command;
 
-use dstore_bench::{middle, usage};
-use dstore_testkit::ports::free_ports;
-use dstore_testkit::process::{self, dstore_program};
-use dstore_testkit::scratch::Scratch;
+use dstore_bench::report::print_ratios;
+use dstore_bench::usage::cores;
+use dstore_bench::{middle, options, turns, usage};
 
-use crate::plan::{Plan, Ratios, cores};
-use crate::servers::{Contender, UNPRIVILEGED};
-use crate::tool::benchmark;
+use crate::contender::{Contender, Setup, UNPRIVILEGED};
+use crate::stock::benchmark;
 
 const IO_THREADS: [&str; 5] = ["0", "1", "2", "4", "8"];
 const CONNECTIONS: u64 = 200;
@@ -23,34 +19,34 @@ const REQUESTS: u64 = 50_000;
 const REQUESTS_THREADED: u64 = 500_000;
 
 /// Name, test of `redis-benchmark`, and whether it uses TLS.
-const ROWS: [(&str, &str, bool); 4] =
-    [("get", "get", false), ("set", "set", false), ("tls-get", "get", true), ("tls-set", "set", true)];
+const ROWS: [(&str, &str, Setup); 4] = [
+    ("get", "get", Setup::Plain),
+    ("set", "set", Setup::Plain),
+    ("tls-get", "get", Setup::Tls),
+    ("tls-set", "set", Setup::Tls),
+];
 
 /// Requests per second, and microseconds for a request: of the loop, of the busiest thread, and of all.
 type Figures = [f64; 4];
 
 struct Node {
     contender: Contender,
-    tls_port: u16,
 }
 
-pub(crate) fn run(plan: &Plan) -> anyhow::Result<Ratios> {
-    let scratch = Scratch::new("bench-cores");
-    let certificates = scratch.path().join("certificates");
-    process::run(Command::new(dstore_program()).arg("cert").arg(&certificates), b"");
-    let nodes =
-        IO_THREADS.iter().map(|threads| Node::start(threads, &certificates)).collect::<anyhow::Result<Vec<_>>>()?;
+pub(crate) fn run() -> anyhow::Result<()> {
+    let (rows, round_count) = (options::rows(&ROWS, |row| row.0)?, options::number("ROUNDS", options::ROUNDS)?);
     println!(
         "{CONNECTIONS} connections, {} cores; processor time for each request, and over that without I/O threads\n",
         cores()
     );
     let heads = ["threads", "req/s", "loop us", "busiest us", "all us", "busiest", "all"];
     println!("{:<8}{}", "", heads.map(|head| format!("{head:>12}")).concat());
-    let mut ratios = Ratios::new();
-    for (name, test, has_tls) in ROWS.into_iter().filter(|(name, ..)| plan.has(name)) {
+    let mut ratios = Vec::new();
+    for (name, test, setup) in rows {
+        let nodes = IO_THREADS.iter().map(|threads| Node::start(threads, setup)).collect::<anyhow::Result<Vec<_>>>()?;
         let mut rounds = vec![Vec::new(); nodes.len()];
-        for at in plan.turns(nodes.len()) {
-            rounds[at].push(nodes[at].measure(test, has_tls)?);
+        for at in turns(round_count, nodes.len()) {
+            rounds[at].push(nodes[at].measure(test)?);
         }
         let [rate_alone, _, busiest_alone, all_alone] = medians(&rounds[0]);
         for (threads, rounds) in IO_THREADS.into_iter().zip(&rounds) {
@@ -65,7 +61,8 @@ pub(crate) fn run(plan: &Plan) -> anyhow::Result<Ratios> {
         }
         println!();
     }
-    Ok(ratios)
+    print_ratios(&ratios);
+    Ok(())
 }
 
 fn medians(rounds: &[Figures]) -> Figures {
@@ -73,45 +70,37 @@ fn medians(rounds: &[Figures]) -> Figures {
 }
 
 impl Node {
-    fn start(io_threads: &str, certificates: &Path) -> anyhow::Result<Node> {
-        let [cert, key] = ["node.crt", "node.key"].map(|name| certificates.join(name).display().to_string());
-        let tls_port = free_ports(1)[0];
-        let tls_address = format!("127.0.0.1:{tls_port}");
-        let flags = [
-            UNPRIVILEGED,
-            ["--io-threads", io_threads],
-            ["--listen", "127.0.0.1:0"],
-            ["--tls-listen", &tls_address],
-            ["--tls-auth-clients", "no"],
-            ["--tls-cert-file", &cert],
-            ["--tls-key-file", &key],
-        ];
-        let contender = Contender::dstore("dstore", None, flags.as_flattened())?;
+    fn start(io_threads: &str, setup: Setup) -> anyhow::Result<Node> {
+        let flags = [UNPRIVILEGED, ["--io-threads", io_threads]];
+        let contender = Contender::dstore("dstore", None, setup, flags.as_flattened())?;
         contender.turn(|| contender.fill_keys(KEYS, VALUE_BYTES))?;
-        Ok(Node { contender, tls_port })
+        Ok(Node { contender })
     }
 
-    fn measure(&self, test: &str, has_tls: bool) -> anyhow::Result<Figures> {
-        let (port, tls) = if has_tls { (self.tls_port, " --tls --insecure") } else { (self.contender.port(), "") };
+    fn pid(&self) -> u32 {
+        self.contender.pids()[0]
+    }
+
+    fn measure(&self, test: &str) -> anyhow::Result<Figures> {
         let (requests, threads) = match (cores() / 2).min(16) as u64 {
             0 | 1 => (REQUESTS, String::new()),
             threads => (REQUESTS_THREADED * threads, format!(" --threads {threads}")),
         };
-        let arguments = format!("-c {CONNECTIONS} -r {KEYS} -d {VALUE_BYTES} -t {test}{tls}{threads}");
+        let arguments = format!("-c {CONNECTIONS} -r {KEYS} -d {VALUE_BYTES} -t {test}{threads}");
         // Connecting is measured by itself, and subtracted.
-        let (_, connecting) = self.spend(port, CONNECTIONS, &arguments)?;
-        let (rate, spent) = self.spend(port, CONNECTIONS + requests, &arguments)?;
+        let (_, connecting) = self.spend(CONNECTIONS, &arguments)?;
+        let (rate, spent) = self.spend(CONNECTIONS + requests, &arguments)?;
         let each_us = |id: &u32| (spent[id] - connecting.get(id).unwrap_or(&0.0)).max(0.0) * 1e6 / requests as f64;
         let of_threads = spent.keys().map(each_us);
         // The loop runs on the main thread.
-        Ok([rate, each_us(&self.contender.pid()), of_threads.clone().fold(0.0, f64::max), of_threads.sum()])
+        Ok([rate, each_us(&self.pid()), of_threads.clone().fold(0.0, f64::max), of_threads.sum()])
     }
 
     /// The rate of a run, and the seconds that each thread has spent on it.
-    fn spend(&self, port: u16, requests: u64, arguments: &str) -> anyhow::Result<(f64, BTreeMap<u32, f64>)> {
-        let before = usage::cpu_of_threads(self.contender.pid());
-        let timing = self.contender.turn(|| benchmark(port, requests, arguments))?;
-        let after = usage::cpu_of_threads(self.contender.pid()).into_iter();
+    fn spend(&self, requests: u64, arguments: &str) -> anyhow::Result<(f64, BTreeMap<u32, f64>)> {
+        let before = usage::cpu_of_threads(self.pid());
+        let timing = self.contender.turn(|| benchmark(&self.contender, requests, arguments))?;
+        let after = usage::cpu_of_threads(self.pid()).into_iter();
         let spent = after
             .map(|(id, time)| (id, time.saturating_sub(before.get(&id).copied().unwrap_or_default()).as_secs_f64()));
         Ok((timing.rate, spent.collect()))

@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use dstore_bench::clients::Clients;
 use dstore_bench::load::{Load, UNTIL_FILLED, Verb, key};
-use dstore_bench::{middle, usage};
+use dstore_bench::report::print_ratios;
+use dstore_bench::{middle, options, usage};
 use dstore_load::Histogram;
 use dstore_testkit::client::pack;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::powerloss::{Choose, Seeded};
-use dstore_testkit::process::run;
+use dstore_testkit::process;
 use dstore_testkit::{ranges, spread};
-
-use crate::Ratios;
-use dstore_bench::clients::Clients;
 
 const VALUE_BYTES: usize = 1000;
 const WRITERS: Clients = Clients { connections: 50, pipeline: 1, is_by_key: false, database: 0 };
@@ -45,7 +44,7 @@ fn wait_until_idle() {
 
 /// Splits the data in halves, moves one half off its leader and back, and merges them.
 fn change(cluster: &Cluster, keys: usize) {
-    let reshape = |verb| run(&mut ranges::command(&[cluster.address(0)], &[verb, &key(keys / 2)]), b"");
+    let reshape = |verb| process::run(&mut ranges::command(&[cluster.address(0)], &[verb, &key(keys / 2)]), b"");
     reshape("split");
     let (range, from, to) = next_move(cluster, true);
     spread::move_replica(cluster, 0, range, &from, &to);
@@ -75,7 +74,8 @@ fn under_writers(cluster: &Cluster, keys: usize, name: &str, action: impl FnOnce
     Ok(latencies)
 }
 
-pub(crate) fn measure(megabytes: usize) -> anyhow::Result<Ratios> {
+pub(crate) fn run() -> anyhow::Result<()> {
+    let megabytes = options::number("MB", 500)?;
     let keys = megabytes * 1_000_000 / VALUE_BYTES;
     let cluster = &spread::start(Plan::new("bench-moves").nodes(4), &key(0));
     spread::administer(cluster, 0, &["placement", "--pause"]);
@@ -96,8 +96,9 @@ pub(crate) fn measure(megabytes: usize) -> anyhow::Result<Ratios> {
         resting.merge(&under_writers(cluster, keys, "at rest", || std::thread::sleep(REST))?);
         changing.merge(&under_writers(cluster, keys, "changes", || change(cluster, keys))?);
     }
-    Ok(vec![
+    print_ratios(&[
         ("moves-rate".into(), middle(&rates) / TARGET_MB_PER_SECOND),
         ("moves-p999".into(), resting.at(0.999) / changing.at(0.999)),
-    ])
+    ]);
+    Ok(())
 }

@@ -1,5 +1,5 @@
-//! Three dstore nodes beside three nodes of Debian's etcd, on one machine, over loopback; or, as `bench-cluster base PROGRAM
-//! [ROUNDS] [ROWS]`, beside three of another build of dstore. `SYNC_MS` and `ROUND_TRIP_MS` then [slow down](slow) both.
+//! Three dstore nodes beside three nodes of Debian's etcd, on one machine, over loopback; or, with `BASE`,
+//! beside three of another build of dstore. `SYNC_MS` and `ROUND_TRIP_MS` then [slow down](slow) both.
 //!
 //! The same program drives both: dstore through the Redis protocol, etcd through its gRPC API. Both keep a write on the
 //! disks of two nodes before they acknowledge it, and both serve linearizable reads (etcd's default). They take turns,
@@ -9,10 +9,8 @@
 //! The client shares the machine with the nodes. gRPC costs the client more than RESP does, so on a machine of few cores a
 //! part of the difference in throughput is that of the protocols; the nodes' own CPU time per request has no such part.
 //!
-//! A number as last argument is that of rounds. The closing lines are `ratio NAME VALUE`, ours over theirs for throughput, theirs over
+//! The closing lines are `ratio NAME VALUE`, ours over theirs for throughput, theirs over
 //! ours for what is spent: higher is better.
-
-#![allow(clippy::print_stdout)] // it is a program that prints
 
 mod dstore;
 mod etcd;
@@ -21,19 +19,16 @@ mod slow;
 
 use std::path::Path;
 
-use anyhow::Context;
 use dstore_bench::base::{self, Build};
 use dstore_bench::disk::Probe;
 use dstore_bench::report::Report;
-use dstore_bench::{Run, in_turn, middle, usage};
+use dstore_bench::{Run, in_turn, middle, options, usage};
 use dstore_load::Histogram;
 use dstore_testkit::process::dstore_program;
 use dstore_testkit::scratch::Scratch;
-use load::{LOADS, System};
-use slow::Delays;
 
-/// Odd, so that there is one in the middle.
-const ROUNDS: usize = 7;
+use self::load::{LOADS, Load, System};
+use self::slow::Delays;
 
 /// Blocks synced between two rounds, to see what the disk does at the time.
 const PROBES: u32 = 100;
@@ -43,27 +38,36 @@ const PROBES: u32 = 100;
 const WRITES: usize = 100_000;
 const LOOKS: usize = 10;
 
+/// The row of that comparison.
+const MEMORY: &str = "memory";
+
 /// What one system did in one round.
 struct Round {
-    /// One for each of [`LOADS`].
+    /// One for each load.
     runs: Vec<Run>,
     /// Resident memory of a node after them, the mean of three, in MiB.
     memory_mib: f64,
 }
 
-fn main() -> anyhow::Result<()> {
+pub(crate) fn run() -> anyhow::Result<()> {
     let delays = Delays::from_environment()?;
-    let mut arguments = std::env::args().skip(1).peekable();
-    if arguments.next_if(|argument| argument == "base").is_some() {
-        let program = arguments.next().context("bench-cluster base PROGRAM [ROUNDS] [ROWS]")?;
-        let rounds = arguments.next().map_or(Ok(base::ROUNDS), |rounds| rounds.parse())?;
-        return beside_base(Path::new(&program), rounds, &arguments.next().unwrap_or_default(), delays);
+    let names = Vec::from_iter(LOADS.iter().map(|load| load.name).chain([MEMORY]));
+    let rows = options::rows(&names, |name| name)?;
+    let loads = Vec::from_iter(LOADS.iter().copied().filter(|load| rows.contains(&load.name)));
+    if let Some(program) = options::base() {
+        return beside_base(&program, &loads, options::number("ROUNDS", base::ROUNDS)?, delays);
     }
     anyhow::ensure!(
         delays.write_min().is_none(),
         "SYNC_MS and ROUND_TRIP_MS need BASE=PROGRAM: they cannot slow down etcd"
     );
-    beside_etcd(arguments.next().map_or(Ok(ROUNDS), |rounds| rounds.parse())?)
+    if !loads.is_empty() {
+        beside_etcd(&loads, options::number("ROUNDS", options::ROUNDS)?)?;
+    }
+    if rows.contains(&MEMORY) {
+        println!("ratio cluster-memory-same-load {:.2}", same_load()?);
+    }
+    Ok(())
 }
 
 /// The names of the ratios of a load.
@@ -71,9 +75,8 @@ fn ratio_names(name: &str) -> (String, String) {
     (format!("cluster-{name}"), format!("cluster-{name}-cpu"))
 }
 
-/// The loads whose names begin with one of the comma-separated `only`, on two builds of dstore.
-fn beside_base(program: &Path, rounds: usize, only: &str, delays: Delays) -> anyhow::Result<()> {
-    let loads: Vec<_> = LOADS.iter().filter(|load| only.split(',').any(|only| load.name.starts_with(only))).collect();
+/// The loads on two builds of dstore.
+fn beside_base(program: &Path, loads: &[Load], rounds: usize, delays: Delays) -> anyhow::Result<()> {
     let rows = loads.iter().map(|load| base::Row { title: load.title.to_owned(), ratios: ratio_names(load.name) });
     let rows: Vec<base::Row> = rows.collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -92,13 +95,13 @@ fn beside_base(program: &Path, rounds: usize, only: &str, delays: Delays) -> any
     base::compare(&rows, rounds, start, |nodes, at, _| runtime.block_on(loads[at].run(nodes, load::SHORT)))
 }
 
-fn beside_etcd(rounds: usize) -> anyhow::Result<()> {
-    let mut report = Report::new(LOADS.iter().map(|load| load.title));
+fn beside_etcd(loads: &[Load], rounds: usize) -> anyhow::Result<()> {
+    let mut report = Report::new(loads.iter().map(|load| load.title));
     let (mut our_memory, mut their_memory) = (Vec::new(), Vec::new());
     let scratch = Scratch::new("bench-cluster");
     let (mut probe, mut syncs) = (Probe::new(scratch.path())?, Histogram::default());
     for round in 0..rounds {
-        let (ours, theirs) = in_turn(round, run::<dstore::Nodes>, run::<etcd::Nodes>)?;
+        let (ours, theirs) = in_turn(round, || measure::<dstore::Nodes>(loads), || measure::<etcd::Nodes>(loads))?;
         our_memory.push(ours.memory_mib);
         their_memory.push(theirs.memory_mib);
         ours.runs.into_iter().zip(theirs.runs).enumerate().for_each(|(at, pair)| report.add(at, pair));
@@ -112,15 +115,13 @@ fn beside_etcd(rounds: usize) -> anyhow::Result<()> {
     report.print("dstore", &format!("etcd {}", etcd::version()));
     let (our_memory, their_memory) = (middle(&our_memory), middle(&their_memory));
     println!("{:<28}{our_memory:>38.0} MiB{their_memory:>38.0} MiB", "resident memory of a node");
-    let same_load = same_load()?;
     println!();
-    for (at, load) in LOADS.iter().enumerate() {
+    for (at, load) in loads.iter().enumerate() {
         let (rate, cpu) = ratio_names(load.name);
         println!("ratio {rate} {:.2}", middle(&report.rates(at)));
         println!("ratio {cpu} {:.2}", middle(&report.cpus(at)));
     }
     println!("ratio cluster-memory {:.2}", their_memory / our_memory);
-    println!("ratio cluster-memory-same-load {same_load:.2}");
     Ok(())
 }
 
@@ -150,7 +151,7 @@ fn memory_mib<S: System>(system: &S) -> f64 {
 }
 
 /// One round of one system, from fresh directories to its end.
-fn run<S: System>() -> anyhow::Result<Round> {
+fn measure<S: System>(loads: &[Load]) -> anyhow::Result<Round> {
     let system = S::start()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(load::fill(&system))?;
@@ -158,7 +159,7 @@ fn run<S: System>() -> anyhow::Result<Round> {
     usage::wait_for_quiet();
     runtime.block_on(LOADS[0].run(&system, load::LONG))?;
     let mut runs = Vec::new();
-    for load in LOADS {
+    for load in loads {
         runs.push(runtime.block_on(load.run(&system, load::LONG))?);
     }
     Ok(Round { runs, memory_mib: memory_mib(&system) })

@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use dstore_bench::load::{Load, Verb, key};
+use dstore_bench::options;
+use dstore_bench::servers::start_dstore;
 use dstore_load::Histogram;
 use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::powerloss::Seeded;
 use dstore_testkit::scratch::Scratch;
-
-use crate::{dstore_on, measure};
 
 const VALUE_BYTES: usize = 1000;
 const KEYS: usize = 1_500_000;
@@ -27,14 +27,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const HOT: &[u8] = b"hot";
 const PAUSE: Duration = Duration::from_micros(500);
 
-pub(crate) fn run(rounds: usize) -> anyhow::Result<()> {
+pub(crate) fn run() -> anyhow::Result<()> {
+    let rounds = options::number("ROUNDS", options::ROUNDS)?;
     let scratch = Scratch::new("bench-cold");
-    let (data, flags) = (scratch.directory("dstore"), ["--memory-bytes-max", BUDGET]);
-    let server = dstore_on(&data, &scratch, &flags)?;
+    let flags = ["--memory-bytes-max", BUDGET];
+    let server = start_dstore(&scratch, None, &flags)?;
     fill(server.address())?;
     // What it has in memory, and what its compactions still do, is not to be measured.
     drop(server);
-    let server = dstore_on(&data, &scratch, &flags)?;
+    let server = start_dstore(&scratch, None, &flags)?;
     println!(
         "one dstore node, budget {BUDGET}, {KEYS} keys with random values of {VALUE_BYTES} bytes, caches dropped\n"
     );
@@ -48,7 +49,7 @@ pub(crate) fn run(rounds: usize) -> anyhow::Result<()> {
         let (run, hot) = std::thread::scope(|scope| {
             let hot = scope.spawn(|| read_hot(address, &ended));
             let load = Load { verb: Verb::Get, connections: 50, pipeline: 1, keys: KEYS };
-            let run = measure(&load, DURING, &server, round as u64);
+            let run = load.measure(&server, DURING, round as u64);
             ended.store(true, Ordering::Relaxed);
             (run, hot.join())
         });

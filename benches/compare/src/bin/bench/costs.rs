@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use dstore_bench::collections::{Fill, answered, fill, member};
-use dstore_bench::middle;
+use dstore_bench::servers::start_dstore;
+use dstore_bench::{middle, options};
 use dstore_testkit::client::{Client, pack};
 use dstore_testkit::powerloss::{Choose, Seeded};
-use dstore_testkit::process::Dstore;
 use dstore_testkit::scratch::Scratch;
 
-pub(crate) const MEMBERS_MAX: usize = 10_000_000;
+const MEMBERS_MAX: usize = 10_000_000;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -65,7 +65,9 @@ struct Cost {
     longest: Duration,
 }
 
-pub(crate) fn run(members_max: usize) -> anyhow::Result<()> {
+pub(crate) fn run() -> anyhow::Result<()> {
+    let members_max = options::number("MEMBERS", MEMBERS_MAX)?;
+    anyhow::ensure!(members_max >= 1_000, "MEMBERS must be at least 1000");
     let sizes: Vec<usize> =
         (3..).map(|power| 10usize.pow(power)).take_while(|members| *members <= members_max).collect();
     let mut columns = Vec::new();
@@ -103,8 +105,7 @@ fn measure_all(members: usize) -> anyhow::Result<Vec<Cost>> {
 /// The lines about one collection, by their numbers. It has a node of its own, so that even the largest fits into memory.
 fn measure_collection(of: Fill, key: &str, members: usize) -> anyhow::Result<Vec<(usize, Cost)>> {
     let scratch = Scratch::new("bench-costs");
-    let server = Dstore::on(&scratch.directory("dstore")).start(&scratch);
-    let server = server.map_err(|refused| anyhow::anyhow!("dstore: {}", refused.stderr))?;
+    let server = start_dstore(&scratch, None, &[])?;
     let begun = Instant::now();
     fill(server.address(), of, key, members)?;
     println!("filled a {key} with {members} members in {:.1?}", begun.elapsed());

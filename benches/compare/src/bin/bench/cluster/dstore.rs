@@ -10,8 +10,8 @@ use dstore_testkit::process::dstore_program;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::load::{Client, System};
-use crate::slow::Delays;
+use super::load::{Client, System};
+use super::slow::Delays;
 
 /// The nodes.
 pub(crate) struct Nodes {

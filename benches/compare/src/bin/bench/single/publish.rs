@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use dstore_load::Replies;
+use dstore_bench::load::Figures;
+use dstore_load::{Histogram, Replies};
 use dstore_testkit::client::{Client, pack};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
@@ -23,12 +24,12 @@ struct Subscriber {
     got: usize,
 }
 
-/// Subscribers are spread over the servers, and one client of the first publishes.
+/// Subscribers are spread over the servers, and one client of the first publishes. A latency is the time until all have got a batch.
 ///
 /// # Errors
 ///
 /// A connection breaks, or messages stay away.
-pub(crate) fn run(servers: &[SocketAddr]) -> anyhow::Result<f64> {
+pub(super) fn run(servers: &[SocketAddr]) -> anyhow::Result<Figures> {
     let mut poll = Poll::new()?;
     let mut subscribers = Vec::new();
     let mut subscribe = Vec::new();
@@ -46,15 +47,17 @@ pub(crate) fn run(servers: &[SocketAddr]) -> anyhow::Result<f64> {
     let mut publisher = Client::connect(servers[0], PATIENCE)?;
     let mut batch = Vec::new();
     (0..AT_ONCE).for_each(|_| pack(&mut batch, &[b"PUBLISH", b"news", PAYLOAD]));
-    let begun = Instant::now();
+    let (mut latencies, begun) = (Histogram::default(), Instant::now());
     for sent in (AT_ONCE..=MESSAGES).step_by(AT_ONCE) {
+        let sent_at = Instant::now();
         publisher.send(&batch)?;
         for _ in 0..AT_ONCE {
             publisher.receive()?;
         }
         take(&mut poll, &mut subscribers, 1 + sent)?;
+        latencies.add(sent_at.elapsed(), (SUBSCRIBERS * AT_ONCE) as u64);
     }
-    Ok((SUBSCRIBERS * MESSAGES) as f64 / begun.elapsed().as_secs_f64())
+    Ok(Figures::of(&latencies, begun.elapsed()))
 }
 
 /// Reads until each subscriber has got so many messages.

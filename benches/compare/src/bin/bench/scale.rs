@@ -2,17 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use dstore_bench::clients::Clients;
 use dstore_bench::load::{Load, UNTIL_FILLED, Verb, key};
-use dstore_bench::usage;
+use dstore_bench::report::print_ratios;
+use dstore_bench::{options, usage};
 use dstore_load::{Histogram, Zipf};
 use dstore_testkit::client::pack;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::powerloss::{Choose, Seeded};
 use dstore_testkit::spread;
-
-use crate::Ratios;
-use dstore_bench::clients::Clients;
 
 const KEYS: usize = 90_000;
 const VALUE: [u8; 100] = [b'x'; 100];
@@ -23,7 +21,7 @@ const FLAGS: [&str; 4] = ["--value-bytes-max", "1MiB", "--log-segment-bytes", "3
 
 /// The parts of a name define its load.
 const ROWS: [&str; 8] =
-    ["get", "get-zipf", "get-p16", "get-p16-by-key", "set", "set-zipf", "set-p16", "set-p16-by-key"];
+    ["get-c50", "get-zipf", "get-p16", "get-p16-by-key", "set-c50", "set-zipf", "set-p16", "set-p16-by-key"];
 
 /// The runs of one row on one cluster. They are added up, since Linux counts processor time in steps of 10 ms.
 #[derive(Default)]
@@ -86,12 +84,12 @@ fn start(nodes: usize, ranges: usize) -> anyhow::Result<Cluster> {
     Ok(cluster)
 }
 
-pub(crate) fn measure(rounds: usize, ranges_per_node: usize, wanted: &str) -> anyhow::Result<Ratios> {
-    let rows = Vec::from_iter(ROWS.into_iter().filter(|row| format!("scale-{row}-n").contains(wanted)));
-    ensure!(!rows.is_empty(), "no row has `{wanted}` in its name");
+pub(crate) fn run() -> anyhow::Result<()> {
+    let (rows, rounds) = (options::rows(&ROWS, |row| row)?, options::number("ROUNDS", 3)?);
+    let ranges_per_node = options::number("RANGES", 2)?;
     let shapes = [(3, 1), (3, 3 * ranges_per_node), (6, 6 * ranges_per_node), (9, 9 * ranges_per_node)];
     let clusters = shapes.iter().map(|(nodes, ranges)| start(*nodes, *ranges)).collect::<anyhow::Result<Vec<_>>>()?;
-    let mut ratios = Ratios::new();
+    let mut ratios = Vec::new();
     println!("sums of {rounds} rounds; each command of a pipeline counts");
     println!("{:<16} nodes ranges     req/s    p99 ms  busiest us  all nodes us", "");
     for row in rows {
@@ -112,5 +110,6 @@ pub(crate) fn measure(rounds: usize, ranges_per_node: usize, wanted: &str) -> an
     for cluster in &clusters[1..] {
         println!("ranges led at the end: {:?}", spread::led(&spread::list(cluster, 0), &spread::ids(cluster)));
     }
-    Ok(ratios)
+    print_ratios(&ratios);
+    Ok(())
 }
