@@ -15,10 +15,8 @@ pub struct Clients {
     pub connections: usize,
     /// Requests that each connection has under way.
     pub pipeline: usize,
-    /// Whether a pipeline is ordered only for each key.
-    pub is_by_key: bool,
-    /// The database that they select.
-    pub database: u32,
+    /// The one command that each connection sends first, such as `KV.ORDER KEY`. Spaces separate its words.
+    pub greeting: Option<&'static str>,
 }
 
 impl Clients {
@@ -30,11 +28,8 @@ impl Clients {
     pub fn run(self, nodes: &[SocketAddr], request: impl FnMut(&mut Vec<u8>) -> bool) -> anyhow::Result<Histogram> {
         let addresses = nodes.iter().map(ToString::to_string).collect();
         let mut target = Target { addresses, tls: None, greeting: Vec::new() };
-        if self.is_by_key {
-            pack(&mut target.greeting, &[b"KV.ORDER", b"KEY"]);
-        }
-        if self.database != 0 {
-            pack(&mut target.greeting, &[b"SELECT", self.database.to_string().as_bytes()]);
+        if let Some(line) = self.greeting {
+            pack(&mut target.greeting, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
         }
         let mut run = Run { request, latencies: Histogram::default(), heard: Instant::now() };
         drive(&target, self.connections, self.pipeline, &mut run)?;

@@ -16,7 +16,7 @@ use dstore_testkit::process;
 use dstore_testkit::{ranges, spread};
 
 const VALUE_BYTES: usize = 1000;
-const WRITERS: Clients = Clients { connections: 50, pipeline: 1, is_by_key: false, database: 0 };
+const WRITERS: Clients = Clients { connections: 50, pipeline: 1, greeting: None };
 const IDLE_MOVES: usize = 3;
 const ROUNDS: u64 = 2;
 const REST: Duration = Duration::from_secs(5);

@@ -37,11 +37,11 @@ impl Sum {
         let [writes, is_skewed, is_pipelined, is_by_key] =
             ["set", "zipf", "p16", "by-key"].map(|part| row.contains(part));
         let (connections, pipeline) = (CONNECTIONS_PER_NODE * cluster.len(), if is_pipelined { 16 } else { 1 });
+        let greeting = is_by_key.then_some("KV.ORDER KEY");
         let cpu = || Vec::from_iter(cluster.nodes().map(|node| usage::cpu(&[cluster.pid(node)])));
         let (mut random, zipf, mut start) = (Seeded::new(seed), Zipf::new(KEYS), None);
-        let latencies = Clients { connections, pipeline, is_by_key, database: 0 }.run(
-            &cluster.addresses(cluster.nodes()),
-            |output| {
+        let latencies =
+            Clients { connections, pipeline, greeting }.run(&cluster.addresses(cluster.nodes()), |output| {
                 // The run begins once all connections are open.
                 if start.get_or_insert_with(|| (cpu(), Instant::now())).1.elapsed() >= DURING {
                     return false;
@@ -53,8 +53,7 @@ impl Sum {
                     pack(output, &[b"GET", key.as_bytes()]);
                 }
                 true
-            },
-        )?;
+            })?;
         let (before, begun) = start.expect("a request was made");
         self.took += begun.elapsed();
         self.cpu.resize(cluster.len(), Duration::ZERO);

@@ -16,7 +16,7 @@ use dstore_testkit::ranges::command;
 
 const MEBIBYTES: usize = 2 << 10;
 const VALUE_BYTES: usize = 1024;
-const WRITERS: Clients = Clients { connections: 50, pipeline: 1, is_by_key: false, database: 0 };
+const WRITERS: Clients = Clients { connections: 50, pipeline: 1, greeting: None };
 const MEMORY_MIB: usize = 512;
 
 /// The writers go on for so long after each change, so that its cleanup counts.

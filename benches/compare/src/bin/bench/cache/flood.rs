@@ -19,7 +19,7 @@ use super::patterns::digest;
 pub(super) const POLICY: &str = "allkeys-lru";
 const LIMIT_MIB: usize = 32;
 const VALUE: [u8; 1_000] = [b'v'; 1_000];
-const FLOOD: Clients = Clients { connections: 50, pipeline: 1, is_by_key: true, database: 1 };
+const FLOOD: Clients = Clients { connections: 50, pipeline: 1, greeting: Some("SELECT 1") };
 const FLOOD_SECONDS: usize = 8;
 
 /// The size may differ from the limit by this part of it.
@@ -107,10 +107,10 @@ fn watch(nodes: &[SocketAddr], is_over: &AtomicBool) -> anyhow::Result<Vec<f64>>
     Ok(seen)
 }
 
-/// Fills database 1 to the limit and floods it. Returns the rate of the flood, and the [`fullness`] meanwhile.
-fn flood(nodes: &[SocketAddr], queue: &mut Queue, seed: u64) -> anyhow::Result<(f64, Vec<f64>)> {
+/// Fills database 1 to the limit and floods it. Returns the rate of the flood, and with a limit the [`fullness`] meanwhile.
+fn flood(nodes: &[SocketAddr], queue: &mut Queue, has_limit: bool) -> anyhow::Result<(f64, Vec<f64>)> {
     let during = Duration::from_secs(options::number("ROW_SECONDS", FLOOD_SECONDS)? as u64);
-    let mut random = Seeded::new(seed);
+    let mut random = Seeded::new(1 + u64::from(has_limit));
     let mut set = |output: &mut Vec<u8>| pack(output, &[b"SET", new_key(&mut random).as_bytes(), &VALUE]);
     // With its name and its overhead, a key counts about an eighth more than its value.
     let mut unwritten = 0..(LIMIT_MIB << 20) / (VALUE.len() * 9 / 8);
@@ -120,7 +120,8 @@ fn flood(nodes: &[SocketAddr], queue: &mut Queue, seed: u64) -> anyhow::Result<(
 
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let (worker, watcher) = (scope.spawn(|| queue.work(&is_over)), scope.spawn(|| watch(nodes, &is_over)));
+        let worker = scope.spawn(|| queue.work(&is_over));
+        let watcher = scope.spawn(|| if has_limit { watch(nodes, &is_over) } else { Ok(Vec::new()) });
         let begun = Instant::now();
         let latencies = FLOOD.run(nodes, |output| (begun.elapsed() < during).then(|| set(output)).is_some());
         let seconds = begun.elapsed().as_secs_f64();
@@ -138,7 +139,7 @@ pub(super) fn run(layout: Layout, outcome: &mut Outcome) -> anyhow::Result<()> {
     let running = layout.start(&quantiles(names, RANGES))?;
     let nodes = running.addresses();
     let mut queue = Queue::new(nodes[0])?;
-    let (rate_unlimited, _) = flood(&nodes, &mut queue, 1)?;
+    let (rate_unlimited, _) = flood(&nodes, &mut queue, false)?;
 
     let mut client = connect(nodes[0])?;
     call(&mut client, "SELECT 1")?;
@@ -147,7 +148,7 @@ pub(super) fn run(layout: Layout, outcome: &mut Outcome) -> anyhow::Result<()> {
     if let Reply::Error(error) = client.call(&[b"CONFIG", b"SET", b"maxmemory-db", limit.as_bytes()])? {
         bail!("CONFIG SET maxmemory-db: {error}");
     }
-    let (rate, sizes) = flood(&nodes, &mut queue, 2)?;
+    let (rate, sizes) = flood(&nodes, &mut queue, true)?;
     let lost = queue.drain()?;
 
     let name = format!("flood-{}", layout.name());

@@ -54,8 +54,8 @@ impl Side {
     fn after_trial(contender: Contender, row: &Row) -> anyhow::Result<(Side, f64)> {
         contender.turn(|| row.data.fill(&contender))?;
         let step = if row.data.shape().1 < 1 << 20 { REQUESTS_STEP } else { REQUESTS_STEP_HUGE };
-        // A million keys need a longer turn to reach RocksDB.
-        let seconds = if row.setup == Setup::Roomy { 3.0 } else { 1.0 };
+        // A million keys need a longer turn to reach RocksDB. With TLS, the turn must be long beside the handshakes that it includes.
+        let seconds = if matches!(row.setup, Setup::Roomy | Setup::Tls) { 3.0 } else { 1.0 };
         let requests_for = |rate: f64, seconds: f64| ((rate * seconds) as u64).max(1).next_multiple_of(step);
         let mut side = Side { contender, requests: step, cpu_aside: Duration::ZERO, rounds: Vec::new() };
         let mut rate = side.take_turn(row)?.rate;
