@@ -1,10 +1,13 @@
 //! Side by side against peers: the load that drives both, what was measured, and how it is put beside another's.
 
 pub mod base;
+pub mod clients;
 pub mod collections;
 pub mod disk;
 pub mod load;
+pub mod options;
 pub mod report;
+pub mod servers;
 pub mod usage;
 
 use std::time::Duration;
@@ -44,6 +47,11 @@ pub fn in_turn<T, E>(
         let theirs = theirs()?;
         Ok((ours()?, theirs))
     }
+}
+
+/// Whose turn it is, through all rounds. Who begins changes with every round.
+pub fn turns(rounds: usize, sides: usize) -> impl Iterator<Item = usize> {
+    (0..rounds).flat_map(move |round| (0..sides).map(move |side| (round + side) % sides))
 }
 
 /// The number in the middle: one slow or lucky run does not decide.
