@@ -113,8 +113,12 @@ impl Connection {
 
     /// Whether the server deletes keys by itself when it is full.
     pub(crate) fn evicts(&mut self) -> anyhow::Result<bool> {
-        Ok(self.setting("maxmemory")?.is_some_and(|bytes| bytes != "0")
-            && self.setting("maxmemory-policy")?.is_some_and(|policy| policy != "noeviction"))
+        let [bytes, policy, entries] =
+            [self.setting("maxmemory")?, self.setting("maxmemory-policy")?, self.setting("maxmemory-db")?];
+        let words = Vec::from_iter(entries.iter().flat_map(|entries| entries.split(' ')));
+        let own = words.as_chunks().0.iter().map(|[_, bytes, policy]| (*bytes, *policy));
+        let mut quotas = own.chain(bytes.as_deref().zip(policy.as_deref()));
+        Ok(quotas.any(|(bytes, policy)| bytes != "0" && policy != "noeviction"))
     }
 
     /// The databases of a source that have keys, and how many. A node's figures lag, so a cluster is scanned instead.

@@ -139,7 +139,7 @@ pub(crate) fn tell_not_copied(
 
 pub(crate) fn warn_of_eviction(cluster: &mut Connection, report: &Report) -> anyhow::Result<()> {
     if cluster.evicts()? {
-        report.tell("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0 until the import is over");
+        report.tell("warning: the cluster evicts keys at its maxmemory, also imported ones. Set maxmemory to 0, and the sizes in maxmemory-db, until the import is over");
     }
     Ok(())
 }

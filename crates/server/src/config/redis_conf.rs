@@ -18,7 +18,7 @@ const TYPICAL: &str = "bind port dir save appendonly maxmemory maxmemory-policy 
     tls-port loglevel replicaof cluster-enabled aclfile sentinel unixsocket user rename-command";
 
 /// Settings that keep their names and are set in the running cluster.
-const OF_CLUSTER: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default maxmemory-samples \
+const OF_CLUSTER: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default maxmemory-samples lfu-decay-time lfu-log-factor \
     stream-node-max-entries stream-node-max-bytes stream-idmp-duration stream-idmp-maxsize hash-max-listpack-entries \
     hash-max-listpack-value set-max-intset-entries set-max-listpack-entries set-max-listpack-value \
     zset-max-listpack-entries zset-max-listpack-value list-max-listpack-size hll-sparse-max-bytes";

@@ -33,6 +33,8 @@ enum Asked {
     /// The values of these keys.
     Read(Vec<String>),
     Size,
+    /// Deletes all keys, so that the expiry index ends up empty.
+    Removal,
 }
 
 /// The task of a flooder.
@@ -43,6 +45,7 @@ pub struct Flood {
     owed: usize,
     has_quota: bool,
     is_recovering: bool,
+    has_shrunk: bool,
     is_done: bool,
 }
 
@@ -62,6 +65,11 @@ impl Flood {
                 let (quota, samples) =
                     (format!("{DB} {LIMIT_BYTES} {}", random.pick(&POLICIES)), *random.pick(&["1", "5"]));
                 (Asked::Quota, vec![encode(&["CONFIG", "SET", "maxmemory-db", &quota, "maxmemory-samples", samples])])
+            }
+            _ if self.has_shrunk => {
+                let all =
+                    GROUPS.iter().flat_map(|group| (0..KEYS_IN_GROUP).map(move |number| format!("{group}{number}")));
+                (Asked::Removal, vec![encode(&Vec::from_iter(["DEL".to_owned()].into_iter().chain(all)))])
             }
             _ if self.is_recovering => (Asked::Size, vec![encode(&["DBSIZE"])]),
             1..12 => (Asked::Read(names.to_vec()), vec![encode(&["MGET", &names[0], &names[1], &names[2]])]),
@@ -95,8 +103,9 @@ impl Errand for Flood {
                     .zip(values)
                     .all(|(name, it)| *it == Reply::Null || *it == Reply::Bulk(value(name).into())) => {}
             (Asked::Size, Reply::Integer(keys)) => {
-                self.is_done = *keys as usize * (VALUE_BYTES + OVERHEAD_BYTES) <= LIMIT_BYTES
+                self.has_shrunk = *keys as usize * (VALUE_BYTES + OVERHEAD_BYTES) <= LIMIT_BYTES
             }
+            (Asked::Removal, Reply::Integer(_)) => self.is_done = true,
             _ => return Err(format!("a flooder got an invalid reply\n    {:?}: {reply:?}", self.asked)),
         }
         Ok(())
