@@ -63,9 +63,10 @@ class Lock:
     def acquire(self):
         # A version of 0: only if there is no such key.
         self.token = self.cluster.call("KV.CAS", self.name, 0, self.owner, "EX", self.seconds)
-        if self.token is None and self.cluster.call("GET", self.name) == self.owner:
-            # It was ours: the answer to an earlier try was lost.
-            self.token = self.cluster.call("KV.VERSION", self.name)
+        if self.token is None:
+            # It may be ours, if the answer to an earlier try was lost. Both at once: the lock may expire between two reads.
+            owner, version = self.cluster.transaction(("GET", self.name), ("KV.VERSION", self.name))
+            self.token = version if owner == self.owner else None
         return self.token is not None
 
     def keep(self):
