@@ -210,6 +210,7 @@ def check(program, release):
     # A merge waits until the records of the old transactions are forgotten.
     cluster.run(f"merge {CUTS[0]}")
     stored.replay(cluster.nodes[0].connect(), "finished")
+    stored.check_expiring_counts(cluster.nodes[0].connect())
     cluster.run("check")
 
 

@@ -157,6 +157,20 @@ def connect_when_swept(node):
     return client
 
 
+def check_expiring_counts(client):
+    """Releases below feature level 9 did not store how many keys have an expiry. The leaders count them once."""
+
+    def are_exact():
+        told = re.findall(r"^db(\d+):keys=\d+,expires=(\d+)", client("INFO keyspace"), re.MULTILINE)
+        counted = {}
+        for database, _ in told:
+            client("SELECT", database)
+            counted[database] = str(sum(client("PTTL", key) >= 0 for key in client("KEYS *")))
+        return dict(told) == counted and any(count != "0" for count in counted.values())
+
+    until("INFO counts the keys with an expiry", are_exact)
+
+
 def check_node(program, release):
     unpack(release / "node.tar.xz")
     program.run("debug log data --ops")
@@ -167,6 +181,7 @@ def check_node(program, release):
     client = program.node("data").connect()
     replay(client, "all")
     replay(client, "changed")
+    check_expiring_counts(client)
 
 
 def check_cluster(program, release):

@@ -115,10 +115,10 @@ impl Connection {
     pub(crate) fn evicts(&mut self) -> anyhow::Result<bool> {
         let [bytes, policy, entries] =
             [self.setting("maxmemory")?, self.setting("maxmemory-policy")?, self.setting("maxmemory-db")?];
-        let words = Vec::from_iter(entries.iter().flat_map(|entries| entries.split(' ')));
+        let words = Vec::from_iter(entries.iter().flat_map(|entries| entries.split(|byte| *byte == b' ')));
         let own = words.as_chunks().0.iter().map(|[_, bytes, policy]| (*bytes, *policy));
         let mut quotas = own.chain(bytes.as_deref().zip(policy.as_deref()));
-        Ok(quotas.any(|(bytes, policy)| bytes != "0" && policy != "noeviction"))
+        Ok(quotas.any(|(bytes, policy)| bytes != b"0" && policy != b"noeviction"))
     }
 
     /// The databases of a source that have keys, and how many. A node's figures lag, so a cluster is scanned instead.

@@ -25,7 +25,7 @@ pub struct Scores {
 /// Keys with similar scores.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ScoreStep {
-    /// The lowest of their scores.
+    /// The median of their scores.
     #[prost(uint64, tag = "1")]
     pub score: u64,
     /// Their estimated size.

@@ -76,12 +76,16 @@ impl Use {
         self.count >> halvings.min(COUNT_BITS.into())
     }
 
-    /// The date at which the count will have decayed to one use. Keys with a later date are used more often.
+    /// About the date at which the count will have decayed to one use. Keys with a later date are used more often.
+    ///
+    /// Counts within a factor of four rank alike, so the last use decides between them. With exact counts, a key that has become
+    /// popular would have to overtake those that were popular before.
     pub(crate) fn forgotten_ms(self, half_life_ms: u64) -> u64 {
-        // The binary logarithm in 256ths, with straight lines between the powers of two.
-        let whole = self.count.ilog2();
-        let log = u64::from(whole) * 256 + (u64::from(self.count) << 8 >> whole) - 256;
-        self.at_ms + half_life_ms * log / 256
+        let halvings = match self.count {
+            ..3 => self.count.ilog2(),
+            count => 2 + 2 * (count / 3).ilog(4),
+        };
+        self.at_ms + half_life_ms * u64::from(halvings)
     }
 
     /// The logarithmic counter that Redis would have on average after so many uses.
@@ -257,6 +261,13 @@ mod tests {
             [8, 4, 2, 0].map(Some)
         );
         assert_eq!(count(&uses, NOON_MS, b"other"), None);
+    }
+
+    #[test]
+    fn the_last_use_decides_between_similar_counts() {
+        let score = |count, at_ms| Use { at_ms, count }.forgotten_ms(60_000);
+        assert!(score(11, NOON_MS) < score(3, NOON_MS + 1_000));
+        assert!(score(2, NOON_MS + 1_000) < score(3, NOON_MS) && score(11, NOON_MS + 1_000) < score(12, NOON_MS));
     }
 
     #[test]

@@ -84,7 +84,7 @@ impl Client {
     /// Checks that the database is about as large as its limit.
     fn check_size(&mut self, limit_bytes: u64) {
         self.cluster.pass(100);
-        let (keys, keys_max) = (self.number("DBSIZE"), limit_bytes / 1_026);
+        let (keys, keys_max) = (self.number("DBSIZE"), limit_bytes / 1_023);
         assert!((keys_max * 9 / 10..=keys_max).contains(&keys), "{keys} keys, where {keys_max} fit");
     }
 }
@@ -122,7 +122,11 @@ fn the_nearest_deadlines_go_first_although_another_range_grows() {
     let mut client = Client::of(limits(), &["session:"], 3);
     assert_eq!(client.configure(&["maxmemory", "1000000", "maxmemory-policy", "volatile-ttl"]), "+OK");
     client.write("session", 0..400);
-    client.flood(1_000, 400);
+    client.cluster.pass(10);
+    client.flood(900, 400);
+    client.cluster.pass(100);
+    assert_eq!(client.number("DBSIZE") - client.on_sessions("EXISTS", 400), 900, "only sessions have gone");
+    client.flood(200, 400);
     client.cluster.pass(100);
     assert_eq!(client.on_sessions("EXISTS", 400), 0);
     client.check_size(1_000_000);
@@ -226,6 +230,28 @@ fn a_full_database_evicts_or_refuses_only_its_own() {
             ["SELECT 2", "DBSIZE", "MULTI", "SELECT 0", "SET more 1", "DBSIZE", "EXEC"].map(|line| client.ask(line));
         assert_eq!([&replies[1], &replies[6]], [":21", "*3 +OK +OK :41"]);
     }
+}
+
+#[test]
+fn no_key_is_evicted_behind_the_change_that_protects_it() {
+    let mut client = Client::of(limits(), &[], 3);
+    client.go_to(client.cluster.leader(USER_RANGE).unwrap());
+    assert_eq!(client.configure(&["maxmemory", "102300", "maxmemory-policy", "allkeys-lru"]), "+OK");
+    client.flood(200, 0);
+    client.cluster.pass(100);
+    let keys = client.number("DBSIZE");
+    // All are logged before the first is applied.
+    let (node, writer, now) = (client.node, client.cluster.connect(client.node), client.cluster.now);
+    let large = "v".repeat(20_000);
+    for (session, words) in
+        [(client.session, &["CONFIG", "SET", "maxmemory", "0"][..]), (writer, &["SET", "large", &large])]
+    {
+        let args = words.iter().map(|word| bytes::Bytes::from(word.to_string()));
+        client.cluster.machine(node).node.handle_request(now, session, args.collect()).unwrap();
+    }
+    client.cluster.pass(100);
+    assert_eq!(client.cluster.take_replies(node).concat(), "+OK+OK");
+    assert_eq!(client.number("DBSIZE"), keys + 1);
 }
 
 #[test]

@@ -40,8 +40,8 @@ impl<E: Engine> Range<E> {
 
     /// On the leader: how its keys rank, for each quota that is near its limit.
     pub fn scores(&self, now: Now) -> Vec<Scores> {
-        let now_ms = self.replica.date_ms(now);
-        self.leader.as_ref().map(|leader| leader.eviction().scores(now_ms, &self.executor)).unwrap_or_default()
+        let (applied, now_ms) = (&self.replica.state().stored_size().0, self.replica.date_ms(now));
+        self.leader.as_ref().map(|leader| leader.eviction().scores(applied, now_ms, &self.executor)).unwrap_or_default()
     }
 
     /// On the leader: sets its share of what the cluster must evict for a quota.

@@ -69,6 +69,20 @@ impl Shared {
         Ok(shared)
     }
 
+    /// Whether a view has the same quotas.
+    ///
+    /// # Errors
+    /// If the view fails.
+    pub fn has_quotas_of(&self, view: &dyn View) -> Result<bool, ViewError> {
+        let mut stored = Shared::default();
+        for name in ["maxmemory", "maxmemory-policy", "maxmemory-db"] {
+            if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
+                let _ = stored.set(name, &value);
+            }
+        }
+        Ok(stored.quotas().eq(self.quotas()))
+    }
+
     /// Changes a setting. None if there is no such setting; an error if the value is invalid.
     pub fn set(&mut self, name: &str, value: &[u8]) -> Option<Result<(), String>> {
         match name {

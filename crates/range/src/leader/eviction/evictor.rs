@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dstore_kv::{Candidate, Evicted, KeyHash, Lap, Quota, Ranking, Sample, SurveyLimits, UseRecorder};
+use dstore_kv::{Candidate, Evicted, KeyHash, Lap, PerDatabase, Quota, Ranking, Sample, SurveyLimits, UseRecorder};
 use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, LogIndex};
 use dstore_wire::eviction::{ScoreStep, Scores};
@@ -190,7 +190,7 @@ impl Evictor {
     }
 
     /// How the range's keys rank now.
-    pub(super) fn scores(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
+    fn scores(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let (databases, policy) = (self.quota.databases.0.into(), self.quota.policy as u32);
         let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.is_exhausted() };
         let Some(Surveyed { sample, passed_score, .. }) = self.surveyed.as_ref().filter(|_| self.eligible() > 0) else {
@@ -201,8 +201,19 @@ impl Evictor {
         let bytes_each = sample.weight() * self.stock.bytes as f64 / self.stock.keys.max(1) as f64;
         let ends = STEP_PLACES.into_iter().skip(1).chain([all.len()]);
         for (start, end) in STEP_PLACES.into_iter().zip(ends).take_while(|(start, _)| *start < all.len()) {
-            let bytes = (bytes_each * (end.min(all.len()) - start) as f64) as u64;
-            scores.steps.push(ScoreStep { score: all[start], bytes });
+            let step = &all[start..end.min(all.len())];
+            let bytes = (bytes_each * step.len() as f64) as u64;
+            scores.steps.push(ScoreStep { score: step[(step.len() - 1) / 2], bytes });
+        }
+        scores
+    }
+
+    /// The same for those who know only the `applied` size. It still has the keys that were just evicted, so they stay in the first
+    /// step. Otherwise other ranges would evict better keys in their place.
+    pub(super) fn told_scores(&self, applied: &PerDatabase, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
+        let mut scores = self.scores(uses, now_ms);
+        if let Some(first) = scores.steps.first_mut() {
+            first.bytes += self.quota.databases.sum(applied).saturating_sub(self.stock.bytes);
         }
         scores
     }
@@ -241,6 +252,8 @@ impl Evictor {
         // Without a sample, nobody knows which scores are low.
         let has_sample = self.surveyed.as_ref().is_some_and(|surveyed| !surveyed.sample.is_empty());
         let ceiling = (is_low && has_sample && self.is_large(at)).then_some(ceiling);
+        // The other ranges have evicted up to the same score since the floor was told.
+        let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
         let mut lap = self.lap.take().filter(|_| ceiling.is_some()).unwrap_or_else(|| {
             let ranking = Ranking {
                 policy: self.quota.policy,

@@ -6,7 +6,9 @@ mod evictor;
 
 use std::time::Duration;
 
-use dstore_kv::{Candidate, Cursors, DatabaseSet, Lap, Mode, Quota, View, ViewError, Wanted, expiring_counts};
+use dstore_kv::{
+    Candidate, Cursors, DatabaseSet, Lap, Mode, PerDatabase, Quota, View, ViewError, Wanted, expiring_counts,
+};
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, Group};
 use dstore_storage::Engine;
@@ -17,6 +19,7 @@ use dstore_wire::{Batch, Command, planted};
 use self::evictor::{Evictor, Stock};
 use super::Leader;
 use super::reshape::Around;
+use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::eval::{Evaluator, unmetered};
 use crate::executor::Executor;
@@ -77,8 +80,9 @@ impl Eviction {
     }
 
     /// How the range's keys rank, for each quota that is near its limit.
-    pub(crate) fn scores(&self, now_ms: u64, executor: &Executor) -> Vec<Scores> {
-        self.evictors.iter().map(|evictor| evictor.scores(executor.settings().state.uses.as_deref(), now_ms)).collect()
+    pub(crate) fn scores(&self, applied: &PerDatabase, now_ms: u64, executor: &Executor) -> Vec<Scores> {
+        let uses = executor.settings().state.uses.as_deref();
+        self.evictors.iter().map(|evictor| evictor.told_scores(applied, uses, now_ms)).collect()
     }
 
     /// Sets what the range may evict for a quota.
@@ -124,7 +128,7 @@ impl Leader {
 
     /// Evicts keys if a database is too large.
     #[inline]
-    pub(crate) fn evict(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
+    pub(crate) fn evict(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
         if self.eviction.evictors.is_empty() && !at.executor.settings().state.shared.has_limit() {
             return Ok(());
         }
@@ -132,8 +136,8 @@ impl Leader {
     }
 
     #[inline(never)]
-    fn evict_for_all_quotas(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
-        if !self.serves(at.replica) {
+    fn evict_for_all_quotas(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
+        if !self.serves(at.replica) || !self.has_latest_library(at)? {
             return Ok(());
         }
         let (size, is_cut) = (self.data_size(at.replica, at.executor), self.proposals.ownership().is_some());
@@ -143,7 +147,7 @@ impl Leader {
             let quota = self.eviction.evictors[place].quota;
             let excess = quota.excess(&size.bytes, 0);
             let bytes = self.eviction.evictors[place].bytes_wanted(excess);
-            if bytes > 0 && !is_held && !self.eviction.prefetches.is_running() {
+            if bytes > 0 && !is_held && !self.eviction.prefetches.is_running() && self.has_logged_quotas(at)? {
                 self.evict_some(place, bytes, at)?;
             }
             let (stock, evictor) = (self.stock(&quota, at.replica)?, &mut self.eviction.evictors[place]);
@@ -159,6 +163,17 @@ impl Leader {
             }
         }
         Ok(())
+    }
+
+    /// With cuts: whether this node has the settings that the range's log asks for. Older ones may evict keys that must now stay.
+    fn has_latest_library(&self, at: &mut Around<'_, impl Engine>) -> Result<bool, NodeError> {
+        self.proposals.ownership().map_or(Ok(true), |it| at.executor.load_library(it.library_version(), at.replica))
+    }
+
+    /// The same without cuts, where a change of the quotas may be logged and not yet applied.
+    fn has_logged_quotas(&self, at: &Around<'_, impl Engine>) -> Result<bool, ViewError> {
+        let (shared, view) = (&at.executor.settings().state.shared, self.proposals.view(IoMode::Blocking, at.replica));
+        Ok(self.proposals.ownership().is_some() || shared.has_quotas_of(&view)?)
     }
 
     fn stock(&self, quota: &Quota, replica: &Replica<impl Engine>) -> Result<Stock, ViewError> {
