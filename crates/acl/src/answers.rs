@@ -24,7 +24,8 @@ pub fn categories(name: Option<&Bytes>) -> Reply {
 }
 
 /// ACL DRYRUN user command [argument ...], behind the user's name. `user` is the one of that name, if there is one.
-pub fn dry_run(name: &Bytes, user: Option<&User>, args: &[Bytes]) -> Reply {
+/// `db` is the database of the client that asks.
+pub fn dry_run(name: &Bytes, user: Option<&User>, args: &[Bytes], db: u8) -> Reply {
     let shown = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
     let Some(user) = user else {
         return Reply::error(format!("ERR User '{}' not found", shown(name)));
@@ -39,7 +40,7 @@ pub fn dry_run(name: &Bytes, user: Option<&User>, args: &[Bytes]) -> Reply {
     if !spec.arity_allows(args.len()) {
         return Reply::error(format!("ERR wrong number of arguments for '{}' command", spec.full_name));
     }
-    match user.check(spec, args) {
+    match user.check(spec, args, db) {
         Ok(()) => Reply::OK,
         Err(denied) => Reply::Bulk(denied.sentence(name, spec, args)),
     }

@@ -10,6 +10,8 @@ pub const SCRIPT_REFUSAL: &str = "ERR ACL failure in script: ";
 /// selectors, the answer of the one that came furthest is reported, as in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denied {
+    /// The database whose number is at this position among the arguments. At 0: a database that the request does not name.
+    Database(usize),
     /// The command itself.
     Command,
     /// The key at this position among the arguments.
@@ -22,6 +24,7 @@ impl Denied {
     /// The error reply for the client.
     pub fn reply(self, user: &[u8], spec: &CommandSpec) -> Reply {
         match self {
+            Denied::Database(_) => Reply::error("NOPERM No permissions to access database"),
             Denied::Command => Reply::Error([&b"NOPERM "[..], &self.sentence(user, spec, &[])].concat().into()),
             Denied::Key(_) | Denied::Channel(_) => {
                 Reply::error(format!("NOPERM No permissions to access a {}", self.reason()))
@@ -32,6 +35,7 @@ impl Denied {
     /// Why a command in a transaction is refused by EXEC, although it was queued.
     pub fn reply_in_exec(self) -> Reply {
         let why = match self {
+            Denied::Database(_) => "no permission",
             Denied::Command => "no permission to execute the command or subcommand",
             Denied::Key(_) => "no permission to touch the specified keys",
             Denied::Channel(_) => "no permission to access one of the channels used as arguments",
@@ -49,7 +53,12 @@ impl Denied {
 
     /// The sentence of ACL DRYRUN.
     pub fn sentence(self, user: &[u8], spec: &CommandSpec, args: &[Bytes]) -> Bytes {
-        [b"User ", user, &self.lack(spec, args)].concat().into()
+        match self {
+            Denied::Database(at) => {
+                [b"User ", user, b" has no permissions to access database ", &args[at]].concat().into()
+            }
+            _ => [b"User ", user, &self.lack(spec, args)].concat().into(),
+        }
     }
 
     fn lack(self, spec: &CommandSpec, args: &[Bytes]) -> Vec<u8> {
@@ -61,6 +70,7 @@ impl Denied {
     /// The field `reason` of ACL LOG.
     pub fn reason(self) -> &'static str {
         match self {
+            Denied::Database(_) => "database",
             Denied::Command => "command",
             Denied::Key(_) => "key",
             Denied::Channel(_) => "channel",
@@ -70,8 +80,8 @@ impl Denied {
     /// The field `object` of ACL LOG.
     pub fn object(self, spec: &CommandSpec, args: &[Bytes]) -> Bytes {
         match self {
-            Denied::Command => Bytes::from_static(spec.full_name.as_bytes()),
-            Denied::Key(at) | Denied::Channel(at) => args[at].clone(),
+            Denied::Command | Denied::Database(0) => Bytes::from_static(spec.full_name.as_bytes()),
+            Denied::Database(at) | Denied::Key(at) | Denied::Channel(at) => args[at].clone(),
         }
     }
 }

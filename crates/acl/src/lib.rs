@@ -1,6 +1,6 @@
 //! Users and their rights, as Redis's access control lists describe them. Pure: no I/O, no clock, no random source.
 //!
-//! A [`User`] has passwords and one or more [`Selector`]s. A selector is a set of commands together with the keys and channels that
+//! A [`User`] has passwords and one or more [`Selector`]s. A selector is a set of commands together with the databases, keys and channels that
 //! these commands may use. A request is allowed if one selector allows all of it. [`Users`] are all users of a cluster.
 //!
 //! ```
@@ -13,14 +13,14 @@
 //! assert!(user.accepts(b"secret") && !user.accepts(b"guess"));
 //!
 //! let request = |line: &'static str| line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect::<Vec<_>>();
-//! let check = |args: Vec<Bytes>| user.check(resolve(&args).unwrap(), &args);
+//! let check = |args: Vec<Bytes>| user.check(resolve(&args).unwrap(), &args, 0);
 //! assert_eq!(check(request("GET app:1")), Ok(()));
 //! assert_eq!(check(request("GET other")), Err(Denied::Key(1)));
 //! assert_eq!(check(request("SET app:1 x")), Err(Denied::Command));
 //! ```
 //!
 //! The command table of `dstore-resp` knows the commands, their categories and what they do to which keys. Nothing here names a command,
-//! except SORT, whose options may read any key.
+//! except SORT, whose options may read any key, and COPY, whose refusal has a form of its own.
 //!
 //! # Cost
 //!
@@ -28,6 +28,7 @@
 //! pattern comparison per key. It allocates nothing, except to look for keys among the options of commands such as SORT and XREAD.
 
 mod answers;
+mod databases;
 mod denied;
 mod line;
 mod load;

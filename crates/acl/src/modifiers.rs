@@ -32,9 +32,9 @@ pub enum RuleError {
     /// `+container|subcommand|argument`
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgument,
-    /// Valkey's `db=0,1` or `resetdbs`. Ignoring it would give the user more rights.
-    #[error("Users cannot be limited to databases. Remove db= and resetdbs, and limit their keys with ~pattern")]
-    Databases,
+    /// A number in `db=0,1` is negative or too large.
+    #[error("The provided database ID is out of range")]
+    Database,
 }
 
 /// Puts together selectors that are spread over several arguments: `(+get`, `~x)` becomes `(+get ~x)`.

@@ -1,8 +1,9 @@
-//! [`Selector`]: a set of commands, and the keys and channels that they may use.
+//! [`Selector`]: a set of commands, and the databases, keys and channels that they may use.
 
 use bytes::Bytes;
 use dstore_resp::{COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, KeyFlags, glob_matches, instead};
 
+use crate::databases::Databases;
 use crate::denied::Denied;
 use crate::modifiers::{RuleError, has_space};
 
@@ -40,7 +41,7 @@ struct KeyPattern {
     rights: u8,
 }
 
-/// A set of commands, and the keys and channels that they may use. A new one allows nothing.
+/// A set of commands, and the databases, keys and channels that they may use. A new one allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     commands: Commands,
@@ -56,6 +57,7 @@ pub struct Selector {
     all_channels: bool,
     /// Empty if `all_channels`.
     channels: Vec<Bytes>,
+    databases: Databases,
 }
 
 impl Selector {
@@ -76,8 +78,9 @@ impl Selector {
             b"resetchannels" => (self.all_channels, self.channels) = (false, Vec::new()),
             b"allcommands" | b"+@all" => self.reset_commands(true),
             b"nocommands" | b"-@all" => self.reset_commands(false),
-            b"alldbs" => {}
-            b"resetdbs" | [b'd', b'b', b'=', ..] => return Err(RuleError::Databases),
+            b"alldbs" => self.databases = Databases::All,
+            b"resetdbs" => self.databases = Databases::Only(Default::default()),
+            [b'd', b'b', b'=', list @ ..] => self.databases = Databases::parse(list)?,
             _ => match modifier {
                 [b'~' | b'%', ..] => self.add_keys(modifier)?,
                 [b'&', pattern @ ..] => self.add_channels(pattern)?,
@@ -231,11 +234,17 @@ impl Selector {
 
     /// Whether it allows every request.
     pub(crate) fn is_unrestricted(&self) -> bool {
-        self.all_keys && self.all_channels && self.commands.0.iter().all(|word| *word == u64::MAX)
+        let has_all_commands = self.commands.0.iter().all(|word| *word == u64::MAX);
+        self.all_keys && self.all_channels && has_all_commands && self.databases == Databases::All
     }
 
-    /// Whether it allows a request, and if not, what stands in the way.
-    pub(crate) fn check(&self, spec: &CommandSpec, args: &[Bytes]) -> Result<(), Denied> {
+    pub(crate) fn databases(&self) -> &Databases {
+        &self.databases
+    }
+
+    /// Whether it allows a request in the database `db`, and if not, what stands in the way.
+    pub(crate) fn check(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Result<(), Denied> {
+        self.databases.check(spec, args, db)?;
         // Commands that need no authentication are always allowed: AUTH must be.
         if !self.commands.has(spec.id) && !spec.flags.has(CommandFlags::NO_AUTH) && !self.allows_first_arg(spec, args) {
             return Err(Denied::Command);
@@ -326,11 +335,12 @@ impl Selector {
         words.join(&b' ')
     }
 
-    /// All modifiers that make it of a new one, separated by spaces.
-    pub(crate) fn text(&self) -> Vec<u8> {
+    /// All modifiers that make it of a new one, separated by spaces. Its databases are left out unless `with_databases`.
+    pub(crate) fn text(&self, with_databases: bool) -> Vec<u8> {
         let channels = self.channels_text();
         let channels = if self.all_channels { channels } else { [&b"resetchannels "[..], &channels].concat() };
-        let parts = [self.keys_text(), channels.trim_ascii_end().to_vec(), self.commands_text()];
+        let databases = if with_databases { self.databases.modifier().into_bytes() } else { Vec::new() };
+        let parts = [self.keys_text(), channels.trim_ascii_end().to_vec(), databases, self.commands_text()];
         let parts: Vec<Vec<u8>> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         parts.join(&b' ')
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_resp::{CommandSpec, Reply};
 use sha2::{Digest, Sha256};
 
+use crate::databases::Databases;
 use crate::denied::Denied;
 use crate::modifiers::{RuleError, merge_selectors};
 use crate::selector::Selector;
@@ -211,19 +212,24 @@ impl User {
         self.is_unrestricted
     }
 
-    /// Whether it may run a request, whose row in the command table is `spec`.
+    /// Whether one of its selectors has a rule `db=` or `resetdbs`. Only then do its descriptions mention databases.
+    fn has_database_rules(&self) -> bool {
+        self.all_selectors().any(|selector| *selector.databases() != Databases::All)
+    }
+
+    /// Whether it may run a request, whose row in the command table is `spec`, on a connection that has selected the database `db`.
     ///
     /// # Errors
     /// What it lacks the right for.
     #[inline]
-    pub fn check(&self, spec: &CommandSpec, args: &[Bytes]) -> Result<(), Denied> {
-        if self.is_unrestricted { Ok(()) } else { self.check_selectors(spec, args) }
+    pub fn check(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Result<(), Denied> {
+        if self.is_unrestricted { Ok(()) } else { self.check_selectors(spec, args, db) }
     }
 
-    fn check_selectors(&self, spec: &CommandSpec, args: &[Bytes]) -> Result<(), Denied> {
-        let mut furthest = Denied::Command;
+    fn check_selectors(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Result<(), Denied> {
+        let mut furthest = Denied::Database(0);
         for selector in self.all_selectors() {
-            match selector.check(spec, args) {
+            match selector.check(spec, args, db) {
                 Ok(()) => return Ok(()),
                 Err(denied) => furthest = furthest.max(denied),
             }
@@ -231,25 +237,31 @@ impl User {
         Err(furthest)
     }
 
-    /// The error reply for a SORT whose options may read any key, if this user may not. Ask after [`User::check`].
-    pub fn refuses_options(&self, spec: &CommandSpec, args: &[Bytes]) -> Option<Reply> {
+    /// The error reply for a SORT whose options may read any key of `db`, if this user may not. Ask after [`User::check`].
+    pub fn refuses_options(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Option<Reply> {
         if self.is_unrestricted {
             return None;
         }
         let option = spec.option_with_any_key(args)?;
-        (!self.may_read_all(spec, args))
+        let allows = |selector: &Selector| selector.reads_all_keys() && selector.check(spec, args, db).is_ok();
+        (!self.all_selectors().any(allows))
             .then(|| Reply::error(format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")))
     }
 
-    /// Whether it may run this request and read all keys, whatever their names.
+    /// Whether it may run this request and read all keys of all databases, whatever their names.
     pub fn may_read_all(&self, spec: &CommandSpec, args: &[Bytes]) -> bool {
-        self.is_unrestricted
-            || self.all_selectors().any(|selector| selector.reads_all_keys() && selector.check(spec, args).is_ok())
+        self.is_unrestricted || self.allowing_everywhere(spec, args).any(Selector::reads_all_keys)
     }
 
-    /// Whether it may run this request and SET all keys, whatever their names.
+    /// Whether it may run this request and SET all keys of all databases, whatever their names.
     pub fn may_write_all(&self, spec: &CommandSpec, args: &[Bytes]) -> bool {
-        self.all_selectors().any(|selector| selector.writes_all_keys() && selector.check(spec, args).is_ok())
+        self.allowing_everywhere(spec, args).any(Selector::writes_all_keys)
+    }
+
+    /// The selectors that allow a request in every database.
+    fn allowing_everywhere(&self, spec: &CommandSpec, args: &[Bytes]) -> impl Iterator<Item = &Selector> {
+        self.all_selectors()
+            .filter(move |selector| selector.databases().has_all() && selector.check(spec, args, 0).is_ok())
     }
 
     /// Whether it may listen to a channel, or to a pattern of channels.
@@ -261,8 +273,10 @@ impl User {
     fn modifiers(&self) -> Vec<Vec<u8>> {
         let mut modifiers: Vec<Vec<u8>> = self.flags().map(|flag| flag.as_bytes().to_vec()).collect();
         modifiers.extend(self.passwords.iter().map(|hash| format!("#{}", hash.text()).into_bytes()));
-        modifiers.extend(self.root.text().split(|byte| *byte == b' ').map(<[u8]>::to_vec));
-        modifiers.extend(self.selectors.iter().map(|selector| [b"(", &selector.text()[..], b")"].concat()));
+        let with_databases = self.has_database_rules();
+        modifiers.extend(self.root.text(with_databases).split(|byte| *byte == b' ').map(<[u8]>::to_vec));
+        modifiers
+            .extend(self.selectors.iter().map(|selector| [b"(", &selector.text(with_databases)[..], b")"].concat()));
         modifiers
     }
 
@@ -302,18 +316,21 @@ impl User {
             (text("flags"), Reply::Set(self.flags().map(text).collect())),
             (text("passwords"), Reply::Array(hashes)),
         ];
-        fields.extend(describe(&self.root));
-        let selectors = self.selectors.iter().map(|selector| Reply::Map(describe(selector).into()));
+        let with_databases = self.has_database_rules();
+        fields.extend(describe(&self.root, with_databases));
+        let selectors = self.selectors.iter().map(|selector| Reply::Map(describe(selector, with_databases)));
         fields.push((text("selectors"), Reply::Array(selectors.collect())));
         Reply::Map(fields)
     }
 }
 
-fn describe(selector: &Selector) -> [(Reply, Reply); 3] {
+fn describe(selector: &Selector, with_databases: bool) -> Vec<(Reply, Reply)> {
     let field = |name, value: Vec<u8>| (Reply::bulk_static(name), Reply::Bulk(value.into()));
-    [
+    let mut fields = vec![
         field("commands", selector.commands_text()),
         field("keys", selector.keys_text()),
         field("channels", selector.channels_text()),
-    ]
+    ];
+    fields.extend(with_databases.then(|| field("databases", selector.databases().text().into_bytes())));
+    fields
 }

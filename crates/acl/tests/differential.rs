@@ -2,6 +2,8 @@
 //!
 //! The rules as we describe them are given to a second user there, who must have the same rights.
 //!
+//! Rules about databases are compared with a real Valkey 9.1, since Redis has none.
+//!
 //! `DIFFERENTIAL=n` tries that many users, `DSTORE_SEED=n` repeats a run.
 
 #![allow(clippy::unwrap_used)] // tests fail by panicking
@@ -13,7 +15,7 @@ use dstore_acl::{User, dry_run};
 use dstore_resp::{Categories, CommandSpec, ProtocolVersion, encode};
 use dstore_testkit::client::{Client, Reply, pack};
 use dstore_testkit::process::{PATIENCE, start_redis_like};
-use dstore_testkit::python::oracle;
+use dstore_testkit::python::{oracle, requirements, valkey_server};
 use dstore_testkit::requests::Random;
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::seed;
@@ -144,7 +146,7 @@ fn users_have_the_rights_that_redis_gives_them() {
             let request = request(&mut random, &commands);
             let [theirs, copy] = ["u", "v"].map(|name| words(&["ACL", "DRYRUN", name], &request));
             let theirs = ask(&mut redis, &[theirs, copy]);
-            let ours = read(&dry_run(user.name(), Some(&user), &request));
+            let ours = read(&dry_run(user.name(), Some(&user), &request, 0));
             let same = theirs[0] == ours && shown(&theirs[1]).replace("User v", "User u") == shown(&ours);
             if !same {
                 let what = format!("{request:?} for {line:?}: {}, in Redis {}", shown(&ours), shown(&theirs[0]));
@@ -155,4 +157,97 @@ fn users_have_the_rights_that_redis_gives_them() {
     }
     assert!(differing.is_empty(), "an example for each command: {differing:#?}");
     assert!(allowed > users && refused > users, "{allowed} requests were allowed and {refused} refused");
+}
+
+fn database_rules(random: &mut Random) -> String {
+    let databases = [
+        "db=0",
+        "db=1",
+        "DB=2,1,1",
+        "db=0,3",
+        "db=01,+2,16",
+        "db=0,1,2,3,4,5,6,7,8,9,10,11,12,13,14,15",
+        "alldbs",
+        "resetdbs",
+    ];
+    let commands = random.pick(&["+@all", "+@all", "-@all", "+@all -select", "-@all +get"]);
+    format!("{} {} {commands}", random.pick(&["~*", "~a*"]), random.pick(&databases))
+}
+
+fn split(line: &str) -> Vec<Bytes> {
+    words(&Vec::from_iter(line.split(' ')), &[])
+}
+
+/// The values of the fields `databases` in a reply of ACL GETUSER, from its RESP2 text.
+fn databases_in(text: &str) -> Vec<&str> {
+    text.split("databases\r\n").skip(1).map(|rest| rest.split("\r\n").nth(1).unwrap()).collect()
+}
+
+/// The same from a reply that a client has read.
+fn their_databases(reply: &Reply) -> Vec<String> {
+    let Reply::Array(items) = reply else { return Vec::new() };
+    let own = items.windows(2).filter(|pair| shown(&pair[0]) == "databases").map(|pair| shown(&pair[1]));
+    own.chain(items.iter().flat_map(their_databases)).collect()
+}
+
+#[test]
+fn users_have_the_databases_that_valkey_gives_them() {
+    let scratch = Scratch::new("acl-databases");
+    let server = start_redis_like(&valkey_server(&requirements()), &scratch, scratch.path(), &["--save", ""]);
+    let mut valkey = Client::connect(server.address(), PATIENCE).unwrap();
+    for rule in
+        ["db=", "db=1,", "db=,1", "db=1,,2", "db=x", "db=-1", "db=2147483648", "db=99999999999999999999", "(db=)"]
+    {
+        let theirs = ask(&mut valkey, &[words(&["ACL", "SETUSER", "u", rule], &[])]).remove(0);
+        let why = User::new(Bytes::from_static(b"u")).apply_all(&split(rule), false).unwrap_err();
+        assert_eq!(Reply::Error(format!("ERR {why}")), theirs);
+    }
+    let (mut random, commands) = (Random(seed()), commands());
+    let naming =
+        ["SELECT 1", "SELECT 0", "SELECT 16", "SELECT x", "SWAPDB 1 2", "SWAPDB 0 3", "SWAPDB 0 x", "FLUSHALL"];
+    let transfers = ["MOVE a 1", "MOVE a 3", "MOVE a 99", "COPY a ab", "COPY a ab DB 2", "COPY a ab DB 0 REPLACE"];
+    let (mut refused, mut differing) = (0, BTreeMap::new());
+    for _ in 0..USERS {
+        let (mut rules, db) = (format!("reset &* {}", database_rules(&mut random)), random.below(4) as u8);
+        let has_selector = random.one_in(2);
+        if has_selector {
+            rules += &format!(" (&* {})", database_rules(&mut random));
+        }
+        let mut user = User::new(Bytes::from_static(b"u"));
+        user.apply_all(&split(&rules), false).unwrap();
+        let setup =
+            [&format!("ACL SETUSER u {rules}"), &format!("SELECT {db}"), "ACL GETUSER u", "ACL LIST"].map(split);
+        let told = ask(&mut valkey, &setup);
+        let (theirs, mut described) = (their_databases(&told[2]), Vec::new());
+        encode(&user.describe(), ProtocolVersion::Resp2, &mut described);
+        let ours = databases_in(str::from_utf8(&described).unwrap());
+        if theirs.iter().all(|databases| databases == "alldbs") {
+            assert!(!theirs.is_empty() && ours.is_empty(), "{rules}");
+        } else {
+            assert_eq!(ours, theirs, "{rules}");
+            assert!(
+                matches!(&told[3], Reply::Array(lines) if lines.contains(&Reply::Bulk(user.line().to_vec()))),
+                "{rules}"
+            );
+        }
+        let mut requests = Vec::from_iter((0..REQUESTS).map(|_| request(&mut random, &commands)));
+        // Valkey does not check the source of MOVE and COPY, so they are compared only where the source is allowed.
+        requests.retain(|request| request[0] != "move" && request[0] != "copy");
+        let has_source = !has_selector
+            && !shown(&read(&dry_run(user.name(), Some(&user), &split("GET a"), db))).contains("database");
+        requests.extend(naming.iter().chain(transfers.iter().filter(|_| has_source)).map(|line| split(line)));
+        let questions = Vec::from_iter(requests.iter().map(|request| words(&["ACL", "DRYRUN", "u"], request)));
+        for (request, theirs) in requests.iter().zip(ask(&mut valkey, &questions)) {
+            let (ours, theirs) = (shown(&read(&dry_run(user.name(), Some(&user), request, db))), shown(&theirs));
+            let is_about_databases = ours.contains("access database") || theirs.contains("access database");
+            refused += u64::from(is_about_databases);
+            // An error means that Valkey lacks the command, or this form of it.
+            if is_about_databases && ours != theirs && !theirs.starts_with("Error") {
+                differing
+                    .insert(request[0].clone(), format!("{request:?} in {db} for {rules}: {ours}, in Valkey {theirs}"));
+            }
+        }
+    }
+    assert!(differing.is_empty(), "an example for each command: {differing:#?}");
+    assert!(refused > USERS, "only {refused} requests were refused for their database");
 }

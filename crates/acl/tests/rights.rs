@@ -20,7 +20,7 @@ fn user(rules: &str) -> User {
 
 fn check(user: &User, request: &str) -> Result<(), Denied> {
     let args = words(request);
-    user.check(resolve(&args).unwrap(), &args)
+    user.check(resolve(&args).unwrap(), &args, 0)
 }
 
 fn line(rules: &str) -> String {
@@ -104,7 +104,7 @@ fn commands_can_be_allowed_with_a_first_argument_only() {
 fn sort_reads_other_keys_only_for_those_who_may_read_all() {
     let refusal = |rules: &str, request: &str| {
         let args = words(request);
-        user(rules).refuses_options(resolve(&args).unwrap(), &args)
+        user(rules).refuses_options(resolve(&args).unwrap(), &args, 0)
     };
     let denied =
         |option| Some(Reply::error(format!("ERR {option} option of SORT denied due to insufficient ACL permissions.")));
@@ -244,8 +244,9 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
     }
     let users = Users::parse("user a on >x\u{a0}y ~* +@all -xackdel -@array".as_bytes()).unwrap();
     let (user, request) = (users.get(b"a").unwrap(), words("XACKDEL s g IDS 1 1-1"));
-    assert!(user.accepts("x\u{a0}y".as_bytes()) && user.check(resolve(&request).unwrap(), &request).is_err());
-    assert!(Users::parse(b"user a on db=0,1 +@all").unwrap_err().contains("limited to databases"));
+    assert!(user.accepts("x\u{a0}y".as_bytes()) && user.check(resolve(&request).unwrap(), &request, 0).is_err());
+    let users = Users::parse(b"user a on db=1,0 +@all").unwrap();
+    assert_eq!(users.get(b"a").unwrap().line(), "user a on resetchannels db=0,1 +@all");
     assert!(Users::parse(b"\xFF\xFEu\0").unwrap_err().contains("UTF-16"));
 }
 
@@ -258,7 +259,7 @@ fn answers_need_no_state() {
     assert_eq!(categories(Some(&Bytes::from_static(b"x"))), Reply::error("ERR Unknown category 'x'"));
 
     let user = Arc::new(user("+get ~a"));
-    let dry = |line: &str| dry_run(user.name(), Some(&user), &words(line));
+    let dry = |line: &str| dry_run(user.name(), Some(&user), &words(line), 0);
     assert_eq!(dry("GET a"), Reply::OK);
     assert_eq!(dry("GET b"), Reply::bulk_static("User u has no permissions to access the 'b' key"));
     assert_eq!(dry("SET a"), Reply::error("ERR wrong number of arguments for 'set' command"));
@@ -319,4 +320,48 @@ fn every_category_is_shown_as_it_was_given() {
         assert_eq!(line(&format!("+@{name}")), format!("user u off resetchannels -@all +@{name}"));
     }
     assert!(CommandSpec::all().len() > 300);
+}
+
+#[test]
+fn no_key_leaves_or_enters_a_forbidden_database() {
+    let tenant = user("+@all ~* &* db=1,2");
+    for (db, request, expected) in [
+        (1, "COPY a b DB 2 REPLACE", Ok(())),
+        (1, "MOVE a 2", Ok(())),
+        (0, "SWAPDB 1 2", Ok(())),
+        (0, "COPY a b DB 1", Err(Denied::Database(0))),
+        (0, "COPY a b", Err(Denied::Database(0))),
+        (0, "MOVE a 1", Err(Denied::Database(0))),
+        (1, "COPY a b REPLACE DB 0", Err(Denied::Database(0))),
+        (1, "COPY a b DB 2 db 0", Err(Denied::Database(0))),
+        (0, "KV.RANGE a z", Err(Denied::Database(0))),
+        (0, "KV.WATCH a", Err(Denied::Database(0))),
+    ] {
+        let args = words(request);
+        assert_eq!(tenant.check(resolve(&args).unwrap(), &args, db), expected, "{request} in {db}");
+    }
+}
+
+#[test]
+fn every_command_that_a_range_evaluates_on_keys_needs_its_database() {
+    let nowhere = user("+@all ~* &* resetdbs");
+    for spec in CommandSpec::all().iter().filter(|spec| spec.is_evaluated() && !spec.is_container()) {
+        // These concern the code of scripts, which all databases share, or no data at all.
+        if ["script|", "function|", "pfselftest", "|help"].iter().any(|part| spec.full_name.contains(part)) {
+            continue;
+        }
+        let args = vec![Bytes::from_static(b"1"); usize::from(spec.arity.unsigned_abs())];
+        assert!(matches!(nowhere.check(spec, &args, 0), Err(Denied::Database(_))), "{}", spec.full_name);
+    }
+}
+
+#[test]
+fn the_right_to_all_keys_counts_only_in_the_databases_of_its_selector() {
+    let (sort, backup) = (words("SORT a BY w*"), words("KV.BACKUP NEXT"));
+    let mixed = user("+@all ~a (+@all ~* db=1)");
+    let refuses = |db| mixed.refuses_options(resolve(&sort).unwrap(), &sort, db).is_some();
+    assert_eq!([refuses(0), refuses(1)], [true, false]);
+    let spec = resolve(&backup).unwrap();
+    assert!(!mixed.may_read_all(spec, &backup) && !mixed.may_write_all(spec, &backup));
+    assert_eq!(User::from_record(mixed.name().clone(), &mixed.record()), mixed);
 }

@@ -1,7 +1,6 @@
 //! [`Limits`]: the bounds and settings that a command runs under.
 
-/// Number of databases for SELECT.
-pub const DATABASES: u8 = 16;
+pub use dstore_resp::DATABASES;
 
 /// Limits for a single command: what it may store, do and return.
 #[derive(Clone, Debug, PartialEq, Eq)]

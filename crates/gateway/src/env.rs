@@ -74,8 +74,16 @@ pub trait LocalNode {
     /// Whether all nodes know the fences between messages, and PUBLISH within a block.
     fn orders_messages(&self) -> bool;
 
+    /// Whether the cluster is known to have a feature level below this one.
+    fn lacks_level(&self, level: u32) -> bool;
+
     /// Whether the cluster is known to have a level from before the commands of Redis 8.
-    fn lacks_redis_8(&self) -> bool;
+    fn lacks_redis_8(&self) -> bool {
+        self.lacks_level(CommandSpec::of(CommandId::DelEx).level())
+    }
+
+    /// The processor time that this process has used, in microseconds: in user mode, and in the kernel.
+    fn processor_us(&self) -> [u64; 2];
 }
 
 /// A node's contact with the leader of the range that stores the users.
@@ -162,6 +170,8 @@ pub struct ClientStats<'a> {
     pub redis_version: &'static str,
     /// The hosts and ports of as many other nodes as WAIT can count, if this node calls itself the primary.
     pub replicas: Vec<(String, u16)>,
+    /// The lines of INFO's `hotkeys`.
+    pub hot_key_lines: Vec<String>,
     /// What leaders have told about the ranges of [`LocalNode::lacking_figures`].
     pub told: BTreeMap<RangeId, RangeTold>,
     /// CONFIG's `slowlog-log-slower-than`.

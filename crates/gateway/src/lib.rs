@@ -21,6 +21,7 @@
 //! | `auth` | users and whether they are current, the backoff after wrong passwords, ACL LOG |
 //! | `permits` | which sessions may read on their I/O thread |
 //! | `stats` | counters, latencies, the slow log |
+//! | `hot_keys` | the figures of HOTKEYS |
 //! | `settings` | limits, and what CONFIG shows |
 //! | `commands` | the other commands that need no data, as functions over the parts |
 
@@ -36,6 +37,7 @@ mod auth;
 mod commands;
 mod env;
 mod gateway;
+mod hot_keys;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod output;

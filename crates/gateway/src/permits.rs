@@ -1,7 +1,7 @@
 //! [`Permits`]: which sessions may have their simple reads answered by their I/O thread, and what those threads have answered.
 //!
 //! A [`Permit`] is a copy of what a read needs of its session. The thread drops it when it passes a request to the loop. What other
-//! clients can change (rights, a pause, MONITOR, CLIENT KILL) begins a new *epoch*, which voids all permits before anybody hears of it.
+//! clients can change (rights, a pause, MONITOR, HOTKEYS, CLIENT KILL) begins a new *epoch*, which voids all permits before anybody hears of it.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -42,9 +42,9 @@ impl Permit {
 
     /// Whether the user may run a command.
     pub fn allows(&self, spec: &'static CommandSpec, args: &[Bytes]) -> bool {
-        self.user
-            .as_ref()
-            .is_none_or(|user| user.check(spec, args).is_ok() && user.refuses_options(spec, args).is_none())
+        self.user.as_ref().is_none_or(|user| {
+            user.check(spec, args, self.db).is_ok() && user.refuses_options(spec, args, self.db).is_none()
+        })
     }
 }
 

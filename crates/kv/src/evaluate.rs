@@ -33,8 +33,12 @@ pub fn evaluate<V: View + ?Sized>(
 ) -> Result<Outcome, ViewError> {
     let handler = handler(spec).unwrap_or_else(|| panic!("{} is not for evaluation", spec.full_name));
     if let Some(user) = context.user.filter(|_| spec.group != Group::Scripting)
-        && let Some(refusal) =
-            users::refusal(&Metered { view, meter: context.meter }, &context.state.shared.users, user, (spec, args))?
+        && let Some(refusal) = users::refusal(
+            &Metered { view, meter: context.meter },
+            &context.state.shared.users,
+            user,
+            (spec, args, context.db),
+        )?
     {
         return Ok(Outcome::unchanged(refusal));
     }

@@ -30,7 +30,7 @@ pub(crate) fn run(
     if !spec.arity_allows(command.args.len()) {
         return Ok(Outcome::unchanged(spec.arity_error()));
     }
-    if !context.state.features.has_redis_8 && spec.needs_redis_8(command.args) {
+    if !context.state.features.has_commands_of(spec.needed_level(command.args)) {
         return Ok(Outcome::unchanged(errors::constant(errors::NO_REDIS_8)));
     }
     let mut evaluation = Evaluation::new(view, context.borrowed());

@@ -16,8 +16,8 @@ mod reply;
 mod slot;
 
 pub use command::{
-    Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, Group, KeyFlags, KeyPositions, Kind,
-    REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, wrong_subcommand,
+    Answerer, COMMAND_COUNT, Categories, CommandFlags, CommandId, CommandSpec, DATABASES, Group, KeyFlags,
+    KeyPositions, Kind, REDIS_VERSION, Traits, absent, answer_command, help, instead, resolve, wrong_subcommand,
 };
 pub use decode::{
     ARG_OVERHEAD_BYTES, Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder, SMALL_ARG_BYTES_MAX,

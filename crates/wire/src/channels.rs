@@ -139,7 +139,7 @@ impl Publication {
     }
 }
 
-/// A CLIENT LIST, CLIENT KILL or CLIENT UNBLOCK from a client of another node.
+/// A command about all clients, such as CLIENT LIST or HOTKEYS, from a client of another node.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ClientsAsked {
     /// The full request.
@@ -157,6 +157,9 @@ pub struct ClientsAsked {
     /// The node that sends those.
     #[prost(uint64, tag = "5")]
     pub from: u64,
+    /// With HOTKEYS START: see [`HotKeysTold::started_us`].
+    #[prost(uint64, tag = "14")]
+    pub started_us: u64,
 }
 
 /// An invalidation for the target of a CLIENT TRACKING REDIRECT. Without keys and without `all`, it begins the redirection.
@@ -202,9 +205,64 @@ pub struct ClientsTold {
     /// About the host that was asked for.
     #[prost(message, optional, tag = "5")]
     pub lettuce: Option<LettuceHost>,
+    /// The answer to HOTKEYS START and GET, if the node has a tracking.
+    #[prost(message, optional, tag = "14")]
+    pub hot_keys: Option<HotKeysTold>,
     /// The answer to ACL. Older nodes fill `ranges` instead.
     #[prost(message, optional, tag = "15")]
     pub users: Option<UsersTold>,
+}
+
+/// What one node has counted since HOTKEYS START.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct HotKeysTold {
+    /// The date of the START at the node that received it. It is the same at all nodes, and tells one tracking from another.
+    #[prost(uint64, tag = "1")]
+    pub started_us: u64,
+    /// Whether the node still counts.
+    #[prost(bool, tag = "2")]
+    pub is_active: bool,
+    /// For how long it has counted.
+    #[prost(uint64, tag = "3")]
+    pub duration_ms: u64,
+    /// The option COUNT.
+    #[prost(uint32, tag = "4")]
+    pub count: u32,
+    /// The option SAMPLE.
+    #[prost(uint32, tag = "5")]
+    pub sample: u32,
+    /// The time of all commands with keys, sampled or not.
+    #[prost(uint64, tag = "6")]
+    pub all_us: u64,
+    /// The bytes of all commands with keys, sampled or not.
+    #[prost(uint64, tag = "7")]
+    pub all_bytes: u64,
+    /// The processor time of the process in user mode.
+    #[prost(uint64, tag = "8")]
+    pub user_us: u64,
+    /// The processor time of the process in the kernel.
+    #[prost(uint64, tag = "9")]
+    pub system_us: u64,
+    /// The keys by microseconds, if that metric was chosen.
+    #[prost(message, optional, tag = "10")]
+    pub by_time: Option<Ranking>,
+    /// The keys by bytes, if that metric was chosen.
+    #[prost(message, optional, tag = "11")]
+    pub by_bytes: Option<Ranking>,
+}
+
+/// The keys with the highest figures of one metric.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Ranking {
+    /// The names of the keys.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub names: Vec<Bytes>,
+    /// The figure of each of them.
+    #[prost(uint64, repeated, tag = "2")]
+    pub figures: Vec<u64>,
+    /// The sum over all keys, also those that are not listed.
+    #[prost(uint64, tag = "3")]
+    pub total: u64,
 }
 
 /// What the leader of a range knows of the cluster's users.

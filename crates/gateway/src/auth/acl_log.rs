@@ -20,11 +20,11 @@ const OBJECT_BYTES_MAX: usize = 1024;
 /// What was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
-    /// `command`, `key`, `channel` or `auth`.
+    /// `command`, `key`, `channel`, `database` or `auth`.
     pub(crate) reason: &'static str,
     /// `toplevel`, `multi` or `lua`.
     pub(crate) context: &'static str,
-    /// The command, key or channel.
+    /// The command, key, channel or database.
     pub(crate) object: Bytes,
     pub(crate) user: Bytes,
 }
@@ -58,7 +58,8 @@ impl Refusal {
         let text = error.strip_prefix(SCRIPT_REFUSAL.as_bytes())?;
         let mut quoted = text.splitn(3, |byte| *byte == b'\'').skip(1);
         let (object, rest) = (quoted.next()?, quoted.next()?);
-        let reasons = [(&b" command"[..], "command"), (b" key", "key"), (b" channel", "channel")];
+        let reasons =
+            [(&b" command"[..], "command"), (b" key", "key"), (b" channel", "channel"), (b" database", "database")];
         let reason = reasons.iter().find(|(word, _)| rest.starts_with(word)).map(|(_, reason)| *reason)?;
         Some(Refusal { reason, context: "lua", object: Bytes::copy_from_slice(object), user: user.clone() })
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_resp::{CommandId, CommandSpec};
+use dstore_resp::{CommandId, CommandSpec, DATABASES};
 
 /// A user who looks at the web console. Two are equal if neither name nor passwords nor rights differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,16 +30,21 @@ impl Viewer {
 
     /// Whether the user may look: INFO tells clients the same.
     pub fn may_look(&self) -> bool {
-        self.may(CommandId::Info, &[Bytes::from_static(b"INFO")])
+        self.may(CommandId::Info, &[Bytes::from_static(b"INFO")], 0)
     }
 
-    /// Whether the user may see the name of a key: EXISTS would tell it.
-    pub fn may_see(&self, key: &Bytes) -> bool {
-        self.may(CommandId::Exists, &[Bytes::from_static(b"EXISTS"), key.clone()])
+    /// Whether the user may see the name of a key in a database: EXISTS would tell it.
+    pub fn may_see(&self, db: u32, key: &Bytes) -> bool {
+        u8::try_from(db).is_ok_and(|db| self.may(CommandId::Exists, &[Bytes::from_static(b"EXISTS"), key.clone()], db))
     }
 
-    fn may(&self, command: CommandId, args: &[Bytes]) -> bool {
-        self.0.check(CommandSpec::of(command), args).is_ok()
+    /// Whether the user may see the name of a key whose database is not known.
+    pub fn may_see_anywhere(&self, key: &Bytes) -> bool {
+        (0..DATABASES).all(|db| self.may_see(db.into(), key))
+    }
+
+    fn may(&self, command: CommandId, args: &[Bytes], db: u8) -> bool {
+        self.0.check(CommandSpec::of(command), args, db).is_ok()
     }
 }
 
@@ -67,4 +72,19 @@ pub enum LogIn {
     TooEarly,
     /// The user.
     Granted(Viewer),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_viewer_sees_only_the_keys_of_its_databases() {
+        let (mut user, key) = (User::default_user(None), Bytes::from_static(b"k"));
+        assert!(Viewer::from(Arc::new(user.clone())).may_see_anywhere(&key));
+        user.apply(b"db=1").unwrap();
+        let viewer = Viewer::from(Arc::new(user));
+        assert!(viewer.may_look() && viewer.may_see(1, &key));
+        assert!(!viewer.may_see(0, &key) && !viewer.may_see_anywhere(&key));
+    }
 }

@@ -308,7 +308,9 @@ impl Auth {
             CommandId::AclGetUser => users.get(&args[2]).map_or(Reply::Null, |user| user.describe()),
             CommandId::AclCat if args.len() > 3 => wrong_subcommand(args),
             CommandId::AclCat => categories(args.get(2)),
-            CommandId::AclDryRun => dry_run(&args[2], users.get(&args[2]).map(|user| &**user), &args[3..]),
+            CommandId::AclDryRun => {
+                dry_run(&args[2], users.get(&args[2]).map(|user| &**user), &args[3..], session.client.db)
+            }
             CommandId::AclGenPass if args.len() > 3 => wrong_subcommand(args),
             CommandId::AclGenPass => password(args.get(2), || self.secrets.nonce()),
             CommandId::AclLog => self.log.answer(now.wall_ms(), args),

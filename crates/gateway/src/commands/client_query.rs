@@ -1,10 +1,11 @@
-//! CLIENT LIST, KILL, UNBLOCK, PAUSE and UNPAUSE for the clients of all nodes.
+//! CLIENT LIST, KILL, UNBLOCK, PAUSE and UNPAUSE, and HOTKEYS, for the clients of all nodes.
 //!
 //! ```text
 //!  CLIENT LIST at A ──CLIENTS──> B, C ──their part──> A: the client is told all of it
 //! ```
 //!
-//! Nodes that do not answer are left out, but fail a PAUSE or UNPAUSE. Inside a transaction, which cannot wait, the replies cover this node only.
+//! Nodes that do not answer are left out, but fail a command that must reach them all, such as PAUSE. Inside a transaction,
+//! which cannot wait, the replies cover this node only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +13,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use dstore_resp::{CommandId, Reply};
 use dstore_rpc::Status;
-use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold};
+use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold, HotKeysTold};
 use dstore_wire::{Command, SessionId};
 
+use crate::hot_keys;
 use crate::output::Outbox;
 
 /// Time for other nodes to answer.
@@ -24,6 +26,7 @@ pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) fn is_for_all_nodes(command: CommandId) -> bool {
     use CommandId::{ClientKill, ClientList, ClientPause, ClientUnblock, ClientUnpause};
     matches!(command, ClientList | ClientKill | ClientUnblock | ClientPause | ClientUnpause)
+        || hot_keys::is_for_all_nodes(command)
 }
 
 /// The answers so far to one command.
@@ -33,10 +36,11 @@ pub(crate) struct Query {
     is_plain: bool,
     text: BytesMut,
     count: i64,
+    hot_keys: Vec<HotKeysTold>,
     /// The tokens of the calls in progress.
     calls: BTreeSet<u64>,
     failed_calls: usize,
-    /// Whether PAUSE and UNPAUSE fail unless all nodes answer.
+    /// Whether a command that must reach all nodes fails unless they all answer.
     needs_all: bool,
 }
 
@@ -49,6 +53,7 @@ impl Query {
             is_plain,
             text: here.lines.into(),
             count: here.count,
+            hot_keys: Vec::from_iter(here.hot_keys),
             calls: BTreeSet::new(),
             failed_calls: 0,
             needs_all: false,
@@ -61,10 +66,20 @@ impl Query {
             CommandId::ClientList => Reply::Text(self.text.freeze()),
             CommandId::ClientKill if self.is_plain && self.count == 0 => Reply::error("ERR No such client"),
             CommandId::ClientKill if self.is_plain => Reply::OK,
-            CommandId::ClientPause | CommandId::ClientUnpause if self.needs_all && silent > 0 => {
+            CommandId::HotKeysGet => hot_keys::report(&self.hot_keys),
+            CommandId::HotKeysReset if self.count > 0 => Reply::error(hot_keys::STOP_FIRST),
+            CommandId::ClientPause
+            | CommandId::ClientUnpause
+            | CommandId::HotKeysStart
+            | CommandId::HotKeysStop
+            | CommandId::HotKeysReset
+                if self.needs_all && silent > 0 =>
+            {
                 Reply::error(format!("ERR {silent} of the nodes did not confirm; it is in effect at the others"))
             }
             CommandId::ClientPause | CommandId::ClientUnpause => Reply::OK,
+            CommandId::HotKeysStop if self.count == 0 => Reply::Null,
+            CommandId::HotKeysStart | CommandId::HotKeysStop | CommandId::HotKeysReset => Reply::OK,
             CommandId::ScriptKill | CommandId::FunctionKill if self.count > 0 => Reply::OK,
             CommandId::ScriptKill | CommandId::FunctionKill => {
                 Reply::error("NOTBUSY No scripts in execution right now.")
@@ -88,8 +103,9 @@ impl ClientQueries {
         nodes: impl Iterator<Item = u64>,
         out: &mut Outbox,
     ) -> Option<Reply> {
-        let (mut query, asked) =
-            (Query::new(command, here), ClientsAsked { args: command.args.clone(), ..ClientsAsked::default() });
+        let started_us = here.hot_keys.as_ref().map_or(0, |told| told.started_us);
+        let asked = ClientsAsked { args: command.args.clone(), started_us, ..ClientsAsked::default() };
+        let mut query = Query::new(command, here);
         query.calls.extend(nodes.map(|node| out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN)));
         if query.calls.is_empty() {
             return Some(query.reply());
@@ -98,7 +114,7 @@ impl ClientQueries {
         None
     }
 
-    /// Makes this session's query fail if it is a PAUSE or UNPAUSE that some node does not confirm.
+    /// Makes this session's query fail if it must reach all nodes, and some node does not confirm it.
     pub(crate) fn need_all(&mut self, id: SessionId) {
         self.0.entry(id).and_modify(|query| query.needs_all = true);
     }
@@ -115,6 +131,7 @@ impl ClientQueries {
         let told = CLIENTS.decode_reply(result).unwrap_or_default();
         query.text.extend_from_slice(&told.lines);
         query.count += told.count;
+        query.hot_keys.extend(told.hot_keys);
         query.calls.is_empty().then_some(id)
     }
 

@@ -18,6 +18,7 @@ use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
 use crate::commands::{client, cluster, config, connection, discovery, operator, script_kill, server, sharding};
 use crate::env::{ClientStats, Env};
+use crate::hot_keys;
 use crate::output::{OperatorRequest, Output};
 use crate::pubsub::{ACK_TIMEOUT, Topic};
 use crate::reply::{OrError, database, either, error_text, fail, joined};
@@ -174,6 +175,8 @@ impl Gateway {
             CommandId::Client if spec.id == CommandId::ClientMaintNotifications => {
                 self.maintenance.switch(session, &args[2..])?
             }
+            CommandId::HotKeys if spec.id == CommandId::HotKeysHelp => help(CommandId::HotKeys),
+            CommandId::HotKeys => self.tell_all_nodes(env, id, command)?,
             CommandId::Client => self.run_client(env, id, command)?,
             CommandId::Config => match spec.id {
                 CommandId::ConfigGet => config::get(env, settings, &self.auth, &args[2..]),
@@ -207,6 +210,7 @@ impl Gateway {
                 let (replica_of, told) = (topology.replica_of(client), self.leaders.figures().clone());
                 let replicas = if replica_of.is_none() { topology.replicas(client, ranges) } else { Vec::new() };
                 let (is_cut_off, stats) = (self.is_cut_off(), self.stats.report(self.client_view(), settings, id));
+                let stats = ClientStats { hot_key_lines: self.hot_keys.info_lines(), ..stats };
                 let stats = ClientStats { replica_of, is_cut_off, redis_version, replicas, told, ..stats };
                 env.node.describe(env.now, spec.id, args, &stats)
             }
@@ -257,12 +261,7 @@ impl Gateway {
         let args = &command.args[..];
         match command.spec.id {
             CommandId::ClientInfo => Ok(Reply::Text(self.client_view().describe(now, id, Some(args)).into())),
-            name if is_for_all_nodes(name) => {
-                let here = self.query_clients(env, Some(id), name, args)?;
-                let others = self.pubsub.linked_nodes().filter(|_| name != CommandId::ClientList);
-                let reply = self.queries.start(id, command, here, others, &mut self.out);
-                Ok(reply.or_else(|| self.queries.finish(id)).unwrap_or(Reply::Null))
-            }
+            name if is_for_all_nodes(name) => self.tell_all_nodes(env, id, command),
             CommandId::ClientTracking => {
                 let (elsewhere, limits) = (self.take_redirect(id), &self.settings.limits().commands);
                 self.tracking.switch(id, &args[2..], elsewhere, &self.sessions, limits, &mut self.out)
@@ -272,6 +271,16 @@ impl Gateway {
             CommandId::ClientGetRedir => Ok(Reply::Integer(self.tracking.redirect(id))),
             _ => client::command(&mut self.sessions, id, command),
         }
+    }
+
+    /// A command about all clients, inside EXEC. It takes effect at all nodes, but the reply cannot wait for the others.
+    fn tell_all_nodes(&mut self, env: Env<'_>, id: SessionId, command: &Command) -> OrError {
+        let name = command.spec.id;
+        let here = self.query_clients(env, Some(id), name, &command.args)?;
+        let only_asks = matches!(name, CommandId::ClientList | CommandId::HotKeysGet);
+        let others = self.pubsub.linked_nodes().filter(|_| !only_asks);
+        let reply = self.queries.start(id, command, here, others, &mut self.out);
+        Ok(reply.or_else(|| self.queries.finish(id)).unwrap_or(Reply::Null))
     }
 
     /// This node's share of a command about all clients. `asker` is the calling client, if it is connected here.
@@ -284,6 +293,9 @@ impl Gateway {
     ) -> OrError<ClientsTold> {
         if script_kill::is_kill(name) {
             return Ok(script_kill::kill(env, name));
+        }
+        if hot_keys::is_for_all_nodes(name) {
+            return self.hot_keys.command(env, name, args, asker.is_some());
         }
         let mut told = ClientsTold::default();
         if name == CommandId::ClientList {
@@ -315,7 +327,7 @@ impl Gateway {
     ///
     /// The call makes no sense.
     pub fn clients_asked(&mut self, env: Env<'_>, body: Bytes) -> Result<Bytes, Status> {
-        let ClientsAsked { args, ranges, host, redirected, from } = CLIENTS.decode_request(body)?;
+        let ClientsAsked { args, ranges, host, redirected, from, started_us } = CLIENTS.decode_request(body)?;
         if args == [USERS_QUESTION] {
             let changes = ranges.first().and_then(|range| env.node.vouch_for_users(env.now, RangeId(*range)));
             return Ok(ClientsTold { users: Some(UsersTold { changes }), ..ClientsTold::default() }
@@ -328,7 +340,10 @@ impl Gateway {
             let lettuce = (!host.is_empty()).then(|| self.hosts.lettuce(&host));
             return Ok(ClientsTold { ranges, found, lettuce, ..ClientsTold::default() }.encode_to_vec().into());
         }
-        let told = resolve(&args).and_then(|spec| self.query_clients(env, None, spec.id, &args));
+        let told = resolve(&args).and_then(|spec| match spec.id {
+            CommandId::HotKeysStart => self.hot_keys.join(env, &args, started_us),
+            name => self.query_clients(env, None, name, &args),
+        });
         Ok(told.unwrap_or_default().encode_to_vec().into())
     }
 

@@ -36,6 +36,7 @@ use crate::commands::monitor::Monitors;
 use crate::commands::sentinel::Sentinel;
 use crate::commands::topology::Topology;
 use crate::env::{ClientCounts, Env, ServerInfo};
+use crate::hot_keys::HotKeys;
 use crate::output::{Outbox, Output};
 use crate::permits::Permits;
 use crate::pubsub::PubSub;
@@ -73,6 +74,7 @@ pub struct Gateway {
     permits: Permits,
     stats: Stats,
     monitors: Monitors,
+    hot_keys: HotKeys,
     queries: ClientQueries,
     inquiries: Inquiries,
     sentinel: Sentinel,
@@ -97,6 +99,7 @@ impl Gateway {
             permits: Permits::default(),
             stats: Stats::default(),
             monitors: Monitors::default(),
+            hot_keys: HotKeys::default(),
             queries: ClientQueries::default(),
             inquiries: Inquiries::default(),
             sentinel: Sentinel::default(),
@@ -257,6 +260,7 @@ impl Gateway {
             self.next_check = env.now.mono + CHECK_INTERVAL;
             self.collect_from_threads();
             self.check_contact(env);
+            self.hot_keys.handle_timeout(env);
             for id in self.router.check_deadlines(env, &mut self.out) {
                 let finished = self.router.time_out(id, &mut self.out);
                 self.finish(env, finished);

@@ -122,6 +122,9 @@ impl Gateway {
     fn finish_item(&mut self, env: Env<'_>, id: SessionId, item: &Item, outcome: Done, is_uncertain: bool) {
         if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
             self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
+            if self.hot_keys.is_active() {
+                self.hot_keys.record(env, item, &outcome);
+            }
             self.log_leader_refusals(env.now, id, &item.work, &outcome);
         }
         self.flush(id);

@@ -137,13 +137,13 @@ impl Gateway {
         })?;
         let in_multi = session.transaction.is_open();
         if self.auth.admit(session, spec)? {
-            if let Err(denied) = session.user().check(spec, args) {
+            if let Err(denied) = session.user().check(spec, args, session.next_db()) {
                 let reply = denied.reply(session.user().name(), spec);
                 let refusal = Refusal::new(denied, (spec, args), session.user().name(), in_multi);
                 self.note_denied(env.now, id, spec, refusal);
                 return Err(reply);
             }
-            session.user().refuses_options(spec, args).map_or(Ok(()), Err)?;
+            session.user().refuses_options(spec, args, session.next_db()).map_or(Ok(()), Err)?;
         }
         let subscribes = || spec.flags.has(CommandFlags::PUBSUB.with(CommandFlags::NOSCRIPT));
         let is_for_subscribers =
@@ -162,7 +162,8 @@ impl Gateway {
             return fail("ERR CLIENT REPLY is not allowed inside a transaction");
         }
         // An older leader would refuse the whole batch, with the connection's other commands.
-        if spec.needs_redis_8(args) && env.node.lacks_redis_8() {
+        let level = spec.needed_level(args);
+        if level > 0 && env.node.lacks_level(level) {
             return fail(dstore_kv::NO_REDIS_8);
         }
         // KEYS and SCAN check their patterns themselves.
@@ -175,7 +176,7 @@ impl Gateway {
         }
         // For a full range on another node, its leader refuses the whole block.
         if in_multi && spec.is_evaluated() {
-            let db = session.transaction.selected().unwrap_or(session.client.db);
+            let db = session.next_db();
             self.router
                 .map()
                 .ranges()
@@ -328,7 +329,7 @@ impl Gateway {
     /// Checks the rights of a command again, since they may have changed, and logs a refusal.
     pub(super) fn recheck(&mut self, now: Now, id: SessionId, command: &Command, in_multi: bool) -> Option<Denied> {
         let user = self.sessions.get(id)?.user();
-        let denied = user.check(command.spec, &command.args).err()?;
+        let denied = user.check(command.spec, &command.args, command.db).err()?;
         self.log_refusal(now, id, Refusal::new(denied, (command.spec, &command.args), user.name(), in_multi));
         Some(denied)
     }

@@ -18,7 +18,8 @@ impl Gateway {
     /// Voids the permits if they are outdated. With I/O threads, this must come between any input and its outputs.
     pub fn review_permits(&mut self, now: Now) {
         let logs_all = (0..THREAD_READ_US_MAX).contains(&self.settings.config().slow_log_slower_us);
-        let sees_all = logs_all || !self.monitors.is_empty() || self.sessions.are_reads_paused(now.mono);
+        let is_watched = !self.monitors.is_empty() || self.hot_keys.is_active();
+        let sees_all = logs_all || is_watched || self.sessions.are_reads_paused(now.mono);
         self.permits.set_users(self.auth.usable_version().filter(|_| !sees_all));
     }
 

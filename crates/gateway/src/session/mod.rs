@@ -296,9 +296,14 @@ impl Session {
         &self.user
     }
 
+    /// The database of its next command. Inside MULTI, a queued SELECT counts.
+    pub(crate) fn next_db(&self) -> u8 {
+        self.transaction.selected().unwrap_or(self.client.db)
+    }
+
     /// Whether its user may run INFO.
     pub(crate) fn may_see_info(&self) -> bool {
-        self.user.check(CommandSpec::of(CommandId::Info), &[Bytes::from_static(b"INFO")]).is_ok()
+        self.user.check(CommandSpec::of(CommandId::Info), &[Bytes::from_static(b"INFO")], self.client.db).is_ok()
     }
 
     pub(crate) fn is_authenticated(&self) -> bool {

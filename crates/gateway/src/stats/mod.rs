@@ -203,6 +203,7 @@ impl Stats {
             is_cut_off: false,
             redis_version: dstore_resp::REDIS_VERSION,
             replicas: Vec::new(),
+            hot_key_lines: Vec::new(),
             told: Default::default(),
             slow_log_slower_us: settings.config().slow_log_slower_us,
             clients: sessions.len(),

@@ -107,6 +107,20 @@ pub struct Features {
     pub has_quotas: bool,
 }
 
+impl Features {
+    /// Whether every node knows the commands that this feature level adds.
+    #[inline]
+    pub(crate) fn has_commands_of(&self, level: u32) -> bool {
+        match level {
+            0 => true,
+            8 => self.has_redis_8,
+            9 => self.has_quotas,
+            // A group of commands with another level needs its arm here.
+            _ => false,
+        }
+    }
+}
+
 impl Default for Features {
     fn default() -> Features {
         Features {

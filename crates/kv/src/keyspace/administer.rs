@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use dstore_acl::{USERS_MAX, User, Users, is_name, objection_to_loading};
-use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_resp::{CommandSpec, Reply};
 use dstore_storage::layout::library::{Table, key};
 
 use crate::eval::change::Change;
+use crate::eval::context::Features;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::events::Events;
@@ -90,23 +91,26 @@ fn refuse(why: String) -> Stop {
     Stop::Reply(Reply::error(format!("ERR {why}")))
 }
 
-/// Whether a node below feature level 8 would drop this word of a user's record, and with it the whole selector.
-fn is_new_rule(word: &str) -> bool {
+/// Whether some node would not understand this word of a user's record. It would drop the word, its selector, or the whole user.
+fn is_new_rule(word: &str, features: &Features) -> bool {
+    if word == "resetdbs" || word.starts_with("db=") {
+        return !features.has_quotas;
+    }
     let Some(name) = word.strip_prefix(['+', '-']) else { return false };
     let command = name.split_once('|').map_or(name, |(command, _)| command);
-    let is_new =
-        |name: &str| CommandSpec::lookup_full(name.as_bytes()).is_some_and(|spec| spec.id >= CommandId::WaitAof);
-    name == "@array" || (!KNOWN_BY_NAME.contains(&command) && (is_new(name) || is_new(command)))
+    let is_new = |name: &str| {
+        CommandSpec::lookup_full(name.as_bytes()).is_some_and(|spec| !features.has_commands_of(spec.level()))
+    };
+    (name == "@array" && !features.has_redis_8)
+        || (!KNOWN_BY_NAME.contains(&command) && (is_new(name) || is_new(command)))
 }
 
 fn put(evaluation: &mut Evaluation<'_>, user: &User) -> Result<(), Stop> {
     let record = user.record();
-    if !evaluation.context.state.features.has_redis_8 {
-        let text = String::from_utf8_lossy(&record);
-        let mut words = text.split_ascii_whitespace().map(|word| word.trim_end_matches(')'));
-        if let Some(rule) = words.find(|word| is_new_rule(word)) {
-            return Err(refuse(format!("the rule '{rule}' cannot be used until every node is upgraded")));
-        }
+    let text = String::from_utf8_lossy(&record);
+    let mut words = text.split_ascii_whitespace().map(|word| word.trim_end_matches(')'));
+    if let Some(rule) = words.find(|word| is_new_rule(word, &evaluation.context.state.features)) {
+        return Err(refuse(format!("the rule '{rule}' cannot be used until every node is upgraded")));
     }
     if record.len() > RECORD_BYTES_MAX {
         return Err(refuse(format!("the rules of a user may have {RECORD_BYTES_MAX} bytes")));

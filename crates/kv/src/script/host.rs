@@ -100,7 +100,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         if spec.flags.has(CommandFlags::NOSCRIPT) {
             return error(NOT_ALLOWED);
         }
-        if let Some(refusal) = self.user.as_ref().and_then(|user| lacks_right(user, spec, args)) {
+        if let Some(refusal) = self.user.as_ref().and_then(|user| lacks_right(user, spec, args, self.db)) {
             return Err(refusal);
         }
         if (spec.writes() || matches!(spec.id, CommandId::Publish | CommandId::SPublish)) && self.flags.no_writes {
@@ -221,9 +221,9 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
 }
 
 /// The error if the caller of the script may not run this command. The gateway reads what was refused from the text: see its module `acl_log`.
-fn lacks_right(user: &User, spec: &CommandSpec, args: &[Bytes]) -> Option<Reply> {
-    match user.check(spec, args) {
-        Ok(()) => user.refuses_options(spec, args),
+fn lacks_right(user: &User, spec: &CommandSpec, args: &[Bytes], db: u8) -> Option<Reply> {
+    match user.check(spec, args, db) {
+        Ok(()) => user.refuses_options(spec, args, db),
         Err(denied) => Some(denied.reply_in_script(spec, args)),
     }
 }
@@ -257,7 +257,7 @@ impl Host for ScriptHost<'_, '_> {
 
     fn may_call(&self, args: &[Bytes]) -> Option<bool> {
         let spec = CommandSpec::find(args)?;
-        Some(self.user.as_ref().is_none_or(|user| lacks_right(user, spec, args).is_none()))
+        Some(self.user.as_ref().is_none_or(|user| lacks_right(user, spec, args, self.db).is_none()))
     }
 
     fn spend(&mut self, ns: u64) -> Result<(), Halt> {

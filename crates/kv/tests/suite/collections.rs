@@ -378,3 +378,21 @@ fn rules_about_new_commands_wait_for_all_nodes() {
         }
     }
 }
+
+#[test]
+fn rules_about_databases_and_hotkeys_wait_for_all_nodes() {
+    let mut store = store();
+    for has_quotas in [false, true] {
+        store.state.features.has_quotas = has_quotas;
+        let mut refuses = |args: &[&'static str]| {
+            matches!(store.run(&Vec::from_iter(args.iter().map(|arg| (*arg).into()))), Reply::Error(_))
+        };
+        for rule in ["alldbs", "-delex", "-@admin", "~db=1"] {
+            assert!(!refuses(&["kv.user", "set", "", "ann", "reset", "+@all", rule]), "{rule}");
+        }
+        for rule in ["db=1", "resetdbs", "(+get DB=0,1)", "-hotkeys", "(+hotkeys|get)"] {
+            assert_eq!(refuses(&["kv.user", "set", "", "ann", "reset", "+@all", rule]), !has_quotas, "{rule}");
+        }
+        assert_eq!(refuses(&["kv.user", "load", "user ann on db=1 +@all"]), !has_quotas);
+    }
+}

@@ -39,6 +39,7 @@ const SECTIONS: &[(&str, bool, bool, Lines)] = &[
     ("Raft", true, true, raft_lines),
     (TRANSACTIONS, true, true, |info| info.transactions.clone()),
     ("CPU", true, true, cpu_lines),
+    ("Hotkeys", true, true, |info| info.clients.hot_key_lines.clone()),
     ("Modules", true, false, |_| Vec::new()),
     ("Commandstats", false, true, |info| info.clients.command_lines.clone()),
     ("Errorstats", true, true, |info| info.clients.error_lines.clone()),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_gateway::{ClientStats, ClusterNode, LibraryContact, LocalNode, Replication, Witness};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
-use dstore_range::{ORDERED_MESSAGES, REDIS_8, Range, RangeCounts, SYSTEM_RANGE};
+use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Reader};
 use dstore_transaction::Coordinator;
@@ -162,9 +162,14 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         self.cluster.level() >= ORDERED_MESSAGES
     }
 
-    fn lacks_redis_8(&self) -> bool {
+    fn lacks_level(&self, level: u32) -> bool {
         // A node that has just joined or founded its cluster knows no level yet.
-        (1..REDIS_8).contains(&self.cluster.level())
+        (1..level).contains(&self.cluster.level())
+    }
+
+    fn processor_us(&self) -> [u64; 2] {
+        let usage = self.process.host().usage();
+        [usage.user_us, usage.system_us]
     }
 }
 

@@ -192,3 +192,28 @@ mod every_order {
         assert!(answers(Some(Planted::ThreadKeepsRights)).contains(&(3, "33".to_owned())));
     }
 }
+
+#[test]
+fn a_thread_reads_nothing_in_a_forbidden_database() {
+    let (mut driver, mut reader, session) = node();
+    assert_eq!(driver.settle(session, "ACL SETUSER default db=1"), "+OK");
+    let mut permit = permit_of(&mut driver, session).unwrap();
+    assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a"), None);
+    for line in ["SELECT 1", "SET a 2", "GET a"] {
+        driver.run(session, line);
+    }
+    let mut permit = permit_of(&mut driver, session).unwrap();
+    assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a").as_deref(), Some("$1 2"));
+}
+
+#[test]
+fn reads_go_to_the_loop_while_hot_keys_are_tracked() {
+    let (mut driver, mut reader, session) = node();
+    let (mut permit, other) = (permit_of(&mut driver, session).unwrap(), driver.connect());
+    assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a").as_deref(), Some("$1 1"));
+    assert_eq!(driver.settle(other, "HOTKEYS START METRICS 1 NET"), "+OK");
+    assert!(permit_of(&mut driver, session).is_none());
+    assert_eq!(read(&mut reader, driver.now, &mut permit, "GET a"), None);
+    assert_eq!(driver.settle(other, "HOTKEYS STOP"), "+OK");
+    assert!(permit_of(&mut driver, session).is_some());
+}

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use super::table::{COMMAND_COUNT, COMMANDS, CommandId, CommandSpec, NAMES, PARENTS, bar_position};
 
 /// Number of slots: a power of two, at least twice the number of rows, so that chains stay short.
-const SLOT_COUNT: usize = 1024;
-const _: () = assert!(SLOT_COUNT.is_power_of_two() && SLOT_COUNT >= 2 * COMMAND_COUNT);
+const SLOT_COUNT: usize = (2 * COMMAND_COUNT).next_power_of_two();
 
 /// An empty slot.
 const EMPTY: u16 = u16::MAX;

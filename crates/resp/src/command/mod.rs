@@ -1,7 +1,7 @@
 //! The command table: the single source of which commands exist.
 //!
 //! Dispatch (by [`CommandId`]), arity errors, the errors for unknown commands, the keys of a command and every answer
-//! of `COMMAND` come from [`table`]. There is no other list of commands.
+//! of `COMMAND` come from the rows in [`rows`]. There is no other list of commands.
 //!
 //! [`resolve()`] finds the row of a request, or returns Redis's own error if there is none:
 //!
@@ -19,6 +19,7 @@
 
 mod absent;
 mod arguments;
+mod databases;
 mod flags;
 mod group;
 mod introspect;
@@ -27,21 +28,11 @@ mod keys;
 mod kind;
 mod lookup;
 mod resolve;
-#[macro_use]
-mod row;
-#[macro_use]
-mod added;
-#[macro_use]
-mod streams;
-#[macro_use]
-mod scripts;
-#[macro_use]
-mod collections;
-#[macro_use]
-mod server;
+mod rows;
 mod table;
 
 pub use self::absent::{absent, instead};
+pub use self::databases::DATABASES;
 pub use self::flags::{Categories, CommandFlags, KeyFlags, Traits};
 pub use self::group::{Answerer, Group};
 pub use self::introspect::{answer_command, help};

@@ -28,12 +28,12 @@ pub(crate) fn refusal(
     view: &dyn View,
     known: &Users,
     name: &[u8],
-    (spec, args): (&CommandSpec, &[Bytes]),
+    (spec, args, db): (&CommandSpec, &[Bytes], u8),
 ) -> Result<Option<Reply>, ViewError> {
     let checked = match view.get(&key(Table::Users, name))? {
         Some(record) => match known.get(name).filter(|user| user.record()[..] == record[..]) {
-            Some(user) => user.check(spec, args),
-            None => User::from_record(Bytes::copy_from_slice(name), &record).check(spec, args),
+            Some(user) => user.check(spec, args, db),
+            None => User::from_record(Bytes::copy_from_slice(name), &record).check(spec, args, db),
         },
         None if name == b"default" => Ok(()),
         None => Err(Denied::Command),

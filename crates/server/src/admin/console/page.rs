@@ -271,7 +271,7 @@ fn ranges(cluster: &ClusterOverview, placed: &[PlacedRange], viewer: &Viewer) ->
         replicas.entry(replica.range).or_default().push(replica);
     }
     let start =
-        |Cut { db, name }| Start { db, name: if viewer.may_see(&name) { text(&name) } else { HIDDEN.to_owned() } };
+        |Cut { db, name }| Start { db, name: if viewer.may_see(db, &name) { text(&name) } else { HIDDEN.to_owned() } };
     let row = |range: u64, placed: Option<&PlacedRange>| {
         let here = || replicas.get(&range).into_iter().flatten();
         let best = here().max_by_key(|replica| (replica.term, replica.leader != 0, replica.applied));
@@ -310,7 +310,7 @@ fn slow_commands<'a>(overview: &'a Overview, viewer: &'a Viewer) -> impl Iterato
         at_s: command.at_s,
         took_us: command.took_us,
         command: command.command.clone(),
-        key: command.key.as_ref().map(|key| if viewer.may_see(key) { text(key) } else { HIDDEN.to_owned() }),
+        key: command.key.as_ref().map(|key| if viewer.may_see_anywhere(key) { text(key) } else { HIDDEN.to_owned() }),
         client: command.client.clone(),
     })
 }
@@ -327,7 +327,7 @@ fn keys<'a>(all: impl Iterator<Item = &'a KeyFigure>, viewer: &Viewer, join: fn(
             None => joined.push(key.clone()),
         }
     }
-    joined.retain(|key| viewer.may_see(&key.name));
+    joined.retain(|key| viewer.may_see(key.db, &key.name));
     joined.sort_by_key(|key| std::cmp::Reverse(key.figure));
     joined.iter().take(ROWS_MAX).map(|key| Key { db: key.db, name: text(&key.name), figure: key.figure }).collect()
 }

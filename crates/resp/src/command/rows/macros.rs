@@ -1,7 +1,32 @@
-//! The macro that builds the command table from its rows. The module `table` explains the format.
+//! The macros that build the command table from the files of rows.
+//!
+//! All ids are variants of one enum, so one macro call must see all rows. `rows!` turns a file into a macro that hands over the
+//! file's rows, `groups!` calls these macros in order, and `commands!` gets what they have handed over.
 
+/// Wraps the rows of one file.
+macro_rules! rows {
+    (level $level:literal; $($rows:tt)*) => {
+        macro_rules! hand_over {
+            ($later:tt $earlier:tt) => { groups! { @add $later $earlier { $level $($rows)* } } };
+        }
+        pub(super) use hand_over;
+    };
+}
+
+/// Declares the files of rows, and builds the table from them in this order.
+macro_rules! groups {
+    ($($file:ident,)*) => {
+        $(mod $file;)*
+        groups! { @next [$($file)*] [] }
+    };
+    (@next [$file:ident $($later:ident)*] $earlier:tt) => { $file::hand_over! { [$($later)*] $earlier } };
+    (@next [] [$($group:tt)*]) => { commands! { $($group)* } };
+    (@add $later:tt [$($earlier:tt)*] $group:tt) => { groups! { @next $later [$($earlier)* $group] } };
+}
+
+/// Builds the table from groups of rows, each with its feature level.
 macro_rules! commands {
-    ($(
+    ($({ $level:literal $(
         $id:ident $name:literal $arity:literal [$($flag:ident)*] @[$($category:ident)*]
         $(keys($first:literal, $last:literal, $step:literal: $($key_flag:ident)* $(, $notes:literal)?))?
         $(then($first2:literal, $last2:literal, $step2:literal: $($key_flag2:ident)*))?
@@ -12,20 +37,20 @@ macro_rules! commands {
         $(instead($instead_since:literal, $instead:literal))?
         $(args($($arguments:literal),*))?
         $(tips($($tip:literal),*))?;
-    )*) => {
+    )* })*) => {
         /// The id of a command or subcommand, which dispatch matches on.
         ///
         /// Later versions add variants at the end, so a `match` outside of this project needs a catch-all arm.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum CommandId {
-            $(#[doc = concat!("`", $name, "`: ", $summary)] $id,)*
+            $($(#[doc = concat!("`", $name, "`: ", $summary)] $id,)*)*
         }
 
         /// Number of rows, subcommands included.
-        pub const COMMAND_COUNT: usize = [$(CommandId::$id),*].len();
+        pub const COMMAND_COUNT: usize = [$($(CommandId::$id,)*)*].len();
 
         /// The rows. The row of a command is at `id as usize`.
-        pub(super) static COMMANDS: [CommandSpec; COMMAND_COUNT] = [$(CommandSpec {
+        pub(super) static COMMANDS: [CommandSpec; COMMAND_COUNT] = [$($(CommandSpec {
             id: CommandId::$id,
             full_name: $name,
             arity: $arity,
@@ -46,15 +71,19 @@ macro_rules! commands {
             arguments: concat!($($($arguments),*)?),
             tips: &[$($($tip),*)?],
             parent: PARENTS[CommandId::$id as usize],
-        },)*];
+        },)*)*];
 
-        pub(super) const NAMES: [&str; COMMAND_COUNT] = [$($name),*];
+        pub(super) const NAMES: [&str; COMMAND_COUNT] = [$($($name,)*)*];
+
+        /// The feature level of each row's group.
+        pub(super) static LEVELS: [u8; COMMAND_COUNT] = [$($(commands!(@level $level $id),)*)*];
 
         impl CommandId {
             /// Every command and subcommand, in the order of the table.
-            pub const ALL: [CommandId; COMMAND_COUNT] = [$(CommandId::$id),*];
+            pub const ALL: [CommandId; COMMAND_COUNT] = [$($(CommandId::$id,)*)*];
         }
     };
+    (@level $level:literal $id:ident) => { $level };
     (@answerer $group:ident) => { Group::$group.answerer() };
     (@answerer $group:ident $answerer:ident) => { Answerer::$answerer };
     (@deprecated) => { None };
