@@ -139,7 +139,7 @@ fn a_check_prints_checksums_once_and_gives_up_without_a_majority() {
     cluster.kill(1);
     let output = run_to_end(&mut cluster.check_command(), b"");
     assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&output.stderr).contains("needs a majority of the nodes"), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("needs a majority of the range's replicas"), "{output:?}");
 }
 
 #[test]

@@ -124,3 +124,45 @@ tests:
             exp_annotations:
               summary: "the planner is paused: nothing is repaired or balanced"
               description: "Run `dstore cluster placement --resume`."
+
+  - name: one cache keeps evicting keys in use; another did so once
+    interval: 1m
+    input_series:
+      - { series: 'dstore_database_evicted_keys_in_use_total{job="dstore", instance="a", db="1"}', values: "0+50x10 500x10" }
+      - { series: 'dstore_database_evicted_keys_in_use_total{job="dstore", instance="b", db="1"}', values: "0x20" }
+      - { series: 'dstore_database_evicted_keys_in_use_total{job="dstore", instance="a", db="2"}', values: "0 0 9x18" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: DstoreEvictsKeysInUse, exp_alerts: [] }
+      - eval_time: 9m
+        alertname: DstoreEvictsKeysInUse
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore, db: "1" }
+            exp_annotations:
+              summary: "database 1 evicts keys that are in use"
+              description: "They were read within the last minute, so the cache is smaller than what its clients need. Raise its limit, or choose a policy that looks at use."
+      - { eval_time: 15m, alertname: DstoreEvictsKeysInUse, exp_alerts: [] }
+
+  - name: a queue and the shared databases fill up; a full cache is as it should be
+    interval: 1m
+    input_series:
+      - { series: 'dstore_database_size_bytes{job="dstore", instance="a", db="1"}', values: "1000x10" }
+      - { series: 'dstore_database_limit_bytes{job="dstore", instance="a", db="1", policy="allkeys-lru"}', values: "1000x10" }
+      - { series: 'dstore_database_size_bytes{job="dstore", instance="a", db="2"}', values: "500x4 950x5" }
+      - { series: 'dstore_database_limit_bytes{job="dstore", instance="a", db="2", policy="noeviction"}', values: "1000x10" }
+      - { series: 'dstore_database_size_bytes{job="dstore", instance="b", db="2"}', values: "500x4 950x5" }
+      - { series: 'dstore_database_limit_bytes{job="dstore", instance="b", db="2", policy="noeviction"}', values: "1000x10" }
+      - { series: 'dstore_shared_size_bytes{job="dstore", instance="a"}', values: "100x4 1840x5" }
+      - { series: 'dstore_shared_limit_bytes{job="dstore", instance="a", policy="noeviction"}', values: "2000x10" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: DstoreQuotaNearlyFull, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: DstoreQuotaNearlyFull
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore, db: "2" }
+            exp_annotations:
+              summary: "database 2 is 95% full, and evicts nothing"
+              description: "At the limit, writes that add data are refused. Raise `maxmemory-db` for a database with its own limit, or `maxmemory` for those that share one. Or delete keys."
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "the space that databases share is 92% full, and evicts nothing"
+              description: "At the limit, writes that add data are refused. Raise `maxmemory-db` for a database with its own limit, or `maxmemory` for those that share one. Or delete keys."

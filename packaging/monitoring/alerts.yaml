@@ -78,7 +78,25 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "writes that add data are refused: disks are full"
-          description: "Enlarge the disks of a majority of the nodes, or delete keys. `INFO persistence` tells which disks are full."
+          description: "Enlarge the disks under a majority of each range's replicas, or delete keys. `INFO persistence` tells which disks are full."
+
+      - alert: DstoreEvictsKeysInUse
+        expr: sum by (job, db) (rate(dstore_database_evicted_keys_in_use_total[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "database {{ $labels.db }} evicts keys that are in use"
+          description: "They were read within the last minute, so the cache is smaller than what its clients need. Raise its limit, or choose a policy that looks at use."
+
+      - alert: DstoreQuotaNearlyFull
+        expr: >-
+          max by (job, db) (dstore_database_size_bytes / ignoring (policy) dstore_database_limit_bytes{policy="noeviction"}) > 0.9
+          or max by (job) (dstore_shared_size_bytes / ignoring (policy) dstore_shared_limit_bytes{policy="noeviction"}) > 0.9
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ with $labels.db }}database {{ . }}{{ else }}the space that databases share{{ end }} is {{ $value | humanizePercentage }} full, and evicts nothing"
+          description: "At the limit, writes that add data are refused. Raise `maxmemory-db` for a database with its own limit, or `maxmemory` for those that share one. Or delete keys."
 
       - alert: DstoreDiskLow
         expr: dstore_disk_space{level="ample"} == 0

@@ -12,6 +12,8 @@ use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::Awaited;
 use dstore_wire::{Batch, Now};
 
+use crate::stats::Lookups;
+
 /// The time of an event, and the node that the gateway belongs to.
 #[derive(Clone, Copy)]
 pub struct Env<'a> {
@@ -184,10 +186,8 @@ pub struct ClientStats<'a> {
     pub counts: ClientCounts,
     /// Commands per second.
     pub per_second: u64,
-    /// Single-key reads that found the key.
-    pub hits: u64,
-    /// Single-key reads that did not.
-    pub misses: u64,
+    /// Bytes per second.
+    pub traffic_per_second: Traffic,
     /// The lines of INFO's `commandstats`.
     pub command_lines: Vec<String>,
     /// The lines of INFO's `latencystats`.
@@ -209,6 +209,8 @@ pub struct ClientCounts {
     pub thread_reads: u64,
     /// Bytes from and to clients.
     pub traffic: Traffic,
+    /// Hits and misses.
+    pub lookups: Lookups,
 }
 
 /// Bytes of the Redis protocol, without the overhead of TLS.

@@ -59,3 +59,4 @@ pub use permits::{Permit, ThreadGate};
 pub use router::Route;
 pub use session::ClientAddress;
 pub use settings::check_setting;
+pub use stats::Lookups;

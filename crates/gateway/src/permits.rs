@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use dstore_acl::User;
 use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
-use dstore_wire::{Now, SessionId, planted};
+use dstore_wire::{Command, Now, SessionId, planted};
 
 use crate::env::Traffic;
 use crate::session::{Session, Sessions};
@@ -71,12 +71,12 @@ pub struct ThreadGate {
 
 impl ThreadGate {
     /// Whether a reply that was read under this permit may be sent. If so, the command is counted.
-    pub fn confirm(&self, now: Now, permit: &mut Permit, spec: &'static CommandSpec, reply: &Reply) -> bool {
+    pub fn confirm(&self, now: Now, permit: &mut Permit, command: &Command, reply: &Reply) -> bool {
         if self.epoch.load(SeqCst) != permit.epoch {
             return false;
         }
-        let (mut tally, last) = (lock(&self.tally), (permit.session, spec, now.wall_us));
-        tally.reads.count(spec, reply);
+        let (mut tally, last) = (lock(&self.tally), (permit.session, command.spec, now.wall_us));
+        tally.reads.count(command, reply);
         match permit.listed {
             Some((round, at)) if round == tally.round => tally.sessions[at] = last,
             _ => {

@@ -51,12 +51,20 @@ pub(crate) struct Process {
     started_us: u64,
     /// The highest resident memory that INFO has seen.
     peak_bytes: Cell<u64>,
+    /// The same for the size that `maxmemory` bounds.
+    peak_data_bytes: Cell<u64>,
     failure: OnceCell<NodeError>,
 }
 
 impl Process {
     pub(crate) fn new(host: Box<dyn Host>, now: Now) -> Process {
-        Process { host, started_us: now.wall_us, peak_bytes: Cell::new(0), failure: OnceCell::new() }
+        Process {
+            host,
+            started_us: now.wall_us,
+            peak_bytes: Cell::new(0),
+            peak_data_bytes: Cell::new(0),
+            failure: OnceCell::new(),
+        }
     }
 
     pub(crate) fn host(&self) -> &dyn Host {
@@ -69,6 +77,12 @@ impl Process {
 
     pub(crate) fn record_memory(&self, resident_bytes: u64) {
         self.peak_bytes.set(self.peak_bytes().max(resident_bytes));
+    }
+
+    /// Records the size that `maxmemory` bounds, and returns the highest one so far.
+    pub(crate) fn record_data_size(&self, bytes: u64) -> u64 {
+        self.peak_data_bytes.set(self.peak_data_bytes.get().max(bytes));
+        self.peak_data_bytes.get()
     }
 
     pub(crate) fn peak_bytes(&self) -> u64 {

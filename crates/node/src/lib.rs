@@ -74,6 +74,7 @@ pub use dstore_range::{
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
+pub use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
 pub use dstore_wire::messages::{
     ADMINISTER, Administer, Administered, Check, Descriptor, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,
     SNAPSHOT_REST, SnapshotOpening, TOKEN_BYTES,
@@ -91,6 +92,7 @@ pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::threads::{SampledRead, ThreadReader};
 pub use node::{Node, NodeParts};
 pub use output::{Output, RolledBack};
+pub use status::databases::Databases;
 pub use status::placement_text::{parse_placement, reason_name};
 pub use status::ranges::RangeState;
 pub use status::transactions::TransactionStatus;

@@ -12,6 +12,7 @@
 mod batch;
 pub mod channels;
 mod consensus;
+pub mod databases;
 pub mod eviction;
 mod execute;
 pub mod large_answer;

@@ -32,6 +32,7 @@
 //! | 28 | call | it asks for a piece of a range's data or log |
 //! | 29 | message | [`SUBSCRIPTION`](crate::placement::SUBSCRIPTION): a node asks for the messages 26 |
 //! | 30 | message | [`USES`](crate::eviction::USES): a replica tells the others which keys were used |
+//! | 31 | message | [`DATABASE_REPORT`](crate::databases::DATABASE_REPORT): a node tells all others its counters of each database |
 //! | 32 | stream | [`SNAPSHOT`]: the data of a range; the opening says of which, the chunks are `dstore-storage`'s |
 //! | 33 | stream | [`SNAPSHOT_REST`]: the rest of a snapshot whose connection broke |
 //! | 34 | call | [`TESTIFY`](crate::rollback::TESTIFY): a node asks how far a peer has seen its log |

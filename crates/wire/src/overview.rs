@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dstore_rpc::service::CallMethod;
 
+use crate::databases::DatabaseOverview;
 use crate::placement::{Assignment, Policy};
 
 /// Asks a node for its [`Overview`].
@@ -82,6 +83,9 @@ pub struct Overview {
     /// Where the cluster's ranges are. It is long, so only a few nodes tell it.
     #[prost(message, optional, tag = "20")]
     pub placement: Option<PlacementOverview>,
+    /// The cluster's databases that have keys, counts or a quota of their own.
+    #[prost(message, repeated, tag = "21")]
+    pub databases: Vec<DatabaseOverview>,
 }
 
 /// Where the ranges of a cluster are, as one node knows it.

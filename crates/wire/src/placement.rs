@@ -253,6 +253,9 @@ pub struct RangeNews {
     /// How its keys rank, for each quota that is near its limit.
     #[prost(message, repeated, tag = "14")]
     pub scores: Vec<Scores>,
+    /// The number of keys with an expiry in each database, without zeros at the end. Empty from a node below feature level 9.
+    #[prost(uint64, repeated, tag = "15")]
+    pub expiring_keys: Vec<u64>,
 }
 
 impl RangeNews {

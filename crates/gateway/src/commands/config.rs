@@ -115,7 +115,9 @@ pub(crate) fn is_in_force(env: Env<'_>, args: &[Bytes]) -> bool {
 /// Why a setting cannot be changed.
 fn why_fixed(name: &str) -> String {
     let why = match name {
-        "appendfsync" | "appendonly" => "an answered write is on the disks of a majority, always",
+        "appendfsync" | "appendonly" => {
+            "an answered write is on the disks of a majority of its range's replicas, always"
+        }
         "maxmemory-clients" => "what clients take is bounded by the node's own settings",
         "cluster-enabled" | "replicaof" | "slaveof" => "the cluster is the node's own",
         _ => "it is given at the node's start",

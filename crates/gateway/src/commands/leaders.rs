@@ -21,7 +21,7 @@ const FRESH_FOR: Duration = Duration::from_secs(1);
 const INFO_WAIT_MAX: Duration = Duration::from_millis(100);
 const INFO_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The arguments of INFO that bring figures of leaders.
-const SECTIONS: [&[u8]; 5] = [b"default", b"all", b"everything", b"keyspace", b"memory"];
+const SECTIONS: [&[u8]; 6] = [b"default", b"all", b"everything", b"keyspace", b"memory", b"databases"];
 
 /// See the [module](self).
 #[derive(Default)]

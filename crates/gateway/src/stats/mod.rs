@@ -3,6 +3,7 @@
 mod calls;
 mod history;
 mod latency;
+mod lookups;
 mod slowlog;
 mod threads;
 
@@ -11,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_raft::Time;
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Kind, Reply, help};
+use dstore_resp::{CommandId, CommandSpec, Kind, Reply, help};
 use dstore_storage::PowerHistogram;
 use dstore_wire::overview::Overview;
 use dstore_wire::{Command, Done, Item, Now, SessionId, Work, bytes_of};
@@ -19,11 +20,12 @@ use dstore_wire::{Command, Done, Item, Now, SessionId, Work, bytes_of};
 use self::calls::Calls;
 use self::history::History;
 use self::latency::Latency;
+pub use self::lookups::Lookups;
 use self::slowlog::SlowLog;
 pub(crate) use self::threads::ReadCounts;
 use crate::auth::redacted;
 use crate::commands::client::Clients;
-use crate::env::{ClientCounts, ClientStats};
+use crate::env::{ClientCounts, ClientStats, Traffic};
 use crate::output::{Outbox, Output};
 use crate::reply::error_text;
 use crate::session::{Client, Library, Session};
@@ -38,12 +40,10 @@ const LARGE_ENTRIES_MAX: i64 = 128;
 struct Counters {
     totals: ClientCounts,
     calls: Calls,
-    /// Single-key reads that found the key, and those that did not.
-    hits: u64,
-    misses: u64,
-    /// When the rate was last measured, and the commands until then.
-    measured: Option<(Time, u64)>,
+    /// When the rates were last measured, and the totals until then.
+    measured: Option<(Time, ClientCounts)>,
     per_second: u64,
+    traffic_per_second: Traffic,
 }
 
 /// See the [module](self).
@@ -110,9 +110,7 @@ impl Stats {
             (Work::One(command), Done::Reply(reply)) => {
                 self.note_sizes(now, command, reply, client);
                 let (spec, failed, counters) = (command.spec, error_text(reply).is_some(), &mut self.counters);
-                if !failed && spec.flags.has(CommandFlags::READONLY) && spec.has_one_key() {
-                    *(if is_nothing(reply) { &mut counters.misses } else { &mut counters.hits }) += 1;
-                }
+                counters.totals.lookups.count(command, reply);
                 if command.may_wait() {
                     // The time that it has waited for data says nothing about this node.
                     return counters.calls.note(spec.id, None, failed);
@@ -123,6 +121,7 @@ impl Stats {
                 if let Done::Block(Some(replies)) = outcome {
                     for (command, reply) in commands.iter().zip(replies) {
                         self.note_sizes(now, command, reply, client);
+                        self.counters.totals.lookups.count(command, reply);
                         let failed = self.count_reply(reply);
                         self.counters.calls.note(command.spec.id, None, failed);
                     }
@@ -158,12 +157,18 @@ impl Stats {
         }
     }
 
-    /// Measures the command rate, and continues the history. To be called once per second.
+    /// Measures the rates of commands and bytes, and continues the history. To be called once per second.
     pub(crate) fn sample(&mut self, now: Now) {
-        let commands = self.counters.totals.commands;
-        if let Some((then, before)) = self.counters.measured.replace((now.mono, commands)) {
+        let totals = self.counters.totals;
+        if let Some((then, before)) = self.counters.measured.replace((now.mono, totals)) {
             let passed = now.mono.since(then).max(Duration::from_millis(1)).as_secs_f64();
-            self.counters.per_second = ((commands - before) as f64 / passed).round() as u64;
+            let rate =
+                |count: fn(&ClientCounts) -> u64| ((count(&totals) - count(&before)) as f64 / passed).round() as u64;
+            self.counters.per_second = rate(|it| it.commands);
+            self.counters.traffic_per_second = Traffic {
+                input_bytes: rate(|it| it.traffic.input_bytes),
+                output_bytes: rate(|it| it.traffic.output_bytes),
+            };
         }
         self.history.note(now, &self.command_us);
     }
@@ -194,7 +199,7 @@ impl Stats {
     /// The figures for an INFO or MEMORY of `asker`.
     pub(crate) fn report<'a>(&self, clients: Clients<'_>, settings: &'a Settings, asker: SessionId) -> ClientStats<'a> {
         let Clients { sessions, router, pubsub, tracking, .. } = clients;
-        let Counters { totals, ref calls, hits, misses, per_second, .. } = self.counters;
+        let Counters { totals, ref calls, per_second, traffic_per_second, .. } = self.counters;
         ClientStats {
             facts: settings.info(),
             on_tls_port: sessions.get(asker).is_some_and(|asker| settings.is_tls_port(&asker.client.address.local)),
@@ -214,8 +219,7 @@ impl Stats {
             waiting_bytes: router.waiting_bytes(),
             counts: totals,
             per_second,
-            hits,
-            misses,
+            traffic_per_second,
             command_lines: calls.command_lines(),
             latency_lines: calls.latency_lines(settings.config()),
             error_lines: calls.error_lines(),
@@ -237,13 +241,4 @@ pub(crate) struct Answered<'a> {
     pub(crate) args: &'a [Bytes],
     pub(crate) took: Duration,
     pub(crate) failed: bool,
-}
-
-/// Whether a reply is empty.
-fn is_nothing(reply: &Reply) -> bool {
-    match reply {
-        Reply::Null => true,
-        Reply::Encoded(bytes) => matches!(&bytes[..], b"$-1\r\n" | b"_\r\n"),
-        _ => false,
-    }
 }

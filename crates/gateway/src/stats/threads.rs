@@ -1,27 +1,26 @@
 //! What is counted outside of the gateway, and added to its statistics later.
 
 use dstore_resp::{CommandSpec, Reply};
+use dstore_wire::Command;
 
-use super::{Stats, is_nothing};
+use super::{Lookups, Stats};
 use crate::env::Traffic;
 
 /// Reads that an I/O thread has answered.
 #[derive(Default)]
 pub(crate) struct ReadCounts {
     calls: Vec<(&'static CommandSpec, u64)>,
-    hits: u64,
-    misses: u64,
+    lookups: Lookups,
 }
 
 impl ReadCounts {
-    pub(crate) fn count(&mut self, spec: &'static CommandSpec, reply: &Reply) {
+    pub(crate) fn count(&mut self, command: &Command, reply: &Reply) {
+        let spec = command.spec;
         match self.calls.iter_mut().find(|(known, _)| known.id == spec.id) {
             Some((_, calls)) => *calls += 1,
             None => self.calls.push((spec, 1)),
         }
-        if spec.has_one_key() {
-            *(if is_nothing(reply) { &mut self.misses } else { &mut self.hits }) += 1;
-        }
+        self.lookups.count(command, reply);
     }
 }
 
@@ -33,8 +32,7 @@ impl Stats {
     /// They have waited for nothing, and count as 0 microseconds.
     pub(crate) fn add_reads(&mut self, reads: ReadCounts, tracks_latency: bool) {
         let counters = &mut self.counters;
-        counters.hits += reads.hits;
-        counters.misses += reads.misses;
+        counters.totals.lookups.add(&reads.lookups);
         for (spec, calls) in reads.calls {
             counters.totals.commands += calls;
             counters.totals.thread_reads += calls;

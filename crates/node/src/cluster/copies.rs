@@ -40,7 +40,7 @@ impl Copies {
     fn risk(self) -> &'static str {
         match self.voting {
             0 | 1 => ", so one lost disk loses data",
-            2 => ", so one failed node stops the cluster",
+            2 => ", so one failed node stops the ranges that it holds",
             _ => "",
         }
     }

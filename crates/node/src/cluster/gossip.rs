@@ -159,12 +159,15 @@ fn news_of<E: Engine>(now: Now, replica: &Range<E>, ranges: &Ranges<E>) -> Resul
     let members = [&metadata::members(ranges.engine(), id)?.unwrap_or_default(), replica.members()];
     let nodes = BTreeSet::from_iter(members.iter().flat_map(|members| members.members()).map(|node| node.0));
     let (voters, learners) = nodes.into_iter().partition(|node| members.iter().any(|it| it.is_voter(NodeId(*node))));
-    let mut keys = match ranges.atlas().get(id).filter(|told| told.news.index == at.index.0) {
-        Some(told) => told.news.keys.clone(),
-        None => (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?,
+    let (mut keys, mut expiring_keys) = match ranges.atlas().get(id).filter(|told| told.news.index == at.index.0) {
+        Some(told) => (told.news.keys.clone(), told.news.expiring_keys.clone()),
+        None => (
+            (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?,
+            replica.expiring_counts()?.map(Vec::from).unwrap_or_default(),
+        ),
     };
     let mut database_bytes = replica.database_bytes().map(Vec::from).unwrap_or_default();
-    for numbers in [&mut keys, &mut database_bytes] {
+    for numbers in [&mut keys, &mut expiring_keys, &mut database_bytes] {
         while numbers.pop_if(|number| *number == 0).is_some() {}
     }
     let (scores, (reads, writes)) = (replica.scores(now), replica.request_rates(now));
@@ -183,6 +186,7 @@ fn news_of<E: Engine>(now: Now, replica: &Range<E>, ranges: &Ranges<E>) -> Resul
         cut: replica.cut(now),
         database_bytes,
         scores,
+        expiring_keys,
     }))
 }
 

@@ -2,6 +2,7 @@
 
 mod admin;
 mod copies;
+pub(crate) mod database_reports;
 mod event_log;
 mod gossip;
 pub(crate) mod health;
@@ -31,6 +32,7 @@ use dstore_wire::Now;
 use dstore_wire::messages::{Descriptor, RETAIN, Retain};
 use dstore_wire::placement::{News, VACANCY, Vacancy};
 
+use self::database_reports::DatabaseReports;
 use self::event_log::EventLog;
 use self::gossip::Gossip;
 use self::health::{Health, Space};
@@ -57,6 +59,7 @@ pub(crate) struct Controller {
     pub(crate) rollback: RollbackGuard,
     pub(crate) snapshots: SnapshotQueue,
     pub(crate) gossip: Gossip,
+    pub(crate) database_reports: DatabaseReports,
     steering: Steering,
     placement: Placement,
     invitations: Invitations,

@@ -434,6 +434,7 @@ impl<E: Engine> Node<E> {
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
             self.gateway.tick(now);
+            self.cluster.report_databases(now.mono, &self.gateway.counts().lookups, &self.ranges, &mut self.outputs);
             self.invalidations.tick(now.mono, &mut self.outputs);
             self.follow_changes(true);
             self.answers.expire(now.mono);

@@ -16,6 +16,7 @@ use crate::cluster::membership::Announced;
 use crate::operator_calls::{NO_LEADER, estimate_bytes, progress, relayed, row};
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
+use crate::status::totals::Totals;
 use crate::status::view::NodeView;
 use crate::status::{NodeStatus, RangeStatus, Stats};
 
@@ -131,7 +132,7 @@ impl<E: Engine> Node<E> {
             return Ok(Reply::Array(placed.iter().map(|range| row(range, true)).collect()));
         }
         let mut rows = Vec::new();
-        for RangeStatus { range, share, leader, replicas, state, .. } in self.view().status()?.ranges {
+        for RangeStatus { range, share, leader, replicas, state, .. } in self.status()?.ranges {
             let Some(mut share) = share else { continue };
             share.bytes = Some(share.bytes.map_or_else(|| estimate_bytes(self.ranges.engine()), Ok)?);
             let (range, leader, state) = (range.0, leader.unwrap_or(0), state.name().to_owned());
@@ -166,8 +167,8 @@ impl<E: Engine> Node<E> {
 
     /// The node's current status.
     pub fn status(&self) -> Result<NodeStatus, NodeError> {
-        let status = self.view().status()?;
-        let ClientCounts { connections, commands, errors, .. } = self.gateway.counts();
+        let ClientCounts { connections, commands, errors, lookups, .. } = self.gateway.counts();
+        let status = self.view().status(self.now, &lookups, &Totals::of(&self.ranges)?)?;
         let stats = Stats { connections, commands, errors, ..status.stats };
         let (requests_held, clients) = (self.gateway.requests_held(), self.gateway.clients());
         let are_users_unconfirmed = self.gateway.are_users_unconfirmed(self.now);

@@ -11,6 +11,7 @@ use dstore_storage::snapshot::Install;
 use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_transaction::messages::Envelope;
 use dstore_wire::channels::CLIENTS;
+use dstore_wire::databases::DATABASE_REPORT;
 use dstore_wire::eviction::USES;
 use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
@@ -114,6 +115,9 @@ impl<E: Engine> Node<E> {
             }
             number if number == USES.number => {
                 ranges.library().iter().for_each(|it| it.hear_uses(now, &decode(body.clone())))
+            }
+            number if number == DATABASE_REPORT.number => {
+                self.cluster.database_reports.hear(now.mono, from, decode(body))
             }
             number if number == INVALIDATION.number => self.handle_invalidation(now, peer, decode(body)),
             _ => {

@@ -41,7 +41,7 @@ impl<E: Engine> ThreadReader<E> {
         };
         let command = Command { spec, args, db: permit.db(), user: None, caller: None };
         match self.data.read(now, &command) {
-            Some((reply, sampled_by)) if self.gate.confirm(now, permit, spec, &reply) => {
+            Some((reply, sampled_by)) if self.gate.confirm(now, permit, &command, &reply) => {
                 Ok((reply, sampled_by.map(|range| SampledRead(Box::new((range, command))))))
             }
             _ => Err(command.args),

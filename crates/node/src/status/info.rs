@@ -1,5 +1,6 @@
 //! INFO: Redis's sections and fields, so that existing tools work, plus `dstore_` fields and a `raft` section. Figures
-//! are for this node, except the counts and sizes of keys, which are for the cluster. Fields of Redis features that do not exist here
+//! are for this node, except the counts and sizes of keys and the section `databases`, which are for the cluster.
+//! Fields of Redis features that do not exist here
 //! have the constant value of a Redis that does not use them.
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Engine, EngineStats};
 use dstore_wire::channels::Expires;
+use dstore_wire::databases::QuotaOverview;
 use dstore_wire::{DATABASES, Now};
 
 use super::placement::placement;
@@ -44,6 +46,7 @@ const SECTIONS: &[(&str, bool, bool, Lines)] = &[
     ("Errorstats", true, true, |info| info.clients.error_lines.clone()),
     ("Latencystats", false, true, |info| info.clients.latency_lines.clone()),
     ("Cluster", true, true, |_| vec!["cluster_enabled:0".to_owned()]),
+    ("Databases", true, true, |info| info.status.databases.lines()),
     ("Keyspace", true, true, keyspace_lines),
 ];
 
@@ -57,6 +60,8 @@ struct Info<'a> {
     inflight_bytes: usize,
     totals: Totals,
     first_range: RangeStatus,
+    /// `used_memory`, and the highest value that INFO has seen.
+    used_bytes: u64,
     peak_bytes: u64,
     shared: Shared,
     expires: [Expires; DATABASES as usize],
@@ -105,7 +110,11 @@ fn collect<'a>(
     now: Now,
     clients: &'a ClientStats<'a>,
 ) -> Result<Info<'a>, NodeError> {
-    let mut status = node.status()?;
+    let mut totals = Totals::of(node.ranges)?;
+    if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.is_cut()) {
+        totals.take_sizes(told);
+    }
+    let mut status = node.status(now, &clients.counts.lookups, &totals)?;
     for member in status.members.iter_mut().filter(|_| clients.on_tls_port) {
         if let Some(record) = node.cluster.registry().get(member.node) {
             member.client_address = record.address_for_client(true).to_owned();
@@ -113,10 +122,11 @@ fn collect<'a>(
     }
     node.process.record_memory(status.usage.resident_bytes);
     let scan = |table| metadata::scan(node.ranges.engine(), library::span(table), SCRIPTS_MAX, |_, _| Some(()));
-    let mut totals = Totals::of(node.ranges)?;
-    if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.is_cut() && totals.bytes == 0) {
-        totals.bytes = told.bytes;
-    }
+    // Tools divide `used_memory` by `maxmemory`, so it must be the size that this limit bounds.
+    let (used_bytes, peak_bytes) = match &status.databases.shared {
+        QuotaOverview { bytes_max: 0, .. } => (status.usage.resident_bytes, node.process.peak_bytes()),
+        QuotaOverview { bytes, .. } => (bytes.unwrap_or(0), node.process.record_data_size(bytes.unwrap_or(0))),
+    };
     Ok(Info {
         clients,
         now,
@@ -125,7 +135,8 @@ fn collect<'a>(
         inflight_bytes: node.ranges.load().inflight_bytes,
         totals,
         first_range: first_range(&status, node.ranges),
-        peak_bytes: node.process.peak_bytes(),
+        used_bytes,
+        peak_bytes,
         shared: node.shared(),
         expires: Default::default(),
         scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
@@ -156,6 +167,7 @@ fn first_range(status: &NodeStatus, ranges: &Ranges<impl Engine>) -> RangeStatus
 /// MEMORY, except MEMORY USAGE, which is evaluated over the data.
 pub(super) fn memory(
     node: &NodeView<'_, impl Engine>,
+    now: Now,
     command: CommandId,
     clients: &ClientStats<'_>,
 ) -> Result<Reply, NodeError> {
@@ -169,7 +181,7 @@ pub(super) fn memory(
         )),
         CommandId::MemoryPurge => Reply::OK,
         CommandId::MemoryMallocStats => text("The allocator of this node tells nothing; see INFO memory.\n".to_owned()),
-        CommandId::MemoryStats => memory_stats(node, waiting, clients)?,
+        CommandId::MemoryStats => memory_stats(node, now, waiting, clients)?,
         _ => help(CommandId::Memory),
     })
 }
@@ -177,10 +189,11 @@ pub(super) fn memory(
 /// MEMORY STATS: Redis's fields that mean something here.
 fn memory_stats(
     node: &NodeView<'_, impl Engine>,
+    now: Now,
     waiting: usize,
     clients: &ClientStats<'_>,
 ) -> Result<Reply, NodeError> {
-    let status = node.status()?;
+    let status = node.status(now, &clients.counts.lookups, &Totals::of(node.ranges)?)?;
     let resident = status.usage.resident_bytes;
     let keys: u64 = status.keys.iter().sum();
     let data = node.ranges.engine().stats().memory_bytes;
@@ -283,11 +296,11 @@ fn human(bytes: u64) -> String {
 
 fn memory_lines(info: &Info<'_>) -> Vec<String> {
     let resident = info.status.usage.resident_bytes;
-    let peak = info.peak_bytes;
-    let percent = if peak == 0 { 0.0 } else { resident as f64 * 100.0 / peak as f64 };
+    let (used, peak) = (info.used_bytes, info.peak_bytes);
+    let percent = if peak == 0 { 0.0 } else { used as f64 * 100.0 / peak as f64 };
     vec![
-        format!("used_memory:{resident}"),
-        format!("used_memory_human:{}", human(resident)),
+        format!("used_memory:{used}"),
+        format!("used_memory_human:{}", human(used)),
         format!("used_memory_rss:{resident}"),
         format!("used_memory_rss_human:{}", human(resident)),
         format!("used_memory_peak:{peak}"),
@@ -360,6 +373,7 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
 
 fn stats_lines(info: &Info<'_>) -> Vec<String> {
     let (stats, counts) = (&info.status.stats, info.clients.counts);
+    let traffic = info.clients.traffic_per_second;
     let mut lines = vec![
         format!("total_connections_received:{}", counts.connections),
         format!("total_commands_processed:{}", counts.commands),
@@ -367,12 +381,14 @@ fn stats_lines(info: &Info<'_>) -> Vec<String> {
         format!("total_net_output_bytes:{}", counts.traffic.output_bytes),
         format!("io_threaded_commands_processed:{}", counts.thread_reads),
         format!("instantaneous_ops_per_sec:{}", info.clients.per_second),
+        format!("instantaneous_input_kbps:{:.2}", traffic.input_bytes as f64 / 1024.0),
+        format!("instantaneous_output_kbps:{:.2}", traffic.output_bytes as f64 / 1024.0),
         format!("total_error_replies:{}", counts.errors),
         format!("expired_keys:{}", stats.expired_keys),
         format!("evicted_keys:{}", stats.evicted_keys),
         format!("dstore_rehearsals:{}", stats.rehearsals),
-        format!("keyspace_hits:{}", info.clients.hits),
-        format!("keyspace_misses:{}", info.clients.misses),
+        format!("keyspace_hits:{}", counts.lookups.hits.iter().sum::<u64>()),
+        format!("keyspace_misses:{}", counts.lookups.misses.iter().sum::<u64>()),
         format!("dstore_log_entries:{}", stats.entries),
         format!("dstore_log_entry_bytes:{}", stats.entry_bytes),
         format!("dstore_slowlog_slower_than_usec:{}", info.clients.slow_log_slower_us),

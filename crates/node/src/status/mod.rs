@@ -1,12 +1,13 @@
 //! [`NodeStatus`]: the status of a node, for operators.
 
+pub(crate) mod databases;
 mod expires;
 mod info;
 pub(crate) mod overview;
 pub(crate) mod placement;
 pub(crate) mod placement_text;
 pub(crate) mod ranges;
-mod totals;
+pub(crate) mod totals;
 pub(crate) mod transactions;
 pub(crate) mod view;
 
@@ -18,6 +19,7 @@ use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::DATABASES;
 use dstore_wire::overview::Share;
 
+use self::databases::Databases;
 use self::ranges::RangeState;
 use self::transactions::TransactionStatus;
 use crate::cluster::health::DiskStatus;
@@ -48,6 +50,8 @@ pub struct NodeStatus {
     pub clients: usize,
     /// The cluster's keys per database, including expired keys that are not deleted yet.
     pub keys: [u64; DATABASES as usize],
+    /// The sizes, limits and counters of the cluster's databases.
+    pub databases: Databases,
     /// Counters since the start.
     pub stats: Stats,
     /// Transactions across ranges; none if the key space is not cut.

@@ -24,6 +24,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         disk_stalled: disk.stalled,
         growth_refused: disk.refuses.unwrap_or_default(),
         keys: keys.iter().sum(),
+        databases: status.databases.used,
         ranges: ranges.iter().map(range).collect(),
         members: members.into_iter().map(member).collect(),
         removed,

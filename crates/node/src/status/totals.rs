@@ -1,45 +1,96 @@
 //! [`Totals`]: sums over all ranges of the cluster. Local replicas give exact figures; those of other ranges are as old as their news.
 
+use dstore_kv::PerDatabase;
+use dstore_range::Range;
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::DATABASES;
+use dstore_wire::channels::RangeTold;
 
 use crate::NodeError;
+use crate::atlas::Sighting;
 use crate::ranges::Ranges;
 
 /// See the [module](self).
 #[derive(Default)]
-pub(super) struct Totals {
-    /// By database.
-    pub(super) keys: [u64; DATABASES as usize],
+pub(crate) struct Totals {
+    pub(super) keys: PerDatabase,
+    pub(super) expiring_keys: PerDatabase,
     /// As `maxmemory` counts them.
     pub(super) bytes: u64,
+    /// The same by database. If the key space is not cut, only a leader with a limit knows them.
+    pub(super) database_bytes: Option<PerDatabase>,
     /// The indexes of the last applied entries.
     pub(super) applied: u64,
 }
 
 impl Totals {
-    pub(super) fn of(ranges: &Ranges<impl Engine>) -> Result<Totals, NodeError> {
+    pub(crate) fn of(ranges: &Ranges<impl Engine>) -> Result<Totals, NodeError> {
         let mut parts = Vec::new();
         for replica in ranges.locals() {
-            let keys = (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?;
-            parts.push((replica.span(), keys, replica.data_bytes().unwrap_or(0), replica.applied().position.index.0));
+            parts.push((replica.span(), Totals::of_replica(replica)?));
         }
         for sighting in ranges.atlas().iter().filter(|it| ranges.local(RangeId(it.news.range)).is_none()) {
-            let (span, news) = (sighting.shape.as_ref().map(|shape| &shape.span), &sighting.news);
-            parts.push((span, news.keys.clone(), news.bytes, news.index));
+            parts.push((sighting.shape.as_ref().map(|shape| &shape.span), Totals::of_sighting(sighting)));
         }
-        parts.sort_by_key(|(span, ..)| span.map(|span| &span.start));
+        parts.sort_by_key(|(span, _)| span.map(|span| &span.start));
         let (mut totals, mut end) = (Totals::default(), None);
-        for (span, keys, bytes, applied) in parts {
+        for (span, part) in parts {
             // Around a split or a merge, a range may be known both by itself and as a part of its left neighbour.
             if span.map(|span| &span.start) < end {
                 continue;
             }
             end = span.map(|span| &span.end);
-            totals.keys.iter_mut().zip(keys).for_each(|(sum, keys)| *sum += keys);
-            totals.bytes += bytes;
-            totals.applied = totals.applied.saturating_add(applied);
+            add(&mut totals.keys, &part.keys);
+            add(&mut totals.expiring_keys, &part.expiring_keys);
+            if let Some(bytes) = &part.database_bytes {
+                add(totals.database_bytes.get_or_insert_default(), bytes);
+            }
+            totals.bytes += part.bytes;
+            totals.applied = totals.applied.saturating_add(part.applied);
         }
         Ok(totals)
+    }
+
+    /// Takes the sizes that the leader of the only range has just told, if this node has none.
+    pub(super) fn take_sizes(&mut self, told: &RangeTold) {
+        if self.database_bytes.is_none() && (told.bytes > 0 || !told.database_bytes.is_empty()) {
+            // A leader below feature level 9 tells one size. There is one limit for all then, and any database will do.
+            let sizes = if told.database_bytes.is_empty() { &[told.bytes][..] } else { &told.database_bytes };
+            self.database_bytes = Some(per_database(sizes));
+            self.bytes = told.bytes;
+        }
+    }
+
+    fn of_replica(replica: &Range<impl Engine>) -> Result<Totals, NodeError> {
+        let keys: Vec<u64> = (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?;
+        Ok(Totals {
+            keys: per_database(&keys),
+            expiring_keys: replica.expiring_counts()?.unwrap_or_default(),
+            bytes: replica.data_bytes().unwrap_or(0),
+            database_bytes: replica.database_bytes(),
+            applied: replica.applied().position.index.0,
+        })
+    }
+
+    fn of_sighting(sighting: &Sighting) -> Totals {
+        let news = &sighting.news;
+        Totals {
+            keys: per_database(&news.keys),
+            expiring_keys: per_database(&news.expiring_keys),
+            bytes: news.bytes,
+            database_bytes: sighting.shape.is_some().then(|| sighting.database_bytes()),
+            applied: news.index,
+        }
+    }
+}
+
+/// Messages leave out the zeros at the end.
+fn per_database(numbers: &[u64]) -> PerDatabase {
+    std::array::from_fn(|db| numbers.get(db).copied().unwrap_or(0))
+}
+
+fn add(sums: &mut PerDatabase, more: &PerDatabase) {
+    for (sum, more) in sums.iter_mut().zip(more) {
+        *sum = sum.saturating_add(*more);
     }
 }

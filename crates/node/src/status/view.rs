@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use dstore_gateway::{ClientStats, ClusterNode, LibraryContact, LocalNode, Replication, Witness};
+use dstore_gateway::{ClientStats, ClusterNode, LibraryContact, LocalNode, Lookups, Replication, Witness};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_MESSAGES, REDIS_8, Range, RangeCounts, SYSTEM_RANGE};
@@ -16,6 +16,7 @@ use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::{Awaited, NodeRecord};
 use dstore_wire::placement::Reason;
 
+use super::databases::Databases;
 use super::ranges::{RangeState, share};
 use super::totals::Totals;
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, expires, info, transactions};
@@ -39,7 +40,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     fn describe(&self, now: Now, command: CommandId, args: &[Bytes], clients: &ClientStats<'_>) -> Reply {
         let described = match command {
             CommandId::Info => info::info(self, now, args, clients),
-            _ => info::memory(self, command, clients),
+            _ => info::memory(self, now, command, clients),
         };
         described.unwrap_or_else(|error| {
             let reply = Reply::error(format!("ERR the data cannot be read: {error}"));
@@ -175,7 +176,7 @@ fn has_public_name(address: &str) -> bool {
 
 impl<E: Engine> NodeView<'_, E> {
     /// The node's current status, without its clients.
-    pub(crate) fn status(&self) -> Result<NodeStatus, NodeError> {
+    pub(crate) fn status(&self, now: Now, lookups: &Lookups, totals: &Totals) -> Result<NodeStatus, NodeError> {
         let registry = self.cluster.registry();
         let belongs = |record: &&NodeRecord| {
             let id = NodeId(record.node);
@@ -207,7 +208,8 @@ impl<E: Engine> NodeView<'_, E> {
             clients: 0,
             is_leaving: self.cluster.membership.is_leaving(),
             are_users_unconfirmed: false,
-            keys: Totals::of(self.ranges)?.keys,
+            keys: totals.keys,
+            databases: Databases::of(self, now.mono, totals, lookups),
             stats,
             transactions: transactions::status(self),
             command_us: Default::default(),

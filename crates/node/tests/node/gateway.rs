@@ -448,6 +448,7 @@ fn info_has_redis_s_sections_and_counts_what_happens() {
         "Modules",
         "Errorstats",
         "Cluster",
+        "Databases",
         "Keyspace",
     ] {
         assert!(unasked.contains(&format!("# {section} ")), "no section {section} in {unasked}");

@@ -8,6 +8,7 @@ mod channels;
 mod cold;
 mod connections;
 mod cut_off;
+mod databases;
 mod discovery;
 mod disk;
 mod driver;

@@ -45,7 +45,9 @@ fn a_thread_answers_as_the_loop_does() {
     }
     let other = driver.connect();
     let info = driver.run(other, "INFO everything");
-    for line in ["io_threaded_commands_processed:8 ", "cmdstat_get:calls=4,", "keyspace_misses:2 "] {
+    for line in
+        ["io_threaded_commands_processed:8 ", "cmdstat_get:calls=4,", "keyspace_misses:6 ", ",hits=14,misses=6,"]
+    {
         assert!(info.contains(line), "{line}: {info}");
     }
 }

@@ -2,11 +2,13 @@
 
 use std::fmt::Error;
 
-use dstore_node::{DataInCache, Reason, reason_name};
+use dstore_node::{DataInCache, DatabaseCounts, DatabaseOverview, Databases, Reason, reason_name};
 use dstore_resp::Kind;
 use dstore_storage::PowerHistogram;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet, text};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeCounterValue, EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet, text,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -35,6 +37,7 @@ impl Collector for Metrics {
         let snapshot = &self.0;
         process(&mut page, snapshot)?;
         clients(&mut page, snapshot)?;
+        databases(&mut page, &snapshot.databases)?;
         times(&mut page, snapshot)?;
         transactions(&mut page, snapshot)?;
         placement(&mut page, snapshot)?;
@@ -84,6 +87,35 @@ fn clients(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.counter("rehearsals", help, None, snapshot.rehearsals_total)?;
     page.counter("proposed_entries", "Log entries proposed", None, snapshot.entries_total)?;
     page.counter("proposed", "Payload of the log entries proposed", Some(Unit::Bytes), snapshot.entry_bytes_total)
+}
+
+fn databases(page: &mut Page<'_>, Databases { used, shared }: &Databases) -> Result<(), Error> {
+    let used: Vec<(String, _)> = used.iter().map(|database| (database.db.to_string(), database)).collect();
+    let mut counter = |name, help, value: fn(&DatabaseCounts) -> u64| {
+        let values = used.iter().map(|(db, it)| ([("db", &**db)], value(&it.own_counts)));
+        page.counters(name, help, None, values)
+    };
+    counter("database_hits", "Keys that reads of the node's clients have found", |it| it.hits)?;
+    counter("database_misses", "Keys that reads of the node's clients have not found", |it| it.misses)?;
+    counter("database_evicted_keys", "Keys that the node has evicted", |it| it.evicted)?;
+    counter("database_evicted_keys_in_use", "Evicted keys that were read within the last minute", |it| {
+        it.evicted_in_use
+    })?;
+    counter("database_expired_keys", "Expired keys that the node has removed", |it| it.expired)?;
+    let mut gauge = |name, help, unit, value: fn(&DatabaseOverview) -> Option<u64>| {
+        page.gauges(name, help, unit, used.iter().filter_map(|(db, it)| Some(([("db", &**db)], value(it)?))))
+    };
+    gauge("database_keys", "Keys of the database in the cluster", None, |it| Some(it.keys))?;
+    gauge("database_expiring_keys", "Keys of the database with an expiry", None, |it| Some(it.expiring_keys))?;
+    gauge("database_size", "Size of the database, as maxmemory counts it", Some(Unit::Bytes), |it| it.bytes)?;
+    let limited = used.iter().filter(|(_, it)| !it.is_shared && it.quota.bytes_max > 0);
+    let limits = limited.map(|(db, it)| ([("db", &**db), ("policy", &*it.quota.policy)], it.quota.bytes_max));
+    page.gauges("database_limit", "The database's own limit, from maxmemory-db", Some(Unit::Bytes), limits)?;
+    if let Some(bytes) = shared.bytes {
+        page.gauge("shared_size", "Size of the databases that share maxmemory", Some(Unit::Bytes), bytes)?;
+    }
+    let limit = (shared.bytes_max > 0).then_some(([("policy", &*shared.policy)], shared.bytes_max));
+    page.gauges("shared_limit", "The setting maxmemory", Some(Unit::Bytes), limit)
 }
 
 fn times(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
@@ -222,12 +254,12 @@ impl Page<'_> {
         values.into_iter().try_for_each(|(labels, histogram)| encode_time(encoder.encode_family(&labels)?, histogram))
     }
 
-    fn counters<L: EncodeLabelSet>(
+    fn counters<L: EncodeLabelSet, V: EncodeCounterValue>(
         &mut self,
         name: &str,
         help: &str,
         unit: Option<Unit>,
-        values: impl IntoIterator<Item = (L, f64)>,
+        values: impl IntoIterator<Item = (L, V)>,
     ) -> Result<(), Error> {
         let mut encoder = self.0.encode_descriptor(name, help, unit.as_ref(), MetricType::Counter)?;
         for (labels, value) in values {
@@ -248,6 +280,22 @@ mod tests {
         snapshot.ranges[1].replicas_differing.push("0000000000000003".to_owned());
         let expected = "dstore_replicas_differing{range=\"0\"} 0\ndstore_replicas_differing{range=\"1\"} 1\n";
         assert!(encode(&snapshot).contains(expected));
+    }
+
+    #[test]
+    fn counters_of_databases_are_the_nodes_own_and_each_limit_is_shown_once() {
+        let page = encode(&sample());
+        for line in [
+            "dstore_database_hits_total{db=\"1\"} 7",
+            "dstore_database_evicted_keys_in_use_total{db=\"1\"} 1",
+            "dstore_database_size_bytes{db=\"0\"} 90",
+            "dstore_database_limit_bytes{db=\"1\",policy=\"allkeys-lru\"} 500",
+            "dstore_shared_size_bytes 90",
+            "dstore_shared_limit_bytes{policy=\"noeviction\"} 1000",
+        ] {
+            assert!(page.lines().any(|it| it == line), "{line} is missing in\n{page}");
+        }
+        assert!(!page.contains("dstore_database_limit_bytes{db=\"0\""), "{page}");
     }
 
     #[test]

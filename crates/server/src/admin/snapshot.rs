@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dstore_driver::DriverStatus;
-use dstore_node::{MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus};
+use dstore_node::{Databases, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus};
 use dstore_resp::Kind;
 use dstore_rpc::NodeId;
 use dstore_storage::PowerHistogram;
@@ -78,6 +78,9 @@ pub struct Snapshot {
     pub merges_total: u64,
     /// Keys in all databases.
     pub keys: u64,
+    /// The sizes, limits and counters of the cluster's databases.
+    #[serde(skip)]
+    pub databases: Databases,
     /// Resident memory of the process in bytes.
     pub resident_bytes: u64,
     /// How much of the data the cache of records has: `loading`, `all` or `part`.
@@ -292,6 +295,7 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         splits_total: status.stats.splits,
         merges_total: status.stats.merges,
         keys: status.keys.iter().sum(),
+        databases: status.databases.clone(),
         resident_bytes: usage.resident_bytes,
         data_in_cache: cache.data.name(),
         cache_used_bytes: cache.bytes,
@@ -364,8 +368,29 @@ pub fn sample() -> Snapshot {
     };
     let mut command_us = [PowerHistogram::default(); Kind::ALL.len()];
     [20, 90, 3_000, 40_000_000].into_iter().for_each(|us| command_us[Kind::Write as usize].record(us));
+    let quota = |bytes, bytes_max, policy: &str| dstore_node::QuotaOverview {
+        bytes: Some(bytes),
+        bytes_max,
+        policy: policy.to_owned(),
+        is_full: false,
+    };
+    let counts = |hits| dstore_node::DatabaseCounts { hits, misses: 2, evicted: 5, evicted_in_use: 1, expired: 4 };
+    let database = |db, quota: dstore_node::QuotaOverview| dstore_node::DatabaseOverview {
+        db,
+        keys: 3,
+        expiring_keys: 1,
+        bytes: quota.bytes,
+        quota,
+        is_shared: db == 0,
+        counts: counts(70),
+        own_counts: counts(7),
+        evicts_keys_in_use: false,
+    };
+    let shared = quota(90, 1000, "noeviction");
+    let used = vec![database(0, shared.clone()), database(1, quota(400, 500, "allkeys-lru"))];
     Snapshot {
         command_us,
+        databases: Databases { used, shared },
         version: "0.1.0",
         cluster: "9f0c2b7a51d84e63a7c1e05d2f3b8846".to_owned(),
         node: "0000000000000001".to_owned(),

@@ -264,7 +264,10 @@ impl Operator {
             if !lacks_leader(&pending) {
                 led_at = Instant::now();
             } else if led_at.elapsed() >= LEADERLESS_MAX {
-                bail!("{}: a comparison needs a majority of the nodes; see `dstore cluster status`", pending.done);
+                bail!(
+                    "{}: a comparison needs a majority of the range's replicas; see `dstore cluster status`",
+                    pending.done
+                );
             }
             // A comparison ends with its leader's term. The id is 0 then, which begins another.
             *next = request(pending.check);

@@ -54,7 +54,7 @@ pub enum ClusterCommand {
             Moves its replicas to other nodes first, and shows the time left. A node that runs then stops by itself, with exit code 4. Its data \
             directory never starts again: to come back, the machine joins with a new one. The removal goes on by itself if \
             this command is interrupted. It is refused if the data would have fewer copies, unless --yes is given; and \
-            while the others could not go on without the node, unless --force is given.",
+            while one of its ranges would have no majority without it, unless --force is given.",
         after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
             dstore cluster remove 4be1 --connect 10.0.0.1:6379"
     )]
@@ -62,7 +62,7 @@ pub enum ClusterCommand {
 
     /// Transfer leadership to another node
     #[command(
-        long_about = "Have the leader hand its leadership to another node, before its machine is taken away for a while.\n\n\
+        long_about = "Have a node hand the ranges that it leads to other nodes, before its machine is taken away for a while.\n\n\
             Clients notice nothing. A node that is stopped with SIGTERM does so by itself.\n\n\
             With several ranges, the node at --connect hands over all that it leads. If it leads none and --to is given, the leader of the \
             first range does.",

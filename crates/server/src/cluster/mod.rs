@@ -2,7 +2,7 @@
 //! and placement, and [`ranges`] the cuts; both over a user's [`link`].
 //!
 //! [`command`] is the command line, [`info`] parses a node's answer, [`survey`] queries all nodes, and [`status`]
-//! combines and evaluates their answers, with [`quorum`]. [`placement`] sums up balance and moves.
+//! combines and evaluates their answers, with [`quorum`] and [`stalls`]. [`placement`] sums up balance and moves.
 
 pub mod access;
 pub mod administer;
@@ -16,5 +16,6 @@ mod policy;
 mod quorum;
 pub mod ranges;
 mod relay;
+pub mod stalls;
 pub mod status;
 mod survey;

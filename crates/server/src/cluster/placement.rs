@@ -83,6 +83,9 @@ pub struct NotableRange {
     /// Whether none of its voters is a node of the cluster.
     #[serde(skip)]
     lacks_nodes: bool,
+    /// Whether half of its voters or more are down. It cannot change its members then.
+    #[serde(skip)]
+    lacks_majority: bool,
 }
 
 impl Placement {
@@ -153,9 +156,13 @@ impl Placement {
         if let Some(range) = short().find(|range| range.lacks_nodes) {
             return format!("the nodes of range {} have not joined, or are unknown", range.range);
         }
-        match down.min() {
-            _ if short().all(|range| !range.has_leader) => "repair needs a majority of a range's copies".to_owned(),
-            _ if short().any(|range| range.reason.is_some()) => "copies are being made".to_owned(),
+        if short().all(|range| range.lacks_majority || !range.has_leader) {
+            return "repair needs a majority of a range's copies".to_owned();
+        }
+        let repair = match down.min() {
+            _ if short().any(|range| range.reason.is_some() && !range.lacks_majority) => {
+                "copies are being made".to_owned()
+            }
             _ if self.paused => "the planner is paused, and makes no copies".to_owned(),
             Some(ms @ 1..) if up >= self.copies => {
                 format!("repair begins in {}", HumanDuration(Duration::from_millis(ms)))
@@ -164,6 +171,12 @@ impl Placement {
                 "a range that was moved by hand keeps its nodes for ten minutes".to_owned()
             }
             _ => "repair needs another node with room".to_owned(),
+        };
+        match short().filter(|range| range.lacks_majority).count() {
+            0 => repair,
+            lost => format!(
+                "{lost} of them cannot be repaired until a majority of their copies is back; for the others, {repair}"
+            ),
         }
     }
 
@@ -224,10 +237,11 @@ impl NotableRange {
             to.extend(wanted.learners.iter().filter(|node| !range.members().contains(node)));
         }
         let names = |nodes: Vec<u64>| nodes.into_iter().map(NodeId).map(node_text).collect();
+        let live_copies = range.voters.iter().filter(is_live).count() as u64;
         NotableRange {
             range: range.range,
             bytes: range.share.bytes.unwrap_or(0),
-            live_copies: range.voters.iter().filter(is_live).count() as u64,
+            live_copies,
             has_leader: range.leader != 0,
             reason: range.destination().map(|wanted| reason_name(wanted.reason())),
             from: names(from),
@@ -235,6 +249,7 @@ impl NotableRange {
             is_held_short: (range.voters.len() as u64) < copies
                 && range.assignment.as_ref().is_some_and(|it| it.reason() == Reason::Operator),
             lacks_nodes: !range.voters.iter().any(|voter| nodes.contains_key(voter)),
+            lacks_majority: 2 * live_copies <= range.voters.len() as u64,
         }
     }
 
@@ -291,6 +306,19 @@ mod tests {
         assert!(text.contains("moved by hand") && text.contains("there is a choice: 7\n"), "{text}");
         overview.policy.far_place = "zone=c".to_owned();
         assert!(Placement::of(&overview).crowded.is_empty());
+    }
+
+    #[test]
+    fn no_repair_is_promised_for_a_range_without_a_majority() {
+        let node = |node: u64| PlacedNode { node, silent_ms: (node > 3).then_some(0), ..PlacedNode::default() };
+        let range =
+            |range, voters: [u64; 3]| PlacedRange { range, leader: 1, voters: voters.into(), ..PlacedRange::default() };
+        let (nodes, ranges) = ((1..=5).map(node).collect(), vec![range(1, [1, 4, 5])]);
+        let mut overview = PlacementOverview { nodes, ranges, copies: 3, ..PlacementOverview::default() };
+        assert_eq!(Placement::of(&overview).repair(), "repair needs a majority of a range's copies");
+        overview.ranges.push(range(3, [1, 2, 4]));
+        let expected = "1 of them cannot be repaired until a majority of their copies is back; for the others, repair begins in 5 minutes";
+        assert_eq!(Placement::of(&overview).repair(), expected);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::access::Credentials;
 use super::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
 use super::placement::Placement;
 use super::quorum::{Quorum, unreached};
+use super::stalls::{Laggard, STUCK, Stalls};
 use super::survey;
 use crate::console::aligned;
 use crate::identity::node_text;
@@ -27,18 +28,6 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// Nodes still name a failed leader for a while. So if the verdict rests on their word, they are asked again after this time: two
 /// election timeouts, and as long as a silent node counts as heard.
 const CONFIRM_AFTER: Duration = Duration::from_secs(2);
-
-/// A replica that lacks committed entries and applies none for so long is stuck, however few it lacks.
-const STUCK_AFTER: Duration = Duration::from_secs(2);
-
-/// A replica that has not applied all committed entries.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Laggard {
-    node: String,
-    /// None for the range by which the cluster as a whole is judged.
-    range: Option<u64>,
-    applied: u64,
-}
 
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -84,8 +73,10 @@ pub struct NodeStatus {
     pub address: String,
     /// Its address for peers; empty if unknown.
     pub peer_address: String,
-    /// Its role: `voter`, `learner` or `none`.
+    /// Its role in the ranges that every node holds: `voter`, `learner` or `none`.
     pub part: String,
+    /// The same, but `voter` if it votes in any range. This is what people are shown.
+    pub overall_part: String,
     /// `ok`, or the problem.
     pub state: String,
     /// Number of committed entries that it has not applied.
@@ -102,25 +93,28 @@ impl ClusterStatus {
     /// No node answers.
     pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         let mut status = ClusterStatus::look(addresses, credentials)?;
-        let (mut unmoved, begun) = (status.laggards.clone(), Instant::now());
-        while status.verdict == Verdict::Healthy && !unmoved.is_empty() {
-            if begun.elapsed() >= STUCK_AFTER {
-                status.note_stuck(&unmoved);
-                break;
+        let (mut unmoved, mut stalls) = (status.laggards.clone(), Stalls::default());
+        loop {
+            status.note_stalls(Instant::now(), &mut stalls);
+            if status.verdict != Verdict::Healthy || unmoved.is_empty() {
+                return Ok(status);
             }
             std::thread::sleep(LOOK_AGAIN);
             status = ClusterStatus::look(addresses, credentials)?;
             unmoved.retain(|laggard| status.laggards.contains(laggard));
         }
-        Ok(status)
     }
 
-    /// Marks the nodes of replicas that get no entries.
-    fn note_stuck(&mut self, stuck: &BTreeSet<Laggard>) {
-        for Laggard { node, range, .. } in stuck {
+    /// Compares a status with the earlier ones that `stalls` has seen. If all else is well, marks the nodes whose replicas get no entries.
+    pub fn note_stalls(&mut self, now: Instant, stalls: &mut Stalls) {
+        let stuck = stalls.stuck(now, &self.laggards);
+        if stuck.is_empty() || self.verdict != Verdict::Healthy {
+            return;
+        }
+        for Laggard { node, range, .. } in &stuck {
             let place = range.map(|range| format!(" in range {range}")).unwrap_or_default();
             if let Some(status) = self.nodes.iter_mut().find(|status| status.node == *node && status.state == "ok") {
-                status.state = format!("gets no entries{place}");
+                status.state = format!("{STUCK}{place}");
             }
         }
         let (well, all) = (self.nodes.iter().filter(|node| node.state == "ok").count(), self.nodes.len());
@@ -198,7 +192,7 @@ impl ClusterStatus {
                 node.node.clone(),
                 node.address.clone(),
                 if node.peer_address.is_empty() { "-".to_owned() } else { node.peer_address.clone() },
-                node.part.clone(),
+                node.overall_part.clone(),
                 told(|info| info.role.clone()),
                 told(|info| info.term.to_string()),
                 told(|info| info.commit.to_string()),
@@ -216,7 +210,7 @@ impl ClusterStatus {
         if !leaders.is_empty() {
             let _ =
                 writeln!(text, "\nroles and indexes are those of the first range; ranges led: {}", leaders.join(", "));
-            text += "a voter votes in the system range; a learner too may vote in other ranges, and lead them\n";
+            text += "a voter votes in at least one range; a learner only holds copies\n";
         }
         text.extend(self.placement.as_ref().map(Placement::text));
         let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
@@ -250,6 +244,9 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
     let ids = if placed.is_empty() { replicas.ids() } else { placed.keys().copied().collect() };
     for range in ids {
         let (voters, learners) = replicas.members(range, placed.get(&range).copied());
+        for node in status.nodes.iter_mut().filter(|node| node.part == LEARNER && voters.contains(&node.node)) {
+            VOTER.clone_into(&mut node.overall_part);
+        }
         let is_member =
             |asked: &&Asked| voters.is_empty() || voters.contains(&asked.node) || learners.contains(&asked.node);
         let members = Vec::from_iter(asked.iter().filter(is_member));
@@ -465,6 +462,7 @@ impl<'a> Scene<'a> {
             address: asked.address.clone(),
             peer_address: member.map(|member| member.peer.clone()).unwrap_or_default(),
             part: part.to_owned(),
+            overall_part: part.to_owned(),
             state,
             lag,
             info: asked.answer.as_ref().ok().cloned(),
@@ -615,6 +613,21 @@ healthy: 3 of 3
     }
 
     #[test]
+    fn a_node_that_votes_in_any_range_is_shown_as_a_voter() {
+        let mut asked = cluster([LEADER, FOLLOWER, FOLLOWER]);
+        let third = asked[2].node.clone();
+        LEARNER.clone_into(&mut asked[0].answer.as_mut().unwrap().members[2].part);
+        assert_eq!(judge(&asked).nodes[2].overall_part, LEARNER);
+        let (role, leader, voters) = ("leader".to_owned(), Some(third.clone()), vec![third]);
+        asked[2].answer.as_mut().unwrap().ranges =
+            vec![RangeInfo { range: 3, role, leader, voters, ..RangeInfo::default() }];
+        let status = judge(&asked);
+        assert!(status.table().contains("h3:7101  voter"), "{}", status.table());
+        let json = &serde_json::to_value(&status).unwrap()["nodes"][2];
+        assert_eq!((&json["part"], &json["overall_part"]), (&LEARNER.into(), &VOTER.into()));
+    }
+
+    #[test]
     fn who_comes_and_who_goes_is_seen() {
         let state = |status: &ClusterStatus| (status.verdict, status.nodes[2].state.clone());
         let degraded = |state: &str| (Verdict::Degraded, state.to_owned());
@@ -643,7 +656,10 @@ healthy: 3 of 3
     fn a_replica_that_lacks_one_entry_for_good_is_not_healthy() {
         let mut status = judge(&cluster([LEADER, Some(("follower", Some(1), 5000)), FOLLOWER]));
         assert_eq!((status.verdict, status.laggards.len()), (Verdict::Healthy, 1));
-        status.note_stuck(&status.laggards.clone());
+        let (mut stalls, now) = (Stalls::default(), Instant::now());
+        status.note_stalls(now, &mut stalls);
+        assert_eq!(status.verdict, Verdict::Healthy);
+        status.note_stalls(now + Duration::from_secs(2), &mut stalls);
         assert_eq!(status.summary, "degraded: 2 of 3 nodes are well; the cluster serves");
         assert_eq!(status.nodes[2].state, "gets no entries");
     }

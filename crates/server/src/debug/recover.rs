@@ -193,8 +193,8 @@ impl RecoverOptions {
         if !text.is_empty() {
             say(&format!(
                 "\n{text}\
-                 If this node's own address answers, this directory is a copy of one in use. If a majority of the nodes can run, \
-                 start them instead: nothing is lost then.\n"
+                 If this node's own address answers, this directory is a copy of one in use. If a majority of each range's \
+                 replicas can run, start their nodes instead: nothing is lost then.\n"
             ));
         }
         Ok(!text.is_empty())

@@ -127,8 +127,8 @@ impl Outdated {
         let config = ClusterConfig { join, peer_listen, peers: Vec::new(), ..config.clone() };
         if let Some(old) = dir.identity().map(|it| it.node).filter(|node| node_text(*node) == self.node_id) {
             tracing::warn!(
-                "{}. It asks the cluster to remove it, and then joins as a new member. That needs a majority of the other nodes. If \
-                 there is none for good, stop this node and see `dstore debug recover`",
+                "{}. It asks the cluster to remove it, and then joins as a new member. For that, each of its ranges needs a \
+                 majority of its replicas on other nodes. If there is none for good, stop this node and see `dstore debug recover`",
                 self.finding
             );
             await_removal(old, cluster, &config)?;

@@ -13,6 +13,7 @@
 //! Against other web sites in the same browser: the session's cookie is `SameSite=Strict`; a `POST` must contain JSON, which no form can
 //! send; a page without a login is only served under a numeric address or `localhost`, so no name can be pointed at it later.
 
+mod databases;
 mod history;
 mod page;
 mod sessions;
@@ -30,6 +31,8 @@ use self::history::History;
 use self::page::Page;
 use self::sessions::Sessions;
 use super::http::{Method, Request, Response};
+use crate::cluster::stalls::Stalls;
+use crate::cluster::status::judge;
 use crate::random;
 
 /// How long the answers of the nodes are used. The page asks once a second, and must learn of a dead node within two.
@@ -66,6 +69,7 @@ pub(super) struct Console {
     has_tls: bool,
     sessions: Sessions,
     history: History,
+    stalls: Stalls,
     cluster: Option<(Instant, ClusterOverview)>,
 }
 
@@ -73,7 +77,14 @@ impl Console {
     /// A console on this port.
     pub(super) fn new(port: u16, has_tls: bool) -> Console {
         let cookie = format!("dstore-{port}");
-        Console { cookie, has_tls, sessions: Sessions::default(), history: History::default(), cluster: None }
+        Console {
+            cookie,
+            has_tls,
+            sessions: Sessions::default(),
+            history: History::default(),
+            stalls: Stalls::default(),
+            cluster: None,
+        }
     }
 
     /// Begins to answer a request; none if it is not for the console.
@@ -131,7 +142,7 @@ impl Console {
     /// The state as JSON, if the user may look.
     pub(super) fn show(&mut self, now: Instant, request: &Request, from: IpAddr) -> Response {
         let token = self.token(request);
-        let Some((_, cluster)) = &self.cluster else { return error(503, "nothing is known yet") };
+        let Some((surveyed_at, cluster)) = &self.cluster else { return error(503, "nothing is known yet") };
         // `default` always exists, so it is missing only while the node's users may be stale.
         if matches!(cluster.users.get(&b"default"[..]), Some(None)) {
             return error(503, NO_USERS);
@@ -151,7 +162,10 @@ impl Console {
             Some(viewer) if viewer.may_look() => {
                 let after_s =
                     request.query.strip_prefix("after=").and_then(|after_s| after_s.parse().ok()).unwrap_or(0);
-                let page = Page::new(cluster, &self.history, (viewer, has_session), after_s);
+                let asked = page::asked(cluster);
+                let mut status = judge(&asked);
+                status.note_stalls(*surveyed_at, &mut self.stalls);
+                let page = Page::new(cluster, &asked, status, &self.history, (viewer, has_session), after_s);
                 Response::new(200, JSON, serde_json::to_vec(&page).expect("plain data has a JSON form"))
             }
             _ => error(401, ""),

@@ -9,11 +9,12 @@ use dstore_node::{
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
+use super::databases;
 use super::history::{History, Point};
 use super::warnings::{Warning, warnings};
 use crate::cluster::info::{Asked, Member, NodeInfo, RangeInfo};
 use crate::cluster::placement::Placement;
-use crate::cluster::status::{ClusterStatus, Verdict, judge, newest_placement};
+use crate::cluster::status::{ClusterStatus, Verdict, newest_placement};
 use crate::identity::node_text;
 
 /// Rows of the lists of commands and keys.
@@ -35,6 +36,7 @@ pub(super) struct Page {
     clients: u64,
     keys: u64,
     nodes: Vec<Node>,
+    databases: Vec<databases::Row>,
     ranges: Vec<Range>,
     placement: Option<Placement>,
     /// None if the key space is not cut.
@@ -52,6 +54,7 @@ struct Node {
     /// `ok`, or the problem, as in `dstore cluster status`.
     state: String,
     part: String,
+    overall_part: String,
     /// Number of ranges that it leads.
     leads: usize,
     lag: Option<u64>,
@@ -128,15 +131,19 @@ impl Page {
     /// The page for a user, with the points of its charts after a time.
     pub(super) fn new(
         cluster: &ClusterOverview,
+        asked: &[Asked],
+        status: ClusterStatus,
         history: &History,
         (viewer, has_session): (&Viewer, bool),
         after_s: u64,
     ) -> Page {
-        let asked = asked(cluster);
-        let (status, placed) = (judge(&asked), newest_placement(&asked).map_or(&[][..], |overview| &overview.ranges));
+        let placed = newest_placement(asked).map_or(&[][..], |overview| &overview.ranges);
         let answers = || cluster.nodes.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
         let named: Vec<(String, &Overview)> =
             answers().map(|(node, told)| (node_text(node)[..4].to_owned(), told)).collect();
+        // Every node knows the figures of the whole cluster.
+        let own = answers().find(|(node, _)| *node == cluster.identity.node);
+        let databases = own.map_or(&[][..], |(_, overview)| &overview.databases);
         let sum = |figure: fn(&Overview) -> u64| answers().map(|(_, overview)| figure(overview)).sum();
         let mut slow: Vec<Slow> = answers().flat_map(|(_, overview)| slow_commands(overview, viewer)).collect();
         slow.sort_by_key(|command| std::cmp::Reverse((command.at_s, command.took_us)));
@@ -148,11 +155,12 @@ impl Page {
             here: node_text(cluster.identity.node),
             verdict: status.verdict,
             summary: status.summary.clone(),
-            warnings: warnings(&status, &named),
+            warnings: warnings(&status, &named, databases),
             commands_per_second: sum(|overview| overview.commands_per_second),
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
             nodes: nodes(&status, cluster),
+            databases: databases::rows(databases),
             ranges: ranges(cluster, placed, viewer),
             placement: status.placement,
             transactions: transactions(&Vec::from_iter(answers().filter_map(|(_, overview)| overview.transactions))),
@@ -165,7 +173,7 @@ impl Page {
 }
 
 /// The answers in the form of `dstore cluster status`, whose verdict and words the page shares.
-fn asked(cluster: &ClusterOverview) -> Vec<Asked> {
+pub(super) fn asked(cluster: &ClusterOverview) -> Vec<Asked> {
     let members = || cluster.nodes.values().flatten().flat_map(|overview| &overview.members);
     let one = |(node, answer): (&NodeId, &Result<Overview, String>)| {
         let member =
@@ -237,6 +245,7 @@ fn nodes(status: &ClusterStatus, cluster: &ClusterOverview) -> Vec<Node> {
             address: node.address.clone(),
             state: node.state.clone(),
             part: node.part.clone(),
+            overall_part: node.overall_part.clone(),
             leads: overview.map_or(0, leads),
             lag: node.lag,
             figures: overview.map(|overview| Figures {

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use dstore_acl::User;
-use dstore_node::{KeyFigure, MemberOverview, Overview, RangeOverview, Sample, SlowCommand};
+use dstore_node::{
+    DatabaseCounts, DatabaseOverview, KeyFigure, MemberOverview, Overview, QuotaOverview, RangeOverview, Sample,
+    SlowCommand,
+};
 use dstore_rpc::{ClusterId, Identity, Incarnation, NodeId};
 use serde_json::Value;
 
@@ -132,6 +135,59 @@ fn replicas_that_differ_are_one_urgent_warning_and_a_lost_node_is_removed_before
     assert_eq!(differ["what"], "Replicas of range 1 differ. Suspect nodes: 0000000000000002.");
     assert_eq!(differ["is_urgent"], true);
     assert!(lost["advice"].as_str().unwrap().ends_with("remove 00000000`, and then let a new node join."), "{lost}");
+}
+
+/// The page of a cluster whose three nodes answer, after surveys at these seconds.
+fn page_after(seconds: &[u64], change: impl Fn(&mut Overview)) -> Value {
+    let mut nodes = cluster().nodes;
+    nodes.insert(NodeId(3), nodes[&NodeId(2)].clone());
+    nodes.values_mut().flatten().for_each(change);
+    let (mut console, now) = console(cluster());
+    let request = session(&mut console, now, ann());
+    let mut page = Value::Null;
+    for at in seconds.iter().map(|second| now + Duration::from_secs(*second)) {
+        console.learn(at, ClusterOverview { nodes: nodes.clone(), ..cluster() });
+        page = json(&console.show(at, &request, SOMEBODY));
+    }
+    page
+}
+
+fn warned(page: &Value) -> Vec<&str> {
+    page["warnings"].as_array().unwrap().iter().map(|warning| warning["what"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn a_replica_that_stays_behind_is_a_warning() {
+    assert_eq!(warned(&page_after(&[0, 1], |_| {})), [""; 0]);
+    let page = page_after(&[0, 2], |_| {});
+    assert_eq!(
+        (&page["verdict"], warned(&page)[0]),
+        (&"degraded".into(), "Node 0000 (10.0.0.2:6379) gets no entries.")
+    );
+}
+
+#[test]
+fn databases_are_summed_up_and_those_in_trouble_are_warnings() {
+    let database = |db, bytes, policy: &str| DatabaseOverview {
+        db,
+        keys: 10,
+        bytes: Some(bytes),
+        quota: QuotaOverview { bytes: Some(bytes), bytes_max: 1000, policy: policy.to_owned(), is_full: bytes > 1000 },
+        is_shared: db == 0,
+        counts: DatabaseCounts { hits: 3, ..DatabaseCounts::default() },
+        evicts_keys_in_use: db == 1,
+        ..DatabaseOverview::default()
+    };
+    let all = [(0, 950, "noeviction"), (1, 990, "allkeys-lru"), (2, 1010, "noeviction"), (3, 50, "noeviction")];
+    let page = page_after(&[0], |it| it.databases = all.map(|(db, bytes, policy)| database(db, bytes, policy)).into());
+    let expected = [
+        "Database 2 is full: writes that add data are refused.",
+        "The space that databases share is 95 % full, and evicts nothing.",
+        "Database 1 evicts keys that are in use.",
+    ];
+    assert_eq!(warned(&page), expected);
+    let sums = ["keys", "bytes", "hits"].map(|name| page["databases"][4][name].as_u64());
+    assert_eq!(sums, [40, 3000, 12].map(Some));
 }
 
 const HIDDEN_KEY: &str = "(hidden from you)";

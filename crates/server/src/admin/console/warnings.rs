@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dstore_node::Overview;
+use dstore_node::{DatabaseOverview, Overview, QuotaOverview};
 use serde::Serialize;
 
 use crate::cluster::info::VOTER;
 use crate::cluster::placement::Placement;
+use crate::cluster::stalls::STUCK;
 use crate::cluster::status::{ClusterStatus, NodeStatus, Verdict};
+
+/// A quota that evicts nothing is nearly full from this percentage on, as for the alert `DstoreQuotaNearlyFull`.
+const NEARLY_FULL_PERCENT: u64 = 90;
 
 /// A warning on the page.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -29,7 +33,11 @@ fn mild(what: impl Into<String>, advice: impl Into<String>) -> Warning {
 }
 
 /// The warnings about a cluster, urgent ones first. `nodes` are those that have answered.
-pub(super) fn warnings(status: &ClusterStatus, nodes: &[(String, &Overview)]) -> Vec<Warning> {
+pub(super) fn warnings(
+    status: &ClusterStatus,
+    nodes: &[(String, &Overview)],
+    databases: &[DatabaseOverview],
+) -> Vec<Warning> {
     let mut all = Vec::new();
     if status.verdict == Verdict::NoQuorum {
         let is_cut = status.placement.as_ref().is_some_and(|placement| placement.ranges > 1);
@@ -42,6 +50,8 @@ pub(super) fn warnings(status: &ClusterStatus, nodes: &[(String, &Overview)]) ->
     }
     all.extend(of_replicas(nodes));
     all.extend(silent(status));
+    all.extend(stuck(status));
+    all.extend(of_databases(databases));
     nodes.iter().for_each(|(name, overview)| all.extend(of_node(name, overview)));
     all.extend(status.placement.iter().flat_map(of_placement));
     all.extend(of_members(status));
@@ -70,6 +80,41 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
         );
         urgent(format!("Node {} does not answer.", name_of(node)), advice)
     })
+}
+
+fn stuck(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
+    let advice =
+        "It is behind and does not catch up. Look at its log, and at the network between it and the range's leader.";
+    let stuck = status.nodes.iter().filter(|node| node.state.starts_with(STUCK));
+    stuck.map(move |node| urgent(format!("Node {} {}.", name_of(node), node.state), advice))
+}
+
+fn of_databases(databases: &[DatabaseOverview]) -> Vec<Warning> {
+    let mut all = Vec::new();
+    for database in databases.iter().filter(|database| !database.is_shared) {
+        all.extend(of_quota(&format!("Database {}", database.db), "maxmemory-db", &database.quota));
+    }
+    if let Some(database) = databases.iter().find(|database| database.is_shared) {
+        all.extend(of_quota("The space that databases share", "maxmemory", &database.quota));
+    }
+    for database in databases.iter().filter(|database| database.evicts_keys_in_use) {
+        let setting = if database.is_shared { "maxmemory" } else { "maxmemory-db" };
+        let advice = format!(
+            "They were read within the last minute. Raise `{setting}`, or choose a policy that looks at use, such as `allkeys-lfu`."
+        );
+        all.push(mild(format!("Database {} evicts keys that are in use.", database.db), advice));
+    }
+    all
+}
+
+fn of_quota(name: &str, setting: &str, quota: &QuotaOverview) -> Option<Warning> {
+    let percent = quota.bytes?.saturating_mul(100).checked_div(quota.bytes_max)?;
+    let advice = format!("Raise `{setting}`, or delete keys.");
+    if quota.is_full {
+        return Some(urgent(format!("{name} is full: writes that add data are refused."), advice));
+    }
+    let is_near = quota.policy == "noeviction" && percent >= NEARLY_FULL_PERCENT;
+    is_near.then(|| mild(format!("{name} is {percent} % full, and evicts nothing."), advice))
 }
 
 /// One warning for each range whose replicas differ, however many nodes report it.
@@ -106,7 +151,10 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
     }
     if overview.requests_held > 0 {
         let what = format!("{} requests at node {name} wait for a leader.", overview.requests_held);
-        all.push(urgent(what, "An election takes a moment. If this stays, a majority of the nodes does not answer."));
+        all.push(urgent(
+            what,
+            "An election takes a moment. If this stays, a majority of some range's replicas does not answer.",
+        ));
     }
     all
 }

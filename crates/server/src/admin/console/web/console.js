@@ -127,6 +127,33 @@ function showNodes({ nodes, here, placement }) {
   $("moves").textContent = sentences.join(" ") || "No data is moving between nodes.";
 }
 
+/// How much of a limit is used, with a bar.
+function fill({ bytes: size, bytes_max }) {
+  if (bytes_max === 0 || size === null) return null;
+  const bar = h("span", { class: "bar" });
+  bar.style.width = `${Math.min(100, (100 * size) / bytes_max)}%`;
+  return h("span", { class: "share" }, h("span", { class: "track" }, bar), h("span", {}, `${Math.round((100 * size) / bytes_max)} %`));
+}
+
+function showDatabases({ databases }) {
+  const limit = ({ bytes_max, is_shared }) => (bytes_max === 0 ? "none" : `${bytes(bytes_max)}${is_shared ? ", shared" : ""}`);
+  const ratio = ({ hits, misses }) => (hits + misses === 0 ? null : `${((100 * hits) / (hits + misses)).toFixed(1)} %`);
+  show("databases", databases, () =>
+    table(databases, [
+      ["Database", (row) => (row.db === null ? h("strong", {}, "Cluster") : `db${row.db}`)],
+      ["Keys", (row) => count(row.keys), "number"],
+      ["Size", (row) => (row.bytes === null ? null : bytes(row.bytes)), "number"],
+      ["Limit", ({ quota }) => (quota ? limit(quota) : ""), "number extra"],
+      ["Used", ({ quota }) => (quota ? fill(quota) : ""), "number"],
+      ["Policy", ({ quota }) => quota?.policy ?? "", "number extra"],
+      ["Hit ratio", ratio, "number"],
+      ["Evicted", (row) => count(row.evicted), "number extra"],
+      ["Evicted in use", (row) => count(row.evicted_in_use), "number extra"],
+      ["Expired", (row) => count(row.expired), "number extra"],
+    ], "All are empty."),
+  );
+}
+
 const key = ({ db, name }) => h("code", {}, db === 0 ? name : `${name} (db${db})`);
 
 /// A range in a strip of the key space. A gap parts it from the next one, unless it is narrow.
@@ -271,6 +298,7 @@ function showState(state) {
   showVerdict(state);
   showFigures(state, points.at(-1));
   showNodes(state);
+  showDatabases(state);
   showPlacement(state);
   showLists(state);
   showRanges(state);

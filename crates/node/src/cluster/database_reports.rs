@@ -1,0 +1,103 @@
+//! [`DatabaseReports`]: what the members have counted for each database, so that any node can show the figures of the cluster.
+//!
+//! Each node counts for itself, and tells all others once a second. Nothing is stored, so a sum falls when a node restarts, resets its
+//! counters or is removed. The last report of a node that is down still counts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_gateway::Lookups;
+use dstore_kv::PerDatabase;
+use dstore_raft::{NodeId, Time};
+use dstore_range::{QUOTAS, Range};
+use dstore_storage::Engine;
+use dstore_wire::DATABASES;
+use dstore_wire::databases::{DATABASE_REPORT, DatabaseCounts, DatabaseReport};
+
+use super::Controller;
+use crate::metadata::USER_RANGE;
+use crate::output::{Outbox, Output};
+use crate::ranges::Ranges;
+
+/// For so long after it has lost a key in use, a database is shown as evicting such keys.
+const IN_USE_SHOWN_FOR: Duration = Duration::from_secs(60);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct DatabaseReports {
+    /// The last counters of each member, this node included.
+    counts: BTreeMap<NodeId, Vec<DatabaseCounts>>,
+    /// The sizes that a leader of the only range has last told.
+    bytes: Option<PerDatabase>,
+    /// When a member's number of evicted keys in use last grew, by database.
+    evicted_in_use_at: [Option<Time>; DATABASES as usize],
+}
+
+impl DatabaseReports {
+    /// Takes in a node's report.
+    pub(crate) fn hear(&mut self, now: Time, from: NodeId, mut report: DatabaseReport) {
+        report.counts.truncate(DATABASES.into());
+        // A node's first report does not tell when its keys were evicted.
+        if let Some(before) = self.counts.get(&from) {
+            for (db, counts) in report.counts.iter().enumerate() {
+                if counts.evicted_in_use > before.get(db).map_or(0, |before| before.evicted_in_use) {
+                    self.evicted_in_use_at[db] = Some(now);
+                }
+            }
+        }
+        self.counts.insert(from, report.counts);
+        self.bytes = PerDatabase::try_from(report.bytes).ok().or(self.bytes);
+    }
+
+    /// The sums of a database's counters over all members but one.
+    pub(crate) fn counts_without(&self, node: NodeId, db: usize) -> DatabaseCounts {
+        self.counts.iter().filter(|(id, _)| **id != node).filter_map(|(_, counts)| counts.get(db).copied()).sum()
+    }
+
+    /// The sizes that a leader of the only range has last told.
+    pub(crate) fn bytes(&self) -> Option<PerDatabase> {
+        self.bytes
+    }
+
+    pub(crate) fn evicts_keys_in_use(&self, now: Time, db: usize) -> bool {
+        self.evicted_in_use_at[db].is_some_and(|at| now.since(at) < IN_USE_SHOWN_FOR)
+    }
+}
+
+/// This node's counters, by database.
+pub(crate) fn own_counts(lookups: &Lookups, ranges: &Ranges<impl Engine>) -> [DatabaseCounts; DATABASES as usize] {
+    let removals = *ranges.resources().pool.removals();
+    std::array::from_fn(|db| DatabaseCounts {
+        hits: lookups.hits[db],
+        misses: lookups.misses[db],
+        evicted: removals.evicted[db],
+        evicted_in_use: removals.evicted_in_use[db],
+        expired: removals.expired[db],
+    })
+}
+
+impl Controller {
+    /// Tells this node's counters to all others, and forgets those of nodes that were removed. To be called once a second.
+    pub(crate) fn report_databases(
+        &mut self,
+        now: Time,
+        lookups: &Lookups,
+        ranges: &Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) {
+        let mut counts = Vec::from(own_counts(lookups, ranges));
+        while counts.pop_if(|counts| *counts == DatabaseCounts::default()).is_some() {}
+        let bytes = ranges.local(USER_RANGE).filter(|_| !ranges.is_cut()).and_then(Range::database_bytes);
+        let report = DatabaseReport { counts, bytes: bytes.map(Vec::from).unwrap_or_default() };
+        let (registry, reports) = (self.membership.registry(), &mut self.database_reports);
+        if self.level >= QUOTAS {
+            let (method, body) = (DATABASE_REPORT.number, DATABASE_REPORT.encode(&report));
+            out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
+        }
+        reports.hear(now, ranges.me(), report);
+        reports.counts.retain(|node, _| !registry.is_removed(node.0));
+        if !ranges.library().is_some_and(|library| library.shared().has_limit()) {
+            reports.bytes = None;
+        }
+    }
+}
