@@ -1,5 +1,4 @@
-//! [`Tally`]: the keys and bytes of each database in some data; [`Delta`], by which effects change it; and [`Census`], which keeps it
-//! current for a leader.
+//! [`Tally`]: the keys and bytes of each database in some data; and [`Delta`], by which effects change it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,8 +9,6 @@ use dstore_kv::{DatabaseSet, PerDatabase, View, ViewError, has_size, size_of_rec
 use dstore_storage::layout::{Head, key};
 use dstore_storage::{Direction, EngineError, Reader, WriteOp};
 use dstore_wire::DATABASES;
-
-use crate::job::Token;
 
 /// The figures of one database; or how they change, modulo 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,6 +96,15 @@ impl Tally {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| sum.add(more));
     }
 
+    pub(crate) fn empty(&mut self, databases: DatabaseSet) {
+        databases.iter().for_each(|db| self.0[usize::from(db)] = Counts::default());
+    }
+
+    pub(crate) fn note(&mut self, delta: &Delta) {
+        self.empty(delta.emptied);
+        delta.changes.iter().for_each(|(db, more)| self.0[usize::from(*db)].add(*more));
+    }
+
     pub(crate) fn keys(&self) -> PerDatabase {
         self.0.map(|counts| counts.keys)
     }
@@ -154,50 +160,5 @@ impl Delta {
             Some((_, counts)) => counts.add(more),
             None => self.changes.push((db, more)),
         }
-    }
-}
-
-/// The tally of a leader's data in log order.
-///
-/// Another thread counts the data once, frozen at an applied entry. The loop adds what each later command changes. So the tally is
-/// exact, and costs nothing while no leader needs it.
-#[derive(Debug)]
-pub(crate) struct Census {
-    /// Names the job that counts the frozen data, which ends when this is dropped. None once it is done.
-    counting: Option<(Token, Arc<()>)>,
-    /// The databases that were emptied meanwhile. What the job finds in them no longer counts.
-    emptied: DatabaseSet,
-    tally: Tally,
-}
-
-impl Census {
-    /// `unapplied` is what the leader has logged beyond the frozen data.
-    pub(crate) fn new(token: Token, wanted: Arc<()>, unapplied: Tally) -> Census {
-        Census { counting: Some((token, wanted)), emptied: DatabaseSet::NONE, tally: unapplied }
-    }
-
-    /// Takes the result of a job, unless it is that of another one.
-    pub(crate) fn counted(&mut self, token: Token, mut frozen: Tally) {
-        if self.counting.take_if(|(counting, _)| *counting == token).is_some() {
-            self.emptied.iter().for_each(|db| frozen.0[usize::from(db)] = Counts::default());
-            self.tally.add(&frozen);
-        }
-    }
-
-    /// Takes in the next effects of the log.
-    pub(crate) fn note(&mut self, delta: &Delta) {
-        self.emptied = self.emptied | delta.emptied;
-        for (db, more) in &delta.changes {
-            let counts = &mut self.tally.0[usize::from(*db)];
-            if delta.emptied.has(*db) {
-                *counts = Counts::default();
-            }
-            counts.add(*more);
-        }
-    }
-
-    /// The tally, once it is known.
-    pub(crate) fn tally(&self) -> Option<&Tally> {
-        self.counting.is_none().then_some(&self.tally)
     }
 }

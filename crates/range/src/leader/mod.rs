@@ -6,6 +6,7 @@
 
 mod blocked;
 mod briefing;
+mod census;
 pub(crate) mod check;
 pub(crate) mod eviction;
 mod execute;

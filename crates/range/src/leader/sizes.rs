@@ -12,9 +12,10 @@ use crate::eval::view::IoMode;
 use crate::format::stored_size::StoredSize;
 use crate::job::{Read, Token};
 use crate::replica::Replica;
-use crate::tally::{Census, Delta, Tally};
+use crate::tally::{Delta, Tally};
 
 use super::Leader;
+use super::census::Census;
 use super::reshape::Around;
 
 /// See the [module](self).

@@ -104,11 +104,8 @@ pub(super) struct Transaction {
 
 impl Transaction {
     pub(super) fn new(deadline: Time, request: Request, is_new: bool) -> Transaction {
-        let timeout = request
-            .batch
-            .waiting_command()
-            .and_then(|command| dstore_kv::Wait::of(command.spec, &command.args))
-            .map(|wait| wait.timeout);
+        let command = request.batch.waiting_command();
+        let timeout = command.and_then(|it| dstore_kv::Wait::of(it.spec, &it.args)).map(|wait| wait.timeout);
         let until = timeout.map_or(Time::default(), |timeout| request.batch.items[0].arrived + timeout);
         Transaction {
             holding: Holding::new(request.origin.connection),
