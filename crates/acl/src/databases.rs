@@ -22,7 +22,7 @@ impl Databases {
     /// Reads the list behind `db=`.
     pub(crate) fn parse(list: &[u8]) -> Result<Databases, RuleError> {
         let list = str::from_utf8(list).map_err(|_| RuleError::Syntax)?;
-        let number = |text: &str| match text.parse::<i32>().map_err(|error| error.kind().clone()) {
+        let number = |text: &str| match text.parse::<i32>().map_err(|error| *error.kind()) {
             Ok(number) => u32::try_from(number).map_err(|_| RuleError::Database),
             Err(IntErrorKind::PosOverflow | IntErrorKind::NegOverflow) => Err(RuleError::Database),
             Err(_) => Err(RuleError::Syntax),
