@@ -139,7 +139,7 @@ tests:
           - exp_labels: { severity: warning, job: dstore, db: "1" }
             exp_annotations:
               summary: "database 1 evicts keys that are in use"
-              description: "They were read within the last minute, so the cache is smaller than what its clients need. Raise its limit, or choose a policy that looks at use."
+              description: "They were read within the last minute, so the cache is smaller than what its clients need. Raise its limit, or cache less."
       - { eval_time: 15m, alertname: DstoreEvictsKeysInUse, exp_alerts: [] }
 
   - name: a queue and the shared databases fill up; a full cache is as it should be

@@ -86,7 +86,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "database {{ $labels.db }} evicts keys that are in use"
-          description: "They were read within the last minute, so the cache is smaller than what its clients need. Raise its limit, or choose a policy that looks at use."
+          description: "They were read within the last minute, so the cache is smaller than what its clients need. Raise its limit, or cache less."
 
       - alert: DstoreQuotaNearlyFull
         expr: >-

@@ -12,7 +12,7 @@ use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::Awaited;
 use dstore_wire::{Batch, Now};
 
-use crate::stats::Lookups;
+use crate::lookups::Lookups;
 
 /// The time of an event, and the node that the gateway belongs to.
 #[derive(Clone, Copy)]

@@ -36,6 +36,7 @@ mod auth;
 mod commands;
 mod env;
 mod gateway;
+mod lookups;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod output;
@@ -54,9 +55,9 @@ pub use env::{
     ClientCounts, ClientStats, ClusterNode, Env, LibraryContact, LocalNode, Replication, ServerInfo, Traffic, Witness,
 };
 pub use gateway::{Gateway, GatewayParts};
+pub use lookups::Lookups;
 pub use output::{BackupStep, Notice, OperatorRequest, Output};
 pub use permits::{Permit, ThreadGate};
 pub use router::Route;
 pub use session::ClientAddress;
 pub use settings::check_setting;
-pub use stats::Lookups;

@@ -3,7 +3,6 @@
 mod calls;
 mod history;
 mod latency;
-mod lookups;
 mod slowlog;
 mod threads;
 
@@ -20,7 +19,6 @@ use dstore_wire::{Command, Done, Item, Now, SessionId, Work, bytes_of};
 use self::calls::Calls;
 use self::history::History;
 use self::latency::Latency;
-pub use self::lookups::Lookups;
 use self::slowlog::SlowLog;
 pub(crate) use self::threads::ReadCounts;
 use crate::auth::redacted;

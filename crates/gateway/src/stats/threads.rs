@@ -3,8 +3,9 @@
 use dstore_resp::{CommandSpec, Reply};
 use dstore_wire::Command;
 
-use super::{Lookups, Stats};
+use super::Stats;
 use crate::env::Traffic;
+use crate::lookups::Lookups;
 
 /// Reads that an I/O thread has answered.
 #[derive(Default)]

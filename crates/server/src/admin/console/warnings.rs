@@ -99,9 +99,7 @@ fn of_databases(databases: &[DatabaseOverview]) -> Vec<Warning> {
     }
     for database in databases.iter().filter(|database| database.evicts_keys_in_use) {
         let setting = if database.is_shared { "maxmemory" } else { "maxmemory-db" };
-        let advice = format!(
-            "They were read within the last minute. Raise `{setting}`, or choose a policy that looks at use, such as `allkeys-lfu`."
-        );
+        let advice = format!("They were read within the last minute. Raise `{setting}`, or cache less.");
         all.push(mild(format!("Database {} evicts keys that are in use.", database.db), advice));
     }
     all
