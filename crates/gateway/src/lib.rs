@@ -38,6 +38,7 @@ mod commands;
 mod env;
 mod gateway;
 mod hot_keys;
+mod lookups;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod output;
@@ -56,9 +57,9 @@ pub use env::{
     ClientCounts, ClientStats, ClusterNode, Env, LibraryContact, LocalNode, Replication, ServerInfo, Traffic, Witness,
 };
 pub use gateway::{Gateway, GatewayParts};
+pub use lookups::Lookups;
 pub use output::{BackupStep, Notice, OperatorRequest, Output};
 pub use permits::{Permit, ThreadGate};
 pub use router::Route;
 pub use session::ClientAddress;
 pub use settings::check_setting;
-pub use stats::Lookups;
