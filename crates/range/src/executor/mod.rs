@@ -165,6 +165,11 @@ impl Executor {
         Ok(())
     }
 
+    /// Whether the users and settings in use are at least of this version.
+    pub(crate) fn has_library(&self, version: u64) -> bool {
+        self.library_version >= version
+    }
+
     /// Reads users and settings from the node's replica of the library, if those in use are older than `version`. False if that is too.
     /// Also takes in the size of the cluster.
     pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {

@@ -19,7 +19,6 @@ use dstore_wire::{Batch, Command, planted};
 use self::evictor::{Evictor, Stock};
 use super::Leader;
 use super::reshape::Around;
-use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::eval::{Evaluator, unmetered};
 use crate::executor::Executor;
@@ -128,7 +127,7 @@ impl Leader {
 
     /// Evicts keys if a database is too large.
     #[inline]
-    pub(crate) fn evict(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
+    pub(crate) fn evict(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
         if self.eviction.evictors.is_empty() && !at.executor.settings().state.shared.has_limit() {
             return Ok(());
         }
@@ -136,8 +135,8 @@ impl Leader {
     }
 
     #[inline(never)]
-    fn evict_for_all_quotas(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
-        if !self.serves(at.replica) || !self.has_latest_library(at)? {
+    fn evict_for_all_quotas(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
+        if !self.serves(at.replica) {
             return Ok(());
         }
         let (size, is_cut) = (self.data_size(at.replica, at.executor), self.proposals.ownership().is_some());
@@ -165,15 +164,14 @@ impl Leader {
         Ok(())
     }
 
-    /// With cuts: whether this node has the settings that the range's log asks for. Older ones may evict keys that must now stay.
-    fn has_latest_library(&self, at: &mut Around<'_, impl Engine>) -> Result<bool, NodeError> {
-        self.proposals.ownership().map_or(Ok(true), |it| at.executor.load_library(it.library_version(), at.replica))
-    }
-
-    /// The same without cuts, where a change of the quotas may be logged and not yet applied.
+    /// Whether the settings in use have the quotas that the log asks for. Older ones may evict keys that must now stay.
     fn has_logged_quotas(&self, at: &Around<'_, impl Engine>) -> Result<bool, ViewError> {
-        let (shared, view) = (&at.executor.settings().state.shared, self.proposals.view(IoMode::Blocking, at.replica));
-        Ok(self.proposals.ownership().is_some() || shared.has_quotas_of(&view)?)
+        match self.proposals.ownership() {
+            Some(ownership) => Ok(at.executor.has_library(ownership.library_version())),
+            None => {
+                at.executor.settings().state.shared.has_quotas_of(&self.proposals.view(IoMode::Blocking, at.replica))
+            }
+        }
     }
 
     fn stock(&self, quota: &Quota, replica: &Replica<impl Engine>) -> Result<Stock, ViewError> {
