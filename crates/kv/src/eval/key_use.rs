@@ -121,7 +121,7 @@ fn half_life_ms(limits: &Limits) -> u64 {
     }
 }
 
-/// See the [module](self). It takes no memory before the first use.
+/// When and how often a node's keys were used, in bounded memory. It takes none before the first use.
 #[derive(Debug, Default)]
 pub struct UseTable {
     /// A smaller table stays when a larger one replaces it, since other threads may still read it.

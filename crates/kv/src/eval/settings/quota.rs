@@ -68,7 +68,7 @@ impl FromIterator<DatabaseSet> for DatabaseSet {
     }
 }
 
-/// See the [module](self).
+/// A limit and an eviction policy for some databases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quota {
     /// The databases whose sizes count together.

@@ -27,7 +27,7 @@ impl Ranked {
     }
 }
 
-/// See the [module](self).
+/// Gives each key a score by a policy. The key with the lowest score is evicted first.
 #[derive(Clone, Copy, Debug)]
 pub struct Ranking {
     /// The policy.

@@ -107,7 +107,7 @@ pub struct SurveyLimits {
     pub ceiling: Option<u64>,
 }
 
-/// See the [module](self).
+/// One walk through all keys of a range that a quota may evict.
 #[derive(Clone, Debug)]
 pub struct Lap {
     /// What it has seen so far.
