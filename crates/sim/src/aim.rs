@@ -4,7 +4,10 @@ use dstore_node::Planted as CoreBug;
 
 use crate::nemesis::{KINDS, Kind, Temper};
 use crate::planted::Bug;
-use crate::time::{MILLI, Stopped};
+use crate::time::{MILLI, SECOND, Stopped};
+
+/// The machine whose clock is ahead, where a bug needs one.
+const ODD_MACHINE: usize = 0;
 
 impl Bug {
     /// Leaves out clients that would change the course of the seeds that are known to catch it, and adds those that it needs.
@@ -28,6 +31,11 @@ impl Bug {
             Bug::Core(CoreBug::StaleCondition | CoreBug::StaleAcknowledgement | CoreBug::KeepKilledChanges)
         ) {
             habits.contenders = 4;
+        }
+        if self.needs_odd_clock() {
+            // It must not fall: where registers are alone, their database may be cleared.
+            habits.register_permille = habits.register_permille.max(400);
+            (habits.expiry_permille, habits.life_ms_max) = (700, 6000);
         }
         if self == Bug::Core(CoreBug::SkipReadLocks) {
             // Write skew needs blocks that overlap in time, on few keys.
@@ -63,10 +71,17 @@ impl Bug {
         self == Bug::Core(CoreBug::TrustStoredUsers)
     }
 
-    /// Gives each range one copy, and one node a clock that is far ahead, if it shows only then.
+    /// Whether it shows only if the only voter of a range starts with its clock far ahead, while it hears no other node.
+    pub(crate) fn needs_odd_clock(self) -> bool {
+        self == Bug::Core(CoreBug::ServeByUncheckedClock)
+    }
+
+    /// Gives each range one copy, and one node a clock that is far ahead and most of the faults, if it shows only then.
     pub(crate) fn choose_clock(self, temper: &mut Temper, limits: &mut dstore_node::NodeLimits) {
-        if self == Bug::Core(CoreBug::ServeByUncheckedClock) {
-            (temper.odd_clock, limits.policy.replicas) = (Some((0, crate::run::ODD_CLOCK_US)), 1);
+        if self.needs_odd_clock() {
+            (temper.odd_clock, temper.victim) = (Some((ODD_MACHINE, crate::run::ODD_CLOCK_US)), Some(ODD_MACHINE));
+            (temper.interval_mean, temper.duration_mean, temper.faults_until) = (SECOND, SECOND, 20 * SECOND);
+            limits.policy.replicas = 1;
         }
     }
 

@@ -160,9 +160,9 @@ fn run_here(options: Options) -> Outcome {
 
 fn run_to_verdict(options: Options) -> Outcome {
     let mut random = Random::new(options.seed);
-    let lives = random.one_in(2);
+    let lives = random.one_in(2) && !needs_odd_clock(&options);
     let founders = draw_founders(&options, lives, &mut random);
-    let lease_reads = !random.one_in(4);
+    let lease_reads = !random.one_in(4) || needs_odd_clock(&options);
     let mut temper = Temper::draw(&mut random, DRIFT_PPM_MAX, lives);
     temper.faults_until = temper.faults_until.min(options.narrow.faults_max);
     // Without leases, correctness does not depend on clocks, so all of them may have large errors.
@@ -313,6 +313,16 @@ fn has_moves(options: &Options) -> bool {
     }
     // No other choice depends on the remainder by 17.
     moves.unwrap_or(cuts.or(churn).is_none() && options.seed >= CUTS_SEED_MIN && options.seed % 17 >= 12)
+}
+
+/// Whether a planted bug needs one wrong clock. Only clusters with fixed members and bounded clocks have one.
+#[allow(unused_variables, reason = "only the feature `planted` reads it")]
+fn needs_odd_clock(options: &Options) -> bool {
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return bug.needs_odd_clock();
+    }
+    false
 }
 
 /// The machine whose date is far off, if any, and by how much.
