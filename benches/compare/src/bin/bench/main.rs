@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout)] // it is a program that prints
 
 mod cache;
+mod capacity;
 mod cluster;
 mod cold;
 mod contender;
@@ -16,10 +17,10 @@ mod idle;
 mod keys;
 mod large;
 mod moves;
-mod ranges;
-mod scale;
+mod shapes;
 mod single;
 mod split;
+mod spread;
 mod steady;
 mod stock;
 
@@ -35,8 +36,8 @@ const BENCHMARKS: [(&str, Benchmark); 15] = [
     ("steady", steady::run),
     ("cache", cache::run),
     ("cluster", cluster::run),
-    ("ranges", ranges::run),
-    ("scale", scale::run),
+    ("spread", spread::run),
+    ("capacity", capacity::run),
     ("split", split::run),
     ("moves", moves::run),
     ("idle", idle::run),
