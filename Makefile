@@ -18,7 +18,7 @@ TEST_PACKAGES := $(CHECK_PACKAGES) iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
 
 .PHONY: help run build profile deb test test-power-loss test-redis test-redis-suite test-applications test-libraries test-failover test-membership test-bucket sim sim-planted fmt packages test-packages chaos chaos-redis test-deb test-alerts audit fuzz
-.PHONY: lint check golden e2e test-upgrade check-packages
+.PHONY: lint check part golden sim-renew e2e test-upgrade check-packages
 .PHONY: test-disks bench
 
 help:
@@ -26,6 +26,7 @@ help:
 	@echo "make fmt                              format Rust and Python"
 	@echo "make lint                             check the format, and run the lints"
 	@echo "make check                            the same, and the quick tests"
+	@echo "make part PART=name                   test an edit to the commands, coordinator or planner"
 	@echo "make golden [UPDATE=1]                run the scripts of requests and answers, or update them"
 	@echo "make e2e TEST=name                    build the server and run one end-to-end test"
 	@echo "make test                             format, lints, docs, and all tests"
@@ -122,6 +123,9 @@ test: lint
 	@$(MAKE) --no-print-directory test-packages
 	@scripts/count-skipped scripts/tests
 
+part: packages
+	@scripts/some-tests part "$(PART)"
+
 golden: packages
 	@scripts/some-tests golden
 
@@ -142,13 +146,26 @@ fuzz: packages
 	@scripts/fuzz $(MINUTES) $(TARGET)
 
 # Whole clusters in one thread, one for each seed, with faults; closes with "seeds N failures F". A seed repeats exactly.
+# It uses the build of the tests, so a failed seed is replayed at once. For thousands of seeds, OPTIMIZED=1 is worth its build.
 SEEDS ?= 200
+ifdef OPTIMIZED
+BUILD_SIMULATOR := cargo build --profile quick --locked -p dstore-sim --features planted
+SIMULATOR := $(CARGO_TARGET_DIR)/quick/dstore-sim
+else
+BUILD_SIMULATOR := scripts/cargo-test --quiet --no-run --test planted
+SIMULATOR := $(CARGO_TARGET_DIR)/debug/dstore-sim
+endif
 sim: packages
-	cargo run $(CARGO_FLAGS) -p dstore-sim --features marks -- --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) \
-		$(if $(TRACE),--trace) $(if $(SHRINK),--shrink) $(ARGS)
+	$(BUILD_SIMULATOR)
+	$(SIMULATOR) --seeds $(SEEDS) $(if $(SEED),--seed $(SEED)) $(if $(TRACE),--trace) $(if $(SHRINK),--shrink) $(ARGS)
 
 sim-planted: packages
-	cargo run $(CARGO_FLAGS) -p dstore-sim --features planted -- --planted all --seeds 6000 --seed $(or $(SEED),1)
+	$(BUILD_SIMULATOR)
+	$(SIMULATOR) --planted all --seeds 6000 --seed $(or $(SEED),1)
+
+# Finds the seeds that catch the planted bugs now, and records them for `make test`.
+sim-renew: packages
+	SIM_RENEW=1 scripts/cargo-test --test planted -- --nocapture
 
 .PHONY: sim-placement
 sim-placement: packages

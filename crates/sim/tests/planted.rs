@@ -1,8 +1,7 @@
 //! Every planted bug is caught, each within a bound of its own: a simulator that finds nothing may be one that cannot.
 //!
-//! Needs the feature `planted`; `make sim-renew` has it. `DSTORE_SEED=n` begins with another
-//! seed. A change of the core's behaviour changes the course of seeds. Then `SIM_RENEW=1` looks for those that catch the bugs now, and
-//! writes them to `planted.txt`.
+//! It needs the feature `planted`. `DSTORE_SEED=n` begins with another seed. A change of the core's behaviour changes the course of
+//! seeds. Then `make sim-renew` looks for those that catch the bugs now, and writes them to `planted.txt`.
 
 #![cfg(feature = "planted")]
 
@@ -63,5 +62,5 @@ fn every_planted_bug_is_caught() {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/planted.txt");
         std::fs::write(path, String::from_iter(caught.into_inner().unwrap())).unwrap();
     }
-    assert!(escaped.is_empty(), "not caught within {seeds_max} seeds: {escaped:?}; `SIM_RENEW=1` searches on");
+    assert!(escaped.is_empty(), "not caught within {seeds_max} seeds: {escaped:?}; `make sim-renew` searches on");
 }
