@@ -4,6 +4,7 @@
 
 mod counts;
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -61,12 +62,12 @@ struct Sum {
 
 impl Sum {
     fn add_run(&mut self, cluster: &Cluster, shape: &Shape, seed: u64) -> anyhow::Result<()> {
-        let nodes = cluster.addresses(cluster.nodes());
+        let (nodes, first) = (cluster.addresses(cluster.nodes()), cluster.address(0));
         let crowd = |connections| Crowd { nodes: &nodes, connections, keys: KEYS, seed };
         let (before, has_ended) = (Counts::of(cluster)?, AtomicBool::new(false));
         let goes_on = || !has_ended.load(Ordering::Relaxed);
         std::thread::scope(|scope| {
-            let probe = shape.hot_key.map(|key| scope.spawn(move || probe(cluster, key, goes_on)));
+            let probe = shape.hot_key.map(|key| scope.spawn(move || probe(first, key, goes_on)));
             let workers = shape.workers.map(|line| Shape::of(shape.name, line));
             let workers = workers.map(|it| scope.spawn(move || crowd(CONNECTIONS - PRODUCERS).play(&it, goes_on)));
             let begun = Instant::now();
@@ -116,8 +117,8 @@ impl Sum {
 }
 
 /// Reads a key now and then, and returns the latencies.
-fn probe(cluster: &Cluster, key: &str, goes_on: impl Fn() -> bool) -> anyhow::Result<Histogram> {
-    let (mut client, mut latencies) = (connect(cluster.address(0))?, Histogram::default());
+fn probe(node: SocketAddr, key: &str, goes_on: impl Fn() -> bool) -> anyhow::Result<Histogram> {
+    let (mut client, mut latencies) = (connect(node)?, Histogram::default());
     while goes_on() {
         let begun = Instant::now();
         call(&mut client, &format!("GET {key}"))?;
