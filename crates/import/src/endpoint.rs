@@ -10,7 +10,8 @@ use crate::client::{Login, socket_path};
 
 const DEFAULT_PORT: u16 = 6379;
 /// Errors never repeat the text, which may contain a password.
-const FORMS: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password";
+const FORMS: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password; \
+    the path of a Unix socket begins with / or ./";
 
 /// `host[:port]`, the path of a Unix socket, or a URL: `redis[s]://[user[:password]@]host[:port][/database]` or
 /// `unix://[user[:password]@]/path`.

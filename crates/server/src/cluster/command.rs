@@ -25,6 +25,9 @@ pub const DEFAULT_NODES: &str = "127.0.0.1:6379,127.0.0.1:7001,127.0.0.1:7002,12
 /// Time between two looks at a cluster that is not healthy yet.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
+/// A learner that has caught up gets its vote within this time, if it ever does. Until then, the next restart could cost the quorum.
+const PROMOTION_WAIT: Duration = Duration::from_secs(5);
+
 /// The subcommands.
 #[derive(Subcommand)]
 pub enum ClusterCommand {
@@ -389,9 +392,14 @@ impl Status {
     fn run(self) -> anyhow::Result<ExitCode> {
         let (nodes, credentials) = self.connect.resolve()?;
         let until = Instant::now() + Duration::from_secs(self.wait.unwrap_or(0));
+        let mut healthy_at = None;
+        let mut is_settled = |status: &ClusterStatus| {
+            healthy_at = (status.verdict == Verdict::Healthy).then(|| healthy_at.unwrap_or_else(Instant::now));
+            healthy_at.is_some_and(|at| !status.may_gain_voter() || at.elapsed() >= PROMOTION_WAIT)
+        };
         let status = loop {
             match Status::gather(&nodes, &credentials) {
-                Ok(status) if status.verdict == Verdict::Healthy || Instant::now() >= until => break status,
+                Ok(status) if is_settled(&status) || Instant::now() >= until => break status,
                 // A missing password does not come by waiting.
                 Err(error) if Instant::now() >= until || format!("{error:#}").contains("password") => {
                     return Err(error);
