@@ -142,6 +142,22 @@ tests:
               description: "They were read within the last minute, so the cache is smaller than what its clients need. Raise its limit, or cache less."
       - { eval_time: 15m, alertname: DstoreEvictsKeysInUse, exp_alerts: [] }
 
+  - name: a database has nothing left to evict
+    interval: 1m
+    input_series:
+      - { series: 'dstore_database_full{job="dstore", instance="a", db="1"}', values: "0x10" }
+      - { series: 'dstore_database_full{job="dstore", instance="a", db="4"}', values: "0x4 1x5" }
+      - { series: 'dstore_database_full{job="dstore", instance="b", db="4"}', values: "0x4 1x5" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: DstoreDatabaseFull, exp_alerts: [] }
+      - eval_time: 8m
+        alertname: DstoreDatabaseFull
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dstore, db: "4" }
+            exp_annotations:
+              summary: "database 4 is at its limit, and refuses writes that add data"
+              description: "Its policy finds nothing to evict. Raise its limit, or delete keys. A volatile policy evicts only keys with an expiry."
+
   - name: a queue and the shared databases fill up; a full cache is as it should be
     interval: 1m
     input_series:

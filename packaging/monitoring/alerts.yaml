@@ -98,6 +98,14 @@ groups:
           summary: "{{ with $labels.db }}database {{ . }}{{ else }}the space that databases share{{ end }} is {{ $value | humanizePercentage }} full, and evicts nothing"
           description: "At the limit, writes that add data are refused. Raise `maxmemory-db` for a database with its own limit, or `maxmemory` for those that share one. Or delete keys."
 
+      - alert: DstoreDatabaseFull
+        expr: max by (job, db) (dstore_database_full) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "database {{ $labels.db }} is at its limit, and refuses writes that add data"
+          description: "Its policy finds nothing to evict. Raise its limit, or delete keys. A volatile policy evicts only keys with an expiry."
+
       - alert: DstoreDiskLow
         expr: dstore_disk_space{level="ample"} == 0
         for: 1m

@@ -108,6 +108,9 @@ fn databases(page: &mut Page<'_>, Databases { used, shared }: &Databases) -> Res
     gauge("database_keys", "Keys of the database in the cluster", None, |it| Some(it.keys))?;
     gauge("database_expiring_keys", "Keys of the database with an expiry", None, |it| Some(it.expiring_keys))?;
     gauge("database_size", "Size of the database, as maxmemory counts it", Some(Unit::Bytes), |it| it.bytes)?;
+    gauge("database_full", "1 if it is at its limit, and nothing can be evicted", None, |it| {
+        Some(it.quota.is_full.into())
+    })?;
     let limited = used.iter().filter(|(_, it)| !it.is_shared && it.quota.bytes_max > 0);
     let limits = limited.map(|(db, it)| ([("db", &**db), ("policy", &*it.quota.policy)], it.quota.bytes_max));
     page.gauges("database_limit", "The database's own limit, from maxmemory-db", Some(Unit::Bytes), limits)?;
@@ -290,6 +293,7 @@ mod tests {
             "dstore_database_evicted_keys_in_use_total{db=\"1\"} 1",
             "dstore_database_size_bytes{db=\"0\"} 90",
             "dstore_database_limit_bytes{db=\"1\",policy=\"allkeys-lru\"} 500",
+            "dstore_database_full{db=\"1\"} 0",
             "dstore_shared_size_bytes 90",
             "dstore_shared_limit_bytes{policy=\"noeviction\"} 1000",
         ] {
