@@ -48,7 +48,14 @@ impl Denied {
 
     /// The error for a command within a script. Unlike Redis's it names the key, which the client's node needs for ACL LOG.
     pub fn reply_in_script(self, spec: &CommandSpec, args: &[Bytes]) -> Reply {
-        Reply::Error([SCRIPT_REFUSAL.as_bytes(), b"This user", &self.lack(spec, args)].concat().into())
+        let why = match self {
+            Denied::Database(at) => {
+                let before: &[u8] = if at == 0 { b" with '" } else { b" '" };
+                [b"No permissions to access database", before, &self.object(spec, args), b"'"].concat()
+            }
+            _ => [&b"This user"[..], &self.lack(spec, args)].concat(),
+        };
+        Reply::Error([SCRIPT_REFUSAL.as_bytes(), &why].concat().into())
     }
 
     /// The sentence of ACL DRYRUN.

@@ -56,11 +56,14 @@ impl Refusal {
     /// Reads the refusal of a command in a script from the script's error. The script may have run on another node.
     pub(crate) fn in_script(error: &[u8], user: &Bytes) -> Option<Refusal> {
         let text = error.strip_prefix(SCRIPT_REFUSAL.as_bytes())?;
-        let mut quoted = text.splitn(3, |byte| *byte == b'\'').skip(1);
-        let (object, rest) = (quoted.next()?, quoted.next()?);
-        let reasons =
-            [(&b" command"[..], "command"), (b" key", "key"), (b" channel", "channel"), (b" database", "database")];
-        let reason = reasons.iter().find(|(word, _)| rest.starts_with(word)).map(|(_, reason)| *reason)?;
+        let mut parts = text.splitn(3, |byte| *byte == b'\'');
+        let (first, object, rest) = (parts.next()?, parts.next()?, parts.next()?);
+        let reason = if first.starts_with(b"No permissions to access database") {
+            "database"
+        } else {
+            let rest = rest.strip_prefix(b" ")?;
+            ["command", "key", "channel"].into_iter().find(|reason| rest.starts_with(reason.as_bytes()))?
+        };
         Some(Refusal { reason, context: "lua", object: Bytes::copy_from_slice(object), user: user.clone() })
     }
 }

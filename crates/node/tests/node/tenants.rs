@@ -70,7 +70,7 @@ fn a_script_stays_in_the_databases_of_its_caller() {
     assert_eq!(driver.settle(tenant, "EVAL redis.call('select',2);return(redis.call('set','k','v')) 0"), "+OK");
     for line in ["EVAL redis.call('flushall') 0", "EVAL redis.call('select',0) 0", "FCALL leave 0"] {
         let reply = driver.settle(tenant, line);
-        assert!(reply.starts_with("-ERR ACL failure in script: ") && reply.contains("' database"), "{reply}");
+        assert!(reply.starts_with("-ERR ACL failure in script: No permissions to access database "), "{reply}");
     }
     assert!(driver.settle(chief, "ACL LOG 1").contains("$8 database $7 context $3 lua $6 object $1 0"));
     assert_eq!(driver.settle(tenant, "EVAL redis.pcall('select',0);return(redis.call('get','secret')) 0"), "$-1");
@@ -94,7 +94,7 @@ fn the_rules_hold_at_every_node() {
     assert_eq!(ask(&mut cluster, follower, "ACL SETUSER ann on >pw +@all ~* db=1"), "+OK");
     for node in nodes {
         assert_eq!(ask(&mut cluster, node, "AUTH ann pw|GET k"), NO_DATABASE);
-        assert_has(&mut cluster, node, "AUTH ann pw|SELECT 1|EVAL redis.call('select',0) 0", "'0' database");
+        assert_has(&mut cluster, node, "AUTH ann pw|SELECT 1|EVAL redis.call('select',0) 0", "database '0'");
         assert_has(&mut cluster, node, "ACL GETUSER ann", "$9 databases $4 db=1 $9 selectors");
         assert!(!ask(&mut cluster, node, "ACL GETUSER default").contains("databases"));
     }
