@@ -86,6 +86,7 @@ impl Evidence {
         use CommandId::*;
         Some(match command.spec.id {
             Set if command.args.iter().skip(3).any(|option| option.eq_ignore_ascii_case(b"GET")) => Evidence::Something,
+            Sort if command.spec.keys(&command.args).count() == 1 => Evidence::Something,
             Get | GetEx | GetDel | GetSet | Digest | Dump | Type | SortRo => Evidence::Something,
             ObjectEncoding | ObjectFreq | ObjectIdleTime | ObjectRefCount => Evidence::Something,
             HGet | HGetAll | HKeys | HVals | HRandField | LIndex | LRange | LPos => Evidence::Something,

@@ -9,20 +9,31 @@ use dstore_wire::{DATABASES, Now};
 use crate::{NodeError, metadata};
 
 /// One INFO reads at most this many records of a node's expiry indexes. Bounds how long it blocks the loop.
-pub(super) const RECORDS_MAX: usize = 10_000;
+const RECORDS_MAX: usize = 10_000;
 const RECORDS_MIN: usize = 8;
 
-/// The keys with an expiry in a range of this node, by database. Their mean time to live is that of the soonest, which are read while
-/// records are `left`. So is their number, until the range has counted them.
+/// The records that one INFO may still read, and the part of them that each range gets.
+pub(super) struct Budget {
+    left: usize,
+    each: usize,
+}
+
+impl Budget {
+    pub(super) fn for_ranges(count: usize) -> Budget {
+        Budget { left: RECORDS_MAX, each: (RECORDS_MAX / count.max(1)).max(RECORDS_MIN) }
+    }
+}
+
+/// The keys with an expiry in a range of this node, by database. Their mean time to live is that of the soonest, as many as the budget
+/// allows. So is their number, until the range has counted them.
 pub(super) fn count<E: Engine>(
     now: Now,
     data: &dyn Reader,
     replica: &Range<E>,
-    left: &mut usize,
+    Budget { left, each }: &mut Budget,
 ) -> Result<Vec<Expires>, NodeError> {
     let counted = replica.expiring_counts()?;
-    // Each range gets a few records, whatever the others have taken.
-    let records = if counted.is_some() { (*left / 4).max(RECORDS_MIN) } else { *left };
+    let records = if counted.is_some() { *each } else { *left };
     let mut expires = vec![Expires::default(); usize::from(DATABASES)];
     metadata::scan(data, local::expiry_span(replica.id()), records, |index_key, _| {
         *left = left.saturating_sub(1);

@@ -220,10 +220,11 @@ fn count_expires(
     ranges: &Ranges<impl Engine>,
     clients: &ClientStats<'_>,
 ) -> Result<[Expires; DATABASES as usize], NodeError> {
-    let (mut sums, mut left) = ([Expires::default(); DATABASES as usize], expires::RECORDS_MAX);
+    let mut sums = [Expires::default(); DATABASES as usize];
+    let mut budget = expires::Budget::for_ranges(ranges.locals().count());
     let mut add = |counts: &[Expires]| sums.iter_mut().zip(counts).for_each(|(sum, more)| expires::add(sum, *more));
     for replica in ranges.locals() {
-        add(&expires::count(now, ranges.engine(), replica, &mut left)?);
+        add(&expires::count(now, ranges.engine(), replica, &mut budget)?);
     }
     clients.told.iter().filter(|(range, _)| ranges.local(**range).is_none()).for_each(|(_, told)| add(&told.expires));
     Ok(sums)

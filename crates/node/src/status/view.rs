@@ -131,11 +131,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn figures(&self, now: Now, ranges: &[u64], with_expires: bool) -> Vec<RangeTold> {
-        let mut left = expires::RECORDS_MAX;
+        let mut budget = expires::Budget::for_ranges(ranges.len());
         let served = self.ranges.locals().filter(|it| it.serving().is_some() && ranges.contains(&it.id().0));
         let tell = |replica: &Range<E>| {
             let Replication { last, matched, .. } = self.replication(replica.id());
-            let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica, &mut left));
+            let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica, &mut budget));
             let expires = expires.transpose().map_err(|error| self.process.fail(error)).ok()?.unwrap_or_default();
             let bytes = replica.data_bytes().unwrap_or(0);
             let database_bytes = replica.database_bytes().map(Vec::from).unwrap_or_default();
