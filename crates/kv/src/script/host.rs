@@ -13,6 +13,7 @@ use crate::eval::block::Block;
 use crate::eval::context::{Context, Mode};
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
+use crate::eval::settings::quota::DatabaseSet;
 use crate::eval::stop::Stop;
 use crate::eval::view::Metered;
 use crate::handlers::handler;
@@ -36,6 +37,8 @@ pub(super) struct ScriptHost<'a, 'e> {
     pub(super) block: Block<'a>,
     /// The selected database; SELECT is undone when the script ends.
     db: u8,
+    /// The databases in which it has run a command that writes.
+    written: DatabaseSet,
     flags: Flags,
     /// Whose rights its commands need; none if everything is allowed.
     user: Option<Arc<User>>,
@@ -64,7 +67,8 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             known.cloned().unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name))))
         };
         let user = evaluation.context.user.map(find);
-        ScriptHost { evaluation, block: Block::new(view), db, flags, user, caller: None, compiled: 0, stopped_by: None }
+        let (block, written) = (Block::new(view), DatabaseSet::NONE);
+        ScriptHost { evaluation, block, db, written, flags, user, caller: None, compiled: 0, stopped_by: None }
     }
 
     /// Stops the script and drops its changes.
@@ -108,8 +112,9 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         }
         // A script that has already written may continue, so that its work is not left half done. But a write to one database
         // must not open another that is full.
-        let Context { state, db, .. } = self.evaluation.context;
-        let has_begun = self.block.bytes_len() > 0 && (!state.full.has(self.db) || state.full.has(db));
+        let state = self.evaluation.context.state;
+        let has_begun_here = || state.shared.quota_of(self.db).databases.iter().any(|db| self.written.has(db));
+        let has_begun = self.block.bytes_len() > 0 && (!state.full.has(self.db) || has_begun_here());
         if !self.flags.allow_oom
             && !has_begun
             && let Some(oom) = state.refusal(spec, self.db)
@@ -144,6 +149,9 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         };
         if let Some(uses) = &self.evaluation.context.state.uses {
             uses.note_command(self.evaluation.context.now_ms, self.db, spec, args);
+        }
+        if spec.writes() {
+            self.written = self.written | DatabaseSet::of(self.db);
         }
         let mode = self.evaluation.context.mode;
         let context = Context { db: self.db, ..self.evaluation.context.borrowed() };

@@ -329,3 +329,40 @@ fn object_tells_the_uses_of_a_key_at_any_node() {
         assert_eq!(["hot", "zero"].map(|key| client.number(&format!("OBJECT IDLETIME {key}"))), [2, 7]);
     }
 }
+
+#[test]
+fn a_script_that_has_written_elsewhere_cannot_grow_a_full_database() {
+    let mut client = Client::of(limits(), &[], 3);
+    client.ask("SELECT 2");
+    client.ask("MSET a 1 b 2");
+    assert_eq!(client.configure(&["maxmemory-db", "2 1 noeviction"]), "+OK");
+    assert!(client.ask("SET c 3").starts_with("-OOM"));
+    let mut run = |lines: &[&str]| {
+        let calls = lines.iter().map(|words| format!("redis.call('{}')", words.replace(' ', "','")));
+        client.ask(&format!("EVAL {} 0", String::from_iter(calls)))
+    };
+    assert!(run(&["select 0", "set t 1", "select 2", "set c 3"]).starts_with("-OOM"));
+    // As in Redis, a script goes on where it has begun to write.
+    assert!(!run(&["del a", "set c 3"]).starts_with('-'));
+}
+
+#[test]
+fn keys_that_only_a_transaction_has_written_are_not_in_use() {
+    let mut client = Client::of(limits(), &["session:"], 3);
+    assert_eq!(client.configure(&["maxmemory", "50kb", "maxmemory-policy", "allkeys-lru"]), "+OK");
+    let leader = client.cluster.leader(USER_RANGE).unwrap();
+    client.go_to(leader % 3 + 1);
+    for number in 0..100 {
+        // A part reaches its leader some time after the draft.
+        client.cluster.delay(client.node, leader);
+        let line = format!("MSET {} {:.<400} {} {:.<400}", name("cache", number), "", name("session", number), "");
+        client.cluster.send(client.node, client.session, &line);
+        client.cluster.pass(4);
+        client.cluster.end_delay();
+        client.cluster.pass(4);
+    }
+    client.cluster.pass(400);
+    client.cluster.take_replies(client.node);
+    let info = client.ask("INFO databases");
+    assert!(!info.contains("evicted=0,") && info.matches("evicted_in_use=0,").count() == 2, "{info}");
+}

@@ -196,3 +196,19 @@ fn writes_wait_while_eviction_is_far_behind() {
     assert_eq!(driver.replies(client), "+OK");
     assert_eq!(driver.settle(other, "KEYS *"), "*1 $5 small");
 }
+
+#[test]
+fn a_burst_of_writes_beyond_the_limit_evicts_no_hot_key() {
+    let (mut driver, client) = limited("200kb", "allkeys-lfu");
+    let (hot, value) = (Vec::from_iter((0..20).map(|number| format!("hot:{number}"))), "v".repeat(1_000));
+    for key in &hot {
+        driver.settle(client, &format!("SET {key} {value}"));
+    }
+    for _ in 0..50 {
+        driver.settle(client, &format!("MGET {}", hot.join(" ")));
+    }
+    let burst = String::from_iter((0..220).map(|number| format!(" cold:{number} {value}")));
+    assert_eq!(driver.settle(client, &format!("MSET{burst}")), "+OK");
+    assert!(size(&mut driver, client) <= 200 << 10);
+    assert_eq!(driver.settle(client, &format!("EXISTS {}", hot.join(" "))), ":20");
+}

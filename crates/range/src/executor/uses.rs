@@ -31,10 +31,10 @@ impl Executor {
         }
     }
 
-    /// A transaction has used these keys.
-    pub(crate) fn note_keys(&self, now: Now, data_keys: &[Bytes], replica: &Replica<impl Engine>) {
+    /// A transaction has used these keys at this date.
+    pub(crate) fn note_keys(&self, date_ms: u64, data_keys: &[Bytes]) {
         if let Some(uses) = &self.settings.state.uses {
-            data_keys.iter().for_each(|data_key| uses.note(replica.date_ms(now), data_key));
+            data_keys.iter().for_each(|data_key| uses.note(date_ms, data_key));
         }
     }
 

@@ -87,7 +87,9 @@ impl Leader {
     ) -> Result<(), ViewError> {
         let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
         if let Action::Validate(part) | Action::Prepare(part) = &action {
-            executor.note_keys(now, &part.locks.reads.keys, replica);
+            // A write has the date of its draft. With a later use, the key would seem to have been read since.
+            let written_ms = matches!(action, Action::Prepare(_)).then(|| Stamp::from_u64(part.basis.stamp).ms());
+            executor.note_keys(written_ms.unwrap_or(u64::MAX).min(replica.date_ms(now)), &part.locks.reads.keys);
         }
         let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
         let send = match action {

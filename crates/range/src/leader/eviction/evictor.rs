@@ -52,6 +52,8 @@ const ORPHANS_MAX: usize = 100;
 pub(super) struct Stock {
     pub(super) bytes: u64,
     pub(super) keys: u64,
+    /// The number of keys in the applied data, which is all that a survey sees.
+    pub(super) applied_keys: u64,
     /// The keys that the policy may evict; none if the range has not counted them yet.
     pub(super) eligible: Option<u64>,
 }
@@ -107,6 +109,8 @@ pub(super) struct Evictor {
     /// The keys evicted since the last survey ended. The next one's sample may have them.
     evicted: Vec<KeyHash>,
     pauses_until: Time,
+    /// While a survey waits for a burst of writes to be applied: the least number of keys that the log has had since.
+    awaited_keys: Option<u64>,
     /// None if the key space is not cut: the only range evicts all that is too much.
     allowance: Option<Allowance>,
     /// The size of the members of evicted collections, and the time from which the sweep removes them; oldest first.
@@ -128,6 +132,7 @@ impl Evictor {
             running: None,
             evicted: Vec::new(),
             pauses_until: Time::default(),
+            awaited_keys: None,
             allowance: is_cut.then(Allowance::default),
             orphans: VecDeque::new(),
         }
@@ -224,7 +229,8 @@ impl Evictor {
     }
 
     fn candidates_wanted(&self, at: &Around<'_, impl Engine>) -> u64 {
-        (self.eligible() / at.executor.settings().limits.commands.maxmemory_samples as u64).max(CANDIDATES_MIN)
+        let seen = self.eligible().min(self.stock.applied_keys);
+        (seen / at.executor.settings().limits.commands.maxmemory_samples as u64).max(CANDIDATES_MIN)
     }
 
     /// Whether the last lap no longer describes the range.
@@ -240,7 +246,11 @@ impl Evictor {
     pub(super) fn maybe_survey(&mut self, has_work: bool, at: &mut Around<'_, impl Engine>) {
         let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_SHARE;
         let is_idle = self.running.is_none() && (self.has_evicted || at.now.mono >= self.pauses_until);
-        if is_idle && self.stock.eligible != Some(0) && ((is_low && has_work) || self.is_outdated(at)) {
+        let is_due = is_idle && self.stock.eligible != Some(0) && ((is_low && has_work) || self.is_outdated(at));
+        // Before a burst is applied, the survey would find only the older keys, and take even the best of them.
+        let keys = self.awaited_keys.map_or(self.stock.keys, |awaited| awaited.min(self.stock.keys));
+        self.awaited_keys = (is_due && self.stock.applied_keys < keys - keys / CHANGED_SHARE).then_some(keys);
+        if is_due && self.awaited_keys.is_none() {
             self.survey(is_low, at);
         }
     }

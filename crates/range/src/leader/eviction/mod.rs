@@ -177,12 +177,16 @@ impl Leader {
     fn stock(&self, quota: &Quota, replica: &Replica<impl Engine>) -> Result<Stock, ViewError> {
         let (sizes, view) = (self.proposals.sizes().bytes(), self.proposals.view(IoMode::Blocking, replica));
         let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[usize::from(*db)] > 0));
-        let keys = used.map(|db| view.key_count(db)).sum::<Result<u64, _>>()?;
+        let (applied, mut keys, mut applied_keys) = (replica.state().view(IoMode::Blocking), 0, 0);
+        for db in used {
+            keys += view.key_count(db)?;
+            applied_keys += applied.key_count(db)?;
+        }
         let eligible = match quota.policy.is_volatile() && keys > 0 {
             true => expiring_counts(&view, replica.id())?.map(|counts| quota.databases.sum(&counts)),
             false => Some(keys),
         };
-        Ok(Stock { bytes: quota.databases.sum(&sizes.unwrap_or_default()), keys, eligible })
+        Ok(Stock { bytes: quota.databases.sum(&sizes.unwrap_or_default()), keys, applied_keys, eligible })
     }
 
     /// Evicts an evictor's next candidates, up to so many bytes; or reads them into memory.
