@@ -366,3 +366,23 @@ fn keys_that_only_a_transaction_has_written_are_not_in_use() {
     let info = client.ask("INFO databases");
     assert!(!info.contains("evicted=0,") && info.matches("evicted_in_use=0,").count() == 2, "{info}");
 }
+
+#[test]
+fn a_random_policy_does_not_drain_the_range_of_a_new_leader() {
+    let mut client = Client::of(limits(), &["session:"], 3);
+    assert_eq!(client.configure(&["maxmemory", "1026000", "maxmemory-policy", "allkeys-random"]), "+OK");
+    // The scores rise with each turnover of the cache.
+    client.flood(4_000, 0);
+    client.write("session", 0..500);
+    client.cluster.pass(100);
+    let before = client.on_sessions("EXISTS", 500);
+    let [first, leader] = [USER_RANGE, SECOND_RANGE].map(|range| client.cluster.leader(range).unwrap());
+    assert_ne!(first, leader);
+    client.cluster.machine(leader).away = true;
+    client.cluster.pass(300);
+    client.go_to(first);
+    client.flood(300, 0);
+    // Each of 300 evictions among 1,000 keys spares a key with the same probability: three quarters are left.
+    let left = client.on_sessions("EXISTS", 500);
+    assert!((before * 65 / 100..before * 85 / 100).contains(&left), "{left} of {before}");
+}

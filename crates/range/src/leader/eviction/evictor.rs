@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use dstore_kv::{Candidate, Evicted, KeyHash, Lap, PerDatabase, Quota, Ranking, Sample, SurveyLimits, UseRecorder};
+use dstore_kv::{
+    Candidate, Evicted, KeyHash, Lap, PerDatabase, Policy, Quota, Ranking, Sample, SurveyLimits, UseRecorder,
+};
 use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, LogIndex};
 use dstore_wire::eviction::{ScoreStep, Scores};
@@ -24,6 +26,10 @@ const CANDIDATE_BYTES: usize = 128;
 
 /// A survey keeps at least so many candidates, so that a small range is not surveyed for each key.
 const CANDIDATES_MIN: u64 = 16;
+
+/// Under `volatile-ttl`, a new key with a short life is the best candidate at once, and stays only until the next survey. So a survey
+/// lasts so many times longer, and such a key can be read before it goes.
+const TTL_SURVEY_FACTOR: u64 = 2;
 
 /// The next survey begins when this share of the candidates is left.
 const REFILL_SHARE: usize = 4;
@@ -113,6 +119,8 @@ pub(super) struct Evictor {
     awaited_keys: Option<u64>,
     /// None if the key space is not cut: the only range evicts all that is too much.
     allowance: Option<Allowance>,
+    /// Whether it needs the cluster's lowest score, and has not been told. Random scores from zero would be the worst of all.
+    lacks_floor: bool,
     /// The size of the members of evicted collections, and the time from which the sweep removes them; oldest first.
     orphans: VecDeque<(u64, Time)>,
 }
@@ -134,12 +142,13 @@ impl Evictor {
             pauses_until: Time::default(),
             awaited_keys: None,
             allowance: is_cut.then(Allowance::default),
+            lacks_floor: is_cut && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
             orphans: VecDeque::new(),
         }
     }
 
     pub(super) fn allow(&mut self, allowance: Allowance) {
-        self.allowance = Some(allowance);
+        (self.allowance, self.lacks_floor) = (Some(allowance), false);
     }
 
     pub(super) fn set_stock(&mut self, stock: Stock) {
@@ -228,16 +237,22 @@ impl Evictor {
         self.candidates_wanted(at) > (candidates_bytes_max(at) / CANDIDATE_BYTES) as u64
     }
 
+    fn survey_factor(&self) -> u64 {
+        if self.quota.policy == Policy::VolatileTtl { TTL_SURVEY_FACTOR } else { 1 }
+    }
+
     fn candidates_wanted(&self, at: &Around<'_, impl Engine>) -> u64 {
         let seen = self.eligible().min(self.stock.applied_keys);
-        (seen / at.executor.settings().limits.commands.maxmemory_samples as u64).max(CANDIDATES_MIN)
+        (self.survey_factor() * seen / at.executor.settings().limits.commands.maxmemory_samples as u64)
+            .max(CANDIDATES_MIN)
     }
 
     /// Whether the last lap no longer describes the range.
     fn is_outdated(&self, at: &Around<'_, impl Engine>) -> bool {
         let Some(Surveyed { sample, began, fresh_until, evicted, .. }) = &self.surveyed else { return true };
         let is_written = at.replica.state().applied().position.index > began.index;
-        let has_changed = (self.eligible() + evicted).abs_diff(began.keys) > began.keys / CHANGED_SHARE;
+        let changes_max = self.survey_factor() * began.keys / CHANGED_SHARE;
+        let has_changed = (self.eligible() + evicted).abs_diff(began.keys) > changes_max;
         let is_old = at.now.mono >= *fresh_until && !self.is_large(at);
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
@@ -246,7 +261,10 @@ impl Evictor {
     pub(super) fn maybe_survey(&mut self, has_work: bool, at: &mut Around<'_, impl Engine>) {
         let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_SHARE;
         let is_idle = self.running.is_none() && (self.has_evicted || at.now.mono >= self.pauses_until);
-        let is_due = is_idle && self.stock.eligible != Some(0) && ((is_low && has_work) || self.is_outdated(at));
+        let is_due = is_idle
+            && !self.lacks_floor
+            && self.stock.eligible != Some(0)
+            && ((is_low && has_work) || self.is_outdated(at));
         // Before a burst is applied, the survey would find only the older keys, and take even the best of them.
         let keys = self.awaited_keys.map_or(self.stock.keys, |awaited| awaited.min(self.stock.keys));
         self.awaited_keys = (is_due && self.stock.applied_keys < keys - keys / CHANGED_SHARE).then_some(keys);
