@@ -10,6 +10,7 @@ mod leaders;
 mod members;
 mod places;
 mod reshape;
+mod room;
 mod round;
 mod state;
 

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use dstore_wire::placement::Reason;
 
+use crate::room;
 use crate::round::{BUSY_LOAD, MERGE_PIN_MS, Round, VOTER};
 
 /// A cluster with less load in all is not split by load.
@@ -19,7 +20,7 @@ const MERGE_AFTER_MS: u64 = 600_000;
 const MERGED_PER_SHARE: u64 = 32;
 
 pub(crate) fn split_by_size(round: &mut Round<'_>) {
-    let bytes_max = round.cluster.policy.range_bytes_max;
+    let bytes_max = room::range_bytes_max(round);
     let large = with_keys(round).filter(|at| round.range(*at).state.bytes > bytes_max);
     if let Some(at) = largest(round, large) {
         round.split(at, Reason::Size);
@@ -28,7 +29,7 @@ pub(crate) fn split_by_size(round: &mut Round<'_>) {
 
 /// Splits the only range, or one that is too large to move, once moves have done what they can.
 pub(crate) fn split_for_balance(round: &mut Round<'_>, too_large: &[usize]) {
-    if !has_spare_nodes(round) || round.has_moves() {
+    if !has_spare_nodes(round) || round.has_moves() || !room::wants_even_shares(round) {
         return;
     }
     let ranges = too_large.iter().copied().chain((round.core() == 0).then_some(0));

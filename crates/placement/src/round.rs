@@ -48,7 +48,7 @@ pub(crate) struct Node {
     pub(crate) is_leaving: bool,
     pub(crate) is_full: bool,
     pub(crate) takes_leadership: bool,
-    free_bytes: Option<u64>,
+    pub(crate) free_bytes: Option<u64>,
     /// Its ranges when the round began.
     pub(crate) ranges: Vec<usize>,
     pub(crate) bytes: u64,

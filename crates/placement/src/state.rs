@@ -13,6 +13,8 @@ pub struct Cluster {
     pub policy: Policy,
     /// By id. A node that is missing here was removed, and is gone.
     pub nodes: BTreeMap<u64, NodeState>,
+    /// The size of a node's cache. All are taken to have that of the node that plans.
+    pub cache_bytes: u64,
     /// The range that every node holds: the library, or the only range. The system range follows its voters.
     pub core: RangeState,
     /// How many of its members vote.

@@ -96,6 +96,7 @@ impl Controller {
             now_ms: now.wall_ms(),
             policy: policy(ranges),
             nodes: nodes.map(|record| (record.node, self.node_state(now.mono, record))).collect(),
+            cache_bytes: ranges.resources().limits.cache_bytes_max as u64,
             core,
             core_voters: core_voters(ranges).max(voting),
             ranges: with_keys.into_iter().map(state).collect(),

@@ -1,6 +1,6 @@
 //! Single decisions.
 
-use dstore_placement::{Step, plan};
+use dstore_placement::{Cluster, Step, plan};
 use dstore_wire::placement::Reason;
 
 use crate::world::{Counts, GIB, MIB, World};
@@ -26,6 +26,39 @@ fn three_nodes_keep_one_range_until_it_is_too_large() {
     assert_eq!(plan(&cluster), [Step::Split(1, Reason::Size)]);
     cluster.may_reshape = false;
     assert_eq!(plan(&cluster), []);
+}
+
+/// So many nodes with a cache of 6 GiB and a terabyte of free space, and one range of this size under a light load.
+fn roomy(nodes: u64, bytes: u64) -> Cluster {
+    let mut cluster = World::new(1, nodes, 0).cluster;
+    (cluster.cache_bytes, cluster.core.bytes, cluster.core.writes) = (6 * GIB, bytes, 300);
+    cluster.nodes.values_mut().for_each(|node| node.free_bytes = Some(1024 * GIB));
+    cluster
+}
+
+#[test]
+fn six_nodes_keep_one_range_while_each_has_room_for_it() {
+    assert_eq!(plan(&roomy(6, 136 * MIB)), []);
+    assert_eq!(plan(&roomy(6, 3 * GIB)), []);
+    assert_eq!(plan(&roomy(6, 5 * GIB)), [Step::Split(1, Reason::Size)]);
+    assert_eq!(plan(&Cluster { cache_bytes: 64 * GIB, ..roomy(6, 5 * GIB) }), []);
+    assert_eq!(plan(&Cluster { cache_bytes: GIB, ..roomy(6, GIB) }), [Step::Split(1, Reason::Balance)]);
+    let mut cluster = roomy(6, GIB);
+    cluster.nodes.get_mut(&6).unwrap().free_bytes = Some(GIB - 1);
+    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Balance)]);
+}
+
+#[test]
+fn three_nodes_split_only_so_that_a_snapshot_fits() {
+    assert_eq!(plan(&roomy(3, 256 * GIB)), []);
+    assert_eq!(plan(&roomy(3, 257 * GIB)), [Step::Split(1, Reason::Size)]);
+}
+
+#[test]
+fn sizes_that_an_operator_has_set_hold_without_a_need_for_room() {
+    let (mut few, mut many) = (roomy(3, 2 * GIB), roomy(6, 136 * MIB));
+    (few.policy.range_bytes_max, many.policy.range_bytes_min) = (GIB, 16 * MIB);
+    assert_eq!([plan(&few), plan(&many)], [[Step::Split(1, Reason::Size)], [Step::Split(1, Reason::Balance)]]);
 }
 
 #[test]

@@ -25,6 +25,9 @@ const NAME_BYTES_MAX: usize = 256;
 /// The range's generation and term. Counts from other ones say nothing about its load.
 pub(crate) type Period = (u64, u64);
 
+/// The lowest and the highest head key of a request.
+pub(crate) type Ends = (Bytes, Bytes);
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct LoadMeter {
@@ -32,8 +35,8 @@ pub(crate) struct LoadMeter {
     since: Time,
     /// A ring: the second after `since`, its reads and its writes.
     counts: [(u64, [u64; 2]); SECONDS + 1],
-    keys: Samples<Bytes>,
-    groups: Samples<(Bytes, Bytes)>,
+    requests: Samples<Ends>,
+    groups: Samples<Ends>,
 }
 
 impl LoadMeter {
@@ -41,10 +44,10 @@ impl LoadMeter {
     pub(super) fn count_work(&mut self, now: Time, period: Period, work: &Work) {
         self.count(now, period, work.writes(), work.commands().len());
         let names = || work.commands().iter().flat_map(|one| one.spec.keys(&one.args).map(|name| (one.db, &name[..])));
-        self.keys.offer(now, || names().next().map(head));
+        let ends = || names().min().zip(names().max()).map(|(first, last)| (head(first), head(last)));
+        self.requests.offer(now, ends);
         if work.commands().len() > 1 || work.runs_script() {
-            let ends = || names().min().zip(names().max()).filter(|(first, last)| first != last);
-            self.groups.offer(now, || ends().map(|(first, last)| (head(first), head(last))));
+            self.groups.offer(now, || ends().filter(|(first, last)| first != last));
         }
     }
 
@@ -53,10 +56,10 @@ impl LoadMeter {
         let writes = !part.changes.is_empty();
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };
         self.count(now, period, writes, keys.len());
-        self.keys.offer(now, || {
+        self.requests.offer(now, || {
             // They are sorted, so the first would not be typical.
             let any = (part.basis.date_ms as usize).checked_rem(keys.len())?;
-            key::decode(&keys[any]).ok().map(|name| head((name.db, &name.key)))
+            key::decode(&keys[any]).ok().map(|name| head((name.db, &name.key))).map(|head| (head.clone(), head))
         });
     }
 
@@ -86,13 +89,13 @@ impl LoadMeter {
         (rate(0), rate(1))
     }
 
-    /// The head keys of recent requests, oldest first.
-    pub(crate) fn keys(&self, now: Time) -> impl Iterator<Item = &Bytes> {
-        self.keys.recent(now)
+    /// Recent requests, oldest first.
+    pub(crate) fn requests(&self, now: Time) -> impl Iterator<Item = &Ends> {
+        self.requests.recent(now)
     }
 
-    /// The lowest and the highest head key of recent scripts and MULTIs.
-    pub(crate) fn groups(&self, now: Time) -> impl Iterator<Item = &(Bytes, Bytes)> {
+    /// Recent scripts and MULTIs with several keys.
+    pub(crate) fn groups(&self, now: Time) -> impl Iterator<Item = &Ends> {
         self.groups.recent(now)
     }
 }

@@ -19,6 +19,8 @@ const DISTANCE_MAX: u64 = 400;
 const DISTANCE_STEP: u64 = 20;
 /// Fewer sampled requests say too little.
 const SAMPLES_MIN: usize = 32;
+/// A request across a cut costs several times as much. So a cut by load helps only if at most one in so many would cross it.
+const CROSSING_SHARE: usize = 20;
 
 /// Lower is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,9 +91,11 @@ impl Choice {
     }
 }
 
-/// The cut that halves these requests, which are head keys, oldest first. Empty if there is none.
-pub(super) fn by_requests(keys: &[Bytes], groups: Vec<Range<Bytes>>) -> Bytes {
-    let (mut sorted, mut choice) = (keys.to_vec(), Choice::new(keys.len() as u64, groups));
+/// The cut that halves these requests, and that few of them cross. Each is its lowest and its highest head key; the oldest come first.
+/// Empty if there is no such cut.
+pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>) -> Bytes {
+    let keys = Vec::from_iter(requests.iter().map(|(first, _)| first.clone()));
+    let (mut sorted, mut choice) = (keys.clone(), Choice::new(keys.len() as u64, groups));
     sorted.sort();
     sorted.iter().for_each(|head| _ = choice.push(head, 1));
     let cut = choice.finish();
@@ -101,7 +105,9 @@ pub(super) fn by_requests(keys: &[Bytes], groups: Vec<Range<Bytes>>) -> Bytes {
         left.min(keys.len() - left) * 6 >= keys.len()
     };
     let (older, newer) = keys.split_at(keys.len() / 2);
-    if keys.len() >= SAMPLES_MIN && divides(older) && divides(newer) { cut } else { Bytes::new() }
+    let crossing = requests.iter().filter(|(first, last)| *first < cut && cut <= *last).count();
+    let helps = divides(older) && divides(newer) && crossing * CROSSING_SHARE <= keys.len();
+    if keys.len() >= SAMPLES_MIN && helps { cut } else { Bytes::new() }
 }
 
 /// The span to keep whole for a script or MULTI with these lowest and highest head keys. Scripts also build names from a prefix
@@ -179,11 +185,25 @@ mod tests {
     #[test]
     fn requests_are_halved_unless_their_key_rises_or_is_one() {
         let cut = |number: fn(u64) -> u64| {
-            by_requests(&(0..200).map(|at| head(&format!("{:03}", number(at)))).collect::<Vec<_>>(), vec![])
+            let keys = (0..200).map(|at| head(&format!("{:03}", number(at))));
+            by_requests(&Vec::from_iter(keys.map(|key| (key.clone(), key))), vec![])
         };
         assert_eq!(cut(|at| at * 77 % 200), prefix("1"));
         assert_eq!(cut(|at| at), "");
         assert_eq!(cut(|at| if at % 7 == 0 { at * 77 % 200 } else { 100 }), "");
         assert_eq!(by_requests(&[], vec![]), "");
+    }
+
+    #[test]
+    fn no_cut_by_load_is_made_that_many_requests_cross() {
+        // Some requests also write one sorted set, which lies behind all sessions.
+        let cut = |one_in: u64| {
+            let request = |at: u64| {
+                let session = head(&format!("session:{:03}", at * 77 % 200));
+                (session.clone(), if at.is_multiple_of(one_in) { head("timeouts") } else { session })
+            };
+            by_requests(&Vec::from_iter((0..200).map(request)), vec![])
+        };
+        assert_eq!([cut(1), cut(3), cut(21)], [Bytes::new(), Bytes::new(), prefix("session:1")]);
     }
 }

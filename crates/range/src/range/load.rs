@@ -45,14 +45,14 @@ impl<E: Engine> Range<E> {
         let (range, token, wanted) = (self.id(), self.scheduler.next_token(), Arc::new(()));
         let (state, load, is_wanted) = (self.replica.state(), self.executor.load(), Arc::downgrade(&wanted));
         let (data, bytes) = (state.engine().freeze(Caching::Pass), state.stored_size().bytes());
-        let keys: Vec<Bytes> = load.keys(now.mono).filter(|head| span.contains(*head)).cloned().collect();
+        let requests = Vec::from_iter(load.requests(now.mono).filter(|(first, _)| span.contains(first)).cloned());
         let mut groups: Vec<_> = load.groups(now.mono).map(cut::group_of).collect();
         self.scheduler.spawn(range, token, move || {
             groups.extend(LocalFeeds { view: &OverlayView::frozen(range, &*data), range }.all()?.keys().map(span_of));
             // Every cut parts such a group, and it would hide the smaller ones.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
-                return Ok(Read::Cut(cut::by_requests(&keys, groups)));
+                return Ok(Read::Cut(cut::by_requests(&requests, groups)));
             }
             let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
             Ok(Read::Cut(by_bytes(&mut *cursor, Choice::new(bytes, groups), &is_wanted)?))
