@@ -74,19 +74,24 @@ impl Reply {
     }
 
     /// Approximate memory used by the reply: its text, and the size of a [`Reply`] for every element.
+    #[inline]
     pub fn bytes_len(&self) -> usize {
+        // Each reply is measured several times on its way, and most need no call for that.
+        match self {
+            Reply::Simple(_) | Reply::Integer(_) | Reply::Null => size_of::<Reply>(),
+            Reply::Bulk(text) | Reply::Encoded(text) => size_of::<Reply>() + text.len(),
+            _ => self.bytes_len_of_any(),
+        }
+    }
+
+    fn bytes_len_of_any(&self) -> usize {
         size_of::<Reply>()
             + match self {
                 Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) => text.len(),
                 Reply::Text(text) | Reply::Markdown(text) => text.len(),
                 Reply::BigNumber(bytes) | Reply::Decimal(bytes) | Reply::Encoded(bytes) => bytes.len(),
                 Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
-                    // Most items are strings, which need no call.
-                    let len = |item: &Reply| match item {
-                        Reply::Bulk(text) => size_of::<Reply>() + text.len(),
-                        _ => item.bytes_len(),
-                    };
-                    items.iter().map(len).sum()
+                    items.iter().map(Reply::bytes_len).sum()
                 }
                 Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Named(pairs) => {
                     pairs.iter().map(|(key, value)| key.bytes_len() + value.bytes_len()).sum()

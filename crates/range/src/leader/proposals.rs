@@ -298,7 +298,8 @@ impl Proposals {
         if let Some(bug) = replica.planted {
             super::planted::spoil(bug, replica.id(), stamp, &mut effects);
         }
-        let delta = self.add_sizes(&mut effects, replica)?;
+        let mut delta = None;
+        self.add_sizes(&mut effects, &mut delta, replica)?;
         let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id());
         if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
@@ -309,7 +310,7 @@ impl Proposals {
         }
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
-        self.sizes.note_delta(delta);
+        self.sizes.note_delta(delta.as_ref());
         let open = self.add(effects.drain(..), versions, replica);
         open.carries_time |= outcome.needs_time;
         open.unsigned = outcome.messages.len();
@@ -371,7 +372,8 @@ impl Proposals {
         messages: Vec<Message>,
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
-        let delta = self.add_sizes(&mut effects, replica)?;
+        let mut delta = None;
+        self.add_sizes(&mut effects, &mut delta, replica)?;
         let (versions, bytes) = self.feed(&mut effects, 0, replica.id());
         let fits = bytes <= self.entry_bytes_max;
         if fits {
@@ -379,23 +381,25 @@ impl Proposals {
             let removed =
                 effects.iter().filter_map(|op| if let WriteOp::Delete { key } = op { Some(key) } else { None });
             self.to_signal.extend(removed.cloned());
-            self.sizes.note_delta(delta);
+            self.sizes.note_delta(delta.as_ref());
             self.add(effects.into_iter(), versions, replica).messages.extend(messages.into_iter().map(Outgoing::from));
         }
         Ok(fits)
     }
 
-    /// How the effects change the counts of the databases, if these are followed. Adds the range's new size to them, if it stores one.
+    /// Sets `delta` to how the effects change the counts of the databases, if these are followed. It is large, so it is not returned.
+    /// Adds the range's new size to the effects, if it stores one.
     #[inline]
     fn add_sizes(
         &self,
         effects: &mut Vec<WriteOp>,
+        delta: &mut Option<Delta>,
         replica: &Replica<impl Engine>,
-    ) -> Result<Option<Delta>, ViewError> {
-        if !self.sizes.are_followed() {
-            return Ok(None);
+    ) -> Result<(), ViewError> {
+        if self.sizes.are_followed() {
+            *delta = Some(self.sizes.add_to(effects, replica.id(), &self.view(IoMode::Blocking, replica))?);
         }
-        self.sizes.add_to(effects, replica.id(), &self.view(IoMode::Blocking, replica)).map(Some)
+        Ok(())
     }
 
     pub(crate) fn sizes(&self) -> &Sizes {

@@ -64,9 +64,9 @@ impl Sizes {
 
     /// The effects with this delta are logged.
     #[inline]
-    pub(super) fn note_delta(&mut self, delta: Option<Delta>) {
+    pub(super) fn note_delta(&mut self, delta: Option<&Delta>) {
         if let Some((delta, census)) = delta.zip(self.census.as_mut()) {
-            census.note(&delta);
+            census.note(delta);
         }
     }
 
