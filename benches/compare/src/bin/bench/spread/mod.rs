@@ -36,8 +36,9 @@ const CUTS: &str = "cache:000000,cache:010000,cache:020000,cache:030000,cache:04
 /// The number of nodes of each cluster, and its cuts. The first is the measure of the others.
 const LAYOUTS: [(usize, &str); 3] = [(3, ""), (3, CUTS), (6, CUTS)];
 
-/// With the default sizes, a dozen nodes would prepare gigabytes of log during the first runs.
-const FLAGS: [&str; 4] = ["--value-bytes-max", "1MiB", "--log-segment-bytes", "32MiB"];
+/// With the default sizes, a dozen nodes would prepare gigabytes of log during the first runs. No control group could cap a thread with
+/// real-time priority.
+const FLAGS: [&str; 6] = ["--value-bytes-max", "1MiB", "--log-segment-bytes", "32MiB", "--realtime-writer", "false"];
 
 /// A cluster with a value in each `cache:%k`. Its ranges and leaders have spread, and stay where they are.
 pub(crate) fn start(nodes: usize, cuts: &str, keys: usize) -> anyhow::Result<Cluster> {
