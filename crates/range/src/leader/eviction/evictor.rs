@@ -257,12 +257,13 @@ impl Evictor {
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
 
-    /// Begins a survey if the candidates run out while the range `has_work`, or if the last lap is outdated.
-    pub(super) fn maybe_survey(&mut self, has_work: bool, at: &mut Around<'_, impl Engine>) {
+    /// Begins a survey if the candidates run out while the range `has_work`, or if the last lap is outdated. Nodes tell the lowest
+    /// score only while the data `is_near` its limit.
+    pub(super) fn maybe_survey(&mut self, has_work: bool, is_near: bool, at: &mut Around<'_, impl Engine>) {
         let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_SHARE;
         let is_idle = self.running.is_none() && (self.has_evicted || at.now.mono >= self.pauses_until);
         let is_due = is_idle
-            && !self.lacks_floor
+            && !(self.lacks_floor && is_near)
             && self.stock.eligible != Some(0)
             && ((is_low && has_work) || self.is_outdated(at));
         // Before a burst is applied, the survey would find only the older keys, and take even the best of them.

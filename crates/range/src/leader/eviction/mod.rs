@@ -151,8 +151,9 @@ impl Leader {
             }
             let (stock, evictor) = (self.stock(&quota, at.replica)?, &mut self.eviction.evictors[place]);
             evictor.set_stock(stock);
-            if evictor.is_large(at) || quota.excess(&size.bytes, quota.bytes_max / NEAR_SHARE) > 0 {
-                evictor.maybe_survey(bytes > 0, at);
+            let is_near = quota.excess(&size.bytes, quota.bytes_max / NEAR_SHARE) > 0;
+            if is_near || evictor.is_large(at) {
+                evictor.maybe_survey(bytes > 0, is_near, at);
             }
             if excess > 0
                 && !evictor.is_exhausted()
