@@ -13,6 +13,11 @@ const CACHED_PERCENT: u64 = 150;
 /// A snapshot needs twice the size of its range. The range is split when it takes this share of the free space, which is well before.
 const SNAPSHOT_SHARE: u64 = 4;
 
+/// A node's free space, if it has told it. One that has joined but not announced itself only counts as having none.
+fn free_bytes(node: &Node) -> Option<u64> {
+    node.free_bytes.filter(|free| *free > 0 || node.is_full)
+}
+
 /// Whether some node would be better off with less data, and other nodes could take it.
 fn is_cramped(round: &Round<'_>) -> bool {
     let policy = &round.cluster.policy;
@@ -21,7 +26,7 @@ fn is_cramped(round: &Round<'_>) -> bool {
         let bytes = node.bytes + uncut_bytes;
         node.is_full
             || bytes.saturating_mul(CACHED_PERCENT) / 100 > round.cluster.cache_bytes
-            || node.free_bytes.is_some_and(|free| free < bytes)
+            || free_bytes(node).is_some_and(|free| free < bytes)
     };
     let mut copies = [0; ROLES.len()];
     (copies[VOTER], copies[LEARNER]) = (policy.replicas, policy.far_replicas);
@@ -35,8 +40,8 @@ pub(crate) fn range_bytes_max(round: &Round<'_>) -> u64 {
     if bytes_max != Policy::default().range_bytes_max || is_cramped(round) {
         return bytes_max;
     }
-    let free_bytes = round.nodes().iter().filter(|node| node.stays()).filter_map(|node| node.free_bytes).min();
-    bytes_max.max(free_bytes.unwrap_or(0) / SNAPSHOT_SHARE)
+    let least_free = round.nodes().iter().filter(|node| node.stays()).filter_map(free_bytes).min();
+    bytes_max.max(least_free.unwrap_or(0) / SNAPSHOT_SHARE)
 }
 
 /// Whether ranges may be split so that the nodes get even shares.

@@ -190,7 +190,7 @@ fn news_of<E: Engine>(now: Now, replica: &Range<E>, ranges: &Ranges<E>) -> Resul
     }))
 }
 
-/// The size of the only range, which stores none. The engine's is compressed, so logged bytes count too, up to what a split for balance needs.
+/// The size of the only range, which stores none. The engine's is compressed, so logged bytes count too, up to a few times `range_bytes_min`.
 fn estimate_bytes<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> u64 {
     let (stats, policy) = (ranges.engine().stats(), ranges.described().policy.as_ref());
     let logged_max = policy.map_or(0, |policy| policy.range_bytes_min.saturating_mul(4).min(policy.range_bytes_max));

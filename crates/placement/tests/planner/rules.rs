@@ -49,6 +49,15 @@ fn six_nodes_keep_one_range_while_each_has_room_for_it() {
 }
 
 #[test]
+fn a_node_that_has_not_announced_itself_is_no_reason_for_a_split() {
+    let mut cluster = Cluster { cache_bytes: 64 * GIB, ..roomy(4, 10 * GIB) };
+    cluster.nodes.get_mut(&4).unwrap().free_bytes = Some(0);
+    assert_eq!(plan(&cluster), []);
+    cluster.nodes.get_mut(&4).unwrap().is_full = true;
+    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Size)]);
+}
+
+#[test]
 fn three_nodes_split_only_so_that_a_snapshot_fits() {
     assert_eq!(plan(&roomy(3, 256 * GIB)), []);
     assert_eq!(plan(&roomy(3, 257 * GIB)), [Step::Split(1, Reason::Size)]);

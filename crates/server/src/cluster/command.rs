@@ -291,7 +291,7 @@ pub struct Status {
     #[arg(long)]
     json: bool,
 
-    /// Wait until the cluster is healthy, at most this long
+    /// Wait until the cluster is healthy and a missing voter has arrived, at most this long
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "300")]
     wait: Option<u64>,
 }

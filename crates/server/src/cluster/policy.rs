@@ -19,7 +19,7 @@ pub struct PolicyArgs {
     #[arg(long, value_name = "TIME")]
     repair_after: Option<Period>,
 
-    /// A larger range is split
+    /// A larger range is split; with 4GiB, only if the cluster needs the room
     #[arg(long, value_name = "SIZE")]
     range_bytes_max: Option<ByteSize>,
 
