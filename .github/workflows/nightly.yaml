@@ -18,13 +18,14 @@ jobs:
       matrix:
         targets:
           - sim SEEDS=10000 OPTIMIZED=1
-          - sim-planted sim-porcupine sim-placement model
+          - sim-planted sim-porcupine OPTIMIZED=1
+          - sim-placement model
           - chaos MINUTES=30
           - test-power-loss test-disks test-failover test-membership
           - test-bucket test-import test-replies test-upgrade
           - test-redis test-grammar test-redis-suite
           - test-applications test-libraries
-          - fuzz MINUTES=30
+          - fuzz MINUTES=15 # for each target
           - audit test-alerts
     container:
       image: rust:1.95-bookworm
@@ -43,3 +44,9 @@ jobs:
           key: rocksdb-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'scripts/rocksdb') }}
           restore-keys: rocksdb-${{ runner.arch }}-
       - run: make --keep-going ${{ matrix.targets }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: findings-${{ strategy.job-index }}
+          path: target/fuzz/findings
+          if-no-files-found: ignore
