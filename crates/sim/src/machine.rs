@@ -12,7 +12,7 @@ use dstore_node::{History, next_incarnation, ranges_in, spans_of, stored_shape};
 use dstore_raft::Configuration;
 use dstore_rpc::driver::Rpc;
 use dstore_rpc::{ClusterId, Config, Identity, Incarnation, KeyPair, NodeId, Secret};
-use dstore_storage::layout::local;
+use dstore_storage::layout::{key, local};
 use dstore_storage::{Caching, Direction, Engine, Log, LogIndex, MemoryEngine, MemoryLog, RangeId, Reader};
 
 use crate::asker::Asker;
@@ -25,6 +25,7 @@ use crate::process::{Comfort, Core, Input, NoHost, Process, Surroundings};
 use crate::random::Random;
 use crate::replica::Replica;
 use crate::time::{Clock, Moment};
+use crate::workload::FLOODED_DB;
 
 /// The keys of a range. None for the system range, and in a cluster without cuts.
 pub type Span = Option<Range<Bytes>>;
@@ -619,12 +620,21 @@ impl Machine {
         records
     }
 
-    /// Whether a range's expiry index is empty: no key expires, and there are no orphans.
-    pub fn is_swept(&self, range: RangeId) -> bool {
-        let index = local::expiry_span(range);
-        let data = self.data();
-        let cursor = data.scan(&index.start[..]..&index.end[..], Direction::Forward);
-        cursor.expect("memory does not fail").entry().is_none()
+    /// Whether a range's expiry index is empty: no key expires, and there are no orphans. If it `may_be_stale`, it may name deleted keys
+    /// of flooders. The sweep drops such a record at its deadline, and theirs is a day away.
+    pub fn is_swept(&self, range: RangeId, may_be_stale: bool) -> bool {
+        let (index, data) = (local::expiry_span(range), self.data());
+        let is_stale = |index_key: &[u8]| {
+            local::decode_expiry(index_key).is_some_and(|(_, data_key)| {
+                key::decode(data_key).is_ok_and(|name| name.db == FLOODED_DB && name.sub.is_empty())
+                    && data.get(data_key).expect("memory does not fail").is_none()
+            })
+        };
+        let mut cursor = data.scan(&index.start[..]..&index.end[..], Direction::Forward).expect("memory does not fail");
+        while cursor.entry().is_some_and(|(index_key, _)| may_be_stale && is_stale(index_key)) {
+            cursor.advance().expect("memory does not fail");
+        }
+        cursor.entry().is_none()
     }
 
     /// How far a range is applied in the engine, without the write buffer.

@@ -12,7 +12,7 @@ use crate::random::Random;
 use crate::time::Moment;
 
 /// No other client uses this database.
-pub(super) const DB: u8 = 13;
+pub(crate) const DB: u8 = 13;
 /// Each write has a key of each group.
 pub(super) const GROUPS: [&str; 3] = ["cold:", "page:", "user:"];
 

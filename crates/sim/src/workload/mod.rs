@@ -42,6 +42,7 @@ pub use cacher::{Cache, Cacher};
 pub use client::Client;
 pub use contender::{Contend, Contender};
 pub use cuts::{all_places, draw_cuts};
+pub(crate) use flooder::DB as FLOODED_DB;
 pub use flooder::{Flood, Flooder};
 pub use habits::Habits;
 pub use jobs::Jobs;

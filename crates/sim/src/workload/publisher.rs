@@ -28,6 +28,8 @@ pub struct Publish {
     heard: BTreeMap<u64, u64>,
     /// A connection, one of its messages, and the one that came before it but should not have.
     disorder: Option<(u64, u64, u64)>,
+    /// Whether SUBSCRIBE was just refused. Then it has a reply too, and that of PING follows.
+    was_refused: bool,
     is_done: bool,
 }
 
@@ -36,7 +38,7 @@ pub type Publisher = Caller<Publish>;
 
 impl Errand for Publish {
     fn connects(&mut self) {
-        (self.requests, self.heard) = (0, BTreeMap::new());
+        (self.requests, self.heard, self.was_refused) = (0, BTreeMap::new(), false);
     }
 
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
@@ -58,6 +60,7 @@ impl Errand for Publish {
     }
 
     fn answered(&mut self, now: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
+        self.was_refused = self.requests == 2 && !self.was_refused && matches!(reply, Reply::Error(_));
         if let Reply::Error(text) = reply {
             refusal(text).ok_or_else(|| format!("a publisher was answered with {reply:?}"))?;
         }
@@ -67,6 +70,10 @@ impl Errand for Publish {
             return Ok(());
         }
         Err(format!("message {number} of a connection came after its message {last}"))
+    }
+
+    fn awaits_more(&self) -> bool {
+        self.was_refused
     }
 
     fn told(&mut self, message: &Reply) -> bool {

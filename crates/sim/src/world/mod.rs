@@ -354,7 +354,7 @@ impl World {
         self.ranges()
             .into_iter()
             .filter(|range| *range != SYSTEM_RANGE)
-            .all(|range| members.iter().all(|member| member.is_swept(range)))
+            .all(|range| members.iter().all(|member| member.is_swept(range, self.index_may_be_stale)))
     }
 
     /// Whether no transaction holds locks, and no running member has left a record of one.
