@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use dstore_kv::{KeyHash, USES_TOLD_EVERY_MS, Use};
 use dstore_raft::NodeId;
 use dstore_resp::CommandId;
 use dstore_storage::Engine;
+use dstore_storage::layout::Stamp;
+use dstore_transaction::messages::Action;
 use dstore_wire::eviction::{USES, Uses};
 use dstore_wire::{Batch, Now};
 
@@ -31,11 +32,16 @@ impl Executor {
         }
     }
 
-    /// A transaction has used these keys at this date.
-    pub(crate) fn note_keys(&self, date_ms: u64, data_keys: &[Bytes]) {
-        if let Some(uses) = &self.settings.state.uses {
-            data_keys.iter().for_each(|data_key| uses.note(date_ms, data_key));
-        }
+    /// Records the keys of a transaction's part, if the action has one.
+    pub(crate) fn note_part(&self, now: Now, action: &Action, replica: &Replica<impl Engine>) {
+        let Some(uses) = &self.settings.state.uses else { return };
+        let (part, date_ms) = match action {
+            Action::Validate(part) => (part, replica.date_ms(now)),
+            // A write has the date of its draft. With a later use, the key would seem to have been read since.
+            Action::Prepare(part) => (part, replica.date_ms(now).min(Stamp::from_u64(part.basis.stamp).ms())),
+            _ => return,
+        };
+        part.locks.reads.keys.iter().for_each(|data_key| uses.note(date_ms, data_key));
     }
 
     /// Tells the other members which keys were used here, if it is time. A lost message only makes eviction a little worse.

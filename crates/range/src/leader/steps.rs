@@ -86,11 +86,7 @@ impl Leader {
         scheduler: &mut Scheduler,
     ) -> Result<(), ViewError> {
         let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
-        if let Action::Validate(part) | Action::Prepare(part) = &action {
-            // A write has the date of its draft. With a later use, the key would seem to have been read since.
-            let written_ms = matches!(action, Action::Prepare(_)).then(|| Stamp::from_u64(part.basis.stamp).ms());
-            executor.note_keys(written_ms.unwrap_or(u64::MAX).min(replica.date_ms(now)), &part.locks.reads.keys);
-        }
+        executor.note_part(now, &action, replica);
         let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
         let send = match action {
             _ if term > self.proposals.term().0 => Response::Now(Verdict::NotLeader(())),

@@ -126,7 +126,8 @@ pub(super) struct Evictor {
 }
 
 impl Evictor {
-    pub(super) fn new(quota: Quota, is_cut: bool) -> Evictor {
+    /// It `is_late` if the other ranges may have evicted for the quota for long, as for a new leader.
+    pub(super) fn new(quota: Quota, is_cut: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
             stock: Stock::default(),
@@ -142,7 +143,7 @@ impl Evictor {
             pauses_until: Time::default(),
             awaited_keys: None,
             allowance: is_cut.then(Allowance::default),
-            lacks_floor: is_cut && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
+            lacks_floor: is_cut && is_late && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
             orphans: VecDeque::new(),
         }
     }

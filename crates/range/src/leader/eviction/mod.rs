@@ -48,6 +48,8 @@ pub(crate) struct Eviction {
     evictors: Vec<Evictor>,
     /// The node holds sweeps back, and so evictions.
     is_held: bool,
+    /// Whether this leader has looked at the quotas before. If one comes near its limit later, all ranges begin to rank together.
+    has_looked: bool,
     prefetches: Prefetches,
 }
 
@@ -92,10 +94,11 @@ impl Eviction {
     /// Keeps the evictors of the quotas that are near their limits. What one has found outlasts a change of the limit alone.
     fn follow(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_cut: bool) {
         let mut before = std::mem::take(&mut self.evictors);
+        let is_late = !std::mem::replace(&mut self.has_looked, true);
         for quota in quotas.filter(|it| it.evicts() && it.excess(&size.bytes, it.bytes_max / LARGE_NEAR_SHARE) > 0) {
             let is_alike = |it: &Evictor| (it.quota.databases, it.quota.policy) == (quota.databases, quota.policy);
             let kept = before.iter().position(is_alike).map(|at| before.swap_remove(at));
-            let mut evictor = kept.unwrap_or_else(|| Evictor::new(quota, is_cut));
+            let mut evictor = kept.unwrap_or_else(|| Evictor::new(quota, is_cut, is_late));
             evictor.quota = quota;
             self.evictors.push(evictor);
         }
@@ -129,6 +132,7 @@ impl Leader {
     #[inline]
     pub(crate) fn evict(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
         if self.eviction.evictors.is_empty() && !at.executor.settings().state.shared.has_limit() {
+            self.eviction.has_looked = true;
             return Ok(());
         }
         self.evict_for_all_quotas(at)
