@@ -1,7 +1,7 @@
 //! Whether the data needs more room than its nodes have.
 //!
 //! Every cut slows the requests that cross it. So with the default sizes, a range is split for its bytes only if that helps: because a part
-//! can go to other nodes, or because its snapshot would not fit beside the data. A size that an operator has set always holds.
+//! can go to other nodes, or because its snapshot would not fit beside the data. Any other size always holds.
 
 use dstore_wire::placement::Policy;
 
@@ -13,7 +13,7 @@ const CACHED_PERCENT: u64 = 150;
 /// A snapshot needs twice the size of its range. The range is split when it takes this share of the free space, which is well before.
 const SNAPSHOT_SHARE: u64 = 4;
 
-/// A node's free space, if it has told it. One that has joined but not announced itself only counts as having none.
+/// A node's free space, if it has told it. A node that has not announced itself yet is given zero, which says nothing about its disk.
 fn free_bytes(node: &Node) -> Option<u64> {
     node.free_bytes.filter(|free| *free > 0 || node.is_full)
 }

@@ -33,7 +33,7 @@ impl Bug {
             habits.contenders = 4;
         }
         if self.needs_odd_clock() {
-            // It must not fall: where registers are alone, their database may be cleared.
+            // Never lower the share. A seed with only registers may clear their database, which would delete other keys.
             habits.register_permille = habits.register_permille.max(400);
             (habits.expiry_permille, habits.life_ms_max) = (700, 6000);
         }

@@ -27,8 +27,8 @@ const CANDIDATE_BYTES: usize = 128;
 /// A survey keeps at least so many candidates, so that a small range is not surveyed for each key.
 const CANDIDATES_MIN: u64 = 16;
 
-/// Under `volatile-ttl`, a new key with a short life is the best candidate at once, and stays only until the next survey. So a survey
-/// lasts so many times longer, and such a key can be read before it goes.
+/// Under `volatile-ttl`, a new key with a short life is the best candidate at once, and stays only until the next survey. The time between
+/// two surveys is multiplied by this, so that such a key can be read before it goes.
 const TTL_SURVEY_FACTOR: u64 = 2;
 
 /// The next survey begins when this share of the candidates is left.
@@ -126,7 +126,7 @@ pub(super) struct Evictor {
 }
 
 impl Evictor {
-    /// It `is_late` if the other ranges may have evicted for the quota for long, as for a new leader.
+    /// `is_late` is true for a new leader: the other ranges may have begun to evict long ago.
     pub(super) fn new(quota: Quota, is_cut: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
