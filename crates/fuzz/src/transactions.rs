@@ -6,7 +6,7 @@ use dstore_range::{Shape, is_prepared, library_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::{
-    Action, Answer, Envelope, Id, Part, Party, Portion, Record, Step, Verdict, Wait, WireChange, WireLocks,
+    Action, Answer, Envelope, Hold, Id, Part, Party, Portion, Record, Step, Verdict, Wait, WireChange, WireLocks,
 };
 use dstore_transaction::{KeySet, LockOwner, LockTable, Locks};
 use prost::Message as _;
@@ -21,7 +21,7 @@ pub(crate) fn envelope(body: &[u8]) {
             Action::Wait(wait) => check_part(&wait.part),
             Action::Stage(portion) => check_part(&Part { changes: portion.changes, ..Part::default() }),
             Action::KeepTurn(keys) => check_locks(&WireLocks { reads: *keys, ..WireLocks::default() }),
-            Action::Hold(locks) => check_locks(&locks),
+            Action::Hold(hold) => check_locks(&(&Locks::from(&*hold)).into()),
             _ => {}
         }
     }
@@ -31,7 +31,7 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
     let actions = [
         Action::Validate(part().into()),
         Action::Prepare(part().into()),
-        Action::Hold(part().locks.into()),
+        Action::Hold(Hold { reads: part().locks.reads, writes: part().locks.writes, ..Hold::default() }.into()),
         Action::Wait(Wait { part: part(), keys: vec![key::encode(0, b"k")], ..Wait::default() }.into()),
         Action::Finish(true),
         Action::Stage(Portion { number: 1, changes: part().changes, ..Portion::default() }.into()),

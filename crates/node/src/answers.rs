@@ -10,7 +10,7 @@ use dstore_resp::HAND_OVER_BYTES_MIN;
 use dstore_rpc::Identity;
 use dstore_wire::large_answer::{Fetch, Fetched, KeptAnswer, take_front};
 use dstore_wire::messages::Awaited;
-use dstore_wire::{Done, Executed, NodeLimits, Origin, Outcome, ReplyBudget};
+use dstore_wire::{Done, Executed, NodeLimits, Origin, Outcome, ReplyBudget, ReplyTo, Told};
 
 /// An answer of which nothing is fetched is dropped after so many request timeouts, even if its gateway still waits. So one
 /// gateway that lacks memory cannot keep this node's from all others.
@@ -35,6 +35,26 @@ struct Kept {
     awaited_at: Time,
 }
 
+/// What was told about the next outcome for another node, and travels with it.
+#[derive(Default)]
+pub(crate) struct Notes {
+    calls: Option<Box<ScriptCalls>>,
+    contended: Option<Bytes>,
+}
+
+impl Notes {
+    /// Returns what is no such note.
+    #[inline]
+    pub(crate) fn keep(&mut self, told: Told) -> Option<Told> {
+        match told {
+            Told::ScriptCalls(ReplyTo::Peer { .. }, calls) => self.calls = Some(calls),
+            Told::Contended(ReplyTo::Peer { .. }, data_key) => self.contended = Some(data_key),
+            told => return Some(told),
+        }
+        None
+    }
+}
+
 impl Answers {
     pub(crate) fn new(me: Identity, limits: &NodeLimits, budget: ReplyBudget) -> Answers {
         Answers {
@@ -51,13 +71,13 @@ impl Answers {
         &mut self,
         now: Time,
         outcome: Outcome,
-        calls: Option<Box<ScriptCalls>>,
+        Notes { calls, contended }: Notes,
         fetches: bool,
     ) -> Bytes {
         let Outcome { origin, batch, result, .. } = outcome;
         let done = match result {
             Ok(done) => done,
-            Err(why) => return Executed::encode_refusal(why),
+            Err(why) => return contended.map_or_else(|| Executed::encode_refusal(why), Executed::encode_contended),
         };
         if !fetches || done.iter().map(Done::bytes).sum::<usize>() <= self.part_bytes {
             let answer = Executed::with_calls(Executed::encode_results(&batch, &done), calls);

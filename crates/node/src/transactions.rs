@@ -9,10 +9,10 @@ use dstore_raft::{NodeId, Time};
 use dstore_range::{DraftOutput, Drafts, Pages, Range, ReadDone, SYSTEM_RANGE, Scratch, Served};
 use dstore_storage::{Engine, RangeId, Term};
 use dstore_transaction::messages::fetch::{Fetch, Page};
-use dstore_transaction::messages::{Answer, Envelope, Step, Subject, Verdict};
+use dstore_transaction::messages::{Action, Answer, Envelope, Step, Subject, Verdict};
 use dstore_transaction::{Coordinator, Drafted, Output as FromCoordinator};
 use dstore_wire::messages::TRANSACT;
-use dstore_wire::{Now, Outcome, Told};
+use dstore_wire::{Now, Outcome, Refused, Told};
 use prost::Message as _;
 
 use crate::NodeError;
@@ -22,10 +22,12 @@ use crate::ranges::{Ranges, Resources};
 /// An envelope is sent before it grows beyond this size. A single step may be larger.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 
-/// What the coordinator has for the gateway.
-pub(crate) enum ForGateway {
+/// What the coordinator has for the rest of the node.
+pub(crate) enum ForNode {
     Outcome(Outcome),
     Told(Told),
+    /// This range has outputs, which the coordinator waits for.
+    Asked(RangeId),
     /// A point was just drafted for this connection. If it takes a backup, the data must be frozen now.
     Point(u64),
     /// The same for one range that is led here, and the connection of a node that lacks it.
@@ -107,7 +109,7 @@ impl Transactions {
         for step in envelope.steps {
             // This is no vote. Only a coordinator's own node votes for a range that is gone.
             if ranges.get(RangeId(step.subject.range)).is_none() {
-                let answer = Answer { subject: step.subject, verdict: Some(Verdict::NotLeader(())) };
+                let answer = Answer::new(step.subject, Verdict::NotLeader(()));
                 self.envelopes.entry(from).or_default().0.answers.push(answer);
             }
             take_step(now, from, step, ranges)?;
@@ -120,13 +122,31 @@ impl Transactions {
     }
 
     /// A job of the drafts or for a fetch has ended.
-    pub(crate) fn handle_read(&mut self, now: Time, mut done: ReadDone) -> Result<(), NodeError> {
+    pub(crate) fn handle_read(
+        &mut self,
+        now: Now,
+        mut done: ReadDone,
+        ranges: &mut Ranges<impl Engine>,
+    ) -> Result<(), NodeError> {
         if let Some(page) = self.pages.handle_read(&mut done) {
             self.unsent.push_back(page);
-        } else if let Some((connection, drafted)) = self.drafts.handle_read(done, &self.coordinator)? {
-            self.coordinator.handle_drafted(now, connection, drafted);
+        } else if let Some((name, drafted)) = self.drafts.handle_read(done, &self.coordinator)? {
+            self.pass_drafted(now, name, drafted, ranges);
         }
         Ok(())
+    }
+
+    /// Gives the coordinator the result of a draft, and the blocked clients that it has served.
+    fn pass_drafted(&mut self, now: Now, name: u64, mut drafted: Drafted, ranges: &mut Ranges<impl Engine>) {
+        if let Drafted::Done(draft) = &drafted
+            && !draft.woken.is_empty()
+        {
+            let home = self.coordinator.drafting_line(name).and_then(|range| ranges.get_mut(range));
+            if !home.is_some_and(|home| home.hand_over_woken(now, &draft.woken)) {
+                drafted = Drafted::Leaving(Vec::new());
+            }
+        }
+        self.coordinator.handle_drafted(now.mono, name, drafted);
     }
 
     /// Passes on the answer of a range that is led here. It has applied no more than `stamp`.
@@ -148,24 +168,45 @@ impl Transactions {
         }
     }
 
-    /// Carries out the coordinator's outputs and evaluates its drafts, until there is something for the gateway.
+    /// How many answers wait for [`Transactions::take_answers`].
+    pub(crate) fn answer_count(&self) -> usize {
+        self.answers.len()
+    }
+
+    /// Gives the coordinator the answers behind the first so many. A range that is led here has just given them.
+    pub(crate) fn take_answers_behind(&mut self, now: Time, count: usize) {
+        self.answers.drain(count..).for_each(|answer| self.coordinator.handle_answer(now, answer));
+    }
+
+    /// Carries out the coordinator's outputs and evaluates its drafts, until there is something for the rest of the node.
     pub(crate) fn poll(
         &mut self,
         now: Now,
         ranges: &mut Ranges<impl Engine>,
         out: &mut Outbox,
-    ) -> Result<Option<ForGateway>, NodeError> {
+    ) -> Result<Option<ForNode>, NodeError> {
         loop {
             match self.coordinator.poll_output() {
-                Some(FromCoordinator::Outcome(outcome)) => return Ok(Some(ForGateway::Outcome(outcome))),
-                Some(FromCoordinator::Tell(told)) => return Ok(Some(ForGateway::Told(told))),
+                Some(FromCoordinator::Outcome(outcome)) => return Ok(Some(ForNode::Outcome(outcome))),
+                Some(FromCoordinator::Tell(told)) => return Ok(Some(ForNode::Told(told))),
                 Some(FromCoordinator::Step(_, step)) if ranges.is_gone(RangeId(step.subject.range)) => {
                     // The range may have forgotten the transactions of a node that has left.
                     if ranges.has_member(SYSTEM_RANGE, self.me) {
                         self.coordinator.handle_answer(now.mono, step.answer_of_gone_range());
                     }
                 }
-                Some(FromCoordinator::Step(to, step)) if to == self.me => take_step(now, to, step, ranges)?,
+                Some(FromCoordinator::Step(to, step)) if to == self.me => {
+                    let (range, is_hold) = (RangeId(step.subject.range), matches!(step.action, Some(Action::Hold(_))));
+                    take_step(now, to, step, ranges)?;
+                    // With its grant in this turn, a batch shares its entries with the Finish of the one before it.
+                    if is_hold {
+                        return Ok(Some(ForNode::Asked(range)));
+                    }
+                }
+                Some(FromCoordinator::Return(range, woken)) => match ranges.get_mut(range) {
+                    Some(home) => home.take_back(now, woken)?,
+                    None => return Ok(Some(ForNode::Outcome(woken.request.outcome(Err(Refused::NotLeader))))),
+                },
                 Some(FromCoordinator::Step(to, step)) => self.envelope(to, step.encoded_len(), out).steps.push(step),
                 Some(FromCoordinator::Draft(request)) => self.drafts.push(request),
                 Some(FromCoordinator::CancelDraft(connection)) => self.drafts.cancel(connection),
@@ -175,9 +216,9 @@ impl Transactions {
                 {
                     Some((connection, drafted)) => {
                         let is_point = matches!(&drafted, Drafted::Done(draft) if draft.is_point);
-                        self.coordinator.handle_drafted(now.mono, connection, drafted);
+                        self.pass_drafted(now, connection, drafted, ranges);
                         if is_point {
-                            return Ok(Some(ForGateway::Point(connection)));
+                            return Ok(Some(ForNode::Point(connection)));
                         }
                     }
                     None => return self.poll_fetches(now.mono, ranges, out),
@@ -193,7 +234,7 @@ impl Transactions {
         now: Time,
         ranges: &Ranges<impl Engine>,
         out: &mut Outbox,
-    ) -> Result<Option<ForGateway>, NodeError> {
+    ) -> Result<Option<ForNode>, NodeError> {
         while let Some(output) = self.drafts.poll_output() {
             match output {
                 DraftOutput::Fetch(to, fetch) if to == self.me => {
@@ -216,7 +257,7 @@ impl Transactions {
                 Served::Point(page) => {
                     let Subject { range, id, connection } = page.subject;
                     self.send_page(page, out);
-                    return Ok(Some(ForGateway::PointOf { node: id.node, connection, range: RangeId(range) }));
+                    return Ok(Some(ForNode::PointOf { node: id.node, connection, range: RangeId(range) }));
                 }
             }
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_storage::LogOp;
 use dstore_storage::snapshot::{Checksum, Install};
+use dstore_transaction::Member;
 use dstore_transaction::messages::{Answer, Id, Party};
 use dstore_wire::{Outcome, Told};
 
@@ -39,6 +40,8 @@ pub enum Output {
     Read(Reading),
     /// Pass the answer to a step of a transaction to this node's or another's coordinator.
     Answer(u64, Box<Answer>),
+    /// Pass a request to this node's coordinator, for the line of this range. Its outcome comes from there.
+    Guest(Box<Member>),
     /// The coordinator of a transaction has not ended it in time.
     Overdue {
         /// The transaction.

@@ -291,7 +291,7 @@ mod tests {
             ReplyTo::Session(dstore_wire::SessionId::new(0, connection)),
             Batch { first: 0, items: Vec::new() }.into(),
         );
-        let request = Request { reply_to, origin: origin(connection), is_remembered: false, batch };
+        let request = Request { reply_to, origin: origin(connection), is_remembered: false, way: Default::default(), batch };
         scheduler.park(Time::default(), Task::new(request), reason, resume)
     }
 

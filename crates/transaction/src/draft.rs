@@ -7,25 +7,56 @@ use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
-use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
+use dstore_wire::{Batch, Charge, Done, Outgoing, Request, Work};
 
 use crate::locks::Locks;
+use crate::messages::batch::Ticket;
 use crate::messages::fetch::State;
-use crate::messages::{Basis, Part, Room, WireChange};
+use crate::messages::{Basis, Id, Part, Room, WireChange};
 
 /// Asks the node for a draft.
 #[derive(Clone, Debug)]
 pub struct DraftRequest {
-    /// The client's connection. It has one request at a time.
+    /// Names the transaction: the connection of a client that runs alone, or the number of a batch.
     pub connection: u64,
-    /// One piece of work, or several single commands that do not block.
+    /// The one piece of work of a client that runs alone; or the work of the first member.
     pub batch: Arc<Batch>,
+    /// Set for a batch.
+    pub members: Option<Arc<Members>>,
     /// The leaders' date, if they have told it; else this node's is used.
     pub date_ms: Option<u64>,
     /// What leaders refuse for lack of space.
     pub room: Room,
     /// The draft reads these ranges at these stamps or later.
     pub at_least: BTreeMap<RangeId, u64>,
+}
+
+/// A request that runs in a batch.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// The request.
+    pub request: Request,
+    /// Set for a *guest*: the leader of the batch's home has handed it over.
+    pub ticket: Option<Ticket>,
+}
+
+/// What the draft of a batch needs.
+#[derive(Debug)]
+pub struct Members {
+    /// In the order of their arrival.
+    pub all: Vec<Member>,
+    /// The range in whose line they have waited.
+    pub home: Option<RangeId>,
+    /// Whether each of this node's transactions is committed, for those that are decided and may not be finished everywhere.
+    pub outcomes: BTreeMap<Id, bool>,
+}
+
+impl DraftRequest {
+    /// The work of all its clients.
+    pub fn batches(&self) -> impl Iterator<Item = &Batch> {
+        let others = self.members.iter().flat_map(|members| &members.all[1..]);
+        std::iter::once(&*self.batch).chain(others.map(|member| &*member.request.batch))
+    }
 }
 
 /// Whether a batch is `KV.BACKUP POINT`: a read of all keys, whose result is the log positions of the ranges.
@@ -46,20 +77,28 @@ pub enum Drafted {
     Unavailable,
     /// The leader of this range has not answered a fetch, or has refused it.
     Unreachable(RangeId),
-    /// The commands of the batch are too much together.
+    /// The members of a batch are too much together.
     TooMany,
+    /// The members at these places cannot run in a batch. The others need a new draft.
+    Leaving(Vec<usize>),
+    /// Only so many members can run now. They need a new draft.
+    Fewer(usize),
 }
 
 /// Results and changes that no leader has seen yet.
 #[derive(Debug, Default)]
 pub struct Draft {
-    /// The result of each item. That of a WATCH is not known yet.
+    /// The result of a client that runs alone. That of a WATCH is not known yet.
     pub done: Vec<Done>,
+    /// For a batch: the results of its first members, at least one; then those of `woken`.
+    pub results: Vec<MemberResult>,
+    /// The blocked clients of its home that a batch has served.
+    pub woken: Vec<Member>,
     /// The share of each range that it has read or changed; at least one.
     pub parts: BTreeMap<RangeId, (Locks, Part)>,
-    /// Whether it has read a key that a prepared transaction writes.
-    pub has_met_locks: bool,
-    /// For a pipeline: those keys.
+    /// The ranges in which it has read a key that a prepared transaction writes.
+    pub locked_ranges: Vec<RangeId>,
+    /// For a batch: those keys.
     pub locked_keys: Vec<Bytes>,
     /// Whether it [is a point](asks_for_point). The node's data is as drafted until the node goes on.
     pub is_point: bool,
@@ -75,6 +114,15 @@ pub struct Draft {
     pub flushes_nothing: bool,
     /// Set if it creates more than its parts should carry.
     pub staged: Option<Staged>,
+}
+
+/// What a member of a batch gets once that is committed.
+#[derive(Debug, Default)]
+pub struct MemberResult {
+    /// The result of each item.
+    pub done: Vec<Done>,
+    /// What its scripts have called.
+    pub script_calls: Option<Box<ScriptCalls>>,
 }
 
 /// The records of the large collections and strings that a draft creates.
@@ -106,6 +154,6 @@ impl Draft {
     }
 
     pub(crate) fn writes(&self) -> bool {
-        self.parts.values().any(|(locks, _)| !locks.writes.is_empty())
+        self.parts.values().any(|(locks, part)| !locks.writes.is_empty() || !part.guests.is_empty())
     }
 }

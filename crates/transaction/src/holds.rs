@@ -37,6 +37,9 @@ struct Hold {
     is_lasting: bool,
     /// The portions that were staged under it.
     portions: u64,
+    is_for_batch: bool,
+    /// Its draft waits for the entries up to this stamp.
+    needs: Stamp,
 }
 
 /// The holds of one leader.
@@ -49,11 +52,6 @@ pub struct Holds {
 }
 
 impl Holds {
-    /// Whether no transaction holds keys or waits for them.
-    pub fn is_empty(&self) -> bool {
-        self.all.is_empty()
-    }
-
     /// Whether a hold with this id can be added.
     pub fn accepts(&self, id: Id) -> bool {
         self.all.len() < HOLDS_MAX && !self.all.contains_key(&id)
@@ -66,8 +64,39 @@ impl Holds {
             self.queued.add(locks);
             self.queue.push_back(subject.id);
         }
-        let new = Hold { subject, state: HoldState::Blocked(0), renewed_at: now, is_lasting: false, portions: 0 };
-        self.all.entry(subject.id).or_insert(new).state = state;
+        self.entry(now, subject).state = state;
+    }
+
+    fn entry(&mut self, now: Time, subject: Subject) -> &mut Hold {
+        self.all.entry(subject.id).or_insert(Hold {
+            subject,
+            state: HoldState::Blocked(0),
+            renewed_at: now,
+            is_lasting: false,
+            portions: 0,
+            is_for_batch: false,
+            needs: Stamp::ZERO,
+        })
+    }
+
+    /// The hold that is [set](Holds::set) next is for a batch.
+    pub fn begin_for_batch(&mut self, now: Time, subject: Subject) {
+        self.entry(now, subject).is_for_batch = true;
+    }
+
+    /// Whether a hold is for a batch.
+    pub fn is_for_batch(&self, id: Id) -> bool {
+        self.all.get(&id).is_some_and(|hold| hold.is_for_batch)
+    }
+
+    /// The draft of a granted hold needs the entries up to this stamp.
+    pub fn set_needs(&mut self, id: Id, stamp: Stamp) {
+        self.all.entry(id).and_modify(|hold| hold.needs = stamp);
+    }
+
+    /// Whether a transaction may wait for an entry behind this stamp.
+    pub fn need_more_than(&self, stamp: Stamp) -> bool {
+        self.all.values().any(|hold| !matches!(hold.state, HoldState::Granted(_)) || hold.needs > stamp)
     }
 
     /// The state of a hold.
@@ -100,6 +129,11 @@ impl Holds {
     /// Whether these locks would pass a hold that waits for them.
     pub fn are_awaited(&self, locks: &Locks) -> bool {
         self.queued.conflicts_with(locks)
+    }
+
+    /// Whether one key of these locks is the reason.
+    pub fn await_key(&self, data_key: &[u8], locks: &Locks) -> bool {
+        self.queued.forbids(data_key, locks)
     }
 
     /// Ends a hold and releases its locks.

@@ -165,7 +165,8 @@ impl KeySet {
         self.keys.contains(head) || self.spans.iter().any(|span| has_part_of(span, head))
     }
 
-    pub(crate) fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+    /// Whether it has a key with records in this span.
+    pub fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
         let from = name_of(start).unwrap_or(start);
         self.keys.range::<[u8], _>((Bound::Included(from), Bound::Excluded(end))).next().is_some()
             || self.spans.iter().any(|span| span.start[..] < *end && *start < span.end[..])

@@ -31,8 +31,8 @@ mod status;
 
 pub use balance::balance_of;
 pub use coordinator::{Coordinator, Output, TransactionCounts};
-pub use draft::{Draft, DraftRequest, Drafted, FeedRead, Staged, asks_for_point};
-pub use history::History;
+pub use draft::{Draft, DraftRequest, Drafted, FeedRead, Member, MemberResult, Members, Staged, asks_for_point};
+pub use history::{ChangedKeys, History};
 pub use holds::{HoldState, Holds};
 pub use key_set::{KeyBag, KeySet};
 pub use locks::{LockOwner, LockTable, Locks};

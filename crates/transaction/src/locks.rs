@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dstore_kv::Change;
 
 use crate::key_set::{KeyBag, KeySet};
-use crate::messages::{Id, Part, WireLocks};
+use crate::messages::{Hold, Id, Part, WireLocks};
 
 /// The keys that some work reads and writes in one range. Readers share a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,6 +52,12 @@ impl From<&WireLocks> for Locks {
     }
 }
 
+impl From<&Hold> for Locks {
+    fn from(hold: &Hold) -> Locks {
+        Locks { reads: (&hold.reads).into(), writes: (&hold.writes).into() }
+    }
+}
+
 impl From<&Locks> for WireLocks {
     fn from(locks: &Locks) -> WireLocks {
         WireLocks { reads: (&locks.reads).into(), writes: (&locks.writes).into() }
@@ -78,6 +84,11 @@ impl LockBag {
 
     pub(crate) fn has(&self, data_key: &[u8]) -> bool {
         self.reads.has(data_key) || self.writes.has(data_key)
+    }
+
+    /// Whether one key of these locks cannot be granted.
+    pub(crate) fn forbids(&self, data_key: &[u8], locks: &Locks) -> bool {
+        self.writes.has(data_key) || (self.reads.has(data_key) && locks.writes.has(data_key))
     }
 
     pub(crate) fn conflicts_with(&self, locks: &Locks) -> bool {
@@ -152,6 +163,11 @@ impl LockTable {
     /// Whether these locks cannot be granted now.
     pub fn conflicts_with(&self, locks: &Locks) -> bool {
         self.all.conflicts_with(locks)
+    }
+
+    /// Whether one key of these locks is the reason.
+    pub fn conflicts_on(&self, data_key: &[u8], locks: &Locks) -> bool {
+        self.all.forbids(data_key, locks) || self.turns.forbids(data_key, locks)
     }
 
     /// Whether the key that a record belongs to is locked.

@@ -11,7 +11,11 @@ dstore_raft::list_marks! {
     TransactionFrozen => "a long read ends its holds before it is evaluated",
     TransactionBusy => "a congested leader refuses a step",
     TurnKept => "a woken client keeps its turn while it needs other ranges",
-    TransactionsGrouped => "requests that contend for keys run as one transaction",
+    RequestsBatched => "the requests of several clients run as one transaction",
+    MemberLeaves => "a member of a batch must run apart from the others",
+    MemberSentHome => "a member of a batch meets a conflict, and goes to the home of its key",
+    GuestDismissed => "a home may no longer run a request that its leader has handed over",
+    WokenReturned => "a batch that has served a blocked client fails, and the client waits again",
     HoldQueued => "a hold waits for locks",
     HoldExpired => "a hold ends because its coordinator is silent",
 }

@@ -22,6 +22,14 @@ pub struct OpenTransaction {
     pub conflicts: u32,
 }
 
+impl OpenTransaction {
+    /// That of a request in the line of a range, without what is its own.
+    pub(crate) fn queued(range: RangeId) -> OpenTransaction {
+        let (arrived, range) = (Time::default(), Some(range));
+        OpenTransaction { client: 0, arrived, phase: "queued", range, awaits_hold: false, conflicts: 0 }
+    }
+}
+
 /// A part that a leader has prepared and not finished.
 #[derive(Clone, Copy, Debug)]
 pub struct PreparedPart<'a> {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dstore_call::Caller;
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply};
+use dstore_storage::layout::key::{self, KeyBuf};
 
 /// A parsed command with its arguments and database.
 #[derive(Clone, Debug)]
@@ -63,9 +64,27 @@ pub struct Item {
     pub version: ProtocolVersion,
     /// CLIENT NO-TOUCH: it is no use of its keys, for eviction.
     pub no_touch: bool,
+    /// Which changes its client hears of.
+    pub tracks: Tracks,
     /// When the request arrived.
     pub arrived: Time,
 }
+
+/// Which changes of its cached keys a client hears of: CLIENT TRACKING.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Tracks {
+    /// Tracking is off.
+    #[default]
+    Nothing,
+    /// It hears of its own writes too, together with their replies.
+    AllWrites,
+    /// NOLOOP.
+    WritesOfOthers,
+}
+
+/// Larger pipelines join batches across ranges piece by piece, and larger commands run alone.
+const JOINING_ITEMS_MAX: usize = 128;
+const JOINING_BYTES_MAX: usize = 1 << 20;
 
 /// Work of one connection that runs in order and is answered together. Its items are numbered from `first`; a
 /// connection never reuses a number.
@@ -137,6 +156,30 @@ impl Command {
     pub fn bytes(&self) -> usize {
         bytes_of(&self.args)
     }
+
+    /// The names of the keys in its arguments.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.spec.keys(&self.args)
+    }
+
+    /// The same as data keys.
+    pub fn data_keys(&self) -> impl Iterator<Item = KeyBuf> {
+        self.keys().map(|name| key::encode_buf(self.db, name))
+    }
+
+    /// Whether it reads and writes no other keys than these. SORT reads keys by patterns; MOVE and COPY write to other databases.
+    pub fn names_all_keys(&self) -> bool {
+        use CommandId::{Copy, Move, Sort, SortRo};
+        self.spec.group != Group::Scripting && !matches!(self.spec.id, Sort | SortRo | Move | Copy)
+    }
+
+    /// Whether it does the same in a transaction with the commands of other clients. Such a transaction stores only the last version
+    /// of each key, and only the replicas of a key's range know how the key was used.
+    fn may_join(&self) -> bool {
+        use CommandId::{KvCas, KvVersion, KvWatch, ObjectFreq, ObjectIdleTime};
+        !matches!(self.spec.id, KvCas | KvVersion | KvWatch | ObjectFreq | ObjectIdleTime)
+            && (self.keys().next().is_some() || has_caller(self.spec) || publishes(self.spec))
+    }
 }
 
 impl Work {
@@ -165,6 +208,14 @@ impl Work {
                 Work::Block { watched, .. } => watched.is_empty(),
                 Work::Watch { .. } => true,
             }
+    }
+
+    fn may_join(&self) -> bool {
+        match self {
+            Work::One(command) => command.may_join() && !command.may_wait(),
+            Work::Block { watched, commands } => watched.is_empty() && commands.iter().all(Command::may_join),
+            Work::Watch { .. } => false,
+        }
     }
 
     /// Its commands.
@@ -218,10 +269,39 @@ impl Batch {
         self.items.iter().all(|item| item.work.only_reads())
     }
 
+    /// Whether all of it may run in one transaction with the work of other clients.
+    pub fn may_join(&self) -> bool {
+        joining(&self.items).count() == self.items.len()
+    }
+
+    /// The commands of all items.
+    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+        self.items.iter().flat_map(|item| item.work.commands())
+    }
+
+    /// The data keys that its commands name.
+    pub fn data_keys(&self) -> impl Iterator<Item = KeyBuf> {
+        self.commands().flat_map(Command::data_keys)
+    }
+
+    /// Whether its client caches keys.
+    pub fn is_tracking(&self) -> bool {
+        self.items.iter().any(|item| item.tracks != Tracks::Nothing)
+    }
+
     /// Whether it reads versions for WATCH. Only the leader can do that: other replicas do not know the versions of deleted keys.
     pub fn watches(&self) -> bool {
         self.items.iter().any(|item| matches!(item.work, Work::Watch { .. }))
     }
+}
+
+/// The first items of a pipeline, as far as they may run in one transaction with the work of other clients.
+pub fn joining<'a>(items: impl IntoIterator<Item = &'a Item>) -> impl Iterator<Item = &'a Item> {
+    let mut bytes = 0;
+    items.into_iter().take(JOINING_ITEMS_MAX).take_while(move |item| {
+        bytes += item.work.bytes();
+        bytes <= JOINING_BYTES_MAX && item.work.may_join()
+    })
 }
 
 /// Whether a command is PUBLISH or SPUBLISH. A range runs these only within a block, and logs it like one that writes.

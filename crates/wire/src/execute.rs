@@ -8,7 +8,7 @@ use dstore_raft::Time;
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply, encode, resolve};
 use prost::Message;
 
-use crate::batch::{Batch, Command, Done, Item, Watched, Work, has_caller, publishes};
+use crate::batch::{Batch, Command, Done, Item, Tracks, Watched, Work, has_caller, publishes};
 use crate::large_answer::{KeptAnswer, take_front};
 use crate::limits::DATABASES;
 use crate::script::{WireCalls, WireOptions};
@@ -49,6 +49,9 @@ pub struct Execute {
     /// If the key space is cut: a leader of a lower generation may lack request records, and refuses the batch.
     #[prost(uint64, tag = "11")]
     pub generation: u64,
+    /// From feature level 10 on: see [`Way::ToHome`](crate::Way::ToHome).
+    #[prost(bool, tag = "12")]
+    pub is_for_home: bool,
 }
 
 /// The leader's answer: results or a refusal.
@@ -69,6 +72,9 @@ pub struct Executed {
     /// What its scripts have called.
     #[prost(message, optional, boxed, tag = "5")]
     calls: Option<Box<WireCalls>>,
+    /// With [`Refused::Contended`]: the data key of the conflict.
+    #[prost(bytes = "bytes", optional, tag = "6")]
+    pub contended: Option<Bytes>,
 }
 
 /// Why a leader refused a batch.
@@ -89,6 +95,8 @@ pub enum Refused {
     Forgotten = 5,
     /// Nothing was done, and its first piece must go another way: from a range to the coordinator of transactions, or from there to its range.
     Elsewhere = 6,
+    /// From feature level 10 on: nothing was done because of a conflict. It should go to the home of the contended key.
+    Contended = 7,
 }
 
 const ONE: u32 = 1;
@@ -111,6 +119,8 @@ pub struct WireItem {
     resp3: bool,
     #[prost(bool, tag = "15")]
     no_touch: bool,
+    #[prost(uint32, tag = "14")]
+    tracks: u32,
     #[prost(message, repeated, tag = "3")]
     commands: Vec<WireCommand>,
     #[prost(message, repeated, tag = "4")]
@@ -186,8 +196,8 @@ fn to_wire(item: &Item) -> WireItem {
         user: command.user.clone(),
         options: command.caller.as_ref().map(|caller| WireOptions::new(caller.options()).into()),
     };
-    let mut wire =
-        WireItem { resp3: item.version == ProtocolVersion::Resp3, no_touch: item.no_touch, ..WireItem::default() };
+    let (resp3, tracks) = (item.version == ProtocolVersion::Resp3, item.tracks as u32);
+    let mut wire = WireItem { resp3, no_touch: item.no_touch, tracks, ..WireItem::default() };
     match &item.work {
         Work::One(one) => (wire.kind, wire.commands) = (ONE, vec![command(one)]),
         Work::Block { watched, commands } => {
@@ -239,7 +249,8 @@ fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option
         _ => return None,
     };
     let version = if wire.resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
-    Some(Item { work, version, no_touch: wire.no_touch, arrived })
+    let tracks = *[Tracks::Nothing, Tracks::AllWrites, Tracks::WritesOfOthers].get(wire.tracks as usize)?;
+    Some(Item { work, version, no_touch: wire.no_touch, tracks, arrived })
 }
 
 /// Encodes a reply in a protocol version.
@@ -330,6 +341,12 @@ impl Executed {
         Executed { refused: why as i32, ..Executed::default() }.encode_to_vec().into()
     }
 
+    /// The same for [`Refused::Contended`].
+    pub fn encode_contended(data_key: Bytes) -> Bytes {
+        let refused = Refused::Contended as i32;
+        Executed { refused, contended: Some(data_key), ..Executed::default() }.encode_to_vec().into()
+    }
+
     /// The results. `None` if this version cannot read them.
     pub fn done(self) -> Option<Vec<Done>> {
         self.done_with(VecDeque::new())
@@ -397,7 +414,7 @@ mod tests {
         let version = ProtocolVersion::Resp3;
         let items = works
             .into_iter()
-            .map(|work| Item { work, version, no_touch: true, arrived: Time::from_millis(7) })
+            .map(|work| Item { work, version, no_touch: true, tracks: Tracks::WritesOfOthers, arrived: Time::from_millis(7) })
             .collect();
         let batch = Batch { first: 42, items };
         let mut request = Execute { range: 1, term: 2, ..Execute::default() };

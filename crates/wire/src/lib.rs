@@ -29,7 +29,7 @@ mod request;
 pub mod rollback;
 mod script;
 
-pub use batch::{Batch, Command, Done, Item, Watched, Work, bytes_of, has_caller, publishes};
+pub use batch::{Tracks, joining, Batch, Command, Done, Item, Watched, Work, bytes_of, has_caller, publishes};
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Refused};
 pub use limits::{DATABASES, NodeLimits};
@@ -37,7 +37,7 @@ pub use now::Now;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use reply_budget::{CLAIM_INTERVAL, Charge, Claim, ReplyBudget, Shortage};
-pub use request::{COORDINATOR, Origin, Outcome, Outgoing, ReplyTo, Request, SessionId, Told, Touched, client_of};
+pub use request::{COORDINATOR, Origin, Outcome, Outgoing, ReplyTo, Request, SessionId, Told, Touched, Way, client_of};
 
 /// Whether a planted bug is active. Without the feature `planted` this is the constant `false`.
 #[macro_export]

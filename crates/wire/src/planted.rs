@@ -202,6 +202,26 @@ planted_bugs! {
     EvictLocked,
     /// KV.WATCH returns changes as far as the fastest of its ranges has got.
     CursorPassesSlowRange,
+    /// The Finish of a batch stores no request records for its guests.
+    ForgetGuests,
+    /// A request that comes again runs although a prepared part has it.
+    IgnorePreparedGuests,
+    /// A home runs a guest that has come again, or came in an earlier term.
+    IgnoreTickets,
+    /// A draft that has read a committed batch counts as current, whatever has changed behind that batch.
+    IgnoreChangesAfterBatch,
+    /// A leader's reads see the changes of a batch whose outcome is open.
+    ReadUndecided,
+    /// A later command of a batch may use the element that a blocked client was due.
+    PassBlockedClients,
+    /// A key that a batch creates and deletes again counts as unchanged.
+    HidePassingKeys,
+    /// A member of a batch may grow a full database.
+    BatchPastFullDatabase,
+    /// A member stays in its batch although it needs a range without a leader.
+    BatchPastLeaderless,
+    /// A client with NOLOOP does not hear of a key that it and another member of its batch have changed.
+    SilenceAllWriters,
     // The simulator splits and merges for the bugs from here on.
     /// A child gets no copies of the expiry index, the request records and the feeds.
     CopyNothing,

@@ -95,8 +95,22 @@ pub struct Request {
     pub origin: Origin,
     /// Whether the range keeps a record of the result, since the batch may be resent through another path.
     pub is_remembered: bool,
+    /// Why it goes to this receiver.
+    pub way: Way,
     /// The work.
     pub batch: Arc<Batch>,
+}
+
+/// Why a gateway sends a request to its receiver.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Way {
+    /// A range has all keys that it names; or none has, and the receiver is the coordinator.
+    #[default]
+    Direct,
+    /// It needs several ranges, and contends with other work. The range is their *home*: it gives all of it to its node's coordinator.
+    ToHome,
+    /// A range has returned it, so the coordinator does not send it to another.
+    Returned,
 }
 
 /// A range's answer to a request.
@@ -127,8 +141,8 @@ pub enum Told {
     Proposed(dstore_storage::Position, Vec<(Bytes, Origin)>),
     /// Scripts have called these commands. Told before their outcome, which goes to this receiver.
     ScriptCalls(ReplyTo, Box<ScriptCalls>),
-    /// The transaction of a pipeline has met a conflict on these data keys. Told before its outcome.
-    Contended(Vec<Bytes>),
+    /// The request of this receiver has met a conflict on this data key. Told before [`Refused::Contended`].
+    Contended(ReplyTo, Bytes),
 }
 
 /// A message, and the work that has sent it.
@@ -147,6 +161,11 @@ impl From<Message> for Outgoing {
 }
 
 impl Request {
+    /// Its outcome with this result.
+    pub fn outcome(self, result: Result<Vec<Done>, Refused>) -> Outcome {
+        Outcome { reply_to: self.reply_to, origin: self.origin, batch: self.batch, result, charge: None }
+    }
+
     /// Names item `at` of the batch as the cause of these messages, which must be all of its messages.
     pub fn sign(&self, at: usize, messages: &mut [Outgoing]) {
         let may_be_copied = self.publishing(at).next().is_some();

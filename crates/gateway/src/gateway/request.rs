@@ -267,7 +267,8 @@ impl Gateway {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let (bytes, version) = (work.bytes(), session.client.resp);
         session.expect(expects, bytes, &mut self.out);
-        let item = Item { work, version, no_touch: session.client.no_touch, arrived: env.now.mono };
+        let (no_touch, tracks) = (session.client.no_touch, self.tracking.tracks(id));
+        let item = Item { work, version, no_touch, tracks, arrived: env.now.mono };
         if self.router.submit(id, item, transaction, bytes) {
             self.sessions.schedule(id, self.out.turn());
         }

@@ -13,9 +13,9 @@
 //! A part fails `request_timeout` after the last sign of progress. The router names its slow parts to their leader, which names those
 //! that it works on. Each side gives a part up when the other falls silent.
 
-mod contended;
 mod fences;
 mod fetches;
+mod homes;
 mod lanes;
 mod queue;
 
@@ -33,7 +33,7 @@ use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unblock};
 use dstore_wire::{
     Batch, CLAIM_INTERVAL, COORDINATOR, Command, Done, Execute, Executed, Item, NodeLimits, Origin, Refused, ReplyTo,
-    Request, SessionId, Work, planted,
+    Request, SessionId, Way, Work, planted,
 };
 use prost::Message as _;
 
@@ -154,11 +154,11 @@ impl Router {
         let queue = self.queues.get_mut(id)?;
         let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
         let Route { leader, is_served_here, is_remote, generation } = self.map.route(part.range);
-        let may_follow = self.follower_reads && !is_remote && !part.needs_leader && leader.is_some();
+        let may_follow = self.follower_reads && !is_remote && !part.needs_leader && part.way != Way::ToHome && leader.is_some();
         if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
             part.place = Place::Here;
-            let (is_remembered, batch) = (part.is_recorded, part.batch.clone());
-            return Some((part.range, Request { reply_to: ReplyTo::Session(id), origin, is_remembered, batch }));
+            let (is_remembered, way, batch) = (part.is_recorded, part.way, part.batch.clone());
+            return Some((part.range, Request { reply_to: ReplyTo::Session(id), origin, is_remembered, way, batch }));
         }
         // A part past its deadline is not sent: the next check answers it.
         let Some((leader, term)) = leader.filter(|(leader, _)| *leader != self.node && part.deadline > now) else {
@@ -174,6 +174,7 @@ impl Router {
             fetches: true,
             stamp: self.stamp,
             generation,
+            is_for_home: part.way == Way::ToHome,
             ..Execute::default()
         };
         execute.set_batch(now, &part.batch);
@@ -208,6 +209,10 @@ impl Router {
         match why {
             Refused::Elsewhere => {
                 self.queues.get_or_default(id).redirect(now, &self.map, self.timeout);
+                return self.retries.due.push_back(id);
+            }
+            Refused::Contended => {
+                self.queues.get_or_default(id).send_home(&self.map);
                 return self.retries.due.push_back(id);
             }
             Refused::Lost if part.is_recorded => part.maybe_executed |= part.batch.writes(),
@@ -254,7 +259,10 @@ impl Router {
             Ok(Ok(executed)) if executed.refused() == Refused::No => {
                 return self.take_answer(now, id, executed.done(), out);
             }
-            Ok(Ok(executed)) => self.take_back(now, id, first, executed.refused()),
+            Ok(Ok(executed)) => {
+                executed.contended.iter().for_each(|data_key| self.note_contended(now, id, data_key));
+                self.take_back(now, id, first, executed.refused());
+            }
             Ok(Err(error)) => return self.give_up_unreadable(id, &error.to_string(), out),
             // Resending it would not help.
             Err(status @ Status { code: Code::InvalidRequest | Code::InvalidReply, .. }) => {
@@ -371,7 +379,7 @@ impl Router {
     /// Asks the leaders about slow parts. Returns the sessions whose part is past its deadline, for [`Router::time_out`].
     pub(crate) fn check_deadlines(&mut self, env: Env<'_>, out: &mut Outbox) -> Vec<SessionId> {
         let (now, interval) = (env.now.mono, ASK_INTERVAL.min(self.timeout / 4));
-        self.map.contended.expire(now);
+        self.map.homes.expire(now);
         let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for (id, part) in parts(&mut self.queues) {
             // It is lost at a leader that pauses or changes.
@@ -534,8 +542,11 @@ impl Router {
         self.queues.get(id)?.part()
     }
 
-    pub(crate) fn note_contended(&mut self, now: Time, data_keys: &[Bytes]) {
-        data_keys.iter().for_each(|key| self.map.contended.add(now, key));
+    /// A session's part has met a conflict on this key.
+    pub(crate) fn note_contended(&mut self, now: Time, id: SessionId, data_key: &[u8]) {
+        let range = self.map.range_at(data_key);
+        self.map.homes.note_conflict(now, data_key, range);
+        self.queues.get_mut(id).and_then(Queue::part_mut).into_iter().for_each(|part| part.contended = Some(range));
     }
 
     pub(crate) fn note_stamp(&mut self, stamp: u64) {

@@ -11,10 +11,10 @@ use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::key;
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
-use dstore_wire::{Batch, COORDINATOR, Command, Done, Item, Work, publishes};
+use dstore_wire::{Batch, COORDINATOR, Command, Done, Item, Way, Work, joining, publishes};
 
-use super::contended::Contended;
 use super::fences::MessagePaths;
+use super::homes::Homes;
 use crate::reply::array_of;
 use crate::session::Transaction;
 
@@ -22,11 +22,8 @@ use crate::session::Transaction;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ITEMS_MAX: usize = 1024;
 
-/// A pipeline that changes its range so often goes as one transaction. That takes two commits instead of one for each run.
-const TRANSACTION_RUNS_MIN: usize = 3;
-
-/// Such a transaction has at most so many commands, since one conflict refuses them all.
-const TRANSACTION_ITEMS_MAX: usize = 128;
+/// A pipeline that changes its range so often joins a batch across ranges. That takes one commit instead of one for each run.
+const JOINING_RUNS_MIN: usize = 3;
 
 /// The route to a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,7 +46,7 @@ pub(crate) struct RangeMap {
     starts: Vec<Bytes>,
     ranges: Vec<RangeId>,
     routes: BTreeMap<RangeId, Route>,
-    pub(super) contended: Contended,
+    pub(super) homes: Homes,
 }
 
 impl RangeMap {
@@ -94,12 +91,36 @@ impl RangeMap {
         if let [only] = self.ranges[..] { only } else { self.owner_of(work).unwrap_or(COORDINATOR) }
     }
 
-    /// How many of these items of a pipeline are better off as one transaction than run by run; may be 0.
+    /// How many of these items of a pipeline are better off in a batch across ranges than run by run; may be 0.
     fn joined<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
-        let works = items.take(TRANSACTION_ITEMS_MAX).map(|item| &item.work);
-        let calm = works.take_while(|work| is_plain(work) && !self.contended.meets(work));
-        let ranges: Vec<RangeId> = calm.map_while(|work| self.owner_of(work)).collect();
-        if ranges.chunk_by(|a, b| a == b).count() >= TRANSACTION_RUNS_MIN { ranges.len() } else { 0 }
+        let (mut count, mut runs, mut last) = (0, 0, None);
+        for place in joining(items).map(|item| self.place_of(&item.work)) {
+            // An item that needs several ranges would be a transaction anyway.
+            runs += if place.is_none() { 2 } else { usize::from(place != last) };
+            (count, last) = (count + 1, place);
+        }
+        if runs >= JOINING_RUNS_MIN { count } else { 0 }
+    }
+
+    /// The range that has a data key.
+    pub(super) fn range_at(&self, data_key: &[u8]) -> RangeId {
+        self.ranges[self.place_at(data_key)]
+    }
+
+    fn place_at(&self, data_key: &[u8]) -> usize {
+        self.starts.partition_point(|start| start[..] <= *data_key) - 1
+    }
+
+    /// The home for work across ranges, if it has one with a leader. Of several, the lowest range wins.
+    fn home_of(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
+        let writes = batch.writes();
+        let home_for = |data_key: &[u8]| {
+            let range = self.range_at(data_key);
+            self.homes.of_crowded(range).filter(|_| writes).or(self.homes.is_hot(data_key).then_some(range))
+        };
+        let known = (!self.homes.is_empty()).then(|| batch.data_keys().filter_map(|key| home_for(&key)));
+        let homes = known.into_iter().flatten().chain(contended);
+        homes.min().filter(|home| self.route(*home).leader.is_some() && batch.may_join())
     }
 
     fn owner_of(&self, work: &Work) -> Option<RangeId> {
@@ -110,8 +131,7 @@ impl RangeMap {
     fn place_of(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
         let mut is_with_others = |db: u8, name: &Bytes| {
-            let data_key = key::encode_buf(db, name);
-            let at = self.starts.partition_point(|start| start[..] <= data_key[..]) - 1;
+            let at = self.place_at(&key::encode_buf(db, name));
             *owner.get_or_insert(at) == at
         };
         let are_together = match work {
@@ -132,6 +152,7 @@ impl RangeMap {
 pub(super) struct Part {
     /// It stays with this range until its outcome is known, even if the map changes.
     pub(super) range: RangeId,
+    pub(super) way: Way,
     pub(super) batch: Arc<Batch>,
     pub(super) place: Place,
     /// The client gets an error at this time if there is no outcome.
@@ -146,6 +167,8 @@ pub(super) struct Part {
     pub(super) needs_leader: bool,
     /// CLIENT UNBLOCK has ended its wait; with an error, if true.
     pub(super) unblocked: Option<bool>,
+    /// The range of the key on which it has just met a conflict.
+    pub(super) contended: Option<RangeId>,
     bytes: usize,
     /// The client's request, if this part only looks up stream ids for it: see [`ask_last_ids`].
     xread: Option<Box<Item>>,
@@ -174,7 +197,7 @@ pub(super) struct Queue {
     bytes: usize,
     /// The number of the last item that was finished or given up.
     last_number: u64,
-    /// The items up to this number go to their own ranges: one may have a record of them, or they were refused as a transaction.
+    /// The items up to this number go to their own ranges: one may have a record of them, or they have left a batch across ranges.
     by_runs_until: u64,
     /// When the last part finished: the timeout of the items behind it starts then.
     pub(super) answered: Time,
@@ -250,7 +273,7 @@ impl Queue {
     /// a part in flight.
     pub(super) fn cut(&mut self, map: &RangeMap, timeout: Duration, watches: &mut Transaction) -> bool {
         let (None, Some((first, _))) = (&self.part, self.unsent.front()) else { return false };
-        let (start, joined) = (first.arrived.max(self.answered), self.joined_items(map));
+        let (start, joined) = (first.arrived.max(self.answered), self.joined_items(map, watches));
         let range = if joined > 0 { COORDINATOR } else { map.range_of(&first.work) };
         let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
         let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
@@ -279,9 +302,12 @@ impl Queue {
             }
         }
         self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
+        let batch = Arc::new(Batch { first: self.last_number + 1, items });
+        let home = if range == COORDINATOR { find_home(&batch, map) } else { None };
         self.part = Some(Part {
-            range,
-            batch: Arc::new(Batch { first: self.last_number + 1, items }),
+            range: home.unwrap_or(range),
+            way: if home.is_some() { Way::ToHome } else { Way::Direct },
+            batch,
             place: Place::Held,
             deadline,
             asked_at: Time::default(),
@@ -289,39 +315,34 @@ impl Queue {
             is_recorded: false,
             needs_leader: false,
             unblocked: None,
+            contended: None,
             bytes,
             xread,
         });
         true
     }
 
-    /// How many of the next items go as one transaction, only to keep their order; 0 if they go run by run.
+    /// How many of the next items join a batch across ranges, only to keep their order; 0 if they go run by run.
     #[inline]
-    fn joined_items(&self, map: &RangeMap) -> usize {
-        if map.ranges.len() == 1 || self.unsent.len() < TRANSACTION_RUNS_MIN || self.last_number < self.by_runs_until {
+    fn joined_items(&self, map: &RangeMap, watches: &Transaction) -> usize {
+        if map.ranges.len() == 1 || self.unsent.len() == 1 || self.last_number < self.by_runs_until {
             return 0;
         }
-        map.joined(self.unsent.iter().map(|(item, _)| item))
+        let unwatched = self.unsent.iter().take_while(|(_, of)| of.is_none_or(|number| !watches.has_watched(number)));
+        map.joined(unwatched.map(|(item, _)| item))
     }
 
     /// The part in flight was [not for its receiver](dstore_wire::Refused::Elsewhere). Its first item goes the other way, and the rest is queued again.
-    /// The transaction of a pipeline is tried again without its contended keys, if it has some.
     pub(super) fn redirect(&mut self, now: Time, map: &RangeMap, timeout: Duration) {
         let Some(part) = self.part.take() else { return };
-        let all = &part.batch.items;
-        let is_cut_anew =
-            part.range == COORDINATOR && all.len() > 1 && all.iter().any(|item| map.contended.meets(&item.work));
-        let joined = if is_cut_anew { map.joined(all.iter()) } else { 0 };
-        let (items, rest) = all.split_at(joined.max(1));
-        if is_cut_anew {
-            // They have been nowhere but at the coordinator, which keeps no records.
-            self.by_runs_until = self.last_number + items.len() as u64;
-        }
+        let (items, rest) = part.batch.items.split_at(1);
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
         // After a split, the map names another range.
-        let range = Some(map.range_of(&items[0].work)).filter(|range| *range != part.range && joined == 0);
+        let is_new = |range: &RangeId| *range != COORDINATOR && (*range != part.range || part.way == Way::ToHome);
+        let range = Some(map.range_of(&items[0].work)).filter(is_new);
         self.part = Some(Part {
             range: range.unwrap_or(COORDINATOR),
+            way: if range.is_some() { Way::Direct } else { Way::Returned },
             batch: Arc::new(Batch { first: part.batch.first, items: items.to_vec() }),
             place: Place::Held,
             deadline: part.deadline.max(now + timeout),
@@ -330,6 +351,14 @@ impl Queue {
             bytes: part.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
             ..part
         });
+    }
+
+    /// The part in flight has [met a conflict](dstore_wire::Refused::Contended), and goes to the home of that key.
+    pub(super) fn send_home(&mut self, map: &RangeMap) {
+        let Some(part) = &mut self.part else { return };
+        let home = map.home_of(&part.batch, part.contended.take());
+        (part.range, part.way) = home.map_or((COORDINATOR, Way::Returned), |home| (home, Way::ToHome));
+        (part.place, part.maybe_executed, part.is_recorded) = (Place::Held, false, false);
     }
 
     /// The part that begins with number `first` has outcomes for its first items; the others are queued again. Returns
@@ -380,20 +409,20 @@ fn wait_of(work: &Work) -> Option<Duration> {
     command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
 }
 
-/// Whether only the replicas of the key's range know the answer.
-fn asks_for_uses(command: &dstore_wire::Command) -> bool {
-    matches!(command.spec.id, dstore_resp::CommandId::ObjectFreq | dstore_resp::CommandId::ObjectIdleTime)
+/// The home of new work across ranges, if it has one.
+#[inline(never)]
+fn find_home(batch: &Batch, map: &RangeMap) -> Option<RangeId> {
+    if batch.writes() {
+        map.homes.count_write();
+    }
+    map.home_of(batch, None)
 }
 
-/// Whether it is a single command that neither blocks nor runs a script.
-fn is_plain(work: &Work) -> bool {
-    matches!(work, Work::One(command) if !command.may_wait() && !work.runs_script() && !asks_for_uses(command))
-}
-
-/// Whether it is plain, and its arguments show all its keys. SORT reads keys by patterns; MOVE and COPY write to other databases.
+/// Whether it is a single command that does not block, and whose arguments show all its keys.
 fn names_all_keys(work: &Work) -> bool {
-    use CommandId::{Copy, Move, Sort, SortRo};
-    is_plain(work) && !matches!(work.commands()[0].spec.id, Sort | SortRo | Move | Copy)
+    // Only the replicas of the key's range know the answer to these.
+    let asks_for_uses = |id| matches!(id, CommandId::ObjectFreq | CommandId::ObjectIdleTime);
+    matches!(work, Work::One(command) if !command.may_wait() && command.names_all_keys() && !asks_for_uses(command.spec.id))
 }
 
 /// Replaces an XREAD that waits behind `$` by a lookup of the last ids, and returns it. A blocked request may be resent
@@ -423,7 +452,7 @@ pub(super) mod tests {
     pub(crate) fn item(line: &'static str) -> Item {
         let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
         let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None, caller: None };
-        Item { work: Work::One(command), version: Default::default(), no_touch: false, arrived: Time::default() }
+        Item { work: Work::One(command), version: Default::default(), no_touch: false, tracks: Default::default(), arrived: Time::default() }
     }
 
     /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.
@@ -445,11 +474,9 @@ pub(super) mod tests {
 
     #[test]
     fn a_pipeline_is_cut_where_its_range_changes() {
-        let lines = ["SET a 1", "GET g", "GET h", "MGET a z", "DBSIZE", "SET z 1", "MGET p q", "GET b"];
-        assert_eq!(
-            parts(&lines, 9),
-            [(1, 1, 2), (2, 3, 1), (COORDINATOR.0, 4, 1), (COORDINATOR.0, 5, 1), (3, 6, 2), (1, 8, 1)]
-        );
+        let lines = ["SET a 1", "GET g", "GET h", "DBSIZE", "MGET a z", "DBSIZE", "SET z 1", "MGET p q", "GET b"];
+        let across = [4, 5, 6].map(|first| (COORDINATOR.0, first, 1));
+        assert_eq!(parts(&lines, 9), [&[(1, 1, 2), (2, 3, 1)][..], &across, &[(3, 7, 2), (1, 9, 1)]].concat());
     }
 
     #[test]
@@ -457,6 +484,7 @@ pub(super) mod tests {
         let lines = ["SET a 1", "GET h", "SET z 1", "GET b"];
         assert_eq!(parts(&lines, 9), [(COORDINATOR.0, 1, 4)]);
         assert_eq!(parts(&lines, 1), [(COORDINATOR.0, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
+        assert_eq!(parts(&["GET a", "MGET a z"], 9), [(COORDINATOR.0, 1, 2)]);
     }
 
     #[test]

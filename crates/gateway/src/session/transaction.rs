@@ -190,6 +190,10 @@ impl Transaction {
         self.number += 1;
     }
 
+    pub(crate) fn has_watched(&self, number: u64) -> bool {
+        self.watched.iter().any(|(of, _)| *of == number)
+    }
+
     /// Removes the keys watched for a transaction that is being sent.
     pub(crate) fn take_watched(&mut self, number: u64) -> Vec<Watched> {
         self.watched.extract_if(.., |(of, _)| *of == number).map(|(_, watched)| watched).collect()

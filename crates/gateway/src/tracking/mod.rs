@@ -24,7 +24,7 @@ use dstore_resp::{CommandFlags, Group, ProtocolVersion, Reply};
 use dstore_rpc::Status;
 use dstore_storage::layout::key;
 use dstore_wire::channels::Redirected;
-use dstore_wire::{Command, Done, Item, Origin, SessionId, Touched, planted};
+use dstore_wire::{Command, Done, Item, Origin, SessionId, Touched, Tracks, planted};
 
 use self::keys::TrackedKeys;
 use self::options::Options;
@@ -361,6 +361,11 @@ impl Tracking {
 
     pub(crate) fn is_on(&self, id: SessionId) -> bool {
         self.clients.get(id).is_some()
+    }
+
+    #[inline]
+    pub(crate) fn tracks(&self, id: SessionId) -> Tracks {
+        self.clients.get(id).map_or(Tracks::Nothing, |it| if it.no_loop { Tracks::WritesOfOthers } else { Tracks::AllWrites })
     }
 
     pub(crate) fn is_broadcast(&self, id: SessionId) -> bool {

@@ -76,7 +76,7 @@ impl<'a> Block<'a> {
     }
 
     /// Adds what a command of the block did. Returns its reply.
-    pub(crate) fn take(&mut self, outcome: Outcome) -> Reply {
+    pub fn take(&mut self, outcome: Outcome) -> Reply {
         let Outcome { reply, changes, versions_used, needs_time, messages } = outcome;
         for message in messages {
             self.event_bytes += size_of::<Message>() + message.channel.len() + message.payload.len();

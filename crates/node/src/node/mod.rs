@@ -30,16 +30,17 @@ use bytes::Bytes;
 use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, Notice, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, LEVEL, NodePool, SYSTEM_RANGE};
+use dstore_range::{Event, HOMES, LEVEL, NodePool, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey};
 use dstore_storage::{Engine, Log, RangeId};
+use dstore_transaction::messages::Answer;
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::{
-    COORDINATOR, Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId, Told,
+    COORDINATOR, Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId,
 };
 
 use crate::NodeError;
-use crate::answers::Answers;
+use crate::answers::{Answers, Notes};
 use crate::backups::{Backups, FrozenRange};
 use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
@@ -52,7 +53,7 @@ use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources};
 use crate::status::view::NodeView;
-use crate::transactions::{ForGateway, Transactions};
+use crate::transactions::{ForNode, Transactions};
 
 /// Interval of the parts' periodic work.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -200,6 +201,9 @@ impl<E: Engine> Node<E> {
             self.follow_ranges(now)?;
             self.transactions.take_answers(now.mono);
             self.drain_transactions(now)?;
+            while self.transactions.coordinator.begin_batches(now.mono, self.cluster.level() >= HOMES) {
+                self.drain_transactions(now)?;
+            }
             let has_more = self.gateway.end_turn(at!(self, now));
             self.drain_gateway(now);
             for (range, event) in std::mem::take(&mut self.events) {
@@ -236,6 +240,7 @@ impl<E: Engine> Node<E> {
             Some(replica) => {
                 if stamp > 0 && request.batch.writes() {
                     replica.pass_stamp(now, stamp);
+                    self.transactions.drafts.pass_stamp(stamp);
                 }
                 replica.handle_request(now, request)?;
             }
@@ -253,36 +258,34 @@ impl<E: Engine> Node<E> {
     /// Carries out a range's outputs and passes its outcomes to the gateways.
     fn drain_range(&mut self, now: Now, range: RangeId) {
         use dstore_range::Output as FromRange;
+        let mut applied = 0;
         if self.transactions.has_cuts()
             && let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE)
         {
-            self.gateway.note_stamp(replica.applied().stamp.as_u64());
+            applied = replica.applied().stamp.as_u64();
+            self.gateway.note_stamp(applied);
         }
-        let mut calls = None;
+        let mut notes = Notes::default();
         while let Some(output) = self.ranges.poll_output(range) {
             let output = match output {
-                FromRange::Outcome(outcome @ Outcome { reply_to: ReplyTo::Peer { request, fetches }, .. }) => {
-                    let answer = self.answers.encode(now.mono, outcome, calls.take(), fetches);
-                    Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) }
+                FromRange::Outcome(outcome) => {
+                    self.pass_outcome(now, outcome, &mut notes);
+                    continue;
                 }
-                FromRange::Outcome(Outcome { reply_to, batch, result, .. }) => {
-                    self.deliver_outcome(now, reply_to, batch.first, result);
+                FromRange::Guest(guest) => {
+                    self.transactions.coordinator.handle_guest(now.mono, range, *guest);
                     continue;
                 }
                 FromRange::Event(event) => {
                     self.events.push((range, event));
                     continue;
                 }
-                FromRange::Tell(Told::ScriptCalls(ReplyTo::Peer { .. }, called)) => {
-                    calls = Some(called);
-                    continue;
-                }
                 FromRange::Tell(told) => {
-                    self.tell(now, range, told);
+                    notes.keep(told).into_iter().for_each(|told| self.tell(now, range, told));
                     continue;
                 }
                 FromRange::Answer(to, answer) => {
-                    self.transactions.answer(to, *answer, self.gateway.stamp(), &mut self.outputs);
+                    self.transactions.answer(to, Answer { applied, ..*answer }, self.gateway.stamp(), &mut self.outputs);
                     continue;
                 }
                 FromRange::Overdue { id, parties, is_committed } => {
@@ -312,19 +315,33 @@ impl<E: Engine> Node<E> {
 
     /// Carries out the work of this node's transactions, and passes their outcomes to the gateway.
     fn drain_transactions(&mut self, now: Now) -> Result<(), NodeError> {
+        let mut notes = Notes::default();
         while let Some(news) = self.transactions.poll(now, &mut self.ranges, &mut self.outputs)? {
             match news {
-                ForGateway::Outcome(Outcome { reply_to, batch, result, .. }) => {
-                    self.deliver_outcome(now, reply_to, batch.first, result)
+                ForNode::Outcome(outcome) => self.pass_outcome(now, outcome, &mut notes),
+                ForNode::Asked(range) => {
+                    let count = self.transactions.answer_count();
+                    self.drain_range(now, range);
+                    self.transactions.take_answers_behind(now.mono, count);
                 }
-                ForGateway::Point(connection) => self.backups.freeze(connection, &self.ranges),
-                ForGateway::PointOf { node, connection, range } => {
+                ForNode::Point(connection) => self.backups.freeze(connection, &self.ranges),
+                ForNode::PointOf { node, connection, range } => {
                     self.backups.keep(node, connection, FrozenRange::of(&self.ranges, range))
                 }
-                ForGateway::Told(told) => self.tell(now, COORDINATOR, told),
+                ForNode::Told(told) => notes.keep(told).into_iter().for_each(|told| self.tell(now, COORDINATOR, told)),
             }
         }
         Ok(())
+    }
+
+    /// Passes an outcome to this node's gateway or to another's.
+    #[inline]
+    fn pass_outcome(&mut self, now: Now, outcome: Outcome, notes: &mut Notes) {
+        let ReplyTo::Peer { request, fetches } = outcome.reply_to else {
+            return self.deliver_outcome(now, outcome.reply_to, outcome.batch.first, outcome.result);
+        };
+        let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches);
+        self.outputs.push_back(Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) });
     }
 
     fn deliver_outcome(&mut self, now: Now, reply_to: ReplyTo, first: u64, result: Result<Vec<Done>, Refused>) {
@@ -390,7 +407,10 @@ impl<E: Engine> Node<E> {
         let replica = self.ranges.get_mut(range).filter(|_| range != SYSTEM_RANGE);
         let (coordinator, is_own) = (&mut self.transactions.coordinator, range == COORDINATOR && node == me);
         match (replica, notice) {
-            (Some(replica), Notice::Leave(origin)) => replica.leave(origin),
+            (Some(replica), Notice::Leave(origin)) => {
+                replica.leave(origin);
+                coordinator.leave(now.mono, origin.connection);
+            }
             (Some(replica), Notice::Unblock(unblock)) => replica.unblock(now, node, &unblock),
             (Some(replica), Notice::Forget(forget)) => return replica.forget(now, node, &forget),
             (None, Notice::Leave(origin)) if is_own => coordinator.leave(now.mono, origin.connection),

@@ -18,7 +18,7 @@ use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::overview::OVERVIEW;
 use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
-use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request};
+use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request, Way};
 use prost::Message as _;
 
 use super::Node;
@@ -242,7 +242,7 @@ impl<E: Engine> Node<E> {
     /// Executes a batch for another node's gateway.
     fn execute_for(&mut self, now: Now, from: Identity, request: RequestId, execute: Execute) -> Result<(), NodeError> {
         let range = RangeId(execute.range);
-        let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, .. } = execute;
+        let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
         let is_congested = self.are_leaders_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
         let home = if self.ranges.is_cut() { SYSTEM_RANGE } else { range };
@@ -255,10 +255,12 @@ impl<E: Engine> Node<E> {
             if let Some(batch) = execute.batch(now.mono, self.gateway.subscribers()) {
                 if stamp > 0 && batch.writes() {
                     replica.pass_stamp(now, stamp);
+                    self.transactions.drafts.pass_stamp(stamp);
                 }
                 let origin = Origin { node: from.node.0, incarnation, connection };
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));
-                let asked = Request { reply_to, origin, is_remembered: true, batch };
+                let way = if is_for_home { Way::ToHome } else { Way::Direct };
+                let asked = Request { reply_to, origin, is_remembered: true, way, batch };
                 replica.handle_remote_request(now, asked, (term, epoch), is_congested)?;
                 self.drain_range(now, range);
                 return self.process.take_failure();

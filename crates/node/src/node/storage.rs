@@ -46,7 +46,7 @@ impl<E: Engine> Node<E> {
         } else if range == COORDINATOR {
             // The coordinator may have cancelled it.
             self.drain_transactions(now)?;
-            self.transactions.handle_read(now.mono, done)?;
+            self.transactions.handle_read(now, done, &mut self.ranges)?;
         }
         self.drain_range(now, range);
         self.process.take_failure()

@@ -52,6 +52,16 @@ impl<'a> AllData<'a> {
         }
     }
 
+    /// Whether the evaluation has missed records that can be fetched.
+    pub(super) fn has_misses(&self) -> bool {
+        !self.misses.borrow().is_empty()
+    }
+
+    /// Whether it has needed a source that cannot be fetched, since the last call. The caller drops what it has done since.
+    pub(super) fn take_lacking(&self) -> bool {
+        self.lacking.take().is_some()
+    }
+
     /// False once a long evaluation has had misses, but no new one since the last call. A wrong guess may make a script loop.
     pub(super) fn is_worth_more(&self) -> bool {
         let bytes = self.misses.borrow().bytes();
@@ -110,14 +120,14 @@ impl<'a> AllData<'a> {
 
 impl View for AllData<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        match (!self.sources.are_local).then(|| self.sources.owner(key)).flatten() {
+        match (!self.sources.are_plain).then(|| self.sources.owner(key)).flatten() {
             Some(at) => self.of(&self.sources.all[at]).get(key),
             None => self.local.get(key),
         }
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        if self.sources.are_local || span.is_empty() || !key::is_users(span.start) {
+        if self.sources.are_plain || span.is_empty() || !key::is_users(span.start) {
             return self.local.scan(span, direction, visit);
         }
         let mut sources = self.within(&span).iter();
@@ -155,7 +165,9 @@ impl SourceData<'_, '_> {
         let is_backward = direction == Direction::Backward;
         let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));
         let gap = match self.source.location() {
-            Location::Local(..) => return self.all.local.scan(span, direction, visit).map(|()| true),
+            Location::Local(..) => {
+                return self.source.decided().over(self.all.local).scan(span, direction, visit).map(|()| true);
+            }
             _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
             Location::Fetched(excerpt) => excerpt.scan(span.clone(), direction, visit)?,
             Location::Unfetched | Location::Unreachable | Location::Unknown => Some(Gap::new(span.clone(), false)),
@@ -169,7 +181,7 @@ impl SourceData<'_, '_> {
 impl View for SourceData<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let known = match self.source.location() {
-            Location::Local(..) => return self.all.local.get(key),
+            Location::Local(..) => return self.source.decided().over(self.all.local).get(key),
             Location::Fetched(excerpt) => excerpt.get(key)?,
             Location::Unfetched | Location::Unreachable | Location::Unknown => None,
         };

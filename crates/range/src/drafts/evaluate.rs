@@ -1,19 +1,19 @@
 //! [`Sources`]: one applied state of each range. A batch is evaluated over them, and cut into a part for each range.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_kv::{Change, Changes, Cursors, Meter, Mode, Outcome, View, ViewError, Visitor};
-use dstore_resp::Reply;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key, tag};
 use dstore_storage::{Direction, Engine};
 use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
-use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted, KeySet, Locks, asks_for_point};
-use dstore_wire::{Batch, DATABASES, Done, NodeLimits, Now, Work};
+use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted, KeySet, Locks, Members, asks_for_point};
+use dstore_wire::{Batch, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
 use prost::Message as _;
 
 use super::data::AllData;
@@ -28,7 +28,10 @@ use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
 use crate::eval::{Evaluator, Settings, conclude_calls, done_of};
 use crate::format::spans::{LIBRARY_RANGE, library_span};
 use crate::job::Evaluated;
+use crate::leader::guests::Waiters;
 use crate::leader::long_writes::{encoded_for, why_too_long};
+
+pub(super) const HAVE_ALL_KEYS: &str = "the sources have all keys and the library";
 
 /// See the [module](self).
 #[derive(Clone)]
@@ -37,9 +40,15 @@ pub(super) struct Sources {
     pub(super) all: Vec<Source>,
     /// Whether all are replicas on this node.
     pub(super) are_local: bool,
+    /// Whether they are, and none shows more than the node's engine.
+    pub(super) are_plain: bool,
+    /// Set for a batch.
+    pub(super) members: Option<Arc<Members>>,
+    /// The clients that are blocked at its home, by data key.
+    pub(super) waiters: BTreeMap<Bytes, Waiters>,
     /// A scan that misses also asks so many further ranges.
     pub(super) ranges_ahead: usize,
-    settings: Arc<Settings>,
+    pub(super) settings: Arc<Settings>,
     basis: Basis,
     pub(super) has_holds: bool,
     #[cfg(feature = "planted")]
@@ -59,19 +68,29 @@ impl Sources {
         let remote = coordinator.remote_ranges().filter(|(range, span)| *range != LIBRARY_RANGE && is_of_users(span));
         let mut all = Vec::from_iter(remote.map(|(range, span)| Source::remote(range, span.clone())));
         let (remote_count, mut library, mut latest) = (all.len(), None, passed);
-        for (replica, executor) in ranges.map(|range| range.for_drafts()) {
+        let (members, mut waiters) = (request.members.clone(), BTreeMap::new());
+        for (local, (replica, executor)) in ranges.map(|range| (range, range.for_drafts())) {
             let (range, applied) = (replica.id(), replica.state().applied());
             if let Some(ownership) = replica.state().ownership().filter(|_| !replica.is_being_replaced())
                 && all[..remote_count].binary_search_by_key(&range, Source::range).is_err()
                 && request.at_least.get(&range).is_none_or(|stamp| *stamp <= applied.stamp.as_u64())
             {
-                all.push(Source::local(range, ownership.clone(), applied));
+                let decided = members.as_ref().map(|members| local.decided(|id| members.outcomes.get(&id).copied()));
+                all.push(Source::local(range, ownership.clone(), applied, decided.unwrap_or_default()));
+                if let Some(members) = members.as_ref().filter(|members| members.home == Some(range)) {
+                    waiters = local.waiters(&members.all);
+                }
                 latest = latest.max(applied.stamp.as_u64());
                 library = library.or((range == LIBRARY_RANGE).then_some((replica, executor)));
             }
         }
         let (replica, executor) = library?;
         tile(&mut all);
+        // A range without a leader would leave a whole batch in doubt. So the members that need it must leave.
+        let is_leaderless = |it: &&mut Source| it.range() != LIBRARY_RANGE && coordinator.leader(it.range()).is_none();
+        if members.is_some() && !planted!(replica, BatchPastLeaderless) {
+            all.iter_mut().filter(is_leaderless).for_each(Source::set_unreachable);
+        }
 
         let date_ms = request.date_ms.unwrap_or_else(|| replica.date_ms(now)).min(Stamp::MS_MAX);
         let stamp = Stamp::next(latest, date_ms).as_u64();
@@ -84,6 +103,9 @@ impl Sources {
         let basis = Basis { stamp, date_ms, library_version: executor.library_version(), room, ..Basis::default() };
         let sources = Sources {
             are_local: all.iter().all(Source::is_local),
+            are_plain: all.iter().all(|source| source.is_local() && source.decided().is_empty()),
+            members,
+            waiters,
             all,
             ranges_ahead: 0,
             settings,
@@ -113,6 +135,18 @@ impl Sources {
         misses
     }
 
+    /// The keys that the members of a batch name in ranges that were not asked yet. Fetching these first saves an evaluation.
+    pub(super) fn named_misses(&self, request: &DraftRequest) -> Misses {
+        let mut misses = Misses::default();
+        for key in request.batches().flat_map(Batch::data_keys) {
+            if let Some(source) = self.owner(&key).map(|at| &self.all[at]).filter(|source| source.is_unfetched()) {
+                misses.add_range(source.range(), source.span());
+                misses.add_key(source.range(), &key);
+            }
+        }
+        misses
+    }
+
     pub(super) fn basis(&self) -> &Basis {
         &self.basis
     }
@@ -130,41 +164,33 @@ impl Sources {
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<Evaluated, ViewError> {
-        let drafted = match asks_for_point(batch) {
-            true => Ok(point::draft(self, data)),
-            false => self.draft(batch, data, cursors, meter, is_last_try),
+        let drafted = match &self.members {
+            Some(members) => self.draft_batch(members, data, cursors, meter),
+            None if asks_for_point(batch) => Ok(point::draft(self, data)),
+            None => self.draft(&batch.items[0], data, cursors, meter, is_last_try),
         };
         data.judge(drafted, meter.spent())
     }
 
     fn draft<'a>(
         &'a self,
-        batch: &Batch,
+        first: &Item,
         all_data: &AllData<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<Drafted, ViewError> {
-        let (first, is_single) = (&batch.items[0], batch.items.len() == 1);
-        if let Some(refusal) = batch.items.iter().find_map(|item| self.settings.has_no_room(&item.work)) {
-            return Ok(if is_single { Drafted::Refused(refusal) } else { Drafted::TooMany });
+        if let Some(refusal) = self.settings.has_no_room(&first.work) {
+            return Ok(Drafted::Refused(refusal));
         }
         let data = &MergedFeeds::new(all_data, self, &first.work);
-        let (all, stamp) = (LibraryUse { data, needs_library: Cell::new(false) }, Stamp::from_u64(self.basis.stamp));
+        let (all, stamp) = (LibraryUse::new(data), Stamp::from_u64(self.basis.stamp));
         let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
-        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) = if is_single {
-            self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?
-        } else {
-            let commands = Vec::from_iter(batch.items.iter().flat_map(|item| item.work.commands()).cloned());
-            self.without_staged(evaluator.block(&commands, &view, mode)?)
-        };
-        let mut done = match reply {
-            reply if is_single => vec![done_of(&first.work, encoded_for(first, reply))],
-            Reply::Array(replies) if staged.is_empty() => replies.into_iter().map(Done::Reply).collect(),
-            _ => return Ok(Drafted::TooMany),
-        };
+        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
+            self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?;
+        let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
         let (read, changes_library) = (view.finish(), changes.iter().any(needs_library_version));
         let basis = Basis {
             versions: versions_used,
@@ -172,7 +198,6 @@ impl Sources {
             // No change may appear behind a version that KV.WATCH has returned.
             needs_time: needs_time || !data.spans().is_empty(),
             shows_versions: meter.shown_version() >= self.basis.stamp,
-            is_pipeline: !is_single,
             is_staged: !staged.is_empty(),
             changes_library,
             ..self.basis.clone()
@@ -186,13 +211,14 @@ impl Sources {
         }
         let mut reads = read.into_keys();
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
-        let mut shares = self.share(&reads, changes, &first.work).expect("the sources have all keys and the library");
+        let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
+        self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
         draft.staged = basis.is_staged.then(|| self.stage(staged, &mut shares));
-        Ok(self.with_parts(draft, shares, &basis, all.needs_library.get(), all_data))
+        Ok(self.with_parts(draft, shares, &basis, all.is_needed(), all_data))
     }
 
     /// Adds a part for each share that is not empty.
-    fn with_parts<'a>(
+    pub(super) fn with_parts<'a>(
         &'a self,
         mut draft: Box<Draft>,
         shares: Vec<(Locks, Part)>,
@@ -211,16 +237,18 @@ impl Sources {
             if basis.changes_library {
                 locks.writes = KeySet::everything();
             }
-            if locks != Locks::default() {
+            if locks != Locks::default() || !part.guests.is_empty() {
                 data.need_state(source);
-                let met = source.locked().filter(|locked| locked.meets(&locks.reads));
-                draft.has_met_locks |= met.is_some();
-                if let Some(locked) = met.filter(|_| basis.is_pipeline) {
-                    draft.locked_keys.extend(locks.reads.keys().filter(|key| locked.has(key)).cloned());
+                if source.find_locked(&locks.reads, &mut draft.locked_keys) {
+                    draft.locked_ranges.push(source.range());
                 }
-                let part = Part { basis: basis.clone(), since: source.state().stamp, locks: (&locks).into(), ..part };
+                let (since, after) = (source.state().stamp, source.after());
+                if !after.is_empty() {
+                    mark!(DraftAfterBatch);
+                }
+                let part = Part { basis: basis.clone(), since, after, locks: (&locks).into(), ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {
-                    return if basis.is_pipeline { Drafted::TooMany } else { refusal(CHANGES_TOO_LARGE) };
+                    return if basis.is_batch { Drafted::TooMany } else { refusal(CHANGES_TOO_LARGE) };
                 }
                 draft.parts.insert(source.range(), (locks, part));
             }
@@ -260,8 +288,8 @@ impl Sources {
         (self.all.get(at)?.span().start <= data_key).then_some(at)
     }
 
-    /// The keys, changes and watched keys of each source. None if no range owns a change.
-    fn share(&self, reads: &KeySet, changes: Vec<Change>, work: &Work) -> Option<Vec<(Locks, Part)>> {
+    /// The keys and changes of each source. None if no range owns a change.
+    pub(super) fn share(&self, reads: &KeySet, changes: Vec<Change>) -> Option<Vec<(Locks, Part)>> {
         let spans = || self.all.iter().map(Source::span);
         let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
         for change in changes {
@@ -285,6 +313,11 @@ impl Sources {
                 part.changes.push(change.clone().into());
             }
         }
+        Some(shares)
+    }
+
+    /// Adds the watched keys of each source. None if no range owns one.
+    fn share_watched(&self, work: &Work, shares: &mut [(Locks, Part)]) -> Option<()> {
         let watched: Vec<_> = match work {
             Work::One(_) => Vec::new(),
             Work::Watch { db, keys } => keys.iter().map(|name| (*db, name, None)).collect(),
@@ -297,7 +330,7 @@ impl Sources {
                 version,
             });
         }
-        Some(shares)
+        Some(())
     }
 }
 
@@ -326,10 +359,21 @@ fn needs_library_version(change: &Change) -> bool {
 }
 
 /// A view that watches the reads of the library.
-struct LibraryUse<'a> {
+pub(super) struct LibraryUse<'a> {
     data: &'a dyn View,
     /// Whether something was read that the version of the library does not cover.
     needs_library: Cell<bool>,
+}
+
+impl<'a> LibraryUse<'a> {
+    pub(super) fn new(data: &'a dyn View) -> LibraryUse<'a> {
+        LibraryUse { data, needs_library: Cell::new(false) }
+    }
+
+    /// Whether the draft needs a part in the library.
+    pub(super) fn is_needed(&self) -> bool {
+        self.needs_library.get()
+    }
 }
 
 impl View for LibraryUse<'_> {

@@ -7,9 +7,11 @@
 //!
 //! An evaluation that lacks records of [remote] ranges is repeated when they are fetched.
 
+mod batch;
 mod data;
 mod evaluate;
 mod feeds;
+mod filled;
 mod point;
 mod remote;
 mod source;
@@ -37,6 +39,7 @@ use crate::eval::refusals::FETCHES_TOO_MUCH;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::executor::long_reads::SCRIPT_BYTES_MAX;
 use crate::executor::loop_meter;
+use crate::executor::preload::preload_for;
 use crate::job::{Evaluated, Read, ReadDone, Reading, Token};
 use crate::leader::eviction::{WAIT_MAX, may_grow};
 use crate::leader::long_writes::work_max;
@@ -57,6 +60,7 @@ struct Task {
     /// Each evaluation gets a twin, and so draws the same random numbers.
     cursors: Option<Box<Cursors>>,
     long: Option<Box<Long>>,
+    has_begun: bool,
 }
 
 /// What a long draft has besides.
@@ -103,12 +107,12 @@ pub struct Drafts {
 
 impl Task {
     fn new(request: DraftRequest) -> Task {
-        Task { request, cursors: None, long: None }
+        Task { request, cursors: None, long: None, has_begun: false }
     }
 
     /// The cursors for an evaluation that may not count.
     fn cursors(&mut self, all: &mut Cursors) -> Cursors {
-        let named = Vec::from_iter(self.request.batch.items.iter().flat_map(|item| item.work.cursors()));
+        let named = Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
         self.cursors.get_or_insert_with(|| all.branch(&named).into()).twin(&named)
     }
 }
@@ -139,7 +143,7 @@ impl Drafts {
     /// Queues a request.
     pub fn push(&mut self, request: DraftRequest) {
         // A draft with a date has holds, which others wait for.
-        let waits = request.date_ms.is_none() && may_grow(&request.batch, self.pool.size.outrun());
+        let waits = request.date_ms.is_none() && is_throttled(&request, &self.pool);
         if waits { self.throttled.push_back(request) } else { self.new.push_back(Task::new(request)) }
     }
 
@@ -193,7 +197,7 @@ impl Drafts {
         mut spawn: impl FnMut(Reading),
     ) -> Result<Option<(u64, Drafted)>, NodeError> {
         while let Some(request) = self.throttled.pop_front_if(|request| {
-            !may_grow(&request.batch, self.pool.size.outrun())
+            !is_throttled(request, &self.pool)
                 || now.mono.since(request.batch.items[0].arrived) >= WAIT_MAX
         }) {
             self.new.push_back(Task::new(request));
@@ -272,6 +276,13 @@ impl Drafts {
             return Ok(Begun::Elsewhere { sources, data, is_new_moment: true });
         }
         let sources = bare.with_fetched(&task.request, &self.fetches);
+        if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {
+            let misses = if sources.are_local { Default::default() } else { sources.named_misses(&task.request) };
+            if !misses.is_empty() {
+                return Ok(Begun::Ended(Evaluated::Missed(misses, 0)));
+            }
+            preload_for(engine, task.request.batches().flat_map(Batch::commands));
+        }
         let mut twin = (!sources.are_local).then(|| task.cursors(&mut self.cursors));
         let (batch, cursors) = (&task.request.batch, twin.as_mut().unwrap_or(&mut self.cursors));
         let meter = loop_meter(sources.limits(), &batch.items[0].work);
@@ -325,7 +336,7 @@ impl Drafts {
                 draft.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
                 Some((request.connection, Drafted::Done(draft)))
             }
-            None if request.batch.items.len() == 1 => {
+            None if request.members.is_none() => {
                 self.long.push_back((request, claim.unwrap_or_else(|| self.pool.replies.claim())));
                 None
             }
@@ -389,6 +400,11 @@ impl Drafts {
     }
 }
 
+/// Whether eviction lags behind the writes to a database that this work may grow.
+fn is_throttled(request: &DraftRequest, pool: &NodePool) -> bool {
+    request.batches().any(|batch| may_grow(batch, pool.size.outrun()))
+}
+
 fn freeze(engine: &impl Engine, batch: &Batch) -> FrozenEngine {
     let walks = batch.items[0].work.commands().iter().any(|command| command.spec.walks());
     engine.freeze(if walks { Caching::Pass } else { Caching::Keep }).into()
@@ -405,5 +421,6 @@ fn bytes_of(drafted: &Drafted) -> usize {
 /// The memory of its replies and changes.
 fn draft_bytes(draft: &Draft) -> usize {
     let changes = draft.parts.values().flat_map(|(_, part)| &part.changes);
-    draft.done.iter().map(Done::bytes).chain(changes.map(prost::Message::encoded_len)).sum()
+    let done = draft.done.iter().chain(draft.results.iter().flat_map(|result| &result.done));
+    done.map(Done::bytes).chain(changes.map(prost::Message::encoded_len)).sum()
 }

@@ -24,7 +24,7 @@ pub(super) fn draft<'a>(sources: &'a Sources, data: &AllData<'a>) -> Drafted {
     for source in by_id {
         data.need_state(source);
         let (state, locks) = (source.state(), Locks::shared(source.span().clone().into()));
-        draft.has_met_locks |= state.has_locks;
+        draft.locked_ranges.extend(state.has_locks.then(|| source.range()));
         let part = Part { basis: basis.clone(), since: state.stamp, locks: (&locks).into(), ..Part::default() };
         draft.parts.insert(source.range(), (locks, part));
         let start = Reply::Bulk(source.span().start.clone());

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_storage::RangeId;
 use dstore_storage::layout::tag;
-use dstore_transaction::KeyBag;
+use dstore_transaction::KeySet;
+use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::State;
 use dstore_wire::COORDINATOR;
 
 use super::remote::excerpt::Excerpt;
-use crate::eval::ownership::Ownership;
+use crate::eval::decided::Decided;
+use crate::eval::ownership::{Barrier, Ownership};
 use crate::format::feeds::span_of;
 use crate::replica::applied::Applied;
 
@@ -22,6 +24,8 @@ pub(crate) struct Source {
     /// Empty for a local replica, whose ownership has it.
     span: Range<Bytes>,
     location: Location,
+    /// For a batch and a local replica: the prepared parts that it need not wait for.
+    decided: Decided,
 }
 
 /// Where the records are.
@@ -39,16 +43,30 @@ pub(crate) enum Location {
 }
 
 impl Source {
-    pub(super) fn local(range: RangeId, ownership: Arc<Ownership>, applied: Applied) -> Source {
-        Source { range, span: Range::default(), location: Location::Local(ownership, applied) }
+    pub(super) fn local(range: RangeId, ownership: Arc<Ownership>, applied: Applied, decided: Decided) -> Source {
+        Source { range, span: Range::default(), location: Location::Local(ownership, applied), decided }
     }
 
     pub(super) fn remote(range: RangeId, span: Range<Bytes>) -> Source {
-        Source { range, span, location: Location::Unfetched }
+        Source { range, span, location: Location::Unfetched, decided: Decided::default() }
     }
 
     fn unknown(span: Range<Bytes>) -> Source {
-        Source { range: COORDINATOR, span, location: Location::Unknown }
+        Source { location: Location::Unknown, ..Source::remote(COORDINATOR, span) }
+    }
+
+    /// Makes it count as a range that does not answer.
+    pub(super) fn set_unreachable(&mut self) {
+        *self = Source { location: Location::Unreachable, ..Source::remote(self.range, self.span().clone()) };
+    }
+
+    pub(super) fn decided(&self) -> &Decided {
+        &self.decided
+    }
+
+    /// The committed parts whose changes it shows on top of its state.
+    pub(super) fn after(&self) -> Vec<Id> {
+        if let Location::Fetched(excerpt) = &self.location { excerpt.after().to_vec() } else { self.decided.committed() }
     }
 
     pub(super) fn range(&self) -> RangeId {
@@ -92,14 +110,20 @@ impl Source {
         }
     }
 
-    /// The keys that prepared parts are known to write.
-    pub(super) fn locked(&self) -> Option<&KeyBag> {
+    /// Whether a prepared part is known to write one of these keys. Adds those that are single keys to `found`.
+    pub(super) fn find_locked(&self, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
         match &self.location {
-            Location::Local(ownership, _) => Some(ownership.locked()),
-            Location::Fetched(excerpt) => Some(excerpt.locked()),
-            Location::Unfetched | Location::Unreachable | Location::Unknown => None,
+            Location::Local(ownership, _) => find_locked(&self.decided.undecided(ownership), reads, found),
+            Location::Fetched(excerpt) => find_locked(excerpt.locked(), reads, found),
+            Location::Unfetched | Location::Unreachable | Location::Unknown => false,
         }
     }
+}
+
+fn find_locked(locked: &impl Barrier, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
+    let before = found.len();
+    found.extend(reads.keys().filter(|key| locked.has(key)).cloned());
+    found.len() > before || reads.spans().iter().any(|span| locked.meets_span(&span.start, &span.end))
 }
 
 /// The state of a replica on this node.

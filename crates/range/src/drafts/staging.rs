@@ -13,14 +13,18 @@ use crate::eval::staged::{new_generation, next_portion, portion_bytes_max};
 /// Takes the records of new generations out of the changes of a draft, if they are more than a portion.
 pub(super) fn take_from(changes: &mut Changes, stamp: Stamp, limits: &NodeLimits) -> Changes {
     let is_new = |change: &Change| new_generation(change, stamp).is_some();
-    let new = changes.iter().filter(|change| is_new(change));
-    let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
-    let is_small = records <= limits.staged_records_max && bytes <= portion_bytes_max(limits.entry_bytes_max);
     // A flush would remove what was staged before it.
-    if is_small || changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
+    if are_few(changes, stamp, limits) || changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
         return Changes::new();
     }
     changes.extract_if(.., |change| is_new(change)).collect()
+}
+
+/// Whether the records of new generations among these changes fit into one portion.
+pub(super) fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
+    let new = changes.iter().filter(|change| new_generation(change, stamp).is_some());
+    let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
+    records <= limits.staged_records_max && bytes <= portion_bytes_max(limits.entry_bytes_max)
 }
 
 impl Sources {

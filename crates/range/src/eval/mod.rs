@@ -1,5 +1,6 @@
 //! [`Evaluator`]: evaluates a command or a block over a view of the data, on any thread. It changes nothing.
 
+pub(crate) mod decided;
 pub(crate) mod misses;
 pub(crate) mod overlay;
 pub(crate) mod ownership;

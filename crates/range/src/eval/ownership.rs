@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_storage::layout::library::Table;
 use dstore_storage::layout::{key, local, tag};
 use dstore_storage::{Direction, RangeId, Reader, WriteOp};
-use dstore_transaction::messages::{Id, Record};
+use dstore_transaction::messages::{Id, Record, WireChange};
 use dstore_transaction::{KeyBag, KeySet};
 use prost::Message as _;
 
@@ -26,10 +27,60 @@ use crate::format::transaction_record;
 pub(crate) struct Ownership {
     shape: Shape,
     library_version: u64,
-    prepared: BTreeMap<Id, KeySet>,
+    prepared: BTreeMap<Id, Arc<Prepared>>,
     locked: KeyBag,
     /// The first version in feeds of each prepared part that changes watched keys.
     feed_versions: BTreeMap<Id, u64>,
+}
+
+/// What a prepared part writes.
+#[derive(Debug)]
+pub(crate) struct Prepared {
+    pub(super) keys: KeySet,
+    /// Only those of a batch are kept. They are in the order of their keys.
+    pub(super) changes: Option<Vec<WireChange>>,
+}
+
+/// The keys that a view must not show.
+pub(crate) trait Barrier {
+    /// Whether the key that a record belongs to is one of them.
+    fn has(&self, data_key: &[u8]) -> bool;
+    /// Whether one of them has records in this span.
+    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool;
+}
+
+impl Barrier for KeyBag {
+    #[inline]
+    fn has(&self, data_key: &[u8]) -> bool {
+        KeyBag::has(self, data_key)
+    }
+
+    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+        KeyBag::meets_span(self, start, end)
+    }
+}
+
+/// The data of a range, without the keys behind a barrier. That takes the place of the range's locks.
+pub(crate) struct Guarded<'a, B> {
+    pub(crate) below: &'a dyn View,
+    pub(crate) ownership: &'a Ownership,
+    pub(crate) barrier: &'a B,
+}
+
+impl<B: Barrier> View for Guarded<'_, B> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        self.ownership.get(self.below, self.barrier, key)
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.ownership.scan(self.below, self.barrier, span, direction, visit)
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        let span = key::db_span(db);
+        self.ownership.check_span(self.barrier, &span.start, &span.end)?;
+        self.below.key_count(db)
+    }
 }
 
 /// The shape of a range; none if the key space is not cut.
@@ -107,10 +158,14 @@ impl Ownership {
         &self.locked
     }
 
+    pub(super) fn prepared(&self) -> &BTreeMap<Id, Arc<Prepared>> {
+        &self.prepared
+    }
+
     /// The lowest version that a prepared part has reserved in the feeds of these keys.
     pub(crate) fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
         let keys = KeySet::from(span);
-        self.feed_versions.iter().filter(|(id, _)| self.prepared[id].meets(&keys)).map(|(_, version)| *version).min()
+        self.feed_versions.iter().filter(|(id, _)| self.prepared[id].keys.meets(&keys)).map(|(_, version)| *version).min()
     }
 
     /// Whether [`Ownership::note`] needs an operation.
@@ -129,11 +184,13 @@ impl Ownership {
     }
 
     fn set(&mut self, id: Id, record: Option<Record>) {
-        self.prepared.remove(&id).iter().for_each(|keys| self.locked.remove(keys));
+        self.prepared.remove(&id).iter().for_each(|prepared| self.locked.remove(&prepared.keys));
         self.feed_versions.remove(&id);
         if let Some(record) = record.filter(|record| !record.is_committed) {
             self.feed_versions.extend((record.part.feed_version > 0).then_some((id, record.part.feed_version)));
-            self.locked.add(self.prepared.entry(id).or_insert((&record.part.locks.writes).into()));
+            let (keys, changes) = ((&record.part.locks.writes).into(), record.part.changes);
+            self.locked.add(&keys);
+            self.prepared.insert(id, Arc::new(Prepared { keys, changes: record.part.basis.is_batch.then_some(changes) }));
         }
     }
 
@@ -156,10 +213,10 @@ impl Ownership {
 
     /// Reads a record from `all`, the data of the whole node, if the range may.
     #[inline(never)]
-    pub(super) fn get(&self, all: &dyn View, data_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+    pub(super) fn get(&self, all: &dyn View, locked: &impl Barrier, data_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match data_key {
             [tag::RANGE_LOCAL, ..] => all.get(data_key),
-            _ if self.locked.has(data_key) => Err(ViewError::Locked),
+            _ if locked.has(data_key) => Err(ViewError::Locked),
             [tag::USER, ..] if self.has(data_key) => all.get(data_key),
             [tag::LIBRARY, ..] => {
                 let found = all.get(data_key)?;
@@ -176,6 +233,7 @@ impl Ownership {
     pub(super) fn scan(
         &self,
         all: &dyn View,
+        locked: &impl Barrier,
         span: Range<&[u8]>,
         direction: Direction,
         visit: &mut Visitor<'_>,
@@ -190,15 +248,15 @@ impl Ownership {
         }
         let stopped_at = scan_until_break(all, own, direction, visit)?;
         let read = scanned(span, direction, stopped_at);
-        self.check_span(&read.start, &read.end)
+        self.check_span(locked, &read.start, &read.end)
     }
 
     /// Fails unless the range may read all of a span.
-    pub(super) fn check_span(&self, start: &[u8], end: &[u8]) -> Result<(), ViewError> {
+    pub(super) fn check_span(&self, locked: &impl Barrier, start: &[u8], end: &[u8]) -> Result<(), ViewError> {
         if !self.has_span(start, end) {
             return Err(ViewError::NotHere);
         }
-        if self.locked.meets_span(start, end) { Err(ViewError::Locked) } else { Ok(()) }
+        if locked.meets_span(start, end) { Err(ViewError::Locked) } else { Ok(()) }
     }
 }
 

@@ -42,7 +42,7 @@ impl IoMode {
 impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if let Some(ownership) = self.ownership {
-            return ownership.get(&self.within(None), key);
+            return ownership.get(&self.within(None), ownership.locked(), key);
         }
         match self.overlay.map_or(Covered::Open, |overlay| overlay.get(key)) {
             Covered::Value(value) => Ok(Some(value.clone())),
@@ -62,14 +62,14 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
     fn key_count(&self, db: u8) -> Result<u64, ViewError> {
         if let Some(ownership) = self.ownership {
             let span = key::db_span(db);
-            ownership.check_span(&span.start, &span.end)?;
+            ownership.check_span(ownership.locked(), &span.start, &span.end)?;
         }
         dstore_kv::key_count(self, self.range, db)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if let Some(ownership) = self.ownership {
-            return ownership.scan(&self.within(None), span, direction, visit);
+            return ownership.scan(&self.within(None), ownership.locked(), span, direction, visit);
         }
         match self.overlay {
             None => self.scan_engine(span, direction, visit),

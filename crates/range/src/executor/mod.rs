@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, Shared, UseRecorder, ViewError,
+    Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, Shared, UseRecorder, View, ViewError,
 };
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Reply};
@@ -32,7 +32,8 @@ use self::hot_keys::{Estimate, HotKeySampler};
 use self::load::{LoadMeter, Period};
 use self::preload::preload_for;
 use crate::error::NodeError;
-use crate::eval::ownership::library_version;
+use crate::eval::decided::Decided;
+use crate::eval::ownership::{Guarded, library_version};
 use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, unmetered};
 use crate::format::level;
@@ -56,6 +57,8 @@ pub(crate) struct Executor {
     settings: Arc<Settings>,
     /// The version of the library that they were read from, if the key space is cut.
     library_version: u64,
+    /// Whether every node that may lead the range knows homes.
+    has_homes: bool,
     pool: NodePool,
     cursors: Cursors,
     hot_keys: HotKeySampler,
@@ -79,6 +82,7 @@ impl Executor {
         Executor {
             settings: Arc::new(Settings { limits, state }),
             library_version: 0,
+            has_homes: false,
             pool,
             cursors: Cursors::new(seed),
             hot_keys: HotKeySampler::default(),
@@ -96,6 +100,15 @@ impl Executor {
 
     pub(crate) fn settings_mut(&mut self) -> &mut Settings {
         Arc::make_mut(&mut self.settings)
+    }
+
+    /// Takes in the range's feature level, on the leader.
+    pub(crate) fn set_level(&mut self, level: u32) {
+        self.has_homes = level >= level::HOMES;
+    }
+
+    pub(crate) fn has_homes(&self) -> bool {
+        self.has_homes
     }
 
     pub(crate) fn pool(&self) -> &NodePool {
@@ -274,39 +287,64 @@ impl Executor {
         self.metered(now, work, replica, |executor, replica, meter| {
             let ownership =
                 replica.state().ownership().map(Arc::as_ref).filter(|_| !planted!(replica, ReadPastPrepared));
-            let (view, applied, now_ms) =
-                (&replica.state().view(io).within(ownership), replica.state().applied().stamp, replica.date_ms(now));
-            let by_clock = || applied.max(Stamp::from_ms(now.wall_ms()));
-            let mode =
-                Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
-            let outcome = match work {
-                Work::One(command) => {
-                    // A plain GET needs no evaluation. A key is only certainly alive if it is so by the clock and by the log.
-                    if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
-                        && !executor.settings.state.shared.events.has_misses()
-                        && let Some(reply) =
-                            dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(applied.ms()))?
-                    {
-                        return Ok(Tried::Done(Done::Reply(reply), false));
-                    }
-                    executor.evaluator(now_ms, meter).one(command, view, mode)?
-                }
-                // A block that watches keys runs in log order.
-                Work::Block { commands, .. } => executor.evaluator(now_ms, meter).block(commands, view, mode)?,
-                // Not the logged versions: a later GET must not see an older state than this one.
-                Work::Watch { db, keys } => {
-                    let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
-                    return Ok(Tried::Done(
-                        Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?,
-                        false,
-                    ));
-                }
-            };
-            executor.admit(&outcome.reply)?;
-            executor.recycle(outcome.changes);
-            executor.read_events.extend(outcome.messages);
-            Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
+            executor.read_over(now, work, (&replica.state().view(io).within(ownership), meter), absent, replica)
         })
+    }
+
+    /// The same over the applied state and the committed parts on top of it.
+    pub(crate) fn read_decided(
+        &mut self,
+        now: Now,
+        work: &Work,
+        io: IoMode,
+        decided: &Decided,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<Tried, ViewError> {
+        self.metered(now, work, replica, |executor, replica, meter| {
+            let Some(ownership) = replica.state().ownership() else { return Ok(Tried::Locked) };
+            let applied = replica.state().view(io);
+            let view = Guarded { below: &decided.over(&applied), ownership, barrier: &decided.undecided(ownership) };
+            executor.read_over(now, work, (&view, meter), None, replica)
+        })
+    }
+
+    /// Runs a read-only piece of work over a view of the applied state.
+    #[inline]
+    pub(crate) fn read_over(
+        &mut self,
+        now: Now,
+        work: &Work,
+        (view, meter): (&impl View, &Meter<'_>),
+        absent: Option<&AbsentKeys>,
+        replica: &Replica<impl Engine>,
+    ) -> Result<Tried, ViewError> {
+        let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
+        let by_clock = || applied.max(Stamp::from_ms(now.wall_ms()));
+        let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
+        let outcome = match work {
+            Work::One(command) => {
+                // A plain GET needs no evaluation. A key is only certainly alive if it is so by the clock and by the log.
+                if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
+                    && !self.settings.state.shared.events.has_misses()
+                    && let Some(reply) =
+                        dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(applied.ms()))?
+                {
+                    return Ok(Tried::Done(Done::Reply(reply), false));
+                }
+                self.evaluator(now_ms, meter).one(command, view, mode)?
+            }
+            // A block that watches keys runs in log order.
+            Work::Block { commands, .. } => self.evaluator(now_ms, meter).block(commands, view, mode)?,
+            // Not the logged versions: a later GET must not see an older state than this one.
+            Work::Watch { db, keys } => {
+                let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
+                return Ok(Tried::Done(Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?, false));
+            }
+        };
+        self.admit(&outcome.reply)?;
+        self.recycle(outcome.changes);
+        self.read_events.extend(outcome.messages);
+        Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
     }
 
     /// Counts work as load, and a command on its first key. Now and then it measures a key, unless that needs the disk.

@@ -10,6 +10,7 @@
 //! level 7    nodes with only some ranges: the policy, assignments, and markers of dropped replicas
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
+//! level 10   homes: parts of transactions that hold request records; reads that travel as commands
 //! ```
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 9;
+pub const LEVEL: u32 = 10;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -49,6 +50,9 @@ pub const REDIS_8: u32 = 8;
 
 /// The level that adds quotas for databases, counts of keys with an expiry, HOTKEYS, and users that are limited to databases.
 pub const QUOTAS: u32 = 9;
+
+/// The level that adds homes for contended work across ranges, and reads that travel as commands.
+pub const HOMES: u32 = 10;
 
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {

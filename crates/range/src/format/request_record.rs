@@ -91,6 +91,11 @@ impl Record {
         stored.is_empty().then_some(Record { first, done })
     }
 
+    /// The number of the first piece of work in a stored record.
+    pub(crate) fn first_of(stored: &[u8]) -> Option<u64> {
+        stored.get(1..)?.first_chunk().copied().map(u64::from_le_bytes)
+    }
+
     /// Looks up the connection's piece of work with this number.
     pub(crate) fn recall(&self, number: u64) -> Remembered {
         let at = number.checked_sub(self.first);
@@ -127,7 +132,7 @@ mod tests {
 
     fn batch(first: u64, len: usize) -> Batch {
         let work = Work::Watch { db: 0, keys: Vec::new() };
-        let item = Item { work, version: ProtocolVersion::Resp2, no_touch: false, arrived: Time::default() };
+        let item = Item { work, version: ProtocolVersion::Resp2, no_touch: false, tracks: Default::default(), arrived: Time::default() };
         Batch { first, items: vec![item; len] }
     }
 

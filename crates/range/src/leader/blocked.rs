@@ -295,13 +295,13 @@ impl BlockedClients {
 }
 
 /// Whether a blocking command has found no data.
-pub(super) fn has_nothing(item: &Item, outcome: &Done) -> bool {
+pub(crate) fn has_nothing(item: &Item, outcome: &Done) -> bool {
     let found_none = matches!(outcome, Done::Reply(Reply::Null | Reply::NullArray));
     found_none && matches!(&item.work, Work::One(command) if command.may_wait())
 }
 
 /// Whether several clients can receive the same data.
-pub(super) fn shares(work: &Work) -> bool {
+pub(crate) fn shares(work: &Work) -> bool {
     let shared = |id| matches!(id, CommandId::XRead | CommandId::XReadGroup | CommandId::KvWatch);
     matches!(work, Work::One(command) if shared(command.spec.id))
 }

@@ -42,6 +42,8 @@ enum Ran {
     Done(Option<Position>, Vec<Done>),
     /// The batch must not be executed.
     Refused(Refused),
+    /// Nothing is done: it should run in a batch across ranges, with this range as its home.
+    Joins,
     /// Nothing is done: the first piece must wait.
     Waits(Reason),
     /// Nothing is done: the first piece is a blocking command without data. Holds its reply after a timeout.
@@ -78,6 +80,15 @@ impl Leader {
                 mark!(BatchOvertaken);
                 Ran::Refused(Refused::Stale)
             }
+            Ok(_) if self.is_in_prepared_part(&task) && !planted!(replica, IgnorePreparedGuests) => {
+                mark!(GuestComesAgain);
+                Ran::Refused(Refused::Lost)
+            }
+            Ok(record)
+                if self.is_invited(&task.request, executor.has_homes()) && record.as_ref().is_none_or(|it| !it.has(task.batch().first)) =>
+            {
+                Ran::Joins
+            }
             record => {
                 executor.begin_batch(task.batch(), replica);
                 let record = record?;
@@ -91,6 +102,8 @@ impl Leader {
         match ran {
             Ran::Done(begun, done) => self.proposals.answer(now, Pending { begun, task, done }, replica, scheduler),
             Ran::Refused(why) => scheduler.refuse(task, why),
+            Ran::Joins if executor.has_homes() => self.hand_over(now, task, scheduler),
+            Ran::Joins => scheduler.refuse(task, Refused::Elsewhere),
             Ran::Blocks(nothing) => self.block(now, task, nothing, replica, scheduler),
             Ran::Waits(Reason::LongRead) => return Ok(Some(task)),
             Ran::Waits(reason) => self.park(now, task, reason, replica, executor, scheduler),
@@ -118,6 +131,11 @@ impl Leader {
             Reason::NextTurn | Reason::Lock | Reason::Eviction => _ = scheduler.park(now.mono, task, reason, resume),
             Reason::Quorum | Reason::LongRead | Reason::Key => unreachable!("{reason:?} has a way of its own"),
         }
+    }
+
+    #[inline]
+    fn is_in_prepared_part(&self, task: &Task) -> bool {
+        task.remembered().is_some_and(|origin| self.participant.has_guest(origin, task.batch().first))
     }
 
     /// The request record of the batch's connection.
@@ -182,7 +200,8 @@ impl Leader {
                     }
                     Tried::NotHere if at == 0 => {
                         mark!(BatchNotHere);
-                        return Ok(Ran::Refused(Refused::Elsewhere));
+                        let joins = self.is_home_of_script(task.batch());
+                        return Ok(if joins { Ran::Joins } else { Ran::Refused(Refused::Elsewhere) });
                     }
                     tried if at == 0 => return Ok(Ran::Waits(reason_to_wait(&tried, &item.work))),
                     _ => break,
@@ -330,6 +349,8 @@ impl Leader {
                 && record.is_some() != was.as_ref().is_some_and(|was| !was.expired_at(stamp.ms()))
             {
                 self.absent.note(key, record.as_deref());
+            } else if let Change::Key { key, record: None, was: None } = change {
+                self.absent.note_passing(key);
             }
             // A deleted key matters too: clients may wait for a consumer group of that stream.
             if !self.blocked.is_empty() {

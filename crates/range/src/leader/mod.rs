@@ -4,7 +4,7 @@
 //! one term reaches the next. This file passes timeouts and finished jobs between the parts; `execute.rs` runs batches,
 //! and `steps.rs` the steps of transactions.
 
-mod blocked;
+pub(crate) mod blocked;
 mod briefing;
 mod census;
 pub(crate) mod check;
@@ -12,6 +12,8 @@ pub(crate) mod eviction;
 mod execute;
 mod feeds;
 pub(crate) mod gateways;
+pub(crate) mod guests;
+mod holding;
 pub(crate) mod long_writes;
 mod participant;
 #[cfg(feature = "planted")]
@@ -31,6 +33,7 @@ use dstore_kv::ViewError;
 use dstore_raft::{NodeId, Time};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Term};
+use dstore_transaction::messages::Id;
 use dstore_transaction::{History, Holds, LockTable, PreparedPart};
 use dstore_wire::{Done, Now, Refused, Work, planted};
 
@@ -39,6 +42,7 @@ use self::briefing::Briefing;
 use self::check::CheckStatus;
 use self::eviction::Eviction;
 use self::gateways::Gateways;
+use self::guests::Guests;
 use self::long_writes::{LongWrites, Step};
 use self::participant::Participant;
 use self::proposals::Proposals;
@@ -67,6 +71,7 @@ pub(crate) struct Leader {
     blocked: BlockedClients,
     long_writes: LongWrites,
     gateways: Gateways,
+    guests: Guests,
     sweeper: Sweeper,
     eviction: Eviction,
     briefing: Briefing,
@@ -112,6 +117,7 @@ impl Leader {
             blocked: BlockedClients::default(),
             long_writes: LongWrites::default(),
             gateways: Gateways::default(),
+            guests: Guests::default(),
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
             briefing: Briefing::default(),
@@ -159,6 +165,12 @@ impl Leader {
 
     pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
         self.participant.prepared()
+    }
+
+    /// Whether a transaction that the applied state shows as prepared is committed, if that is known here.
+    pub(crate) fn outcome(&self, id: Id, replica: &Replica<impl Engine>) -> Option<bool> {
+        let outcome = self.participant.outcome(id, replica.state().applied().stamp);
+        if planted!(replica, ReadUndecided) { outcome.or(Some(true)) } else { outcome }
     }
 
     pub(crate) fn check(&self) -> Option<&CheckStatus> {
@@ -294,6 +306,7 @@ impl Leader {
     ) -> Result<(), NodeError> {
         replica.raft_mut().set_log_cache_bytes_max(executor.pool().log_cache.share_bytes());
         self.end_overdue(now.mono, executor.settings().limits.election_timeout, scheduler);
+        self.guests.expire(now.mono, executor.settings().limits.request_timeout);
         self.eviction.hold(holds_sweeps);
         let is_held_up = holds_sweeps || replica.state().is_behind() || self.locks.has_long_write();
         if !replica.is_system()

@@ -6,9 +6,9 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_transaction::messages::{Answer, Id, InDoubt, Record, Verdict};
+use dstore_transaction::messages::{Answer, Id, InDoubt, Record};
 use dstore_transaction::{LockOwner, LockTable, Locks, PreparedPart};
-use dstore_wire::planted;
+use dstore_wire::{Origin, planted};
 
 use crate::error::NodeError;
 use crate::eval::ownership::stored_transactions;
@@ -25,6 +25,10 @@ const FENCES_MAX: usize = 100_000;
 pub(super) struct Participant {
     /// The range's records in log order, each with the time at which it is overdue.
     records: BTreeMap<Id, (Record, Time)>,
+    /// The prepared ones that have guests.
+    hosting: Vec<Id>,
+    /// The stamp of the last Finish that has woken blocked clients. Nobody may see its changes without what those have taken.
+    woke_at: Stamp,
     /// The prepared ones that were overdue when it last looked.
     in_doubt: Vec<Id>,
     /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
@@ -32,7 +36,7 @@ pub(super) struct Participant {
     fences: BTreeMap<u64, Id>,
     /// Each is sent when the entry with its stamp is applied.
     answers: VecDeque<(Stamp, u64, Box<Answer>)>,
-    /// The same for the answers to Finish and Forget, which no client waits for.
+    /// The same for the answers to Finish and Forget, if no client waits for them.
     receipts: VecDeque<(Stamp, u64, Box<Answer>)>,
 }
 
@@ -70,17 +74,42 @@ impl Participant {
 
     pub(super) fn insert(&mut self, now: Time, id: Id, record: Record) {
         let overdue_at = now + Duration::from_millis(record.part.timeout_ms);
+        self.put(id, record, overdue_at);
+    }
+
+    fn put(&mut self, id: Id, record: Record, overdue_at: Time) {
+        self.hosting.extend((!record.part.guests.is_empty()).then_some(id));
         self.records.insert(id, (record, overdue_at));
+    }
+
+    /// Whether a prepared part has a request of this connection, with the item of this number or a later one.
+    #[inline]
+    pub(super) fn has_guest(&self, origin: Origin, number: u64) -> bool {
+        let mut guests = self.hosting.iter().flat_map(|id| &self.records[id].0.part.guests);
+        guests.any(|guest| guest.origin == origin.into() && number < guest.end)
+    }
+
+    /// Whether a transaction that the applied state shows as prepared is committed, if readers may know that.
+    pub(super) fn outcome(&self, id: Id, applied: Stamp) -> Option<bool> {
+        match self.records.get(&id) {
+            None => Some(false),
+            Some((record, _)) => (record.is_committed && self.woke_at <= applied).then_some(true),
+        }
+    }
+
+    pub(super) fn note_woken(&mut self, stamp: Stamp) {
+        self.woke_at = stamp;
     }
 
     /// Puts a record back that could not be finished. It is in doubt.
     pub(super) fn put_back(&mut self, now: Time, id: Id, record: Record) {
-        self.records.insert(id, (record, now));
+        self.put(id, record, now);
     }
 
     /// Removes a record if it is in this state.
     pub(super) fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
         self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;
+        self.hosting.retain(|hosting| *hosting != id);
         self.records.remove(&id).map(|(record, _)| record)
     }
 
@@ -120,9 +149,8 @@ impl Participant {
     }
 
     /// Holds an answer back until the entry with this stamp is applied.
-    pub(super) fn answer_at(&mut self, stamp: Stamp, to: u64, answer: Box<Answer>) {
-        let is_receipt = matches!(answer.verdict, Some(Verdict::Finished(()) | Verdict::Forgotten(())));
-        if is_receipt { &mut self.receipts } else { &mut self.answers }.push_back((stamp, to, answer));
+    pub(super) fn answer_at(&mut self, stamp: Stamp, to: u64, answer: Box<Answer>, is_awaited: bool) {
+        if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back((stamp, to, answer));
     }
 
     /// Adds the answers that clients wait for to the writers. The log ends at `sealed`. True if the open entry has a Finish or a Forget.

@@ -22,6 +22,8 @@ use dstore_cache::Cached;
 use dstore_kv::{Feeds, Message, Mode, Outcome, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, RangeId, Term, WriteOp};
+use dstore_transaction::messages::Id;
+use dstore_transaction::messages::batch::Writer;
 use dstore_transaction::{History, KeySet};
 use dstore_wire::{Done, Now, Origin, Outgoing, ReplyBudget, planted};
 
@@ -269,6 +271,19 @@ impl Proposals {
         let stamp = self.stamp(now, replica);
         if let Some((_, history)) = self.shard.as_deref_mut() {
             history.note(stamp, &WriteOp::DeleteRange { start, end });
+        }
+    }
+
+    /// Names the batch across ranges that the next effects finish, or ends that.
+    pub(super) fn set_finishing(&mut self, batch: Option<Id>) {
+        self.shard.iter_mut().for_each(|shard| shard.1.set_batch(batch));
+    }
+
+    /// The current writer has changed these keys for other connections.
+    pub(super) fn name_writers(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
+        let index = replica.state().last().next();
+        for Writer { origin, key } in writers {
+            replica.state_mut().tracking().replace_writer((index, key.clone()), self.writer, (*origin).into());
         }
     }
 

@@ -8,25 +8,21 @@
 //! 3. Nothing changes a key that a hold or a prepared part has locked, except that part's Finish.
 
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::{Change, View, ViewError};
-use dstore_raft::Time;
-use dstore_storage::layout::{Head, Kind, Stamp, key, local};
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, WriteOp};
 use dstore_transaction::messages::{
-    Action, Answer, Basis, Followers, Grant, Id, Part, Party, Record, Refusal, Step, Subject, Verdict, Versions, Wait,
-    WatchedKey, Why, WireKeys,
+    Action, Answer, Basis, Followers, Id, Part, Party, Record, Refusal, Step, Subject, Verdict, Versions, WatchedKey,
+    Why, WireKeys,
 };
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
 use dstore_wire::{Now, Origin, planted};
 use prost::Message as _;
 
 use super::Leader;
-use super::blocked::Found;
-use super::execute::{SHARED_BYTES_MAX, Served};
-use super::feeds::FEED_KIND;
+use super::execute::SHARED_BYTES_MAX;
 use super::portions::{adoptions, lacks_room};
 use super::versions::{self, FeedVersions};
 use crate::eval::unmetered;
@@ -35,7 +31,6 @@ use crate::executor::Executor;
 use crate::format::spans::LIBRARY_RANGE;
 use crate::format::stored_size::SIZES_BYTES_MAX;
 use crate::format::{entry, transaction_record};
-use crate::job::Token;
 use crate::output::Output;
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
@@ -49,7 +44,7 @@ const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
 /// No coordinator asks for a longer timeout before recovery.
 const TIMEOUT_MS_MAX: u64 = 600_000;
 
-/// A conflict is searched among so many keys of a part.
+/// A refusal names at most so many keys.
 const NAMED_KEYS_MAX: usize = 128;
 
 /// An answer, and when it may be sent.
@@ -57,6 +52,8 @@ pub(super) enum Response {
     Nothing,
     Now(Verdict),
     AfterCommit(Verdict),
+    /// The same, but no client waits for it.
+    Receipt(Verdict),
 }
 
 pub(super) const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
@@ -66,8 +63,12 @@ pub(crate) fn not_leader(to: u64, subject: Subject) -> Output {
     answer(to, subject, Verdict::NotLeader(()))
 }
 
-fn answer(to: u64, subject: Subject, verdict: Verdict) -> Output {
-    Output::Answer(to, Box::new(Answer { subject, verdict: Some(verdict) }))
+pub(super) fn answer(to: u64, subject: Subject, verdict: Verdict) -> Output {
+    Output::Answer(to, Box::new(Answer::new(subject, verdict)))
+}
+
+pub(super) fn refusal(why: Option<Why>, keys: impl IntoIterator<Item = Bytes>) -> Response {
+    Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(NAMED_KEYS_MAX).collect() }))
 }
 
 fn followers(replica: &Replica<impl Engine>) -> Followers {
@@ -111,7 +112,7 @@ impl Leader {
                     self.proposals.make_room_for_cleanup(replica);
                     self.store(now, id, None, replica);
                 }
-                Response::AfterCommit(Verdict::Forgotten(()))
+                Response::Receipt(Verdict::Forgotten(()))
             }
             _ if term < self.proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => self.validate(now, id, &part, replica)?,
@@ -124,7 +125,7 @@ impl Leader {
             Action::Stage(portion) => self.stage(now, id, &portion, replica, executor)?,
             Action::KeepTurn(keys) => self.keep_turn(now, subject, &keys),
             Action::Followers(()) => Response::Now(Verdict::Followers(followers(replica))),
-            Action::Hold(locks) if self.holds.accepts(id) => self.hold(now, subject, Locks::from(&*locks), replica),
+            Action::Hold(hold) if self.holds.accepts(id) => self.hold(now, subject, &hold, replica, scheduler),
             Action::Wait(wait) if self.holds.accepts(id) => self.wait(now, subject, *wait, replica, scheduler),
             Action::FeedWait(wait) if self.holds.accepts(id) => {
                 self.wait_for_feed(now, subject, &wait, replica, scheduler)?
@@ -184,12 +185,22 @@ impl Leader {
         match response {
             Response::Nothing => {}
             Response::Now(verdict) => scheduler.push(answer(from, subject, verdict)),
-            Response::AfterCommit(verdict) => {
-                self.proposals.keep_time(now, replica);
-                let answer = Box::new(Answer { subject, verdict: Some(verdict) });
-                self.participant.answer_at(self.proposals.stamp(now, replica), from, answer);
-            }
+            Response::AfterCommit(verdict) => self.answer_after_commit(now, (from, subject), verdict, true, replica),
+            Response::Receipt(verdict) => self.answer_after_commit(now, (from, subject), verdict, false, replica),
         }
+    }
+
+    fn answer_after_commit(
+        &mut self,
+        now: Now,
+        (to, subject): (u64, Subject),
+        verdict: Verdict,
+        is_awaited: bool,
+        replica: &Replica<impl Engine>,
+    ) {
+        self.proposals.keep_time(now, replica);
+        let answer = Box::new(Answer::new(subject, verdict));
+        self.participant.answer_at(self.proposals.stamp(now, replica), to, answer, is_awaited);
     }
 
     /// The writes that are not committed yet, those of transactions included.
@@ -197,16 +208,18 @@ impl Leader {
     pub(crate) fn uncommitted(&self, replica: &Replica<impl Engine>, scheduler: &Scheduler) -> Uncommitted {
         let mut load = self.proposals.uncommitted(replica);
         if self.proposals.ownership().is_some() {
-            let has_endings = self.participant.count(replica.state().last_stamp(), &mut load);
-            let is_awaited =
-                load.open_writers > 0 || !self.holds.is_empty() || !scheduler.waiting(Reason::Lock).is_empty();
+            let sealed = replica.state().last_stamp();
+            let has_endings = self.participant.count(sealed, &mut load);
+            let is_awaited = load.open_writers > 0
+                || self.holds.need_more_than(sealed)
+                || !scheduler.waiting(Reason::Lock).is_empty();
             load.patient_entries = if has_endings && !is_awaited { load.open_entries } else { 0 };
         }
         load
     }
 
     /// Ends the hold of a part. None unless its draft would read the same now; else whether it had the hold.
-    fn check_reads(
+    pub(super) fn check_reads(
         &mut self,
         now: Now,
         id: Id,
@@ -220,7 +233,8 @@ impl Leader {
             if let Some(HoldState::Granted(changed_at)) = self.end_hold(hold) { Some(changed_at) } else { None };
         let (ownership, history) = self.proposals.shard();
         let is_unchanged = (is_covered && held_at.is_some_and(|at| at <= since))
-            || history.is_unchanged(reads, since)
+            || history.is_unchanged(reads, since, &part.after)
+            || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
             || (planted!(replica, TrustEndedHold) && part.hold != 0);
         // A draft under holds has its date from the leaders.
         let is_timeless =
@@ -242,15 +256,18 @@ impl Leader {
         is_current.then_some(held_at.is_some())
     }
 
-    /// The No after a conflict. For a pipeline it names the keys that are locked or have changed.
-    fn conflict(&self, part: &Part) -> Response {
-        let is_contended = |key: &&Bytes| {
-            let mut single = KeySet::default();
-            single.add(key);
-            self.locks.has(key) || !self.proposals.shard().1.is_unchanged(&single, Stamp::from_u64(part.since))
+    /// The No after a conflict. For a batch it names the keys that are locked or have changed.
+    fn conflict(&self, part: &Part, locks: &Locks) -> Response {
+        if !part.basis.is_batch && !part.basis.is_pipeline {
+            return CONFLICT;
+        }
+        let (ownership, history) = self.proposals.shard();
+        let changed = history.changed_keys(Stamp::from_u64(part.since), &part.after).unwrap_or_default();
+        let is_locked = |key: &[u8]| match part.parties.is_empty() {
+            true => ownership.locked().has(key),
+            false => self.locks.conflicts_on(key, locks) || self.holds.await_key(key, locks),
         };
-        let named = part.locks.reads.keys.iter().take(if part.basis.is_pipeline { NAMED_KEYS_MAX } else { 0 });
-        Response::Now(Verdict::No(Refusal { why: None, keys: named.filter(is_contended).cloned().collect() }))
+        refusal(None, locks.reads.keys().filter(|key| changed.has(key) || is_locked(key)).cloned())
     }
 
     /// Whether this range may have shown a key as expired that a draft has read as present.
@@ -292,14 +309,15 @@ impl Leader {
         part: &Part,
         replica: &mut Replica<impl Engine>,
     ) -> Result<Response, ViewError> {
-        let checked = self.check_reads(now, id, part, &(&part.locks.reads).into(), replica);
+        let locks = Locks::shared((&part.locks.reads).into());
+        let checked = self.check_reads(now, id, part, &locks.reads, replica);
         let versions = match self.check_watched(now, part, replica)? {
             Ok(versions) => versions,
             Err(refusal) => return Ok(refusal),
         };
         // Under a hold, the read takes effect at the time of its draft.
         if checked.is_none_or(|was_held| !was_held && self.has_expired(now, &part.basis, replica)) {
-            return Ok(self.conflict(part));
+            return Ok(self.conflict(part, &locks));
         }
         self.keep_feeds(now, part, replica)?;
         if part.basis.needs_time {
@@ -337,7 +355,10 @@ impl Leader {
             || self.reshaper.refuses(&locks)
             || self.has_expired(now, &part.basis, replica)
         {
-            return Ok(self.conflict(&part));
+            return Ok(self.conflict(&part, &locks));
+        }
+        if let Some(refusal) = self.check_members(&part, replica) {
+            return Ok(refusal);
         }
         if let Some(room) = lacks_room(&part.basis, part.basis.is_staged, executor).filter(|_| !part.changes.is_empty())
         {
@@ -352,12 +373,11 @@ impl Leader {
         };
         // A feed has each command of a pipeline, in order; a draft has only the last change of each key.
         if part.basis.is_pipeline && feed_records > 0 {
-            return Ok(CONFLICT);
+            return Ok(Response::Now(Why::Observed(()).into()));
         }
-        let mut record = Record {
-            part: Part { watched: Vec::new(), timeout_ms: part.timeout_ms.min(TIMEOUT_MS_MAX), ..part },
-            is_committed: false,
-        };
+        let (watched, after, reused) = Default::default();
+        let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
+        let mut record = Record { part: Part { watched, after, reused, timeout_ms, ..part }, is_committed: false };
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(Why::TooLarge(()).into()));
@@ -369,6 +389,7 @@ impl Leader {
             locks.reads = KeySet::default();
         }
         self.locks.lock(LockOwner::Prepared(id), locks);
+        self.guests.note_prepared(Id { number: record.part.hold, ..id }, id);
         versions::assign(now, &mut record.part, feed_records, &mut self.proposals, replica);
         self.store(now, id, Some(record), replica);
         Ok(if planted!(replica, VoteBeforeCommit) {
@@ -376,6 +397,15 @@ impl Leader {
         } else {
             Response::AfterCommit(Verdict::YES)
         })
+    }
+
+    /// The refusal of a batch that has a guest without a ticket, or has passed a blocked client.
+    fn check_members(&self, part: &Part, replica: &Replica<impl Engine>) -> Option<Response> {
+        if let Some(tickets) = self.dismissed(part).filter(|_| !planted!(replica, IgnoreTickets)) {
+            return Some(Response::Now(Why::Dismissed(tickets).into()));
+        }
+        let awaited = self.awaited_keys(part);
+        (!awaited.is_empty() && !planted!(replica, PassBlockedClients)).then(|| refusal(Some(Why::Observed(())), awaited))
     }
 
     /// An upper bound for the bytes that Finish will log for the changes of a part, and for its records in feeds.
@@ -419,11 +449,14 @@ impl Leader {
         replica: &mut Replica<impl Engine>,
         executor: &Executor,
     ) -> Result<Response, ViewError> {
-        let finished = Response::AfterCommit(Verdict::Finished(()));
         self.participant.raise_fence(id);
-        let Some(record) = self.participant.take(id, false) else { return Ok(finished) };
+        let Some(record) = self.participant.take(id, false) else { return Ok(Response::Receipt(Verdict::Finished(()))) };
         self.proposals.make_room_for_cleanup(replica);
-        if commits && !self.write_changes(now, &record.part, executor.settings().limits.entry_bytes_max, replica)? {
+        self.proposals.set_finishing(record.part.basis.is_batch.then_some(id));
+        let bytes_max = executor.settings().limits.entry_bytes_max;
+        let is_written = !commits || self.write_changes(now, &record.part, bytes_max, replica)?;
+        self.proposals.set_finishing(None);
+        if !is_written {
             tracing::warn!(
                 "range {}: the keys of transaction {id} stay locked, because a member is too long for a log entry; \
                  raise value_bytes_max and log_segment_bytes to what they were",
@@ -435,6 +468,8 @@ impl Leader {
         let part = record.part;
         self.locks.release(LockOwner::Prepared(id));
         if commits {
+            self.proposals.name_writers(&part.writers, replica);
+            self.remember_guests(now, &part.guests, replica)?;
             let view = self.proposals.view(IoMode::Blocking, replica);
             let op = transaction_record::add_to_balance(replica.id(), id, &part.parties, &view)?;
             self.proposals.put(now, op, replica);
@@ -442,7 +477,11 @@ impl Leader {
         let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(replica, ForgetAtFinish);
         self.store(now, id, keeps_record.then_some(Record { part: left, is_committed: true }), replica);
-        Ok(finished)
+        if self.blocked.has_ready_keys() {
+            self.participant.note_woken(self.proposals.stamp(now, replica));
+        }
+        let finished = Verdict::Finished(());
+        Ok(if part.is_awaited { Response::AfterCommit(finished) } else { Response::Receipt(finished) })
     }
 
     /// Logs the record of a part, or its deletion.
@@ -451,134 +490,5 @@ impl Leader {
         let Some(record) = record else { return self.proposals.put(now, WriteOp::Delete { key }, replica) };
         self.proposals.put(now, WriteOp::Put { key, value: record.encode_to_vec().into() }, replica);
         self.participant.insert(now.mono, id, record);
-    }
-
-    fn hold(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Response {
-        if let Some(in_doubt) = self.participant.in_doubt(&locks, &self.locks) {
-            Response::Now(Why::InDoubt(in_doubt).into())
-        } else if self.locks.conflicts_with(&locks) || self.holds.are_awaited(&locks) {
-            self.holds.set(now.mono, subject, HoldState::Queued(locks));
-            Response::Nothing
-        } else {
-            Response::Now(self.grant(now, subject, locks, replica))
-        }
-    }
-
-    fn keep_turn(&mut self, now: Now, subject: Subject, keys: &WireKeys) -> Response {
-        if self.holds.accepts(subject.id) {
-            self.locks.lock(LockOwner::Turn(subject.id), Locks::shared(keys.into()));
-            self.holds.set(now.mono, subject, HoldState::Turn);
-        }
-        Response::Nothing
-    }
-
-    fn grant(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Verdict {
-        let changed_at = if locks.writes.covers(&KeySet::everything()) {
-            // A change of the library that is left in doubt locks all ranges. Its coordinator waits for a new entry, which proves a quorum.
-            self.proposals.keep_time(now, replica);
-            self.proposals.stamp(now, replica)
-        } else {
-            self.proposals.shard().1.changed_at(&locks.reads, replica.state().applied().stamp)
-        };
-        self.locks.lock(LockOwner::Hold(subject.id), locks);
-        self.holds.set(now.mono, subject, HoldState::Granted(changed_at));
-        Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: replica.next_stamp(now).ms() })
-    }
-
-    /// Grants the holds whose turn it is, after locks were released.
-    pub(crate) fn grant_holds(&mut self, now: Now, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
-        for (subject, locks) in self.holds.dequeue(&self.locks) {
-            scheduler.push(answer(subject.id.node, subject, self.grant(now, subject, locks, replica)));
-        }
-    }
-
-    /// Keeps a hold alive, and tells its state.
-    fn renew(&mut self, now: Now, id: Id, replica: &Replica<impl Engine>) -> Verdict {
-        self.holds.renew(now.mono, id);
-        match self.holds.get(id) {
-            None => Verdict::CONFLICT,
-            Some(HoldState::Granted(at)) => {
-                Verdict::Granted(Grant { changed_at: at.as_u64(), date_ms: replica.next_stamp(now).ms() })
-            }
-            Some(HoldState::Blocked(_) | HoldState::Turn) => Verdict::Waiting(()),
-            Some(HoldState::Queued(locks)) => self
-                .participant
-                .in_doubt(locks, &self.locks)
-                .map_or(Verdict::Waiting(()), |known| Why::InDoubt(known).into()),
-        }
-    }
-
-    fn end_hold(&mut self, id: Id) -> Option<HoldState> {
-        let state = self.holds.end(id, &mut self.locks);
-        if let Some(HoldState::Blocked(token)) = state {
-            self.blocked.remove_remote(token);
-        }
-        state
-    }
-
-    /// Ends the holds of silent coordinators, and has their transactions recovered.
-    pub(super) fn end_overdue(&mut self, now: Time, timeout: Duration, scheduler: &mut Scheduler) {
-        self.holds.expired(now, timeout).into_iter().for_each(|id| drop(self.end_hold(id)));
-        self.participant.report_overdue(now, scheduler);
-    }
-
-    /// Puts a client that is blocked at a coordinator in line, if its draft is current.
-    fn wait(
-        &mut self,
-        now: Now,
-        subject: Subject,
-        wait: Wait,
-        replica: &Replica<impl Engine>,
-        scheduler: &mut Scheduler,
-    ) -> Response {
-        let reads = KeySet::from(&wait.part.locks.reads);
-        if self.check_reads(now, subject.id, &wait.part, &reads, replica).is_none()
-            || !wait.keys.iter().all(|key| reads.has(key))
-        {
-            return CONFLICT;
-        }
-        let arrived = Time::from_nanos(now.mono.as_nanos().saturating_sub(wait.waited_us.saturating_mul(1000)));
-        let token = scheduler.next_token();
-        self.blocked.block_remote((arrived, token), wait.keys, subject, wait.kind);
-        let interval = wait.claim_interval_ms.map(|ms| Duration::from_millis(ms.max(1).into()));
-        self.blocked.set_claim_interval(now.mono, token, interval);
-        self.holds.set(now.mono, subject, HoldState::Blocked(token));
-        Response::Nothing
-    }
-
-    /// It is such a client's turn: holds its keys that have data, so that the clients behind it wait.
-    pub(super) fn offer(
-        &mut self,
-        now: Now,
-        token: Token,
-        replica: &Replica<impl Engine>,
-        scheduler: &mut Scheduler,
-    ) -> Result<Served, ViewError> {
-        let (subject, kind, keys) = self.blocked.remote(token).expect("it waits at a coordinator");
-        if kind == FEED_KIND {
-            self.end_hold(subject.id);
-            scheduler.push(answer(subject.id.node, subject, Verdict::CONFLICT));
-            return Ok(Served::Done);
-        }
-        let mut offered = KeySet::default();
-        for key in keys {
-            let stored = self.proposals.view(IoMode::Blocking, replica).get(key)?;
-            if kind == 0
-                || stored.and_then(|stored| Head::decode(&stored).ok()).is_some_and(|head| head.kind as u32 == kind)
-            {
-                offered.add(key);
-            }
-        }
-        // XREAD takes nothing away.
-        let writes = if kind == Kind::Stream as u32 { KeySet::default() } else { offered.clone() };
-        let locks = Locks { reads: offered, writes };
-        if locks.reads.is_empty() {
-            return Ok(Served::Found(Found::NothingForItself));
-        } else if self.locks.conflicts_with(&locks) || self.locks.takes_turn(&locks) {
-            return Ok(Served::Locked);
-        }
-        self.blocked.remove_remote(token);
-        scheduler.push(answer(subject.id.node, subject, self.grant(now, subject, locks, replica)));
-        Ok(Served::Done)
     }
 }

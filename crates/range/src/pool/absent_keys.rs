@@ -92,6 +92,13 @@ impl AbsentKeys {
         self.turnover.last.slot(data_key).store(count, Relaxed);
     }
 
+    /// Records that one command of a batch across ranges has created a key, and a later one has deleted it.
+    pub(crate) fn note_passing(&mut self, data_key: &[u8]) {
+        if let Some((creations, (entry, _))) = self.creations.as_ref().zip(self.logged.back()) {
+            creations.note(data_key, entry.as_u64());
+        }
+    }
+
     /// A copy for another thread that reads the applied state. It takes all later changes as not applied.
     pub(crate) fn freeze(&self) -> AbsentKeys {
         let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.count())]).collect();

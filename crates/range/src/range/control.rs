@@ -380,6 +380,7 @@ impl<E: Engine> Range<E> {
             self.put(now, encode_level(key, cluster));
         }
         self.executor.settings_mut().state.features = level::features(cluster.max(written));
+        self.executor.set_level(cluster.max(written));
         Ok(())
     }
 

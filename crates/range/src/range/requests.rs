@@ -8,21 +8,24 @@
 
 use std::time::Duration;
 
+use dstore_kv::ViewError;
 use dstore_raft::{NodeId, ReadId, Time};
 use dstore_resp::Reply;
 use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::Step;
 use dstore_wire::messages::{Awaited, Forget, UNBLOCKED, Unblock};
-use dstore_wire::{Batch, Done, Item, Now, Origin, Refused, Request, Work, planted};
+use dstore_wire::{Batch, Done, Item, Now, Origin, Refused, Request, Way, Work, planted};
 
 use super::{Range, serving};
 use crate::error::NodeError;
 use crate::eval::Tried;
-use crate::executor::prefetch;
+use crate::eval::decided::Decided;
+use crate::executor::{Executor, prefetch};
 use crate::job::{Prefetched, Read, ReadDone, Token};
 use crate::leader::Leader;
 use crate::leader::gateways::forget_connections;
 use crate::leader::steps::not_leader;
+use crate::replica::Replica;
 use crate::scheduler::{Life, Reason, Resume, Task, Waiter};
 
 /// If the key space is cut, a batch waits so long for locks. Then it runs as a transaction, whose holds are granted in order.
@@ -37,7 +40,7 @@ impl<E: Engine> Range<E> {
     pub fn handle_request(&mut self, now: Now, request: Request) -> Result<(), NodeError> {
         let task = Task::new(request);
         self.executor.note_batch(now, task.batch(), &self.replica);
-        if !task.batch().only_reads() {
+        if !task.batch().only_reads() || task.request.way == Way::ToHome {
             self.write(now, task, None)
         } else if self.is_latest(now) {
             self.read(now, task, None)
@@ -153,7 +156,11 @@ impl<E: Engine> Range<E> {
                 }
                 _ => executor.read(now, work, task.io(), leader.as_deref().map(Leader::absent), replica),
             };
-            match tried? {
+            let tried = match (tried?, &leader) {
+                (Tried::Locked, Some(leader)) => read_decided(now, work, &task, leader, replica, executor)?,
+                (tried, _) => tried,
+            };
+            match tried {
                 Tried::Done(result, _) => {
                     events.extend(executor.take_read_events().map(|events| (done.len(), events)));
                     done.push(result);
@@ -347,6 +354,7 @@ impl<E: Engine> Range<E> {
     /// Drops the pending work of a connection: it is closed, or its gateway has given up the batch and may resend it.
     /// Work that has not started must not be executed any more.
     pub fn leave(&mut self, origin: Origin) {
+        self.leader.iter_mut().for_each(|leader| leader.dismiss(origin));
         for (reason, token) in self.scheduler.of_connection(origin) {
             self.cancel(reason, token);
         }
@@ -418,4 +426,25 @@ impl<E: Engine> Range<E> {
         self.long_reads
             .renew(now.mono + self.executor.settings().limits.request_timeout, |origin| awaited.has(gateway, origin));
     }
+}
+
+/// Tries a read again that has met a prepared part: the leader may know its outcome. Other ways than the loop's do not, so it waits if it needs them.
+#[cold]
+fn read_decided(
+    now: Now,
+    work: &Work,
+    task: &Task,
+    leader: &Leader,
+    replica: &mut Replica<impl Engine>,
+    executor: &mut Executor,
+) -> Result<Tried, ViewError> {
+    let ownership = replica.state().ownership().filter(|_| !matches!(work, Work::Watch { .. }));
+    let decided = ownership.map(|ownership| Decided::of(ownership, |id| leader.outcome(id, replica)));
+    let Some(decided) = decided.filter(|decided| !decided.is_empty()) else { return Ok(Tried::Locked) };
+    let tried = executor.read_decided(now, work, task.io(), &decided, replica)?;
+    if !matches!(tried, Tried::Done(..)) {
+        return Ok(Tried::Locked);
+    }
+    mark!(ReadAfterBatch);
+    Ok(tried)
 }

@@ -54,6 +54,11 @@ impl Tracking {
         }
     }
 
+    /// Names another writer for a key in an entry, if it has only had this one.
+    pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<Origin>, writer: Origin) {
+        self.writers.get_mut(&change).filter(|it| **it == known).into_iter().for_each(|it| *it = Some(writer));
+    }
+
     /// The next entry up to `last` whose writers were not passed on yet, with these.
     pub(crate) fn poll_writers(&mut self, last: LogIndex) -> Option<(LogIndex, Vec<(Bytes, Origin)>)> {
         let untold = self.writers.range((self.told.next(), Bytes::new())..);

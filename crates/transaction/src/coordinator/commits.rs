@@ -41,8 +41,9 @@ struct Commit {
     sent_at: Time,
     /// Whether the coordinator can no longer take a forgotten part for a refused one.
     may_forget: bool,
-    /// Nodes read users and settings without looking at locks, so the client waits until these are written.
-    changes_library: bool,
+    /// Whether the client is answered only when all parts are finished: see [`Part::is_awaited`](crate::messages::Part::is_awaited).
+    is_awaited: bool,
+    is_batch: bool,
     locks: Vec<Locks>,
     messages: Vec<Outgoing>,
 }
@@ -57,7 +58,8 @@ impl Commit {
             pending,
             sent_at: now,
             may_forget,
-            changes_library: false,
+            is_awaited: false,
+            is_batch: false,
             locks,
             messages,
         }
@@ -88,6 +90,8 @@ pub(super) struct Commits {
     all: BTreeMap<Id, Commit>,
     /// The locks of those that are not finished.
     locked: LockBag,
+    /// Whether each is committed, from its last vote until all parts are finished.
+    finishing: BTreeMap<Id, bool>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
 }
@@ -106,14 +110,24 @@ impl Commits {
         Some(self.all.get(&id)?.pending.first()?.range)
     }
 
-    /// Whether a draft conflicts with an earlier transaction of this node.
-    pub(super) fn conflict_with(&self, draft: &Draft) -> bool {
-        draft.parts.values().any(|(locks, _)| self.locked.conflicts_with(locks))
+    /// Whether each transaction is committed, for those whose parts are being finished.
+    pub(super) fn outcomes(&self) -> BTreeMap<Id, bool> {
+        self.finishing.clone()
     }
 
-    /// The keys of a draft that such transactions have locked.
-    pub(super) fn locked_keys(&self, draft: &Draft) -> impl Iterator<Item = Bytes> {
-        draft.parts.values().flat_map(|(locks, _)| locks.reads.keys()).filter(|key| self.locked.has(key)).cloned()
+    /// Whether a transaction is known to be committed, and not yet finished.
+    pub(super) fn is_committed(&self, id: Id) -> bool {
+        self.finishing.get(&id) == Some(&true)
+    }
+
+    /// Whether these locks conflict with an earlier transaction of this node.
+    pub(super) fn conflict_with(&self, locks: &Locks) -> bool {
+        self.locked.conflicts_with(locks)
+    }
+
+    /// The single keys that cause such a conflict.
+    pub(super) fn conflicting_keys(&self, locks: &Locks) -> impl Iterator<Item = Bytes> {
+        locks.reads.keys().filter(|key| self.locked.forbids(key, locks)).cloned()
     }
 
     /// Sends the parts of a draft, which has one for each party. Takes its changes and messages.
@@ -131,7 +145,7 @@ impl Commits {
         for (party, (locks, part)) in commit.parties.iter().zip(draft.parts.values_mut()) {
             (part.parties, part.timeout_ms) =
                 (commit.parties.clone(), timeout.as_millis() as u64 + bytes / BYTES_PER_MS);
-            commit.changes_library |= part.basis.changes_library;
+            (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.basis.is_batch);
             post.send(*party, (id, connection), Action::Prepare(std::mem::take(part).into()));
             self.locked.add(locks);
             commit.locks.push(locks.clone());
@@ -178,6 +192,7 @@ impl Commits {
                     commit.parties.retain(|party| party.range != range);
                 }
                 commit.enter(now, id, Phase::Finishing { commits: false }, post);
+                self.finishing.insert(id, false);
                 commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
                 return Some((commit.connection, Err(refusal)));
             }
@@ -195,14 +210,20 @@ impl Commits {
         if commit.phase == Phase::Voting {
             mark!(TransactionCommitted);
             commit.enter(now, id, Phase::Finishing { commits: true }, post);
+            self.finishing.insert(id, true);
             post.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
-            return (!commit.changes_library).then_some((commit.connection, Ok(())));
+            // Later batches read a committed batch without waiting for its Finish.
+            if commit.is_batch {
+                commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
+            }
+            return (!commit.is_awaited).then_some((commit.connection, Ok(())));
         }
         commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
+        self.finishing.remove(&id);
         if commit.phase == (Phase::Finishing { commits: true }) && commit.may_forget {
             // `repeat` sends it, so that many transactions share an entry.
             (commit.phase, commit.pending) = (Phase::Forgetting, commit.parties.clone());
-            return commit.changes_library.then_some((commit.connection, Ok(())));
+            return commit.is_awaited.then_some((commit.connection, Ok(())));
         }
         self.all.remove(&id);
         None

@@ -9,7 +9,7 @@ use super::post::Post;
 use crate::draft::Draft;
 use crate::key_set::KeySet;
 use crate::locks::Locks;
-use crate::messages::{Action, Grant, Id, Party, Subject};
+use crate::messages::{Action, Grant, Hold, Id, Party, Subject};
 
 /// A transaction that has failed on new keys so many times holds all keys.
 const GROWTHS_MAX: u32 = 4;
@@ -47,11 +47,39 @@ pub(super) struct Holding {
     offered: Option<RangeId>,
     /// It outlasts the attempts.
     turn: Option<(Party, Id)>,
+    /// Set for a batch.
+    batch: Option<BatchHolds>,
+}
+
+/// What a batch needs before its draft.
+#[derive(Debug, Default)]
+pub(super) struct BatchHolds {
+    /// The keys to hold.
+    pub(super) wanted: BTreeMap<RangeId, Locks>,
+    /// This range should send the writes of those keys to the next batch.
+    pub(super) inviting: Option<RangeId>,
+    /// This node's replicas must reach these stamps: there the batch before it is prepared.
+    pub(super) after: BTreeMap<RangeId, u64>,
 }
 
 impl Holding {
     pub(super) fn new(connection: u64) -> Holding {
         Holding { connection, ..Holding::default() }
+    }
+
+    pub(super) fn for_batch(number: u64, mut batch: BatchHolds) -> Holding {
+        Holding { wanted: std::mem::take(&mut batch.wanted), batch: Some(batch), ..Holding::new(number) }
+    }
+
+    /// Whether it has a hold in a range.
+    pub(super) fn has(&self, range: RangeId) -> bool {
+        self.asked.contains_key(&range)
+    }
+
+    fn hold(&self, range: RangeId, locks: &Locks) -> Action {
+        let (reads, writes) = ((&locks.reads).into(), (&locks.writes).into());
+        let invites = self.batch.as_ref().is_some_and(|batch| batch.inviting == Some(range));
+        Action::Hold(Box::new(Hold { reads, writes, is_for_batch: self.batch.is_some(), invites }))
     }
 
     /// The number of the holds; 0 if there are none.
@@ -75,6 +103,7 @@ impl Holding {
     /// Moves wanted keys to the ranges that have them after splits and merges. Otherwise a draft that takes longer than the time between two
     /// of these would never run under its holds. Fails with a range whose keys may have no replica here yet.
     fn regroup(&mut self, post: &Post) -> Result<(), RangeId> {
+        self.batch.iter_mut().for_each(|batch| batch.after.retain(|range, _| post.replicas.contains_key(range)));
         // A change of the library needs the same hold in every range. Its next draft names them.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
             if !self.wanted.keys().eq(post.replicas.keys()) {
@@ -153,9 +182,10 @@ impl Holding {
         }
         let is_granted = |range: &RangeId| matches!(self.asked.get(range), Some((_, Some(_))));
         let Some((&range, locks)) = self.wanted.iter().find(|(range, _)| !is_granted(range)) else {
-            let mut lagging =
-                self.grants().filter(|(range, grant, _)| post.applied(*range).is_some_and(|at| at < grant.changed_at));
-            return lagging.next().map(|(range, ..)| Awaits::Replica(range));
+            let after = self.batch.iter().flat_map(|batch| &batch.after).map(|(range, stamp)| (*range, *stamp));
+            let mut needed = self.grants().map(|(range, grant, _)| (range, grant.changed_at)).chain(after);
+            let lagging = needed.find(|(range, stamp)| post.applied(*range).is_some_and(|at| at < *stamp));
+            return lagging.map(|(range, _)| Awaits::Replica(range));
         };
         // Keys of healthy ranges are not held for a transaction that cannot succeed.
         if let Some(range) = self.wanted.keys().find(|range| post.party(**range).is_none()) {
@@ -164,7 +194,7 @@ impl Holding {
         if !self.asked.contains_key(&range)
             && let Some(party) = post.party(range)
         {
-            self.ask(party, Action::Hold(Box::new(locks.into())), post);
+            self.ask(party, self.hold(range, locks), post);
         }
         Some(Awaits::Grant(range))
     }
@@ -227,7 +257,7 @@ impl Holding {
         let busy = self.busy.take();
         for range in self.asked.keys() {
             let again = self.wanted.get(range).filter(|_| busy == Some(*range));
-            self.send(*range, again.map_or(Action::Renew(()), |locks| Action::Hold(Box::new(locks.into()))), post);
+            self.send(*range, again.map_or(Action::Renew(()), |locks| self.hold(*range, locks)), post);
         }
         self.turn.iter().for_each(|(party, id)| post.send(*party, (*id, self.connection), Action::Renew(())));
         self.asked.values().all(|(party, _)| post.is_current(*party))

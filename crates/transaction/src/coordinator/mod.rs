@@ -1,14 +1,16 @@
 //! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
 
+mod batches;
 mod commits;
 mod following;
-mod groups;
 mod holding;
+mod line;
 mod post;
 mod replication;
 mod staging;
 mod transaction;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -17,23 +19,23 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{RangeId, Term};
-use dstore_wire::{NodeLimits, Outcome, Request, client_of};
+use dstore_wire::{NodeLimits, Request, client_of};
 
+use self::batches::Batches;
 use self::commits::Commits;
-use self::groups::{Groups, Member, is_group};
 pub use self::post::Output;
 use self::post::Post;
-use self::transaction::Transaction;
-use crate::draft::Drafted;
+use self::transaction::{Seat, Transaction};
+use crate::draft::{Drafted, Member};
 use crate::messages::{Answer, Id, Party, Verdict};
 use crate::status::OpenTransaction;
 
 /// Counters since the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionCounts {
-    /// Transactions that have changed something.
+    /// Requests whose transaction has changed something.
     pub commits: u64,
-    /// Transactions that have only read.
+    /// Requests whose transaction has only read.
     pub reads: u64,
     /// Attempts that met a conflict.
     pub conflicts: u64,
@@ -64,9 +66,9 @@ impl Context {
 #[derive(Debug, Default)]
 pub struct Coordinator {
     context: Context,
-    /// By connection.
+    /// By the connection of a client that runs alone, or the number of a batch.
     transactions: BTreeMap<u64, Transaction>,
-    groups: Groups,
+    batches: Batches,
     timers: BTreeSet<(Time, u64)>,
     /// Those that have their holds, and wait for this node's replicas.
     catching_up: BTreeSet<u64>,
@@ -133,39 +135,58 @@ impl Coordinator {
         }
     }
 
-    /// Begins a request of a local client. Its result follows as [`Output::Outcome`].
+    /// Takes a request of a local client. Its result follows as [`Output::Outcome`].
     pub fn handle_request(&mut self, now: Time, request: Request) {
-        self.leave(now, request.origin.connection);
-        if let Some(member) = self.groups.join(Member::new(request, now + self.context.request_timeout)) {
-            self.start(now, member, true);
+        let (connection, deadline) = (request.origin.connection, now + self.context.request_timeout);
+        self.with(now, connection, Transaction::end);
+        if request.batch.may_join() {
+            self.batches.gather(Seat::new(Member { request, ticket: None }, deadline));
+        } else {
+            self.begin(now, connection, Transaction::new(deadline, request));
         }
     }
 
-    fn begin(&mut self, now: Time, member: Member) {
-        self.start(now, member, false);
+    /// Takes a request that a range has handed over, because it is led here and is the request's home. The same for its result.
+    pub fn handle_guest(&mut self, now: Time, home: RangeId, guest: Member) {
+        self.batches.line_up(home, Seat::new(guest, now + self.context.request_timeout), &mut self.context.post);
     }
 
-    fn start(&mut self, now: Time, Member { request, deadline, .. }: Member, is_new: bool) {
-        let connection = request.origin.connection;
-        self.transactions.insert(connection, Transaction::new(deadline, request, is_new));
-        self.with(now, connection, Transaction::begin_attempt);
+    /// Begins the batches of the requests so far; false if there are none. The later in a turn, the more requests share one.
+    /// `has_homes`: whether all nodes know homes.
+    #[inline]
+    pub fn begin_batches(&mut self, now: Time, has_homes: bool) -> bool {
+        if !self.batches.has_work() {
+            return false;
+        }
+        self.batches.has_homes = has_homes;
+        while let Some((name, transaction)) = self.batches.poll(now, &self.context.post) {
+            self.begin(now, name, transaction);
+        }
+        true
+    }
+
+    fn begin(&mut self, now: Time, name: u64, transaction: Transaction) {
+        // A member that leaves its batch may be one that its client has given up.
+        if let Entry::Vacant(place) = self.transactions.entry(name) {
+            place.insert(transaction);
+            self.with(now, name, Transaction::begin_attempt);
+        }
+    }
+
+    /// The range in whose line a batch runs, if that batch waits for its draft.
+    pub fn drafting_line(&self, name: u64) -> Option<RangeId> {
+        self.transactions.get(&name).filter(|transaction| transaction.awaits_draft())?.attempt()?.line
     }
 
     /// Takes the result of [`Output::Draft`].
-    pub fn handle_drafted(&mut self, now: Time, connection: u64, drafted: Drafted) {
-        // A line for its keys may have opened while it was fetching.
-        if self.groups.has_lines()
-            && let Some(member) = self.transactions.get(&connection).and_then(Transaction::as_new_member)
-            && self.groups.join(member).is_none()
-        {
-            return self.with(now, connection, Transaction::end);
-        }
-        self.with(now, connection, |transaction, context| transaction.handle_drafted(drafted, context));
+    pub fn handle_drafted(&mut self, now: Time, name: u64, drafted: Drafted) {
+        self.with(now, name, |transaction, context| transaction.handle_drafted(drafted, context));
     }
 
     /// Takes a leader's answer.
-    pub fn handle_answer(&mut self, now: Time, Answer { subject, verdict }: Answer) {
+    pub fn handle_answer(&mut self, now: Time, Answer { subject, verdict, applied }: Answer) {
         let (Some(verdict), Context { commits, post, .. }) = (verdict, &mut self.context) else { return };
+        post.replicas.entry(RangeId(subject.range)).and_modify(|replica| replica.heard = replica.heard.max(applied));
         if let Verdict::Followers(followers) = verdict {
             self.note_followers(subject, followers);
         } else if !commits.has(subject.id) {
@@ -177,9 +198,10 @@ impl Coordinator {
         }
     }
 
-    /// A client no longer waits. Its transaction may still commit if it has sent its parts, or is in a group that runs.
+    /// A client no longer waits. Its transaction may still commit if it has sent its parts, or is in a batch that has begun.
     pub fn leave(&mut self, now: Time, connection: u64) {
-        self.groups.leave(connection);
+        let me = self.context.post.last_id.node;
+        self.batches.leave(|request| (request.origin.node, request.origin.connection) == (me, connection));
         self.with(now, connection, Transaction::end);
     }
 
@@ -203,18 +225,20 @@ impl Coordinator {
             let interval = self.context.interval() / 2;
             self.repeats_at = now + interval;
             self.context.commits.repeat(now, interval, &mut self.context.post);
+            self.batches.tidy(now);
         }
         let due: Vec<u64> = self.timers.range(..=(now, u64::MAX)).map(|(_, connection)| *connection).collect();
         for connection in due {
-            // It is slow. Those behind it may need other ranges, and have deadlines of their own.
-            self.groups.close_line(connection).into_iter().for_each(|member| self.begin(now, member));
+            if let Some(attempt) = self.transactions.get(&connection).and_then(Transaction::attempt) {
+                self.batches.pass(connection, attempt);
+            }
             self.with(now, connection, Transaction::handle_timeout);
         }
     }
 
     /// The next time at which [`Coordinator::handle_timeout`] has work.
     pub fn deadline(&self) -> Time {
-        if !self.context.post.outputs.is_empty() {
+        if !self.context.post.outputs.is_empty() || self.batches.has_work() {
             return Time::default();
         }
         let repeat = if self.context.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
@@ -224,23 +248,7 @@ impl Coordinator {
     /// The next output to carry out.
     #[inline]
     pub fn poll_output(&mut self) -> Option<Output> {
-        loop {
-            match self.context.post.outputs.pop_front()? {
-                Output::Outcome(outcome) if is_group(outcome.origin.connection) => self.end_group(outcome),
-                output => return Some(output),
-            }
-        }
-    }
-
-    fn end_group(&mut self, outcome: Outcome) {
-        match self.groups.split(outcome) {
-            Ok(outcomes) => {
-                let is_committed = outcomes.iter().all(|outcome| outcome.result.is_ok());
-                self.context.counts.commits += if is_committed { outcomes.len() as u64 - 1 } else { 0 };
-                self.context.post.outputs.extend(outcomes.into_iter().map(Output::Outcome));
-            }
-            Err(members) => members.into_iter().for_each(|member| self.begin(self.context.now, member)),
-        }
+        self.context.post.outputs.pop_front()
     }
 
     /// The counters.
@@ -248,14 +256,20 @@ impl Coordinator {
         self.context.counts
     }
 
-    /// The transactions whose clients wait.
+    /// The transactions whose clients wait at this node.
     pub fn open(&self) -> impl Iterator<Item = OpenTransaction> {
-        self.transactions.iter().flat_map(|(&connection, transaction)| {
-            let status = transaction.status(&self.context);
-            let behind = self.groups.behind(connection);
-            let others = behind.map(move |(id, arrived)| OpenTransaction { client: client_of(id), arrived, ..status });
-            (!is_group(connection)).then_some(status).into_iter().chain(others)
-        })
+        let of_own = |seat: &Seat, status: OpenTransaction| {
+            let Request { origin, batch, .. } = &seat.member.request;
+            let (client, arrived) = (client_of(origin.connection), batch.items[0].arrived);
+            let status = OpenTransaction { client, arrived, conflicts: seat.refusals, ..status };
+            (origin.node == self.context.post.last_id.node).then_some(status)
+        };
+        let running = self.transactions.values().flat_map(move |transaction| {
+            let (status, attempt) = (transaction.status(&self.context), transaction.attempt());
+            let seats = attempt.into_iter().flat_map(|attempt| attempt.seats.iter().chain(&attempt.postponed));
+            attempt.is_none().then_some(status).into_iter().chain(seats.filter_map(move |seat| of_own(seat, status)))
+        });
+        running.chain(self.batches.waiting().filter_map(move |(range, seat)| of_own(seat, OpenTransaction::queued(range))))
     }
 
     /// Passes an event to a transaction, and keeps its timer in step.
@@ -266,10 +280,11 @@ impl Coordinator {
         self.catching_up.remove(&connection);
         event(transaction, &mut self.context);
         if transaction.has_ended() {
-            self.transactions.remove(&connection);
-            return self.groups.next(connection).into_iter().for_each(|next| self.begin(now, next));
+            if let Some(attempt) = self.transactions.remove(&connection).and_then(Transaction::into_attempt) {
+                self.batches.handle_ended(now, connection, attempt, &mut self.context.post);
+            }
+            return;
         }
-        transaction.contending().into_iter().for_each(|request| self.groups.open_line(request));
         self.timers.insert((transaction.timer(), connection));
         if transaction.is_catching_up() {
             self.catching_up.insert(connection);

@@ -6,9 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{RangeId, Term};
-use dstore_wire::{Outcome, Told};
+use dstore_wire::{Done, Outcome, Refused, Request, Told};
 
-use crate::draft::DraftRequest;
+use crate::draft::{DraftRequest, Member};
 use crate::messages::{Action, Followers, Id, Party, Step, Subject};
 
 /// An action for the node. Outputs are carried out in order.
@@ -22,6 +22,8 @@ pub enum Output {
     CancelDraft(u64),
     /// Pass the result of a request to the gateway.
     Outcome(Outcome),
+    /// Give a blocked client back to the range that it came from: the batch that would have served it has failed.
+    Return(RangeId, Member),
     /// Tell the gateway.
     Tell(Told),
 }
@@ -33,6 +35,8 @@ pub(super) struct Replica {
     pub(super) leader: Option<(u64, Term)>,
     /// None if drafts must fetch its records.
     pub(super) applied: Option<Stamp>,
+    /// The highest stamp that a leader has reported as applied.
+    pub(super) heard: u64,
     /// The latest answer of its leader about that, with the number of the question.
     pub(super) followers: Option<(u64, Followers)>,
 }
@@ -51,6 +55,17 @@ impl Post {
         let is_continued = |end: &Bytes| *end >= all.end || spans.clone().any(|span| span.contains(end));
         !is_continued(&all.start.clone().into())
             || !spans.clone().filter(|span| !span.is_empty()).all(|span| is_continued(&span.end))
+    }
+
+    /// The range that has a data key, as far as this node knows.
+    pub(super) fn range_of(&self, data_key: &[u8]) -> Option<RangeId> {
+        let has_it = |span: &Range<Bytes>| span.start[..] <= *data_key && *data_key < span.end[..];
+        self.replicas.iter().find_map(|(range, replica)| has_it(&replica.span).then_some(*range))
+    }
+
+    /// Sends the result of a request to its gateway.
+    pub(super) fn answer(&mut self, request: Request, result: Result<Vec<Done>, Refused>) {
+        self.outputs.push_back(Output::Outcome(request.outcome(result)));
     }
 
     pub(super) fn next_id(&mut self) -> Id {

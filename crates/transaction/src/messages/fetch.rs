@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::Subject;
+use super::{Id, Subject};
 
 /// Asks the leader of a range for records. Answer: a [`Page`].
 #[derive(Clone, PartialEq, prost::Message)]
@@ -36,6 +36,9 @@ pub struct Fetch {
     /// The same in all fetches of a draft.
     #[prost(oneof = "Purpose", tags = "9, 10, 11")]
     pub purpose: Option<Purpose>,
+    /// Whether the page may show the changes of parts that are committed, but not finished. One from a pinned state never does.
+    #[prost(bool, tag = "12")]
+    pub is_for_batch: bool,
 }
 
 /// Work that needs something else than plain records.
@@ -105,6 +108,9 @@ pub struct Page {
     /// The work that it took, in bytes.
     #[prost(uint32, tag = "10")]
     pub cost: u32,
+    /// The committed parts whose changes it shows on top of its state.
+    #[prost(message, repeated, tag = "11")]
+    pub after: Vec<Id>,
 }
 
 /// The applied state that a page shows.

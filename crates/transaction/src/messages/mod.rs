@@ -1,5 +1,6 @@
 //! The messages between coordinators and leaders, and the record that a range keeps of a transaction. All are protobuf.
 
+pub mod batch;
 pub mod fetch;
 
 use std::fmt;
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use dstore_kv::{Change, DatabaseSet, Growth, RangeState};
 use dstore_storage::layout::{Head, key};
 
+use self::batch::{Guest, Tickets, Writer};
 use self::fetch::{Fetch, Page, Pin};
 use crate::key_set::KeySet;
 
@@ -96,7 +98,7 @@ pub enum Action {
     Forget(()),
     /// Lock keys in memory, behind those that wait for them. Answer: Granted or No.
     #[prost(message, tag = "13")]
-    Hold(Box<WireLocks>),
+    Hold(Box<Hold>),
     /// Validate, then hold the first of some keys that gets data. Answer: Granted or No.
     #[prost(message, tag = "14")]
     Wait(Box<Wait>),
@@ -135,6 +137,9 @@ pub struct Answer {
     /// None if this version does not know it.
     #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 33")]
     pub verdict: Option<Verdict>,
+    /// The leader has applied the entries up to this stamp.
+    #[prost(uint64, tag = "2")]
+    pub applied: u64,
 }
 
 /// A leader's answer.
@@ -205,6 +210,38 @@ pub struct Part {
     /// The number of portions that its hold has staged. They have all records of the generations that its changes begin.
     #[prost(uint64, tag = "32")]
     pub portions: u64,
+    /// The prepared parts whose changes the draft has read, because it knew that they are committed.
+    #[prost(message, repeated, tag = "16")]
+    pub after: Vec<Id>,
+    /// In the part of a home: the members that its leader has handed over, and that change something.
+    #[prost(message, repeated, tag = "17")]
+    pub guests: Vec<Guest>,
+    /// The data keys that a command of a batch has filled, and a later one has used. No blocked client may wait for them.
+    #[prost(bytes = "bytes", repeated, tag = "18")]
+    pub reused: Vec<Bytes>,
+    /// The keys that only one member of a batch has changed, if it does not want to hear of that.
+    #[prost(message, repeated, tag = "19")]
+    pub writers: Vec<Writer>,
+    /// Whether a client waits for its Finish.
+    #[prost(bool, tag = "20")]
+    pub is_awaited: bool,
+}
+
+/// Asks for a hold. To a node below feature level 10 it looks like [`WireLocks`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Hold {
+    /// The keys that are read.
+    #[prost(message, required, tag = "1")]
+    pub reads: WireKeys,
+    /// The keys that are written.
+    #[prost(message, required, tag = "2")]
+    pub writes: WireKeys,
+    /// Whether it is for a batch. That reads the changes of its node's earlier batches before they are applied.
+    #[prost(bool, tag = "3")]
+    pub is_for_batch: bool,
+    /// Whether this range is the home of the batch, and writes of these keys should join the next one.
+    #[prost(bool, tag = "4")]
+    pub invites: bool,
 }
 
 /// Records of a large collection or string that a draft creates. Nobody sees them until its Finish writes the head.
@@ -268,9 +305,12 @@ pub struct Basis {
     /// Whether a reply or a script has seen a version that the draft writes. Otherwise leaders may change them.
     #[prost(bool, tag = "14")]
     pub shows_versions: bool,
-    /// Whether its commands are a pipeline, which can also go one by one.
+    /// Whether it has several commands that can also go one by one: a pipeline, or the requests of several clients.
     #[prost(bool, tag = "15")]
     pub is_pipeline: bool,
+    /// Whether it is the draft of a batch. Then its changes are few, in the order of their keys, and empty no database.
+    #[prost(bool, tag = "16")]
+    pub is_batch: bool,
     /// Whether some of its records are logged in portions, before the Prepare.
     #[prost(bool, tag = "32")]
     pub is_staged: bool,
@@ -332,7 +372,7 @@ pub struct FeedWait {
 /// A hold has begun.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Grant {
-    /// The held keys have not changed behind this stamp. The draft reads a state that has applied it.
+    /// The held keys have not changed behind this stamp; for a batch, other than by batches of its node. The draft reads a state that has applied it.
     #[prost(uint64, tag = "1")]
     pub changed_at: u64,
     /// The time of the range's next entry.
@@ -366,9 +406,9 @@ pub struct WatchedKey {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Refusal {
     /// None for a conflict: a key has changed or is locked, or a hold has ended.
-    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 32")]
+    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 16, 17, 32")]
     pub why: Option<Why>,
-    /// For a pipeline: the data keys of the conflict.
+    /// For a batch: the data keys that are the cause, as far as they are known.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub keys: Vec<Bytes>,
 }
@@ -391,6 +431,12 @@ pub enum Why {
     /// The draft must keep its versions, but the range has given out later ones.
     #[prost(message, tag = "15")]
     Overtaken(()),
+    /// A feed or a blocked client must see each write of the batch by itself.
+    #[prost(message, tag = "16")]
+    Observed(()),
+    /// These guests may not run any more: their clients have left, or their gateways have sent them again.
+    #[prost(message, tag = "17")]
+    Dismissed(Tickets),
     /// The node that leads this range has too many bytes in flight. A Hold or a Stage may be sent again.
     #[prost(uint64, tag = "32")]
     Busy(u64),
@@ -475,7 +521,14 @@ impl Step {
             Some(Action::Forget(())) => Verdict::Forgotten(()),
             _ => Verdict::NotLeader(()),
         };
-        Answer { subject: self.subject, verdict: Some(verdict) }
+        Answer::new(self.subject, verdict)
+    }
+}
+
+impl Answer {
+    /// The leader's node adds what it has applied.
+    pub fn new(subject: Subject, verdict: Verdict) -> Answer {
+        Answer { subject, verdict: Some(verdict), applied: 0 }
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{Direction, ViewError, Visitor};
+use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::{Page, State};
 use dstore_transaction::{KeyBag, KeySet};
 
@@ -21,6 +22,8 @@ pub(crate) struct Excerpt {
     latest: Layer,
     spilled: Vec<Arc<SpilledLayer>>,
     locked: KeyBag,
+    /// See [`Page::after`].
+    after: Vec<Id>,
 }
 
 /// The rest of a scan, from the first record that is not known.
@@ -53,6 +56,10 @@ impl Excerpt {
         self.state
     }
 
+    pub(crate) fn after(&self) -> &[Id] {
+        &self.after
+    }
+
     /// Some of the keys that prepared parts write. Validation finds the others.
     pub(crate) fn locked(&self) -> &KeyBag {
         &self.locked
@@ -77,7 +84,7 @@ impl Excerpt {
             self.latest.add_span(start.clone(), end.clone());
         }
         self.locked.add(&locked);
-        self.state = state;
+        (self.state, self.after) = (state, page.after.clone());
     }
 
     /// Takes the latest records. They must come back by [`Excerpt::add_spilled`] before the next evaluation.

@@ -180,6 +180,7 @@ impl Fetches {
                     at_least: request.at_least.get(&range).copied().unwrap_or(0),
                     pins: is_long,
                     purpose: purpose_of(&request.batch),
+                    is_for_batch: request.members.is_some(),
                     ..Fetch::default()
                 };
                 Fetcher::new(coordinator.leader(range), fetch)

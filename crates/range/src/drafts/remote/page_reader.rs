@@ -6,16 +6,16 @@ use bytes::Bytes;
 use dstore_kv::{Direction, View, ViewError};
 use dstore_resp::glob_matches;
 use dstore_storage::layout::{Head, key};
-use dstore_transaction::KeyBag;
 use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Value};
 
 use crate::eval::misses::record_bytes;
+use crate::eval::ownership::Barrier;
 
 /// Answers a fetch until the page has cost `cost_max`.
 pub(super) fn read(
     fetch: &Fetch,
     view: &dyn View,
-    (state, locked): (State, &KeyBag),
+    (state, locked): (State, &impl Barrier),
     cost_max: u64,
 ) -> Result<Page, ViewError> {
     let page = Page { subject: fetch.subject, number: fetch.number, state: Some(state), ..Page::default() };

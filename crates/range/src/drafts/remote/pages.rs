@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use dstore_kv::ViewError;
+use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, RangeId, Reader};
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, Scan, State};
@@ -16,6 +16,7 @@ use dstore_wire::{COORDINATOR, NodeLimits, planted};
 use super::{page_bytes, page_reader};
 use crate::drafts::source::state_of;
 use crate::error::NodeError;
+use crate::eval::decided::Decided;
 use crate::eval::ownership::Ownership;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::spans::spans_of;
@@ -60,6 +61,8 @@ struct Pinned {
     frozen: Arc<PinnedView>,
     ownership: Arc<Ownership>,
     state: State,
+    /// Empty if it is kept for later fetches.
+    decided: Decided,
 }
 
 /// What a fetch waits for.
@@ -191,9 +194,8 @@ impl Pages {
         } else if let Some((pinned, _)) = self.pins.get(&name_of(fetch.subject)).filter(|_| fetch.pins).cloned() {
             return if self.allows(fetch, &pinned.ownership) { Ok(Ok(self.job(fetch, pinned))) } else { refused() };
         }
-        let Some((replica, _)) = led.clone().find(|led| led.id() == range).map(Range::for_drafts) else {
-            return refused();
-        };
+        let Some(asked) = led.clone().find(|led| led.id() == range) else { return refused() };
+        let (replica, _) = asked.for_drafts();
         let is_allowed = |ownership: &&Arc<_>| self.allows(fetch, ownership) || planted!(replica, FetchPastSpan);
         let Some(ownership) = replica.state().ownership().filter(is_allowed) else { return refused() };
         let feed = if let Some(Purpose::Feed(prefix)) = &fetch.purpose { Some(prefix) } else { None };
@@ -202,9 +204,10 @@ impl Pages {
             mark!(FetchWaits);
             return Ok(Err(Awaits::Entries));
         }
+        let decided = if fetch.is_for_batch && !fetch.pins { asked.decided(|_| None) } else { Decided::default() };
         if !fetch.pins {
             let view = OverlayView { io: IoMode::NonBlocking, ..OverlayView::frozen(range, engine) };
-            match page_reader::read(fetch, &view, (state, ownership.locked()), page_bytes(&self.limits)) {
+            match read_page(fetch, &view, (state, ownership, &decided), page_bytes(&self.limits)) {
                 Err(ViewError::NotInMemory) if self.jobs >= JOBS_MAX => return Ok(Err(Awaits::Thread)),
                 Err(ViewError::NotInMemory) => {}
                 page => {
@@ -226,7 +229,7 @@ impl Pages {
             }
         };
         self.latest = Arc::downgrade(&frozen);
-        let pinned = Pinned { frozen, ownership: ownership.clone(), state };
+        let pinned = Pinned { frozen, ownership: ownership.clone(), state, decided };
         if fetch.pins {
             mark!(StatePinned);
             self.pins.insert(name_of(fetch.subject), (pinned.clone(), now));
@@ -245,15 +248,25 @@ impl Pages {
             && pattern_bytes <= self.limits.commands.pattern_bytes_max
     }
 
-    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state }: Pinned) -> Served {
+    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state, decided }: Pinned) -> Served {
         let (fetch, cost_max) = (fetch.clone(), page_bytes(&self.limits));
         self.jobs += 1;
         self.open.insert((name_of(fetch.subject), fetch.number), Awaits::Thread);
         Served::Read(Reading::new(COORDINATOR, 0, move || {
             let view = OverlayView::frozen(COORDINATOR, &*frozen.data);
-            Ok(Read::Page(page_reader::read(&fetch, &view, (state, ownership.locked()), cost_max)?.into()))
+            Ok(Read::Page(read_page(&fetch, &view, (state, &ownership, &decided), cost_max)?.into()))
         }))
     }
+}
+
+fn read_page(
+    fetch: &Fetch,
+    view: &dyn View,
+    (state, ownership, decided): (State, &Ownership, &Decided),
+    cost_max: u64,
+) -> Result<Page, ViewError> {
+    let page = page_reader::read(fetch, &decided.over(view), (state, &decided.undecided(ownership)), cost_max)?;
+    Ok(Page { after: decided.committed(), ..page })
 }
 
 fn name_of(subject: Subject) -> (Id, u64) {

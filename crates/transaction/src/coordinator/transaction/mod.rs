@@ -1,4 +1,4 @@
-//! [`Transaction`]: one request of a client, through all its attempts.
+//! [`Transaction`]: one request of a client that runs alone, through all its attempts; or one attempt of a batch.
 //!
 //! ```text
 //!  Holding ──> Drafting ──> Validating, Voting ──> answered
@@ -9,25 +9,28 @@
 //!
 //! The first attempt wants no holds, so it passes `Holding` at once. A large draft needs holds, and is `Staging` before `Voting`.
 
+mod batch;
+mod blocking;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, Group, Reply};
+use dstore_resp::{CommandId, Reply};
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Kind, key};
 use dstore_wire::messages::UNBLOCKED;
-use dstore_wire::{Done, Item, Outcome, Refused, Request, Told, Work};
+use dstore_wire::{Done, Item, Refused, Request, Told, Work};
 
+pub(super) use self::batch::{Attempt, Seat, Setback};
+use self::blocking::Blocking;
 use super::Context;
 use super::following::{Following, Next};
-use super::groups::{Member, is_group};
 use super::holding::{Awaits, Holding};
 use super::post::Output;
 use super::staging::Staging;
 use crate::draft::{Draft, DraftRequest, Drafted, asks_for_point};
-use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Wait, Why};
+use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Why};
 use crate::status::OpenTransaction;
 
 /// The delay of the next attempt while a range or a key is unavailable.
@@ -65,23 +68,15 @@ enum Obstacle {
     Prepared,
 }
 
-/// The state of a blocking command.
-#[derive(Debug, Default)]
-struct Blocking {
-    /// It is answered without data from this time on.
-    until: Time,
-    /// Instead with an error: CLIENT UNBLOCK.
-    fails: bool,
-    /// It has found nothing before. What that has changed, such as a new consumer, is committed.
-    has_found_nothing: bool,
-}
-
 /// See the [module](self).
 #[derive(Debug)]
 pub(super) struct Transaction {
+    /// For a batch, that of its first member.
     request: Request,
-    /// It has not waited in a line, and has had no draft.
-    is_new: bool,
+    /// Names it at the coordinator: the connection of that request, or the number of the batch.
+    name: u64,
+    /// Set for a batch.
+    attempt: Option<Attempt>,
     phase: Phase,
     holding: Holding,
     following: Following,
@@ -99,18 +94,21 @@ pub(super) struct Transaction {
     before_draft: (Time, Time),
     /// The stamp at which a long read was validated.
     frozen_at: u64,
+    /// Whether its last draft does.
+    changes_library: bool,
     timer: Time,
 }
 
 impl Transaction {
-    pub(super) fn new(deadline: Time, request: Request, is_new: bool) -> Transaction {
+    pub(super) fn new(deadline: Time, request: Request) -> Transaction {
         let command = request.batch.waiting_command();
         let timeout = command.and_then(|it| dstore_kv::Wait::of(it.spec, &it.args)).map(|wait| wait.timeout);
         let until = timeout.map_or(Time::default(), |timeout| request.batch.items[0].arrived + timeout);
         Transaction {
             holding: Holding::new(request.origin.connection),
+            name: request.origin.connection,
             request,
-            is_new,
+            attempt: None,
             following: Following::default(),
             phase: Phase::Backoff,
             draft: None,
@@ -122,6 +120,7 @@ impl Transaction {
             deadline: deadline + timeout.unwrap_or_default(),
             before_draft: Default::default(),
             frozen_at: 0,
+            changes_library: false,
             timer: Time::default(),
         }
     }
@@ -133,16 +132,6 @@ impl Transaction {
 
     pub(super) fn has_ended(&self) -> bool {
         matches!(self.phase, Phase::Ended)
-    }
-
-    /// Its request, if an attempt has met a conflict.
-    pub(super) fn contending(&self) -> Option<&Request> {
-        (self.conflicts > 0).then_some(&self.request)
-    }
-
-    /// Its request, if that may still join a line.
-    pub(super) fn as_new_member(&self) -> Option<Member> {
-        self.is_new.then(|| Member::new(self.request.clone(), self.deadline))
     }
 
     pub(super) fn is_catching_up(&self) -> bool {
@@ -189,7 +178,7 @@ impl Transaction {
             (Phase::Following, _) => ("catching-up", None),
         };
         OpenTransaction {
-            client: dstore_wire::client_of(self.connection()),
+            client: dstore_wire::client_of(self.request.origin.connection),
             arrived: self.item().arrived,
             phase,
             range: range.map(RangeId),
@@ -198,15 +187,11 @@ impl Transaction {
         }
     }
 
-    fn connection(&self) -> u64 {
-        self.request.origin.connection
-    }
-
     fn item(&self) -> &Item {
         &self.request.batch.items[0]
     }
 
-    fn awaits_draft(&self) -> bool {
+    pub(super) fn awaits_draft(&self) -> bool {
         matches!(self.phase, Phase::Drafting | Phase::Validating { .. }) && self.draft.is_none()
     }
 
@@ -232,7 +217,8 @@ impl Transaction {
                 let (room, mut at_least) = (self.room.clone(), self.holding.changed_at());
                 at_least.extend(self.following.goals());
                 let (batch, date_ms) = (self.request.batch.clone(), self.holding.date_ms(context.now));
-                let request = DraftRequest { connection: self.connection(), batch, date_ms, room, at_least };
+                let members = self.attempt.as_ref().map(|attempt| attempt.members(&context.commits).into());
+                let request = DraftRequest { connection: self.name, batch, members, date_ms, room, at_least };
                 context.post.outputs.push_back(Output::Draft(request));
             }
         }
@@ -240,11 +226,12 @@ impl Transaction {
 
     pub(super) fn handle_drafted(&mut self, drafted: Drafted, context: &mut Context) {
         let is_validated = matches!(self.phase, Phase::Validating { .. });
-        self.is_new = false;
         match drafted {
             _ if !self.awaits_draft() => {}
             Drafted::Refused(error) => self.answer(Ok(vec![error]), context),
-            Drafted::TooMany => self.answer(Err(Refused::Elsewhere), context),
+            Drafted::TooMany => self.give_up(Setback::Apart, context),
+            Drafted::Leaving(places) => self.give_up(Setback::Leaving(places), context),
+            Drafted::Fewer(count) => self.give_up(Setback::Fewer(count), context),
             Drafted::Unavailable => self.back_off(Obstacle::Replicas, context),
             Drafted::Unreachable(range) => {
                 // Waiting for a silent leader is no progress. Only work that took longer than that keeps the time it has gained.
@@ -273,7 +260,10 @@ impl Transaction {
                 self.draft = Some(draft);
                 self.maybe_validated(context);
             }
-            Drafted::Done(draft) => self.submit(draft, context),
+            Drafted::Done(mut draft) => {
+                self.attempt.iter_mut().for_each(|attempt| attempt.note_draft(&mut draft));
+                self.submit(draft, context)
+            }
         }
     }
 
@@ -309,7 +299,7 @@ impl Transaction {
                 Ok(parties) => parties,
                 Err(range) => return self.back_off(Obstacle::Range(range), context),
             };
-        match self.following.advance(read, &parties, self.connection(), &mut context.post) {
+        match self.following.advance(read, &parties, self.name, &mut context.post) {
             Next::Await(range) => (self.phase, self.obstacle) = (Phase::Following, Obstacle::Range(range.0)),
             Next::AwaitPrepared => (self.phase, self.obstacle) = (Phase::Following, Obstacle::Prepared),
             Next::Draft => self.advance_holds(context),
@@ -340,26 +330,23 @@ impl Transaction {
         let hold = self.holding.number();
         // If it were left in doubt, it would lock all keys. Holds show first that all leaders answer.
         let locks_all = draft.parts.values().any(|(_, part)| part.basis.changes_library);
-        if hold == 0 && (draft.has_met_locks || locks_all || context.commits.conflict_with(&draft)) {
-            let mut keys = std::mem::take(&mut draft.locked_keys);
-            if self.request.batch.items.len() > 1 {
-                keys.extend(context.commits.locked_keys(&draft));
-            }
+        self.changes_library = locks_all;
+        if let Some(keys) = self.foreseen_conflict(&mut draft, context).or((hold == 0 && locks_all).then(Vec::new)) {
             self.draft = Some(draft);
             return self.handle_refusal(Refusal { why: None, keys }, context);
         }
         self.holding.release(&parties, &mut context.post);
+        // Nodes read users and settings without looking at locks. A client that caches keys hears of its write when that is finished.
+        let is_awaited = locks_all || self.is_tracking();
         for (_, part) in draft.parts.values_mut() {
-            part.hold = hold;
-            part.basis.is_pipeline |= is_group(self.connection());
+            (part.hold, part.is_awaited) = (hold, is_awaited);
         }
         let waits = self.goes_on_waiting(&draft, context);
-        if !waits {
-            // The commands of a pipeline have run as one, so their messages belong to the last.
-            self.request.sign(self.request.batch.items.len() - 1, &mut draft.messages);
+        if !waits && self.attempt.is_none() {
+            self.request.sign(0, &mut draft.messages);
         }
         if draft.writes() && !(waits && self.blocking.has_found_nothing) {
-            let client = (self.connection(), context.election_timeout);
+            let client = (self.name, context.election_timeout);
             self.phase =
                 Phase::Voting(context.commits.prepare(context.now, client, parties, &mut draft, &mut context.post));
         } else if waits {
@@ -368,6 +355,25 @@ impl Transaction {
             self.validate(parties, draft.parts.values_mut().map(|(_, part)| std::mem::take(part)), context);
         }
         self.draft = Some(draft);
+    }
+
+    /// Whether this node already knows that a leader would refuse a draft. For a batch, it returns the keys that are the cause.
+    fn foreseen_conflict(&self, draft: &mut Draft, context: &Context) -> Option<Vec<Bytes>> {
+        // Under a hold, the locks that this node sees may be released already.
+        let is_unheld = |range: &RangeId| match self.attempt {
+            Some(_) => !self.holding.has(*range),
+            None => self.holding.number() == 0,
+        };
+        let unheld = draft.parts.iter().filter(|(range, _)| is_unheld(range)).map(|(_, (locks, _))| locks);
+        let mut conflicting = unheld.filter(|locks| context.commits.conflict_with(locks)).peekable();
+        (conflicting.peek().is_some() || draft.locked_ranges.iter().any(is_unheld)).then(|| {
+            let own = conflicting.flat_map(|locks| context.commits.conflicting_keys(locks));
+            own.chain(std::mem::take(&mut draft.locked_keys)).collect()
+        })
+    }
+
+    fn is_tracking(&self) -> bool {
+        self.attempt.as_ref().map_or_else(|| self.request.batch.is_tracking(), Attempt::is_tracking)
     }
 
     /// Only holds keep the sweep from staged records. A draft without them runs again.
@@ -400,61 +406,10 @@ impl Transaction {
     fn validate(&mut self, parties: Vec<Party>, parts: impl IntoIterator<Item = Part>, context: &mut Context) {
         let id = context.post.next_id();
         for (party, part) in parties.iter().zip(parts) {
-            context.post.send(*party, (id, self.connection()), Action::Validate(part.into()));
+            context.post.send(*party, (id, self.name), Action::Validate(part.into()));
         }
         // If a message is lost, the attempt is repeated then.
         (self.phase, self.timer) = (Phase::Validating { id, pending: parties }, context.now + context.election_timeout);
-    }
-
-    /// Whether a blocking command has found no data.
-    fn has_nothing(&self, draft: &Draft) -> bool {
-        let Some(command) = self.request.batch.waiting_command() else { return false };
-        let stays_on_wrong_type =
-            !matches!(command.spec.id, CommandId::XReadGroup | CommandId::BLMove | CommandId::BRPopLPush);
-        match &draft.done[0] {
-            Done::Reply(Reply::Error(text)) => {
-                self.blocking.has_found_nothing && stays_on_wrong_type && text.starts_with(b"WRONGTYPE")
-            }
-            done => matches!(done, Done::Reply(Reply::Null | Reply::NullArray)),
-        }
-    }
-
-    fn goes_on_waiting(&self, draft: &Draft, context: &Context) -> bool {
-        context.now < self.blocking.until && self.has_nothing(draft)
-    }
-
-    /// Puts the client in line for its keys.
-    fn block(&mut self, parties: &[Party], draft: &mut Draft, context: &mut Context) {
-        let command = self.request.batch.waiting_command().expect("it has found nothing");
-        self.holding.end_turn(&mut context.post);
-        let names = dstore_kv::Wait::of(command.spec, &command.args).map_or(&[][..], |wait| wait.keys);
-        let kind = match command.spec.group {
-            Group::List => Kind::List as u32,
-            Group::SortedSet => Kind::SortedSet as u32,
-            _ if command.spec.id == CommandId::XRead => Kind::Stream as u32,
-            _ => 0,
-        };
-        let claim_interval_ms =
-            dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
-        let waited_us = context.now.since(self.item().arrived).as_micros() as u64;
-        for (party, (locks, part)) in parties.iter().zip(draft.parts.values_mut()) {
-            let keys =
-                names.iter().map(|name| key::encode(command.db, name)).filter(|key| locks.reads.has(key)).collect();
-            let wait = Wait {
-                part: Part { changes: Vec::new(), ..std::mem::take(part) },
-                keys,
-                kind,
-                waited_us,
-                claim_interval_ms,
-            };
-            self.holding.ask(*party, Action::Wait(wait.into()), &mut context.post);
-        }
-        (self.phase, self.blocking.has_found_nothing) = (Phase::Blocked, true);
-    }
-
-    pub(super) fn unblock(&mut self, with_error: bool, context: &Context) {
-        (self.blocking.until, self.blocking.fails) = (context.now, with_error);
-        self.deadline = self.deadline.min(context.now + context.request_timeout);
     }
 
     /// Takes the answer to a Validate, a Hold, a Stage, a Wait or a Renew.
@@ -512,9 +467,13 @@ impl Transaction {
 
     fn maybe_validated(&mut self, context: &mut Context) {
         if matches!(&self.phase, Phase::Validating { pending, .. } if pending.is_empty()) && self.draft.is_some() {
-            context.counts.reads += 1;
+            context.counts.reads += self.clients();
             self.succeed(context);
         }
+    }
+
+    fn clients(&self) -> u64 {
+        self.attempt.as_ref().map_or(1, |attempt| attempt.seats.len() as u64)
     }
 
     /// Takes the outcome of a Prepare.
@@ -527,7 +486,7 @@ impl Transaction {
                 self.begin_attempt(context);
             }
             Ok(()) => {
-                context.counts.commits += 1;
+                context.counts.commits += self.clients();
                 self.succeed(context);
             }
         }
@@ -537,15 +496,7 @@ impl Transaction {
     fn handle_refusal(&mut self, refusal: Refusal, context: &mut Context) {
         context.counts.conflicts += u64::from(refusal.why.is_none());
         match refusal.why {
-            // A pipeline needs no atomicity. The gateway cuts it anew, so that it does not wait for holds on a hot key.
-            _ if self.request.batch.items.len() > 1 => {
-                context.post.outputs.push_back(Output::Tell(Told::Contended(refusal.keys)));
-                self.answer(Err(Refused::Elsewhere), context);
-            }
-            // Holds were not enough for a group.
-            _ if is_group(self.connection()) && (self.conflicts > 0 || refusal.why.is_some()) => {
-                self.answer(Err(Refused::Elsewhere), context)
-            }
+            _ if self.attempt.is_some() => self.give_up(Setback::Refused(refusal), context),
             Some(Why::WatchedKeyChanged(())) => self.answer(Ok(vec![Done::Block(None)]), context),
             Some(Why::TooLarge(())) => {
                 self.fail("ERR the changes are too large for one log entry; nothing was done", context)
@@ -568,7 +519,8 @@ impl Transaction {
                 mark!(TransactionInDoubt);
                 self.back_off(Obstacle::InDoubt(in_doubt), context);
             }
-            None => {
+            // Only batches get the last two.
+            None | Some(Why::Observed(()) | Why::Dismissed(_)) => {
                 mark!(TransactionHolds);
                 self.draft.iter().for_each(|draft| self.holding.want(draft, &context.post));
                 self.conflicts += 1;
@@ -582,8 +534,8 @@ impl Transaction {
     }
 
     fn back_off(&mut self, obstacle: Obstacle, context: &mut Context) {
-        if self.request.batch.items.len() > 1 || is_group(self.connection()) {
-            return self.answer(Err(Refused::Elsewhere), context);
+        if self.attempt.is_some() {
+            return self.give_up(Setback::Apart, context);
         }
         self.end(context);
         (self.phase, self.obstacle, self.timer) = (Phase::Backoff, obstacle, context.now + BACKOFF);
@@ -596,12 +548,19 @@ impl Transaction {
     }
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context) {
+        if self.is_slow_batch(context) {
+            return self.give_up(Setback::Apart, context);
+        }
         self.timer = context.now + context.interval();
         if self.awaits_draft() {
             self.prolong(context);
         }
         let is_late = context.now >= self.deadline;
         match &self.phase {
+            // A Finish is late. The client hears of its write behind the reply then.
+            Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_library => {
+                self.handle_vote(*id, Ok(()), context)
+            }
             Phase::Voting(_) if is_late => self.answer(Err(Refused::Lost), context),
             Phase::Validating { pending, .. } if !pending.is_empty() => {
                 self.back_off(Obstacle::Range(pending[0].range), context)
@@ -652,6 +611,10 @@ impl Transaction {
     fn succeed(&mut self, context: &mut Context) {
         let mut draft = self.draft.take().expect("it was confirmed");
         self.phase = Phase::Ended;
+        if let Some(attempt) = &mut self.attempt {
+            attempt.succeed(*draft, &mut context.post);
+            return self.end(context);
+        }
         if let Work::Watch { keys, .. } = &self.item().work {
             // No key has the version 0, so EXEC fails if a leader has left one out.
             draft.done =
@@ -672,8 +635,11 @@ impl Transaction {
 
     fn answer(&mut self, result: Result<Vec<Done>, Refused>, context: &mut Context) {
         self.end(context);
-        let Request { reply_to, origin, batch, .. } = self.request.clone();
-        context.post.outputs.push_back(Output::Outcome(Outcome { reply_to, origin, batch, result, charge: None }));
+        match (&mut self.attempt, result) {
+            (None, result) => context.post.answer(self.request.clone(), result),
+            (Some(attempt), Err(Refused::Lost)) => attempt.lose(&mut context.post),
+            (Some(attempt), _) => attempt.setback = Some(Setback::Apart),
+        }
     }
 
     /// Ends the attempt, and lets the next blocked client have its turn.
@@ -685,7 +651,7 @@ impl Transaction {
     /// Drops the draft and the holds of this attempt.
     fn end_attempt(&mut self, context: &mut Context) {
         if self.awaits_draft() {
-            let connection = self.connection();
+            let connection = self.name;
             context
                 .post
                 .outputs

@@ -1,0 +1,87 @@
+//! [`Homes`]: where this node sends work across ranges that would meet conflicts at its own coordinator.
+//!
+//! Transactions of different nodes on one key can only fail or wait for each other. So all gateways send them to the leader of that key's
+//! range, which runs them in batches. Nothing is agreed on: each gateway learns from its own conflicts, and tries without a home now and then.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+
+/// Conflicts count for so long. Then the work on a hot key meets two more, and goes home again.
+const REMEMBERED_FOR: Duration = Duration::from_secs(2);
+
+/// Further keys are not remembered.
+const KEYS_MAX: usize = 4096;
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Ranges are *crowded* if one write in so many meets a conflict, although no single key is hot; after at least so many conflicts.
+const CROWDED_ONE_IN: u64 = 16;
+const CROWDED_CONFLICTS_MIN: u64 = 16;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Homes {
+    /// The data keys that had one conflict, with the time at which they are forgotten.
+    warm: BTreeMap<Box<[u8]>, Time>,
+    /// The same for those that had several.
+    hot: BTreeMap<Box<[u8]>, Time>,
+    /// The same for the ranges of those keys.
+    ranges: BTreeMap<RangeId, Time>,
+    crowded_until: Option<Time>,
+    /// The writes across ranges since `counted_from`, and those of their conflicts that were the first on a key.
+    writes: Cell<u64>,
+    conflicts: u64,
+    counted_from: Time,
+}
+
+impl Homes {
+    /// Counts a write across ranges.
+    pub(super) fn count_write(&self) {
+        self.writes.update(|writes| writes + 1);
+    }
+
+    /// A request has met a conflict on a key of this range.
+    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], range: RangeId) {
+        let until = now + REMEMBERED_FOR;
+        if self.warm.remove(data_key).is_some() || self.hot.contains_key(data_key) {
+            self.hot.insert(data_key.into(), until);
+            return;
+        }
+        if self.warm.len() + self.hot.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+            self.warm.insert(data_key.into(), until);
+        }
+        self.ranges.insert(range, until);
+        self.conflicts += 1;
+        if self.conflicts >= CROWDED_CONFLICTS_MIN && self.conflicts * CROWDED_ONE_IN >= self.writes.get() {
+            self.crowded_until = Some(until);
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Time) {
+        [&mut self.warm, &mut self.hot].into_iter().for_each(|keys| keys.retain(|_, until| now < *until));
+        self.crowded_until.take_if(|until| *until <= now);
+        if self.crowded_until.is_none() {
+            self.ranges.retain(|_, until| now < *until);
+        }
+        if now.since(self.counted_from) >= REMEMBERED_FOR / 8 {
+            (self.conflicts, self.counted_from) = (self.conflicts / 2, now);
+            self.writes.update(|writes| writes / 2);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.hot.is_empty() && self.crowded_until.is_none()
+    }
+
+    pub(super) fn is_hot(&self, data_key: &[u8]) -> bool {
+        self.hot.contains_key(data_key)
+    }
+
+    /// The one home for all writes in the crowded ranges, if this is one of them. With two, every large batch would meet the other's locks.
+    pub(super) fn of_crowded(&self, range: RangeId) -> Option<RangeId> {
+        self.ranges.keys().next().copied().filter(|_| self.crowded_until.is_some() && self.ranges.contains_key(&range))
+    }
+}

@@ -1,0 +1,311 @@
+//! The draft of a batch: the requests of several clients, each evaluated over the changes of those before it.
+//!
+//! A batch is not a MULTI. Each item has its own limits, and a member that exceeds one, or needs what a batch cannot give, *leaves*: the
+//! draft is dropped and made again without it. One run finds all such members, or all records that the members miss.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_kv::{Block, Change, Changes, Cursors, Meter, Mode, Outcome, ScriptCalls, ViewError};
+use dstore_resp::Reply;
+use dstore_storage::layout::{Stamp, key};
+use dstore_transaction::messages::batch::{Guest, Writer};
+use dstore_transaction::messages::{Basis, Part};
+use dstore_transaction::{Draft, Drafted, Locks, Member, MemberResult, Members};
+use dstore_wire::{Done, Item, Origin, Outgoing, Tracks, planted};
+
+use super::data::AllData;
+use super::evaluate::{HAVE_ALL_KEYS, LibraryUse, Sources};
+use super::filled::Filled;
+use super::staging;
+use crate::eval::read_set::{Granularity, Recorder};
+use crate::eval::{Evaluator, conclude_calls, done_of};
+use crate::executor::loop_meter;
+use crate::format::request_record;
+use crate::leader::blocked::{has_nothing, shares};
+use crate::leader::long_writes::encoded_for;
+
+/// A batch takes no further member once its changes and replies have this size.
+const BYTES_MAX: usize = 512 << 10;
+
+/// A member with more leaves.
+const MEMBER_BYTES_MAX: usize = 2 << 20;
+
+/// Why a member has no result.
+enum Obstacle {
+    /// It cannot run in a batch.
+    Leaves,
+    /// It uses a key that an earlier member has filled for a blocked client. It can run in the next batch.
+    Waits,
+}
+
+/// The result of an item that is not part of the batch yet.
+struct Evaluated {
+    done: Done,
+    outcome: Outcome,
+    script_calls: Option<Box<ScriptCalls>>,
+}
+
+/// A batch while it is evaluated.
+struct Run<'a, 'b> {
+    sources: &'a Sources,
+    data: &'b AllData<'a>,
+    cursors: &'b mut Cursors,
+    block: Block<'b>,
+    filled: Filled<'a>,
+    versions: u64,
+    spent: u64,
+    reply_bytes: usize,
+    messages: Vec<Outgoing>,
+    guests: Vec<Guest>,
+    woken: Vec<(Member, MemberResult)>,
+    /// The keys that some item has deleted.
+    deleted: Vec<Bytes>,
+    /// If a member has NOLOOP: the changed keys, each with its writer if that is the only one and has NOLOOP.
+    writers: Option<BTreeMap<Bytes, Option<Origin>>>,
+}
+
+impl Sources {
+    /// Drafts the first members of a batch, as many as its budget allows. Adds their cost to `meter`.
+    pub(super) fn draft_batch<'a>(
+        &'a self,
+        members: &Members,
+        data: &AllData<'a>,
+        cursors: &mut Cursors,
+        meter: &Meter<'_>,
+    ) -> Result<Drafted, ViewError> {
+        let library = LibraryUse::new(data);
+        let view = Recorder::new(&library, Granularity::Key(Stamp::from_u64(self.basis().stamp)));
+        let mut run = Run::new(self, members, data, cursors, Block::new(&view));
+        let results = run.members(&members.all);
+        _ = meter.count_record(run.spent as usize);
+        let results = match results? {
+            ControlFlow::Continue(results) => results,
+            ControlFlow::Break(drafted) => return Ok(drafted),
+        };
+        let Run { block, filled, messages, guests, woken, deleted, writers, .. } = run;
+        let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
+        if !planted!(self, HidePassingKeys) {
+            add_passing_keys(&mut changes, deleted);
+        }
+        let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
+        let basis = Basis {
+            versions: versions_used,
+            expires_at_ms: read.first_deadline_ms(),
+            needs_time,
+            is_pipeline: results.len() + woken.len() > 1 || results[0].done.len() > 1,
+            is_batch: true,
+            ..self.basis().clone()
+        };
+        let mut shares = self.share(read.keys(), changes).expect(HAVE_ALL_KEYS);
+        self.share_notes(&mut shares, filled.into_reused(), writers.unwrap_or_default());
+        if !guests.is_empty() {
+            let home = self.all.iter().position(|source| Some(source.range()) == members.home);
+            let Some(home) = home else { return Ok(Drafted::Unavailable) };
+            shares[home].1.guests = guests;
+        }
+        let results = results.into_iter().chain(of_woken).collect();
+        let draft = Box::new(Draft { results, woken, messages, ..Draft::default() });
+        Ok(self.with_parts(draft, shares, &basis, library.is_needed(), data))
+    }
+
+    /// Adds what the leaders must know about single keys to their shares.
+    fn share_notes(&self, shares: &mut [(Locks, Part)], reused: Vec<Bytes>, writers: BTreeMap<Bytes, Option<Origin>>) {
+        for key in reused {
+            shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.reused.push(key);
+        }
+        for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?.into()))) {
+            shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.writers.push(Writer { origin, key });
+        }
+    }
+}
+
+impl<'a, 'b> Run<'a, 'b> {
+    fn new(
+        sources: &'a Sources,
+        members: &Members,
+        data: &'b AllData<'a>,
+        cursors: &'b mut Cursors,
+        block: Block<'b>,
+    ) -> Run<'a, 'b> {
+        let clients = members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first));
+        let mut items = clients.flat_map(|member| &member.request.batch.items);
+        let writers = items.any(|item| item.tracks == Tracks::WritesOfOthers).then(BTreeMap::new);
+        let (versions, spent, reply_bytes, messages, guests, woken, deleted) = Default::default();
+        let filled = Filled::new(&sources.waiters);
+        Run { sources, data, cursors, block, filled, versions, spent, reply_bytes, messages, guests, woken, deleted, writers }
+    }
+
+    fn bytes(&self) -> usize {
+        self.block.bytes_len() + self.reply_bytes
+    }
+
+    /// Runs members until the budget is spent. Breaks if the draft must be made again with fewer.
+    fn members(&mut self, members: &[Member]) -> Result<ControlFlow<Drafted, Vec<MemberResult>>, ViewError> {
+        let (mut results, mut leaving) = (Vec::with_capacity(members.len()), Vec::new());
+        for (at, member) in members.iter().enumerate() {
+            match self.member(member)? {
+                Ok(result) => results.push(result),
+                Err(Obstacle::Leaves) => leaving.push(at),
+                Err(Obstacle::Waits) if leaving.is_empty() => return Ok(ControlFlow::Break(Drafted::Fewer(at))),
+                Err(Obstacle::Waits) => break,
+            }
+            if self.bytes() >= BYTES_MAX || self.spent >= self.sources.limits().read_bytes_max {
+                break;
+            }
+        }
+        Ok(if leaving.is_empty() { ControlFlow::Continue(results) } else { ControlFlow::Break(Drafted::Leaving(leaving)) })
+    }
+
+    fn member(&mut self, member: &Member) -> Result<Result<MemberResult, Obstacle>, ViewError> {
+        let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.bytes()));
+        let (mut result, mut has_changed) = (MemberResult { done: Vec::with_capacity(items.len()), script_calls: None }, false);
+        let was_due = self.filled.has_due();
+        for item in items {
+            let evaluated = self.evaluate(item)?;
+            if self.filled.take_passed() {
+                return Ok(Err(if was_due { Obstacle::Waits } else { Obstacle::Leaves }));
+            }
+            match evaluated {
+                Some(evaluated) => has_changed |= self.add(member, evaluated, &mut result),
+                // This run counts for nothing. The later items may miss more.
+                None if self.data.has_misses() => result.done.push(Done::Block(None)),
+                None => return Ok(Err(Obstacle::Leaves)),
+            }
+            self.wake()?;
+            if self.spent - spent > self.sources.limits().read_bytes_max || self.bytes() > bytes + MEMBER_BYTES_MAX {
+                return Ok(Err(Obstacle::Leaves));
+            }
+        }
+        if has_changed {
+            self.add_guest(member, &result.done);
+        }
+        Ok(Ok(result))
+    }
+
+    /// Evaluates an item over the changes so far. None if it cannot run in a batch.
+    fn evaluate(&mut self, item: &Item) -> Result<Option<Evaluated>, ViewError> {
+        let (sources, stamp) = (self.sources, Stamp::from_u64(self.sources.basis().stamp));
+        if sources.settings.has_no_room(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
+            return Ok(None);
+        }
+        let meter = loop_meter(sources.limits(), &item.work);
+        let mut evaluator = Evaluator::new(stamp.ms(), &sources.settings, self.cursors, &meter);
+        evaluator.finds_misses = true;
+        let mode = Mode::Write { stamp, ordinal: self.versions };
+        let outcome = evaluator.unchecked(&item.work, &self.filled.over(&self.block), mode);
+        self.spent += meter.spent();
+        let is_lacking = self.data.take_lacking();
+        let mut outcome = match outcome {
+            Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => return Ok(None),
+            outcome => outcome?,
+        };
+        let is_of_users = |change: &Change| match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key),
+            Change::Emptied { .. } => false,
+        };
+        if is_lacking
+            || meter.has_question()
+            || meter.shown_version() >= stamp.as_u64()
+            || !outcome.changes.iter().all(is_of_users)
+            || !staging::are_few(&outcome.changes, stamp, sources.limits())
+        {
+            return Ok(None);
+        }
+        let mut done = done_of(&item.work, encoded_for(item, std::mem::replace(&mut outcome.reply, Reply::Null)));
+        let script_calls = meter.take_script_calls().map(|calls| conclude_calls(calls, &mut done));
+        Ok(Some(Evaluated { done, outcome, script_calls }))
+    }
+
+    /// Makes the next item of a member part of the batch. True if it changes something, or sends a message.
+    fn add(&mut self, member: &Member, evaluated: Evaluated, result: &mut MemberResult) -> bool {
+        let (Evaluated { done, mut outcome, script_calls }, at) = (evaluated, result.done.len());
+        let (request, first_message) = (&member.request, self.messages.len());
+        let has_changed = !outcome.changes.is_empty() || !outcome.messages.is_empty();
+        if !outcome.messages.is_empty() {
+            self.messages.extend(outcome.messages.drain(..).map(Outgoing::from));
+            request.sign(at, &mut self.messages[first_message..]);
+        }
+        for change in &outcome.changes {
+            let Change::Key { key, record, .. } = change else { continue };
+            self.filled.note(key, record.as_deref());
+            self.deleted.extend(record.is_none().then(|| key.clone()));
+            if let Some(writers) = &mut self.writers {
+                let writer = Some(request.origin).filter(|_| request.batch.items[at].tracks == Tracks::WritesOfOthers);
+                let known = writers.entry(key.clone()).or_insert(writer);
+                *known = known.filter(|_| *known == writer || planted!(self.sources, SilenceAllWriters));
+            }
+        }
+        (self.versions, self.reply_bytes) = (self.versions + outcome.versions_used, self.reply_bytes + done.bytes());
+        self.block.take(outcome);
+        if let Some(calls) = script_calls {
+            result.script_calls.get_or_insert_default().add(*calls);
+        }
+        result.done.push(done);
+        has_changed
+    }
+
+    fn add_guest(&mut self, Member { request, ticket }: &Member, done: &[Done]) {
+        if let Some(ticket) = *ticket {
+            let (batch, is_recorded) = (&request.batch, request.is_remembered && request.batch.writes());
+            let record = is_recorded.then(|| request_record::encode(batch, done));
+            let end = batch.first + batch.items.len() as u64;
+            self.reply_bytes += record.as_ref().map_or(0, Bytes::len);
+            self.guests.push(Guest { origin: request.origin.into(), ticket, end, record });
+        }
+    }
+
+    /// Serves the clients of the home that wait for the keys which the last item has filled, as their leader would.
+    fn wake(&mut self) -> Result<(), ViewError> {
+        let mut ready = VecDeque::from(self.filled.take_ready());
+        while let Some(key) = ready.pop_front() {
+            if !self.serve(&key)? {
+                self.filled.set_due(key);
+            }
+            ready.extend(self.filled.take_ready());
+        }
+        Ok(())
+    }
+
+    /// Serves the clients that wait for a key. False if one may be left that should get something.
+    fn serve(&mut self, data_key: &Bytes) -> Result<bool, ViewError> {
+        let waiters = &self.sources.waiters[data_key];
+        for waiter in &waiters.first {
+            if !self.filled.has(data_key) {
+                return Ok(true);
+            } else if self.woken.iter().any(|(woken, _)| woken.ticket == waiter.ticket) {
+                continue;
+            }
+            let item = &waiter.request.batch.items[0];
+            let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
+            let evaluated = if has_room { self.evaluate(item)? } else { None };
+            let has_passed = self.filled.take_passed();
+            match evaluated.filter(|it| !has_passed && !matches!(it.done, Done::Reply(Reply::Error(_)))) {
+                None => return Ok(false),
+                Some(Evaluated { done, .. }) if has_nothing(item, &done) && shares(&item.work) => {}
+                Some(Evaluated { done, .. }) if has_nothing(item, &done) => return Ok(true),
+                Some(evaluated) => {
+                    let mut result = MemberResult::default();
+                    self.add(waiter, evaluated, &mut result);
+                    self.add_guest(waiter, &result.done);
+                    self.woken.push((waiter.clone(), result));
+                }
+            }
+        }
+        Ok(!waiters.has_more || !self.filled.has(data_key))
+    }
+}
+
+/// Adds a change for each key that one item has created and a later one has deleted. WATCH, feeds and caches must notice that.
+fn add_passing_keys(changes: &mut Changes, deleted: Vec<Bytes>) {
+    for key in deleted {
+        let place = changes.binary_search_by(|change| match change {
+            Change::Key { key: other, .. } | Change::Sub { key: other, .. } => other.cmp(&key),
+            Change::Emptied { .. } => unreachable!("a member that empties a database leaves"),
+        });
+        if let Err(at) = place {
+            changes.insert(at, Change::Key { key, record: None, was: None });
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! [`Filled`]: the lists, sorted sets and streams that the items of a batch have written, and what became of them.
+//!
+//! A blocked client gets its element before the next command runs. A draft knows only the clients that wait at its home for keys that its
+//! members name, and serves these itself. Any other key that is filled and then used again is *reused*: its leader refuses the batch if a
+//! client waits for it. A key is *due* if the draft knows such a client but cannot serve it. No later item may use that key.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_kv::{View, ViewError, Visitor};
+use dstore_storage::Direction;
+use dstore_storage::layout::{Head, Kind, key};
+
+use crate::leader::guests::Waiters;
+
+/// See the [module](self).
+pub(super) struct Filled<'a> {
+    waiters: &'a BTreeMap<Bytes, Waiters>,
+    /// Each with whether it is due.
+    keys: BTreeMap<Bytes, bool>,
+    /// Those with known clients that were written since the last look.
+    ready: Vec<Bytes>,
+    reused: RefCell<BTreeSet<Bytes>>,
+    has_passed: Cell<bool>,
+}
+
+/// A view that notes the use of filled keys.
+pub(super) struct FilledView<'a> {
+    filled: &'a Filled<'a>,
+    below: &'a dyn View,
+}
+
+impl<'a> Filled<'a> {
+    pub(super) fn new(waiters: &'a BTreeMap<Bytes, Waiters>) -> Filled<'a> {
+        let (keys, ready, reused, has_passed) = Default::default();
+        Filled { waiters, keys, ready, reused, has_passed }
+    }
+
+    pub(super) fn over<'v>(&'v self, below: &'v dyn View) -> FilledView<'v> {
+        FilledView { filled: self, below }
+    }
+
+    /// An item has written this head, or deleted its key.
+    pub(super) fn note(&mut self, data_key: &Bytes, record: Option<&[u8]>) {
+        let kind = record.and_then(|record| Head::decode(record).ok()).map(|head| head.kind);
+        if matches!(kind, Some(Kind::List | Kind::SortedSet | Kind::Stream)) {
+            self.keys.entry(data_key.clone()).or_default();
+            if self.waiters.contains_key(data_key) && !self.ready.contains(data_key) {
+                self.ready.push(data_key.clone());
+            }
+        } else if !self.keys.is_empty() {
+            self.keys.remove(data_key);
+        }
+    }
+
+    pub(super) fn has(&self, data_key: &[u8]) -> bool {
+        self.keys.contains_key(data_key)
+    }
+
+    pub(super) fn take_ready(&mut self) -> Vec<Bytes> {
+        std::mem::take(&mut self.ready)
+    }
+
+    pub(super) fn set_due(&mut self, data_key: Bytes) {
+        self.keys.entry(data_key).and_modify(|is_due| *is_due = true);
+    }
+
+    pub(super) fn has_due(&self) -> bool {
+        self.waiters.keys().any(|key| self.keys.get(key) == Some(&true))
+    }
+
+    /// Whether a due key was used since the last call.
+    pub(super) fn take_passed(&self) -> bool {
+        self.has_passed.take()
+    }
+
+    pub(super) fn into_reused(self) -> Vec<Bytes> {
+        self.reused.into_inner().into_iter().collect()
+    }
+
+    fn note_use(&self, data_key: &Bytes, is_due: bool) {
+        if is_due {
+            self.has_passed.set(true);
+        } else if !self.waiters.contains_key(data_key) && !self.reused.borrow().contains(data_key) {
+            self.reused.borrow_mut().insert(data_key.clone());
+        }
+    }
+}
+
+impl View for FilledView<'_> {
+    /// Each use of a key begins with its head.
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if let Some((key, is_due)) = self.filled.keys.get_key_value(key) {
+            self.filled.note_use(key, *is_due);
+        }
+        self.below.get(key)
+    }
+
+    /// A walk over keys would lock them all for the whole batch.
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let is_in_one_key = |head: &[u8]| span.end.starts_with(head) || key::prefix_successor(head).is_some_and(|it| it == span.end);
+        if key::is_users(span.start) && !key::head(span.start).is_ok_and(is_in_one_key) {
+            return Err(ViewError::Locked);
+        }
+        self.below.scan(span, direction, visit)
+    }
+
+    /// The same.
+    fn key_count(&self, _: u8) -> Result<u64, ViewError> {
+        Err(ViewError::Locked)
+    }
+}

@@ -1,0 +1,122 @@
+//! [`Decided`]: the prepared parts of batches whose outcome is known, although their Finish is not applied yet.
+//!
+//! An outcome is a fact from the last vote on. So a reader that knows it need not wait for another commit: it reads the changes of a
+//! committed part from its record, and passes the locks of an aborted one.
+
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_kv::{Bounds, Layer, View, ViewError, Visitor, scan_through};
+use dstore_storage::Direction;
+use dstore_transaction::messages::{Id, WireChange};
+
+use super::ownership::{Barrier, Ownership, Prepared};
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Decided {
+    /// Each with whether it is committed.
+    parts: Vec<(Id, Arc<Prepared>, bool)>,
+}
+
+/// A view with the changes of the committed parts on top.
+pub(crate) struct DecidedView<'a> {
+    decided: &'a Decided,
+    below: &'a dyn View,
+}
+
+/// The keys that the other prepared parts write.
+pub(crate) struct Undecided<'a> {
+    decided: &'a Decided,
+    ownership: &'a Ownership,
+}
+
+impl Decided {
+    /// Those of an applied state. `outcome` tells whether a transaction is committed, if that is known.
+    pub(crate) fn of(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> Decided {
+        let of_batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
+        Decided { parts: of_batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.parts.is_empty()
+    }
+
+    /// The transactions whose changes a reader sees.
+    pub(crate) fn committed(&self) -> Vec<Id> {
+        self.parts.iter().filter(|(.., is_committed)| *is_committed).map(|(id, ..)| *id).collect()
+    }
+
+    pub(crate) fn over<'a>(&'a self, below: &'a dyn View) -> DecidedView<'a> {
+        DecidedView { decided: self, below }
+    }
+
+    pub(crate) fn undecided<'a>(&'a self, ownership: &'a Ownership) -> Undecided<'a> {
+        Undecided { decided: self, ownership }
+    }
+
+    /// No two prepared parts write the same key.
+    fn changes(&self) -> impl Iterator<Item = &[WireChange]> {
+        self.parts.iter().filter(|(.., is_committed)| *is_committed).filter_map(|(_, part, _)| part.changes.as_deref())
+    }
+}
+
+impl View for DecidedView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.decided.changes().find_map(|changes| {
+            changes.binary_search_by(|change| change.key[..].cmp(key)).ok().map(|at| changes[at].record.clone())
+        });
+        found.map_or_else(|| self.below.get(key), Ok)
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        scan_through(self.decided, span.clone(), direction, visit, |visit| self.below.scan(span, direction, visit))
+    }
+
+    /// Only Finish counts the keys of a part.
+    fn key_count(&self, _: u8) -> Result<u64, ViewError> {
+        Err(ViewError::Locked)
+    }
+}
+
+impl Layer for Decided {
+    fn nearest(&self, (lower, upper): Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
+        let within = self.changes().map(|changes| {
+            let before = |key: &[u8]| changes.partition_point(|change| change.key[..] < *key);
+            let behind = |key: &[u8]| changes.partition_point(|change| change.key[..] <= *key);
+            let start = match lower {
+                Bound::Included(key) => before(key),
+                Bound::Excluded(key) => behind(key),
+                Bound::Unbounded => 0,
+            };
+            let end = match upper {
+                Bound::Included(key) => behind(key),
+                Bound::Excluded(key) => before(key),
+                Bound::Unbounded => changes.len(),
+            };
+            changes.get(start..end).unwrap_or_default()
+        });
+        let nearest = match direction {
+            Direction::Forward => within.filter_map(<[_]>::first).min_by_key(|change| &change.key),
+            Direction::Backward => within.filter_map(<[_]>::last).max_by_key(|change| &change.key),
+        };
+        nearest.map(|change| (&change.key, change.record.as_ref()))
+    }
+
+    fn hides(&self, _: &[u8]) -> bool {
+        false
+    }
+}
+
+impl Barrier for Undecided<'_> {
+    fn has(&self, data_key: &[u8]) -> bool {
+        self.ownership.locked().has(data_key) && !self.decided.parts.iter().any(|(_, part, _)| part.keys.has(data_key))
+    }
+
+    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+        let is_decided = |id: &Id| self.decided.parts.iter().any(|(decided, ..)| decided == id);
+        self.ownership.locked().meets_span(start, end)
+            && self.ownership.prepared().iter().any(|(id, part)| !is_decided(id) && part.keys.meets_span(start, end))
+    }
+}

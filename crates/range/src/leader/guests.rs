@@ -1,0 +1,196 @@
+//! A leader as a *home*: it hands requests to its node's coordinator, which runs them in batches. Such a request is a *guest*.
+//!
+//! A guest runs at most once, like any request of this range:
+//!
+//! 1. It gets a [`Ticket`] only if neither a request record nor a prepared part has it.
+//! 2. A batch that changes something for a guest has a part here, and Prepare fails unless the ticket is still valid. A ticket ends with
+//!    the term, with the client, and when the request comes again.
+//! 3. That part holds the guest's request record, and Finish stores it. Until then, a copy of the request is told that its outcome is unknown.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::{View, ViewError};
+use dstore_raft::Time;
+use dstore_storage::{Engine, WriteOp};
+use dstore_transaction::messages::batch::{Guest, Ticket, Tickets};
+use dstore_transaction::messages::{Id, Part};
+use dstore_transaction::{LockOwner, Member};
+use dstore_wire::{Batch, Now, Origin, Refused, Request, Way, joining, planted};
+
+use super::Leader;
+use crate::eval::view::IoMode;
+use crate::format::request_record::{self, Record};
+use crate::job::Token;
+use crate::output::Output;
+use crate::replica::Replica;
+use crate::scheduler::{Reason, Scheduler, Task};
+
+/// A draft sees so many of the clients that wait for one key.
+const WAITERS_MAX: usize = 256;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Guests {
+    /// The valid ticket of each connection, and when it was issued.
+    tickets: BTreeMap<Origin, (Token, Time)>,
+    /// The hold or the prepared part of this node's latest batch, if writes of its keys should join the next one.
+    inviting: Option<LockOwner>,
+    expires_at: Time,
+}
+
+/// The first clients that are blocked on a key.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Waiters {
+    /// In their order. Each has the ticket that it gets if a batch serves it.
+    pub(crate) first: Vec<Member>,
+    /// Whether there are others, or one that waits at a coordinator.
+    pub(crate) has_more: bool,
+}
+
+impl Guests {
+    pub(super) fn invite(&mut self, hold: Id) {
+        self.inviting = Some(LockOwner::Hold(hold));
+    }
+
+    /// A Prepare has taken the place of a hold.
+    pub(super) fn note_prepared(&mut self, hold: Id, id: Id) {
+        if self.inviting == Some(LockOwner::Hold(hold)) {
+            self.inviting = Some(LockOwner::Prepared(id));
+        }
+    }
+
+    /// Ends the tickets of requests that no gateway waits for any more. Most were never needed: their guests only read, or went elsewhere.
+    pub(super) fn expire(&mut self, now: Time, timeout: Duration) {
+        if !self.tickets.is_empty() && now >= self.expires_at {
+            self.expires_at = now + timeout;
+            self.tickets.retain(|_, (_, issued_at)| now.since(*issued_at) < timeout);
+        }
+    }
+}
+
+impl Leader {
+    /// Whether a batch should join the next batch of this home, instead of running here or waiting for locks.
+    #[inline]
+    pub(super) fn is_invited(&self, request: &Request, has_homes: bool) -> bool {
+        request.way == Way::ToHome
+            || self.guests.inviting.filter(|_| has_homes).and_then(|owner| self.locks.of(owner)).is_some_and(|locks| {
+                let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
+                commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
+            })
+    }
+
+    /// Whether a batch begins with a script that belongs here by the keys that it names, though it needs others.
+    pub(super) fn is_home_of_script(&self, batch: &Batch) -> bool {
+        let (work, ownership) = (&batch.items[0].work, self.proposals.shard().0.span());
+        let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
+        work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
+    }
+
+    /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
+    pub(super) fn hand_over(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
+        let (count, Batch { first, items }) = (joining(&task.batch().items).count(), task.batch());
+        let batch = match count {
+            0 => return scheduler.refuse(task, Refused::Elsewhere),
+            count if count < items.len() => Arc::new(Batch { first: *first, items: items[..count].to_vec() }),
+            _ => task.request.batch.clone(),
+        };
+        mark!(BatchHandedOver);
+        let ticket = Some(self.issue(now, task.origin(), scheduler.next_token()));
+        scheduler.push(Output::Guest(Box::new(Member { request: Request { batch, ..task.request }, ticket })));
+    }
+
+    fn issue(&mut self, now: Now, origin: Origin, token: Token) -> Ticket {
+        self.guests.tickets.insert(origin, (token, now.mono));
+        self.ticket(token)
+    }
+
+    fn ticket(&self, number: Token) -> Ticket {
+        Ticket { term: self.proposals.term().0, number }
+    }
+
+    fn is_valid(&self, origin: Origin, ticket: Ticket) -> bool {
+        self.guests.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
+    }
+
+    /// Ends the ticket of a connection.
+    #[inline]
+    pub(crate) fn dismiss(&mut self, origin: Origin) {
+        if !self.guests.tickets.is_empty() {
+            self.guests.tickets.remove(&origin);
+        }
+    }
+
+    /// The clients that a batch must serve when it fills a key.
+    pub(crate) fn waiters(&self, data_key: &[u8], scheduler: &Scheduler) -> Option<Waiters> {
+        let mut next = Some(self.blocked.next(data_key, None)?);
+        let mut first = Vec::new();
+        while let Some(place @ (_, token)) = next.filter(|_| first.len() < WAITERS_MAX)
+            && let Some(waiter) = scheduler.waiting(Reason::Key).get(&token)
+        {
+            first.push(Member { request: waiter.task.request.clone(), ticket: Some(self.ticket(token)) });
+            next = self.blocked.next(data_key, Some(place));
+        }
+        Some(Waiters { first, has_more: next.is_some() })
+    }
+
+    pub(crate) fn has_blocked_clients(&self) -> bool {
+        !self.blocked.is_empty()
+    }
+
+    /// Makes guests of the blocked clients that a draft has served. Does nothing and returns false unless all of them still wait.
+    pub(crate) fn hand_over_woken(&mut self, now: Now, woken: &[Member], scheduler: &mut Scheduler) -> bool {
+        let tickets = || woken.iter().filter_map(|member| Some((member.request.origin, member.ticket?)));
+        let waits = |ticket: Ticket| {
+            ticket == self.ticket(ticket.number) && scheduler.waiting(Reason::Key).contains_key(&ticket.number)
+        };
+        if !tickets().all(|(_, ticket)| waits(ticket)) {
+            return false;
+        }
+        for (origin, ticket) in tickets() {
+            mark!(ClientServedInBatch);
+            self.blocked.take(ticket.number, scheduler);
+            self.issue(now, origin, ticket.number);
+        }
+        true
+    }
+
+    /// Whether a guest that has not run may go on in this range. Its ticket ends.
+    pub(crate) fn takes_back(&mut self, Member { request, ticket }: &Member) -> bool {
+        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
+        is_valid && self.guests.tickets.remove(&request.origin).is_some()
+    }
+
+    /// The guests of a part that must not run, if there are any.
+    pub(super) fn dismissed(&self, part: &Part) -> Option<Tickets> {
+        let invalid = part.guests.iter().filter(|guest| !self.is_valid(guest.origin.into(), guest.ticket));
+        Some(Tickets { all: invalid.map(|guest| guest.ticket).collect() }).filter(|tickets| !tickets.all.is_empty())
+    }
+
+    /// The reused keys of a part that blocked clients wait for. These were due what a later command has seen.
+    pub(super) fn awaited_keys(&self, part: &Part) -> Vec<Bytes> {
+        part.reused.iter().filter(|key| self.blocked.next(key, None).is_some()).cloned().collect()
+    }
+
+    /// Stores the request records of a committed part.
+    pub(super) fn remember_guests(
+        &mut self,
+        now: Now,
+        guests: &[Guest],
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<(), ViewError> {
+        for Guest { origin, end, record, .. } in guests {
+            let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
+            let key = request_record::key(replica.id(), (*origin).into());
+            // Its client had its reply before this Finish, and may have gone on.
+            let stored = self.proposals.view(IoMode::Blocking, replica).get(&key)?;
+            if stored.is_none_or(|stored| Record::first_of(&stored) < Some(*end)) {
+                self.proposals.make_room_for_cleanup(replica);
+                self.proposals.put(now, WriteOp::Put { key, value }, replica);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,320 @@
+//! [`Batches`]: decides which requests run together as one transaction, and where they go when that fails.
+//!
+//! ```text
+//!  own clients ──> gathered in a turn ──> batch ── a conflict ──> the home of the key, through the gateway
+//!  guests ───────> the line of a range ─> batch ── a conflict ──> the line again, which then holds the key
+//!                                           └───── anything else ─> apart: alone, or back to the gateway
+//! ```
+//!
+//! Gathered requests wait for nothing, and any number of their batches are in flight. A [`Line`] has one.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_wire::{Refused, Request, Told, Way};
+
+use super::holding::BatchHolds;
+use super::line::Line;
+use super::post::{Output, Post};
+use super::transaction::{Attempt, Seat, Setback, Transaction};
+use crate::messages::{Refusal, Why};
+
+/// A batch takes no further member beyond these. Its draft may end earlier.
+const MEMBERS_MAX: usize = 256;
+const BYTES_MAX: usize = 256 << 10;
+
+/// A line refuses further guests.
+const WAITING_MAX: usize = 16_384;
+
+/// A member that was in so many refused batches runs alone. Then it holds all its keys, so it cannot starve.
+const REFUSALS_MAX: u32 = 5;
+
+/// Batches are numbered from here on. Their numbers stand where other transactions have a connection, and no connection has such an id.
+const FIRST_NUMBER: u64 = 0x1ff << 55;
+
+/// Requests of one turn share a batch only if they are of the same kind. Reads need no log entry, and only clients that cache keys wait
+/// for the Finish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Reads,
+    Writes,
+    TrackedWrites,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Batches {
+    gathered: BTreeMap<Kind, VecDeque<Seat>>,
+    /// By how many members the batches of gathered requests are smaller than they could be. A large batch meets more conflicts.
+    shrinkage: usize,
+    lines: BTreeMap<RangeId, Line>,
+    /// The lines that may be ready for their next batch.
+    due: BTreeSet<RangeId>,
+    /// Members that go on alone.
+    alone: VecDeque<Seat>,
+    count: u64,
+    /// Whether all nodes know homes.
+    pub(super) has_homes: bool,
+}
+
+impl Batches {
+    /// Whether [`Batches::poll`] has work.
+    pub(super) fn has_work(&self) -> bool {
+        !self.gathered.is_empty() || !self.due.is_empty() || !self.alone.is_empty()
+    }
+
+    /// Adds a request of this node's gateway.
+    pub(super) fn gather(&mut self, seat: Seat) {
+        let kind = match &seat.member.request.batch {
+            batch if !batch.writes() => Kind::Reads,
+            batch if batch.is_tracking() => Kind::TrackedWrites,
+            _ => Kind::Writes,
+        };
+        self.gathered.entry(kind).or_default().push_back(seat);
+    }
+
+    /// Adds a request to the line of a range.
+    pub(super) fn line_up(&mut self, range: RangeId, seat: Seat, post: &mut Post) {
+        match self.line(range) {
+            line if line.waiting.len() < WAITING_MAX => line.waiting.push_back(seat),
+            _ => post.answer(seat.member.request, Err(Refused::Busy)),
+        }
+    }
+
+    fn line(&mut self, range: RangeId) -> &mut Line {
+        self.due.insert(range);
+        self.lines.entry(range).or_default()
+    }
+
+    /// Drops the request of a client that has left, unless its batch has begun.
+    pub(super) fn leave(&mut self, is_its: impl Fn(&Request) -> bool) {
+        let lines = self.lines.values_mut().map(|line| &mut line.waiting);
+        for seats in self.gathered.values_mut().chain(lines).chain([&mut self.alone]) {
+            seats.retain(|seat| !is_its(&seat.member.request));
+        }
+    }
+
+    /// The requests that wait in lines.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (RangeId, &Seat)> {
+        self.lines.iter().flat_map(|(range, line)| line.waiting.iter().map(|seat| (*range, seat)))
+    }
+
+    /// The next transaction to begin, with its name.
+    pub(super) fn poll(&mut self, now: Time, post: &Post) -> Option<(u64, Transaction)> {
+        if let Some(Seat { member, deadline, .. }) = self.alone.pop_front() {
+            return Some((member.request.origin.connection, Transaction::new(deadline, member.request)));
+        }
+        let number = FIRST_NUMBER + self.count;
+        let (seats, line, holds) = self.next_of_line(now, number, post).or_else(|| self.next_gathered())?;
+        if seats.len() > 1 {
+            mark!(RequestsBatched);
+        }
+        self.count += 1;
+        Some((number, Transaction::of_batch(now, number, seats, line, holds)))
+    }
+
+    fn next_of_line(&mut self, now: Time, number: u64, post: &Post) -> Option<(Vec<Seat>, Option<RangeId>, BatchHolds)> {
+        while let Some(range) = self.due.pop_first() {
+            let Some(line) = self.lines.get_mut(&range).filter(|line| line.running.is_none()) else { continue };
+            let seats = take_batch(&mut line.waiting, MEMBERS_MAX);
+            if !seats.is_empty() {
+                line.running = Some(number);
+                let holds = line.holds(now, range, &seats, post);
+                return Some((seats, Some(range), holds));
+            }
+        }
+        None
+    }
+
+    fn next_gathered(&mut self) -> Option<(Vec<Seat>, Option<RangeId>, BatchHolds)> {
+        while let Some(mut gathered) = self.gathered.first_entry() {
+            match take_batch(gathered.get_mut(), MEMBERS_MAX - self.shrinkage) {
+                seats if seats.is_empty() => _ = gathered.remove(),
+                seats => return Some((seats, None, BatchHolds::default())),
+            }
+        }
+        None
+    }
+
+    /// Drops the lines that have nothing to do.
+    pub(super) fn tidy(&mut self, now: Time) {
+        self.lines.retain(|_, line| !line.is_unused(now));
+    }
+
+    /// A batch takes long. The requests behind it may need other ranges, so they stop waiting for it.
+    pub(super) fn pass(&mut self, number: u64, attempt: &Attempt) {
+        if let Some(range) = attempt.line {
+            self.line(range).running.take_if(|running| *running == number);
+        }
+    }
+
+    /// The attempt of a batch has ended. Its members without an outcome go on.
+    pub(super) fn handle_ended(&mut self, now: Time, number: u64, mut attempt: Attempt, post: &mut Post) {
+        self.pass(number, &attempt);
+        if let Some(range) = attempt.line {
+            if !attempt.woken.is_empty() {
+                mark!(WokenReturned);
+            }
+            post.outputs.extend(attempt.woken.drain(..).map(|member| Output::Return(range, member)));
+            if !attempt.ranges.is_empty() {
+                self.line(range).note_ranges(std::mem::take(&mut attempt.ranges));
+            }
+        }
+        self.resize(&attempt);
+        let mut seats = std::mem::take(&mut attempt.seats);
+        match attempt.setback.take() {
+            None => attempt.line.into_iter().for_each(|range| self.line(range).has_conflicted = false),
+            Some(Setback::Apart) => seats.drain(..).for_each(|seat| self.set_apart(seat, post)),
+            Some(Setback::Leaving(places)) => {
+                let mut at = 0..;
+                let leaving = seats.extract_if(.., |_| at.next().is_some_and(|at| places.contains(&at)));
+                leaving.for_each(|seat| self.set_apart(seat, post));
+            }
+            Some(Setback::Fewer(count)) => return self.retry_first(&attempt, seats, count),
+            Some(Setback::Refused(refusal)) => seats = self.handle_refusal(now, &attempt, seats, refusal, post),
+        }
+        seats.append(&mut attempt.postponed);
+        self.retry(attempt.line, seats);
+    }
+
+    /// Halves the batches of gathered requests after a failure, and lets them grow slowly.
+    fn resize(&mut self, attempt: &Attempt) {
+        match attempt.setback {
+            _ if attempt.line.is_some() => {}
+            None => self.shrinkage = self.shrinkage.saturating_sub(1),
+            Some(Setback::Apart | Setback::Refused(_)) => {
+                self.shrinkage = self.shrinkage.max(MEMBERS_MAX - attempt.seats.len().div_ceil(2));
+            }
+            Some(Setback::Leaving(_) | Setback::Fewer(_)) => {}
+        }
+    }
+
+    /// Members go first in the next batch.
+    fn retry(&mut self, line: Option<RangeId>, seats: Vec<Seat>) {
+        match line {
+            Some(range) => seats.into_iter().rev().for_each(|seat| self.line(range).waiting.push_front(seat)),
+            None => seats.into_iter().for_each(|seat| self.gather(seat)),
+        }
+    }
+
+    /// The same, but that batch ends behind so many of them.
+    fn retry_first(&mut self, attempt: &Attempt, mut seats: Vec<Seat>, count: usize) {
+        seats.iter_mut().skip(count).take(1).for_each(|seat| seat.begins_batch = true);
+        self.retry(attempt.line, seats);
+    }
+
+    /// A member goes on without a batch. Guests and pipelines need their gateway for that.
+    fn set_apart(&mut self, seat: Seat, post: &mut Post) {
+        mark!(MemberLeaves);
+        if seat.member.ticket.is_none() && seat.member.request.batch.items.len() == 1 {
+            self.alone.push_back(seat);
+        } else {
+            post.answer(seat.member.request, Err(Refused::Elsewhere));
+        }
+    }
+
+    /// Sends the members away that have caused a refusal. Returns the others.
+    fn handle_refusal(
+        &mut self,
+        now: Time,
+        attempt: &Attempt,
+        seats: Vec<Seat>,
+        Refusal { why, keys }: Refusal,
+        post: &mut Post,
+    ) -> Vec<Seat> {
+        let is_repeated = attempt.line.is_none_or(|range| self.note_refusal(now, range, attempt, (&why, &keys), post));
+        let (causes, mut staying) = (causes(&seats, &keys, post), Vec::new());
+        for (mut seat, cause) in seats.into_iter().zip(causes) {
+            seat.refusals += 1;
+            let is_dismissed = |all: &[_]| seat.member.ticket.is_some_and(|ticket| all.contains(&ticket));
+            // Where two homes meet, the one in the lower range takes the work of both.
+            let is_better = |(range, _): &(RangeId, Bytes)| attempt.line.is_none_or(|own| *range < own && is_repeated);
+            match (&why, cause) {
+                (Some(Why::Dismissed(tickets)), _) if is_dismissed(&tickets.all) => {
+                    mark!(GuestDismissed);
+                    post.answer(seat.member.request, Err(Refused::NotLeader));
+                }
+                _ if seat.refusals >= REFUSALS_MAX => self.set_apart(seat, post),
+                (Some(Why::Dismissed(_)), _) => staying.push(seat),
+                (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => self.send_home(now, seat, cause, post),
+                (None, None) if attempt.line.is_none() && keys.is_empty() => {
+                    let range = attempt.locks.keys().next().copied().unwrap_or(dstore_wire::COORDINATOR);
+                    self.line(range).want(&attempt.locks);
+                    self.line_up(range, seat, post);
+                }
+                (None, _) => staying.push(seat),
+                (Some(_), None) if !keys.is_empty() => staying.push(seat),
+                (Some(_), _) => self.set_apart(seat, post),
+            }
+        }
+        staying
+    }
+
+    /// Tells a line what its next batch must hold. True if it meets conflicts again and again.
+    fn note_refusal(
+        &mut self,
+        now: Time,
+        range: RangeId,
+        attempt: &Attempt,
+        (why, keys): (&Option<Why>, &[Bytes]),
+        post: &Post,
+    ) -> bool {
+        let line = self.line(range);
+        if why.is_some() {
+            keys.iter().for_each(|key| line.forget(key));
+            return true;
+        }
+        let was_last = std::mem::replace(&mut line.has_conflicted, true);
+        if keys.is_empty() || was_last {
+            line.want(&attempt.locks);
+        }
+        keys.iter().fold(was_last, |is_repeated, key| line.note_conflict(now, key, post) | is_repeated)
+    }
+
+    /// A member goes to the line for the range of a contended key: at that range's leader if it may, else here.
+    fn send_home(&mut self, now: Time, seat: Seat, (range, key): (RangeId, Bytes), post: &mut Post) {
+        let request = &seat.member.request;
+        if seat.member.ticket.is_some() || (self.has_homes && request.way == Way::Direct) {
+            mark!(MemberSentHome);
+            post.outputs.push_back(Output::Tell(Told::Contended(request.reply_to, key)));
+            post.answer(seat.member.request, Err(Refused::Contended));
+        } else {
+            self.line(range).note_conflict(now, &key, post);
+            self.line_up(range, seat, post);
+        }
+    }
+}
+
+/// Takes the members for one batch from the front.
+fn take_batch(waiting: &mut VecDeque<Seat>, members_max: usize) -> Vec<Seat> {
+    let (mut seats, mut bytes) = (Vec::new(), 0);
+    while seats.len() < members_max
+        && bytes < BYTES_MAX
+        && let Some(seat) = waiting.pop_front_if(|seat| seats.is_empty() || !seat.begins_batch)
+    {
+        bytes += seat.member.request.batch.items.iter().map(|item| item.work.bytes()).sum::<usize>();
+        seats.push(Seat { begins_batch: false, ..seat });
+    }
+    seats
+}
+
+/// For each member, the one of these keys that it uses, with its range; of several, that in the lowest range. A key that no member names
+/// counts for all that may use unnamed keys.
+fn causes(seats: &[Seat], keys: &[Bytes], post: &Post) -> Vec<Option<(RangeId, Bytes)>> {
+    let located = keys.iter().filter_map(|key| Some((&key[..], (post.range_of(key)?, key.clone()))));
+    let located: BTreeMap<&[u8], (RangeId, Bytes)> = located.collect();
+    let mut unnamed = located.clone();
+    let named = |seat: &Seat| {
+        let own = seat.member.request.batch.data_keys().filter_map(|key| located.get(&key[..]));
+        own.inspect(|(_, key)| _ = unnamed.remove(&key[..])).min().cloned()
+    };
+    let causes = Vec::from_iter(seats.iter().map(named));
+    let unnamed = unnamed.into_values().min();
+    let with_unnamed = |(seat, cause): (&Seat, Option<_>)| {
+        let names_all = seat.member.request.batch.commands().all(|command| command.names_all_keys());
+        cause.or_else(|| unnamed.clone().filter(|_| !names_all))
+    };
+    seats.iter().zip(causes).map(with_unnamed).collect()
+}

@@ -1,0 +1,108 @@
+//! [`Line`]: the requests that contend for the keys of one range. They run in batches, one behind the other, so they never conflict.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+
+use super::holding::BatchHolds;
+use super::post::Post;
+use super::transaction::Seat;
+use crate::locks::Locks;
+
+/// A key of another range that has caused two conflicts within this time is held by all batches, for as long again.
+const CONTENDED_FOR: Duration = Duration::from_secs(1);
+
+/// Further keys are not remembered.
+const CONTENDED_MAX: usize = 64;
+
+/// After so many batches that needed no other range, plain writes stop joining. They are cheaper in their range.
+const SINGLE_BATCHES_MAX: u32 = 4;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Line {
+    pub(super) waiting: VecDeque<Seat>,
+    /// The number of the batch that the next one waits for.
+    pub(super) running: Option<u64>,
+    /// Whether the last batch has met a conflict.
+    pub(super) has_conflicted: bool,
+    /// The next batch holds these keys too.
+    wanted: BTreeMap<RangeId, Locks>,
+    /// The keys of recent conflicts, each with the time at which it is forgotten, and whether it had several.
+    contended: BTreeMap<Bytes, (Time, bool)>,
+    /// The ranges of the last batch.
+    ranges: Vec<RangeId>,
+    /// How many batches in a row had only one.
+    single_batches: u32,
+}
+
+impl Line {
+    /// Whether it has nothing to do and nothing to remember.
+    pub(super) fn is_unused(&mut self, now: Time) -> bool {
+        self.contended.retain(|_, (until, _)| now < *until);
+        self.waiting.is_empty() && self.running.is_none() && self.contended.is_empty()
+    }
+
+    /// A draft had parts in these ranges.
+    pub(super) fn note_ranges(&mut self, ranges: Vec<RangeId>) {
+        self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };
+        self.ranges = ranges;
+    }
+
+    /// A key has caused a conflict, so the next batch holds it. True if that has happened shortly before too.
+    pub(super) fn note_conflict(&mut self, now: Time, data_key: &Bytes, post: &Post) -> bool {
+        hold(&mut self.wanted, data_key, post);
+        let is_repeated = self.contended.get(data_key).is_some_and(|(until, _)| now < *until);
+        if is_repeated || self.contended.len() < CONTENDED_MAX {
+            // A copy: the key may share its memory with a large message.
+            self.contended.insert(Bytes::copy_from_slice(data_key), (now + CONTENDED_FOR, is_repeated));
+        }
+        is_repeated
+    }
+
+    /// A key can be held no more.
+    pub(super) fn forget(&mut self, data_key: &Bytes) {
+        self.contended.remove(data_key);
+    }
+
+    /// The next batch holds all of these keys.
+    pub(super) fn want(&mut self, locks: &BTreeMap<RangeId, Locks>) {
+        locks.iter().for_each(|(range, locks)| self.wanted.entry(*range).or_default().join(locks));
+    }
+
+    /// What a batch of these members needs before its draft. It holds their keys in the line's own range, which is mostly led here.
+    /// Otherwise a plain write of a hot key would always come between its draft and its Prepare.
+    pub(super) fn holds(&mut self, now: Time, range: RangeId, seats: &[Seat], post: &Post) -> BatchHolds {
+        let mut wanted = std::mem::take(&mut self.wanted);
+        self.contended.retain(|_, (until, _)| now < *until);
+        self.contended.iter().filter(|(_, (_, is_repeated))| *is_repeated).for_each(|(key, _)| hold(&mut wanted, key, post));
+        let (span, mut own) = (post.replicas.get(&range).map(|replica| &replica.span), Locks::default());
+        for batch in seats.iter().map(|seat| &seat.member.request.batch) {
+            let writes = batch.writes();
+            for key in batch.data_keys().filter(|key| span.is_some_and(|it| it.start[..] <= key[..] && key[..] < it.end[..])) {
+                own.reads.add_record(&key);
+                if writes {
+                    own.writes.add_record(&key);
+                }
+            }
+        }
+        if own != Locks::default() {
+            wanted.entry(range).or_default().join(&own);
+        }
+        let heard = |range: &RangeId| Some((*range, post.replicas.get(range)?.heard));
+        BatchHolds {
+            wanted,
+            inviting: Some(range).filter(|_| self.single_batches < SINGLE_BATCHES_MAX),
+            after: std::mem::take(&mut self.ranges).iter().filter_map(heard).collect(),
+        }
+    }
+}
+
+fn hold(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], post: &Post) {
+    if let Some(Locks { reads, writes }) = post.range_of(data_key).map(|range| wanted.entry(range).or_default()) {
+        [reads, writes].into_iter().for_each(|keys| keys.add(data_key));
+    }
+}

@@ -1,0 +1,139 @@
+//! [`Attempt`]: what the transaction of a batch has besides. It makes one attempt; after a [`Setback`], its members are batched anew.
+
+use std::collections::BTreeMap;
+
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_wire::{Refused, Told};
+
+use super::{Phase, Transaction};
+use crate::coordinator::Context;
+use crate::coordinator::commits::Commits;
+use crate::coordinator::holding::{BatchHolds, Holding};
+use crate::coordinator::post::{Output, Post};
+use crate::draft::{Draft, Member, MemberResult, Members};
+use crate::locks::Locks;
+use crate::messages::Refusal;
+
+/// A member at the coordinator.
+#[derive(Debug)]
+pub(crate) struct Seat {
+    pub(crate) member: Member,
+    /// Its client gets an error at this time.
+    pub(crate) deadline: Time,
+    /// The batches that leaders have refused while it was a member.
+    pub(crate) refusals: u32,
+    /// Whether it must not share a batch with those before it.
+    pub(crate) begins_batch: bool,
+}
+
+impl Seat {
+    pub(crate) fn new(member: Member, deadline: Time) -> Seat {
+        Seat { member, deadline, refusals: 0, begins_batch: false }
+    }
+}
+
+/// Why an attempt has changed nothing.
+#[derive(Debug)]
+pub(crate) enum Setback {
+    /// It is too large or too slow, or a range is unavailable.
+    Apart,
+    /// The members at these places cannot run in a batch.
+    Leaving(Vec<usize>),
+    /// Only so many members can run together.
+    Fewer(usize),
+    /// A leader has refused it, or would.
+    Refused(Refusal),
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Attempt {
+    /// The members that have no outcome yet.
+    pub(crate) seats: Vec<Seat>,
+    /// Those that its draft had no room for.
+    pub(crate) postponed: Vec<Seat>,
+    /// The blocked clients that its draft has served, while they have no outcome.
+    pub(crate) woken: Vec<Member>,
+    /// The range in whose line it runs.
+    pub(crate) line: Option<RangeId>,
+    /// The ranges of its draft.
+    pub(crate) ranges: Vec<RangeId>,
+    /// The keys of its draft, after a setback.
+    pub(crate) locks: BTreeMap<RangeId, Locks>,
+    pub(crate) setback: Option<Setback>,
+    began: Time,
+}
+
+impl Attempt {
+    pub(super) fn members(&self, commits: &Commits) -> Members {
+        let all = self.seats.iter().map(|seat| seat.member.clone()).collect();
+        Members { all, home: self.line, outcomes: commits.outcomes() }
+    }
+
+    pub(super) fn is_tracking(&self) -> bool {
+        self.seats.iter().map(|seat| &seat.member).chain(&self.woken).any(|member| member.request.batch.is_tracking())
+    }
+
+    pub(super) fn note_draft(&mut self, draft: &mut Draft) {
+        self.woken = std::mem::take(&mut draft.woken);
+        self.postponed = self.seats.split_off(draft.results.len() - self.woken.len());
+        self.ranges = draft.parts.keys().copied().collect();
+    }
+
+    fn take_members(&mut self) -> impl Iterator<Item = Member> {
+        self.seats.drain(..).map(|seat| seat.member).chain(self.woken.drain(..))
+    }
+
+    /// Sends the results of a draft that is validated or committed.
+    pub(super) fn succeed(&mut self, draft: Draft, post: &mut Post) {
+        post.outputs.extend(draft.messages.into_iter().map(|message| Output::Tell(Told::Message(message.into()))));
+        for (Member { request, .. }, MemberResult { done, script_calls }) in self.take_members().zip(draft.results) {
+            post.outputs.extend(script_calls.map(|calls| Output::Tell(Told::ScriptCalls(request.reply_to, calls))));
+            post.answer(request, Ok(done));
+        }
+    }
+
+    /// The outcome is not known in time.
+    pub(super) fn lose(&mut self, post: &mut Post) {
+        self.take_members().for_each(|member| post.answer(member.request, Err(Refused::Lost)));
+    }
+}
+
+impl Transaction {
+    /// An attempt for these members, of which there is at least one.
+    pub(in crate::coordinator) fn of_batch(
+        now: Time,
+        number: u64,
+        seats: Vec<Seat>,
+        line: Option<RangeId>,
+        holds: BatchHolds,
+    ) -> Transaction {
+        let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
+        let first = Transaction::new(deadline, seats[0].member.request.clone());
+        let attempt = Some(Attempt { seats, line, began: now, ..Attempt::default() });
+        Transaction { name: number, attempt, holding: Holding::for_batch(number, holds), ..first }
+    }
+
+    pub(in crate::coordinator) fn attempt(&self) -> Option<&Attempt> {
+        self.attempt.as_ref()
+    }
+
+    pub(in crate::coordinator) fn into_attempt(self) -> Option<Attempt> {
+        self.attempt
+    }
+
+    /// Whether it is a batch that takes long and can still be given up. Its members may wait for a range that only one of them needs.
+    pub(super) fn is_slow_batch(&self, context: &Context) -> bool {
+        !matches!(self.phase, Phase::Voting(_))
+            && self.attempt.as_ref().is_some_and(|attempt| context.now.since(attempt.began) >= context.interval())
+    }
+
+    /// Ends the attempt of a batch, which has changed nothing.
+    pub(super) fn give_up(&mut self, setback: Setback, context: &mut Context) {
+        let attempt = self.attempt.as_mut().expect("it is a batch");
+        let parts = self.draft.iter_mut().flat_map(|draft| std::mem::take(&mut draft.parts));
+        (attempt.locks, attempt.setback) = (parts.map(|(range, (locks, _))| (range, locks)).collect(), Some(setback));
+        self.end(context);
+    }
+}
