@@ -23,6 +23,8 @@ pub struct DraftRequest {
     pub batch: Arc<Batch>,
     /// Set for a batch.
     pub members: Option<Arc<Members>>,
+    /// Whether a batch of this work alone has exceeded the limits of a short draft.
+    pub is_long: bool,
     /// The leaders' date, if they have told it; else this node's is used.
     pub date_ms: Option<u64>,
     /// What leaders refuse for lack of space.

@@ -12,6 +12,8 @@ dstore_raft::list_marks! {
     TransactionBusy => "a congested leader refuses a step",
     TurnKept => "a woken client keeps its turn while it needs other ranges",
     RequestsBatched => "the requests of several clients run as one transaction",
+    ReadsScattered => "reads travel to a leader as commands",
+    ReadOutdated => "such a read finds that its keys have changed since its node last heard from the leader",
     MemberLeaves => "a member of a batch must run apart from the others",
     MemberSentHome => "a member of a batch meets a conflict, and goes to the home of its key",
     GuestDismissed => "a home may no longer run a request that its leader has handed over",

@@ -23,10 +23,9 @@ pub struct OpenTransaction {
 }
 
 impl OpenTransaction {
-    /// That of a request in the line of a range, without what is its own.
-    pub(crate) fn queued(range: RangeId) -> OpenTransaction {
-        let (arrived, range) = (Time::default(), Some(range));
-        OpenTransaction { client: 0, arrived, phase: "queued", range, awaits_hold: false, conflicts: 0 }
+    /// That of a request which is in no transaction, without what is its own.
+    pub(crate) fn waiting(phase: &'static str, range: Option<RangeId>) -> OpenTransaction {
+        OpenTransaction { client: 0, arrived: Time::default(), phase, range, awaits_hold: false, conflicts: 0 }
     }
 }
 

@@ -212,6 +212,8 @@ planted_bugs! {
     IgnoreChangesAfterBatch,
     /// A leader's reads see the changes of a batch whose outcome is open.
     ReadUndecided,
+    /// A leader answers a read that has travelled as a command, although its keys have changed since the named stamp.
+    ReadWithoutStamp,
     /// A later command of a batch may use the element that a blocked client was due.
     PassBlockedClients,
     /// A key that a batch creates and deletes again counts as unchanged.

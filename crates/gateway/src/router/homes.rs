@@ -10,16 +10,19 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 
-/// Conflicts count for so long. Then the work on a hot key meets two more, and goes home again.
-const REMEMBERED_FOR: Duration = Duration::from_secs(2);
+/// Conflicts within this time are counted together.
+const COUNTED_FOR: Duration = Duration::from_secs(1);
+
+/// A home is used for so long. Then the work meets a few conflicts, and goes home again.
+const USED_FOR: Duration = Duration::from_secs(10);
 
 /// Further keys are not remembered.
 const KEYS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 1024;
 
 /// Ranges are *crowded* if one write in so many meets a conflict, although no single key is hot; after at least so many conflicts.
-const CROWDED_ONE_IN: u64 = 16;
-const CROWDED_CONFLICTS_MIN: u64 = 16;
+const CROWDED_ONE_IN: u64 = 12;
+const CROWDED_CONFLICTS_MIN: u64 = 4;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -28,7 +31,7 @@ pub(super) struct Homes {
     warm: BTreeMap<Box<[u8]>, Time>,
     /// The same for those that had several.
     hot: BTreeMap<Box<[u8]>, Time>,
-    /// The same for the ranges of those keys.
+    /// The same for the ranges of the requests that had the first.
     ranges: BTreeMap<RangeId, Time>,
     crowded_until: Option<Time>,
     /// The writes across ranges since `counted_from`, and those of their conflicts that were the first on a key.
@@ -43,20 +46,19 @@ impl Homes {
         self.writes.update(|writes| writes + 1);
     }
 
-    /// A request has met a conflict on a key of this range.
-    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], range: RangeId) {
-        let until = now + REMEMBERED_FOR;
+    /// A request with keys in these ranges has met a conflict on one key.
+    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: impl Iterator<Item = RangeId>) {
         if self.warm.remove(data_key).is_some() || self.hot.contains_key(data_key) {
-            self.hot.insert(data_key.into(), until);
+            self.hot.insert(data_key.into(), now + USED_FOR);
             return;
         }
         if self.warm.len() + self.hot.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
-            self.warm.insert(data_key.into(), until);
+            self.warm.insert(data_key.into(), now + COUNTED_FOR);
         }
-        self.ranges.insert(range, until);
+        self.ranges.extend(ranges.map(|range| (range, now + COUNTED_FOR)));
         self.conflicts += 1;
         if self.conflicts >= CROWDED_CONFLICTS_MIN && self.conflicts * CROWDED_ONE_IN >= self.writes.get() {
-            self.crowded_until = Some(until);
+            self.crowded_until.get_or_insert(now + USED_FOR);
         }
     }
 
@@ -66,7 +68,7 @@ impl Homes {
         if self.crowded_until.is_none() {
             self.ranges.retain(|_, until| now < *until);
         }
-        if now.since(self.counted_from) >= REMEMBERED_FOR / 8 {
+        if now.since(self.counted_from) >= COUNTED_FOR / 4 {
             (self.conflicts, self.counted_from) = (self.conflicts / 2, now);
             self.writes.update(|writes| writes / 2);
         }

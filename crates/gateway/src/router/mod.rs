@@ -544,9 +544,10 @@ impl Router {
 
     /// A session's part has met a conflict on this key.
     pub(crate) fn note_contended(&mut self, now: Time, id: SessionId, data_key: &[u8]) {
-        let range = self.map.range_at(data_key);
-        self.map.homes.note_conflict(now, data_key, range);
-        self.queues.get_mut(id).and_then(Queue::part_mut).into_iter().for_each(|part| part.contended = Some(range));
+        let Some(part) = self.queues.get_mut(id).and_then(Queue::part_mut) else { return };
+        part.contended = Some(self.map.range_at(data_key));
+        let ranges = Vec::from_iter(part.batch.data_keys().map(|key| self.map.range_at(&key)));
+        self.map.homes.note_conflict(now, data_key, ranges.into_iter());
     }
 
     pub(crate) fn note_stamp(&mut self, stamp: u64) {

@@ -16,9 +16,10 @@ use dstore_transaction::{Draft, Drafted, Locks, Member, MemberResult, Members};
 use dstore_wire::{Done, Item, Origin, Outgoing, Tracks, planted};
 
 use super::data::AllData;
-use super::evaluate::{HAVE_ALL_KEYS, LibraryUse, Sources};
+use super::evaluate::{HAVE_ALL_KEYS, LibraryUse, Sources, needs_library_version};
 use super::filled::Filled;
 use super::staging;
+use crate::eval::ownership::is_of_script;
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::{Evaluator, conclude_calls, done_of};
 use crate::executor::loop_meter;
@@ -201,14 +202,17 @@ impl<'a, 'b> Run<'a, 'b> {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => return Ok(None),
             outcome => outcome?,
         };
-        let is_of_users = |change: &Change| match change {
-            Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key),
+        // EVAL stores a script that is new.
+        let is_plain = |change: &Change| match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } => {
+                key::is_users(key) || (is_of_script(key) && !needs_library_version(change))
+            }
             Change::Emptied { .. } => false,
         };
         if is_lacking
             || meter.has_question()
             || meter.shown_version() >= stamp.as_u64()
-            || !outcome.changes.iter().all(is_of_users)
+            || !outcome.changes.iter().all(is_plain)
             || !staging::are_few(&outcome.changes, stamp, sources.limits())
         {
             return Ok(None);

@@ -352,7 +352,7 @@ fn flushes_nothing(changes: &[Change], view: &dyn View) -> Result<bool, ViewErro
 }
 
 /// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.
-fn needs_library_version(change: &Change) -> bool {
+pub(super) fn needs_library_version(change: &Change) -> bool {
     let Change::Sub { key, record } = change else { return false };
     let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
     key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())

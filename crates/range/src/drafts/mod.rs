@@ -144,7 +144,13 @@ impl Drafts {
     pub fn push(&mut self, request: DraftRequest) {
         // A draft with a date has holds, which others wait for.
         let waits = request.date_ms.is_none() && is_throttled(&request, &self.pool);
-        if waits { self.throttled.push_back(request) } else { self.new.push_back(Task::new(request)) }
+        if waits {
+            self.throttled.push_back(request);
+        } else if request.is_long {
+            self.long.push_back((request, self.pool.replies.claim()));
+        } else {
+            self.new.push_back(Task::new(request));
+        }
     }
 
     /// Drops the request of a connection. Its thread stops.

@@ -20,6 +20,7 @@ mod participant;
 mod planted;
 mod portions;
 pub(crate) mod proposals;
+mod reads;
 pub(crate) mod reshape;
 pub(crate) mod results;
 mod sizes;

@@ -122,6 +122,7 @@ impl Leader {
                 self.proposals.set_writer(None);
                 response
             }
+            Action::Read(reads) => self.read(now, reads, replica, executor)?,
             Action::Stage(portion) => self.stage(now, id, &portion, replica, executor)?,
             Action::KeepTurn(keys) => self.keep_turn(now, subject, &keys),
             Action::Followers(()) => Response::Now(Verdict::Followers(followers(replica))),

@@ -18,12 +18,16 @@ use dstore_wire::{Refused, Request, Told, Way};
 use super::holding::BatchHolds;
 use super::line::Line;
 use super::post::{Output, Post};
+use super::scatter::Scatter;
 use super::transaction::{Attempt, Seat, Setback, Transaction};
 use crate::messages::{Refusal, Why};
 
 /// A batch takes no further member beyond these. Its draft may end earlier.
 const MEMBERS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 << 10;
+
+/// Conflicts shrink batches no further. Smaller ones cost more than they save; work with so many conflicts gets a home instead.
+const MEMBERS_MIN: usize = 8;
 
 /// A line refuses further guests.
 const WAITING_MAX: usize = 16_384;
@@ -39,6 +43,8 @@ const FIRST_NUMBER: u64 = 0x1ff << 55;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Reads,
+    /// Those that cannot travel as commands.
+    DraftedReads,
     Writes,
     TrackedWrites,
 }
@@ -101,10 +107,23 @@ impl Batches {
         self.lines.iter().flat_map(|(range, line)| line.waiting.iter().map(|seat| (*range, seat)))
     }
 
+    /// Takes gathered reads that should travel as commands, as many as one batch has.
+    pub(super) fn scatter(&mut self, now: Time, post: &mut Post) -> Option<(u64, Scatter)> {
+        let reads = self.gathered.get_mut(&Kind::Reads).filter(|reads| !reads.is_empty())?;
+        if !self.has_homes || post.replicas.values().all(|replica| replica.applied.is_some()) {
+            return None;
+        }
+        let mut scatter = Scatter::new(now, post);
+        let drafted = Vec::from_iter(take_batch(reads, MEMBERS_MAX).into_iter().filter_map(|seat| scatter.add(seat)));
+        self.gathered.entry(Kind::DraftedReads).or_default().extend(drafted);
+        self.count += 1;
+        Some((FIRST_NUMBER + self.count - 1, scatter))
+    }
+
     /// The next transaction to begin, with its name.
     pub(super) fn poll(&mut self, now: Time, post: &Post) -> Option<(u64, Transaction)> {
-        if let Some(Seat { member, deadline, .. }) = self.alone.pop_front() {
-            return Some((member.request.origin.connection, Transaction::new(deadline, member.request)));
+        if let Some(seat) = self.alone.pop_front() {
+            return Some((seat.member.request.origin.connection, Transaction::of_seat(seat)));
         }
         let number = FIRST_NUMBER + self.count;
         let (seats, line, holds) = self.next_of_line(now, number, post).or_else(|| self.next_gathered())?;
@@ -167,6 +186,10 @@ impl Batches {
         match attempt.setback.take() {
             None => attempt.line.into_iter().for_each(|range| self.line(range).has_conflicted = false),
             Some(Setback::Apart) => seats.drain(..).for_each(|seat| self.set_apart(seat, post)),
+            Some(Setback::TooLarge) => {
+                let is_long = seats.len() == 1;
+                seats.drain(..).for_each(|seat| self.set_apart(Seat { is_long, ..seat }, post));
+            }
             Some(Setback::Leaving(places)) => {
                 let mut at = 0..;
                 let leaving = seats.extract_if(.., |_| at.next().is_some_and(|at| places.contains(&at)));
@@ -181,12 +204,12 @@ impl Batches {
 
     /// Halves the batches of gathered requests after a failure, and lets them grow slowly.
     fn resize(&mut self, attempt: &Attempt) {
+        let half = attempt.seats.len().div_ceil(2);
         match attempt.setback {
             _ if attempt.line.is_some() => {}
             None => self.shrinkage = self.shrinkage.saturating_sub(1),
-            Some(Setback::Apart | Setback::Refused(_)) => {
-                self.shrinkage = self.shrinkage.max(MEMBERS_MAX - attempt.seats.len().div_ceil(2));
-            }
+            Some(Setback::Apart | Setback::TooLarge) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half),
+            Some(Setback::Refused(_)) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half.max(MEMBERS_MIN)),
             Some(Setback::Leaving(_) | Setback::Fewer(_)) => {}
         }
     }

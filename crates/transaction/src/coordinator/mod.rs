@@ -2,11 +2,13 @@
 
 mod batches;
 mod commits;
+mod divide;
 mod following;
 mod holding;
 mod line;
 mod post;
 mod replication;
+mod scatter;
 mod staging;
 mod transaction;
 
@@ -25,6 +27,7 @@ use self::batches::Batches;
 use self::commits::Commits;
 pub use self::post::Output;
 use self::post::Post;
+use self::scatter::{Scatter, Scattered};
 use self::transaction::{Seat, Transaction};
 use crate::draft::{Drafted, Member};
 use crate::messages::{Answer, Id, Party, Verdict};
@@ -69,6 +72,8 @@ pub struct Coordinator {
     /// By the connection of a client that runs alone, or the number of a batch.
     transactions: BTreeMap<u64, Transaction>,
     batches: Batches,
+    /// By their numbers, which rise.
+    scatters: BTreeMap<u64, Scatter>,
     timers: BTreeSet<(Time, u64)>,
     /// Those that have their holds, and wait for this node's replicas.
     catching_up: BTreeSet<u64>,
@@ -159,6 +164,10 @@ impl Coordinator {
             return false;
         }
         self.batches.has_homes = has_homes;
+        while let Some((number, mut scatter)) = self.batches.scatter(now, &mut self.context.post) {
+            scatter.send(number, &mut self.context.post);
+            self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));
+        }
         while let Some((name, transaction)) = self.batches.poll(now, &self.context.post) {
             self.begin(now, name, transaction);
         }
@@ -189,6 +198,13 @@ impl Coordinator {
         post.replicas.entry(RangeId(subject.range)).and_modify(|replica| replica.heard = replica.heard.max(applied));
         if let Verdict::Followers(followers) = verdict {
             self.note_followers(subject, followers);
+        } else if let Some(scatter) = self.scatters.get_mut(&subject.connection).filter(|it| it.id == subject.id) {
+            let replies = if let Verdict::Replies(replies) = verdict { Some(replies) } else { None };
+            let ended = scatter.handle_replies(subject.range, replies);
+            if scatter.has_ended() {
+                self.scatters.remove(&subject.connection);
+            }
+            ended.into_iter().for_each(|scattered| self.end_read(scattered));
         } else if !commits.has(subject.id) {
             self.with(now, subject.connection, |transaction, context| {
                 transaction.handle_answer(subject, verdict, context)
@@ -196,6 +212,21 @@ impl Coordinator {
         } else if let Some((connection, vote)) = commits.handle_answer(now, subject, verdict, post) {
             self.with(now, connection, |transaction, context| transaction.handle_vote(subject.id, vote, context));
         }
+    }
+
+    fn end_read(&mut self, scattered: Scattered) {
+        match scattered {
+            Scattered::Done(seat, done) => {
+                self.context.counts.reads += 1;
+                self.context.post.answer(seat.member.request, Ok(done));
+            }
+            Scattered::Failed(seat) => self.batches.gather(seat),
+        }
+    }
+
+    /// When the oldest reads that travel as commands are given up. A message may be lost.
+    fn scatter_deadline(&self) -> Time {
+        self.scatters.first_key_value().map_or(Time::FAR_FUTURE, |(_, it)| it.began + self.context.interval())
     }
 
     /// A client no longer waits. Its transaction may still commit if it has sent its parts, or is in a batch that has begun.
@@ -227,6 +258,11 @@ impl Coordinator {
             self.context.commits.repeat(now, interval, &mut self.context.post);
             self.batches.tidy(now);
         }
+        while self.scatter_deadline() <= now
+            && let Some((_, scatter)) = self.scatters.pop_first()
+        {
+            scatter.give_up().for_each(|scattered| self.end_read(scattered));
+        }
         let due: Vec<u64> = self.timers.range(..=(now, u64::MAX)).map(|(_, connection)| *connection).collect();
         for connection in due {
             if let Some(attempt) = self.transactions.get(&connection).and_then(Transaction::attempt) {
@@ -242,7 +278,7 @@ impl Coordinator {
             return Time::default();
         }
         let repeat = if self.context.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
-        self.timers.first().map_or(repeat, |(at, _)| repeat.min(*at))
+        self.timers.first().map_or(repeat, |(at, _)| repeat.min(*at)).min(self.scatter_deadline())
     }
 
     /// The next output to carry out.
@@ -269,7 +305,10 @@ impl Coordinator {
             let seats = attempt.into_iter().flat_map(|attempt| attempt.seats.iter().chain(&attempt.postponed));
             attempt.is_none().then_some(status).into_iter().chain(seats.filter_map(move |seat| of_own(seat, status)))
         });
-        running.chain(self.batches.waiting().filter_map(move |(range, seat)| of_own(seat, OpenTransaction::queued(range))))
+        let queued = self.batches.waiting().map(|(range, seat)| (seat, OpenTransaction::waiting("queued", Some(range))));
+        let reading = self.scatters.values().flat_map(Scatter::waiting);
+        let reading = reading.map(|(range, seat)| (seat, OpenTransaction::waiting("validating", range)));
+        running.chain(queued.chain(reading).filter_map(move |(seat, status)| of_own(seat, status)))
     }
 
     /// Passes an event to a transaction, and keeps its timer in step.

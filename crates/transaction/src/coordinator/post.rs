@@ -87,6 +87,11 @@ impl Post {
         self.replicas.get(&range).map_or(Some(0), |replica| replica.applied.map(Stamp::as_u64))
     }
 
+    /// The highest stamp that a range is known to have applied.
+    pub(super) fn known_stamp(&self, range: RangeId) -> u64 {
+        self.replicas.get(&range).map_or(0, |replica| replica.heard.max(replica.applied.map_or(0, Stamp::as_u64)))
+    }
+
     /// Sends a step to the current leader. Without one it goes to this node, which may know that the range is gone.
     pub(super) fn send(&mut self, Party { range, term }: Party, (id, connection): (Id, u64), action: Action) {
         let leader = self.replicas.get(&RangeId(range)).and_then(|replica| replica.leader);

@@ -2,6 +2,7 @@
 
 pub mod batch;
 pub mod fetch;
+pub mod read;
 
 use std::fmt;
 
@@ -11,6 +12,7 @@ use dstore_storage::layout::{Head, key};
 
 use self::batch::{Guest, Tickets, Writer};
 use self::fetch::{Fetch, Page, Pin};
+use self::read::{Reads, Replies};
 use crate::key_set::KeySet;
 
 /// The body of [`TRANSACT`](dstore_wire::messages::TRANSACT): what one node has for another in a turn.
@@ -74,7 +76,7 @@ pub struct Step {
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// What to do; none if this version does not know it.
-    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 34")]
+    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 34, 35")]
     pub action: Option<Action>,
 }
 
@@ -126,6 +128,9 @@ pub enum Action {
     /// Tell how far the followers are. Answer: Followers.
     #[prost(message, tag = "34")]
     Followers(()),
+    /// Evaluate commands that only read, and confirm that their keys are unchanged. Answer: Replies.
+    #[prost(message, tag = "35")]
+    Read(Reads),
 }
 
 /// The answer to a step.
@@ -135,7 +140,7 @@ pub struct Answer {
     #[prost(message, required, tag = "1")]
     pub subject: Subject,
     /// None if this version does not know it.
-    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 33")]
+    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 33, 34")]
     pub verdict: Option<Verdict>,
     /// The leader has applied the entries up to this stamp.
     #[prost(uint64, tag = "2")]
@@ -172,6 +177,9 @@ pub enum Verdict {
     /// The state of the range's replication.
     #[prost(message, tag = "33")]
     Followers(Followers),
+    /// What became of each command.
+    #[prost(message, tag = "34")]
+    Replies(Replies),
 }
 
 /// The share of one range in a draft.

@@ -23,21 +23,27 @@ pub(crate) struct Seat {
     pub(crate) deadline: Time,
     /// The batches that leaders have refused while it was a member.
     pub(crate) refusals: u32,
+    /// How often it has travelled as commands in vain.
+    pub(crate) rounds: u32,
+    /// Whether it was too much for a batch of its own.
+    pub(crate) is_long: bool,
     /// Whether it must not share a batch with those before it.
     pub(crate) begins_batch: bool,
 }
 
 impl Seat {
     pub(crate) fn new(member: Member, deadline: Time) -> Seat {
-        Seat { member, deadline, refusals: 0, begins_batch: false }
+        Seat { member, deadline, refusals: 0, rounds: 0, is_long: false, begins_batch: false }
     }
 }
 
 /// Why an attempt has changed nothing.
 #[derive(Debug)]
 pub(crate) enum Setback {
-    /// It is too large or too slow, or a range is unavailable.
+    /// It is too slow, or a range is unavailable.
     Apart,
+    /// It reads or writes too much.
+    TooLarge,
     /// The members at these places cannot run in a batch.
     Leaving(Vec<usize>),
     /// Only so many members can run together.
@@ -113,6 +119,11 @@ impl Transaction {
         let first = Transaction::new(deadline, seats[0].member.request.clone());
         let attempt = Some(Attempt { seats, line, began: now, ..Attempt::default() });
         Transaction { name: number, attempt, holding: Holding::for_batch(number, holds), ..first }
+    }
+
+    /// The transaction of a member that goes on alone.
+    pub(in crate::coordinator) fn of_seat(Seat { member, deadline, is_long, .. }: Seat) -> Transaction {
+        Transaction { is_long, ..Transaction::new(deadline, member.request) }
     }
 
     pub(in crate::coordinator) fn attempt(&self) -> Option<&Attempt> {

@@ -77,6 +77,8 @@ pub(super) struct Transaction {
     name: u64,
     /// Set for a batch.
     attempt: Option<Attempt>,
+    /// See [`DraftRequest::is_long`].
+    is_long: bool,
     phase: Phase,
     holding: Holding,
     following: Following,
@@ -109,6 +111,7 @@ impl Transaction {
             name: request.origin.connection,
             request,
             attempt: None,
+            is_long: false,
             following: Following::default(),
             phase: Phase::Backoff,
             draft: None,
@@ -218,7 +221,7 @@ impl Transaction {
                 at_least.extend(self.following.goals());
                 let (batch, date_ms) = (self.request.batch.clone(), self.holding.date_ms(context.now));
                 let members = self.attempt.as_ref().map(|attempt| attempt.members(&context.commits).into());
-                let request = DraftRequest { connection: self.name, batch, members, date_ms, room, at_least };
+                let request = DraftRequest { connection: self.name, batch, members, is_long: self.is_long, date_ms, room, at_least };
                 context.post.outputs.push_back(Output::Draft(request));
             }
         }
@@ -229,7 +232,7 @@ impl Transaction {
         match drafted {
             _ if !self.awaits_draft() => {}
             Drafted::Refused(error) => self.answer(Ok(vec![error]), context),
-            Drafted::TooMany => self.give_up(Setback::Apart, context),
+            Drafted::TooMany => self.give_up(Setback::TooLarge, context),
             Drafted::Leaving(places) => self.give_up(Setback::Leaving(places), context),
             Drafted::Fewer(count) => self.give_up(Setback::Fewer(count), context),
             Drafted::Unavailable => self.back_off(Obstacle::Replicas, context),
@@ -461,7 +464,7 @@ impl Transaction {
             (Verdict::No(refusal), _) => self.handle_refusal(refusal, context),
             (Verdict::NotLeader(()), _) => self.back_off(Obstacle::Range(subject.range), context),
             (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
-            (Verdict::Staged(_) | Verdict::Followers(_), _) => {}
+            (Verdict::Staged(_) | Verdict::Followers(_) | Verdict::Replies(_), _) => {}
         }
     }
 

@@ -1,0 +1,150 @@
+//! Answers reads that have travelled here as commands, for requests that need other ranges too.
+//!
+//! A reply counts only if it would have been the same at any moment since the stamp that the step names. So a command is refused if a
+//! key that it reads has changed or expired since, or if a prepared part writes it.
+
+use std::cell::Cell;
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_kv::{View, ViewError, Visitor};
+use dstore_resp::{ProtocolVersion, Reply, encode, resolve};
+use dstore_storage::layout::{Head, Stamp, key};
+use dstore_storage::{Direction, Engine};
+use dstore_transaction::messages::Verdict;
+use dstore_transaction::messages::read::{OUTDATED, REFUSED, Read, Reads, Replies};
+use dstore_transaction::{ChangedKeys, KeyBag};
+use dstore_wire::{Batch, Command, DATABASES, Done, Item, Now, Tracks, Work, planted};
+
+use super::Leader;
+use super::steps::Response;
+use crate::eval::Tried;
+use crate::eval::ownership::{Barrier, Guarded};
+use crate::eval::view::IoMode;
+use crate::executor::Executor;
+use crate::replica::Replica;
+
+/// The replies of one step take about so much. Further commands are sent again, and larger ones need a draft, which can wait for memory.
+const BYTES_MAX: usize = 256 << 10;
+
+/// The keys that a command must not read.
+struct Unsteady<'a> {
+    locked: &'a KeyBag,
+    /// None if the history does not reach back that far.
+    changed: Option<ChangedKeys<'a>>,
+    /// Set when a command has met a key that has only changed or expired.
+    is_outdated: Cell<bool>,
+}
+
+/// A view that fails on keys which have expired lately.
+struct Expiring<'a> {
+    below: &'a dyn View,
+    /// From the millisecond behind the named stamp to the one behind the applied stamp.
+    lately_ms: Range<u64>,
+    unsteady: &'a Unsteady<'a>,
+}
+
+impl Leader {
+    pub(super) fn read(
+        &mut self,
+        now: Now,
+        Reads { since, commands }: Reads,
+        replica: &mut Replica<impl Engine>,
+        executor: &mut Executor,
+    ) -> Result<Response, ViewError> {
+        let (ownership, history) = self.proposals.shard();
+        let (since, applied) = (Stamp::from_u64(since), replica.state().applied().stamp);
+        let (items, elements): (Vec<_>, Vec<_>) = commands.into_iter().map_while(|read| item_of(now, read)).unzip();
+        if items.is_empty() || since > applied || !executor.has_library(ownership.library_version()) {
+            return Ok(Response::Now(Verdict::Replies(Replies::default())));
+        }
+        let batch = Batch { first: 0, items };
+        executor.note_batch(now, &batch, replica);
+        executor.begin_batch(&batch, replica);
+        let changed = history.changed_keys(if planted!(replica, ReadWithoutStamp) { applied } else { since }, &[]);
+        let unsteady = Unsteady { locked: ownership.locked(), changed, is_outdated: Cell::new(false) };
+        let (mut replies, mut data, read_before) = (Replies::default(), Vec::new(), executor.pool().turn.read_bytes());
+        for (item, wants_elements) in batch.items.iter().zip(elements) {
+            let spent = executor.pool().turn.read_bytes() - read_before;
+            if data.len() > BYTES_MAX || spent > executor.settings().limits.read_bytes_max {
+                replies.counts.push(OUTDATED);
+                continue;
+            }
+            let tried = executor.metered(now, &item.work, replica, |executor, replica, meter| {
+                let (state, lately_ms) = (replica.state().view(IoMode::NonBlocking), since.ms() + 1..applied.ms() + 1);
+                let below = &Expiring { below: &state, lately_ms, unsteady: &unsteady };
+                executor.read_over(now, &item.work, (&Guarded { below, ownership, barrier: &unsteady }, meter), None, replica)
+            })?;
+            let (has_events, is_outdated) = (executor.take_read_events().is_some(), unsteady.is_outdated.take());
+            let pieces = match &tried {
+                Tried::Done(done, _) if has_events || done.bytes() > BYTES_MAX => &[],
+                Tried::Done(Done::Reply(Reply::Array(elements)), _) if wants_elements => &elements[..],
+                Tried::Done(Done::Reply(reply), _) if !wants_elements => std::slice::from_ref(reply),
+                _ => &[],
+            };
+            for piece in pieces {
+                let before = data.len();
+                encode(piece, item.version, &mut data);
+                replies.lengths.push((data.len() - before) as u32);
+            }
+            let refusal = if is_outdated { OUTDATED } else { REFUSED };
+            replies.counts.push(if pieces.is_empty() { refusal } else { pieces.len() as i32 });
+        }
+        let verdict = Verdict::Replies(Replies { data: data.into(), ..replies });
+        let is_latest = replica.is_latest(now, self.proposals.term());
+        Ok(if is_latest { Response::Now(verdict) } else { Response::AfterCommit(verdict) })
+    }
+}
+
+/// A command with whether its elements are wanted. None unless a coordinator may send it.
+fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
+    let spec = (!args.is_empty()).then(|| resolve(&args).ok()).flatten().filter(|spec| spec.is_evaluated())?;
+    let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
+    let command = Some(Command { spec, args, db, user: None, caller: None }).filter(Command::names_all_keys)?;
+    let version = if is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
+    let item = Item { work: Work::One(command), version, no_touch, tracks: Tracks::Nothing, arrived: now.mono };
+    item.work.only_reads().then_some((item, wants_elements))
+}
+
+impl Unsteady<'_> {
+    fn note(&self, is_locked: bool, has_changed: impl FnOnce(&ChangedKeys<'_>) -> bool) -> bool {
+        let is_outdated = !is_locked && self.changed.as_ref().is_none_or(has_changed);
+        self.is_outdated.update(|was| was || is_outdated);
+        is_locked || is_outdated
+    }
+}
+
+impl Barrier for Unsteady<'_> {
+    fn has(&self, data_key: &[u8]) -> bool {
+        self.note(self.locked.has(data_key), |changed| changed.has(data_key))
+    }
+
+    fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+        self.note(self.locked.meets_span(start, end), |changed| changed.meets_span(start, end))
+    }
+}
+
+impl View for Expiring<'_> {
+    fn get(&self, data_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.below.get(data_key)?;
+        let head = found.as_ref().filter(|_| key::is_head(data_key) == Ok(true)).and_then(|it| Head::decode(it).ok());
+        let Some(Head { expires_at_ms, members_expire_from_ms, .. }) = head else { return Ok(found) };
+        // The head tells only the first deadline of its members.
+        if members_expire_from_ms.is_some_and(|at| at < self.lately_ms.end) {
+            return Err(ViewError::Locked);
+        } else if expires_at_ms.is_some_and(|at| self.lately_ms.contains(&at)) {
+            self.unsteady.is_outdated.set(true);
+            return Err(ViewError::Locked);
+        }
+        Ok(found)
+    }
+
+    /// A command that names its keys reads their heads first.
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.below.scan(span, direction, visit)
+    }
+
+    fn key_count(&self, _: u8) -> Result<u64, ViewError> {
+        Err(ViewError::NotHere)
+    }
+}
