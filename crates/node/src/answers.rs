@@ -10,7 +10,7 @@ use dstore_resp::HAND_OVER_BYTES_MIN;
 use dstore_rpc::Identity;
 use dstore_wire::large_answer::{Fetch, Fetched, KeptAnswer, take_front};
 use dstore_wire::messages::Awaited;
-use dstore_wire::{Done, Executed, NodeLimits, Origin, Outcome, ReplyBudget, ReplyTo, Told};
+use dstore_wire::{Done, Executed, Hint, NodeLimits, Origin, Outcome, ReplyBudget, ReplyTo, Told};
 
 /// An answer of which nothing is fetched is dropped after so many request timeouts, even if its gateway still waits. So one
 /// gateway that lacks memory cannot keep this node's from all others.
@@ -39,7 +39,7 @@ struct Kept {
 #[derive(Default)]
 pub(crate) struct Notes {
     calls: Option<Box<ScriptCalls>>,
-    contended: Option<Bytes>,
+    hint: Option<Box<Hint>>,
 }
 
 impl Notes {
@@ -48,7 +48,7 @@ impl Notes {
     pub(crate) fn keep(&mut self, told: Told) -> Option<Told> {
         match told {
             Told::ScriptCalls(ReplyTo::Peer { .. }, calls) => self.calls = Some(calls),
-            Told::Contended(ReplyTo::Peer { .. }, data_key) => self.contended = Some(data_key),
+            Told::Hint(ReplyTo::Peer { .. }, hint) => self.hint = Some(hint),
             told => return Some(told),
         }
         None
@@ -71,13 +71,13 @@ impl Answers {
         &mut self,
         now: Time,
         outcome: Outcome,
-        Notes { calls, contended }: Notes,
+        Notes { calls, hint }: Notes,
         fetches: bool,
     ) -> Bytes {
         let Outcome { origin, batch, result, .. } = outcome;
         let done = match result {
             Ok(done) => done,
-            Err(why) => return contended.map_or_else(|| Executed::encode_refusal(why), Executed::encode_contended),
+            Err(why) => return hint.map_or_else(|| Executed::encode_refusal(why), |it| Executed::encode_hint(why, it)),
         };
         if !fetches || done.iter().map(Done::bytes).sum::<usize>() <= self.part_bytes {
             let answer = Executed::with_calls(Executed::encode_results(&batch, &done), calls);

@@ -141,8 +141,10 @@ impl Transactions {
         if let Drafted::Done(draft) = &drafted
             && !draft.woken.is_empty()
         {
-            let home = self.coordinator.drafting_line(name).and_then(|range| ranges.get_mut(range));
-            if !home.is_some_and(|home| home.hand_over_woken(now, &draft.woken)) {
+            let mut guests = draft.woken.iter().filter_map(|woken| woken.transaction);
+            let home = self.coordinator.drafting_line(name);
+            let home = home.filter(|home| guests.all(|name| self.coordinator.waiter(*home, name).is_some()));
+            if !home.and_then(|home| ranges.get_mut(home)).is_some_and(|home| home.hand_over_woken(now, &draft.woken)) {
                 drafted = Drafted::Leaving(Vec::new());
             }
         }
@@ -166,6 +168,12 @@ impl Transactions {
         while let Some(answer) = self.answers.pop_front() {
             self.coordinator.handle_answer(now, answer);
         }
+    }
+
+    /// Once a second: keeps the tickets of the guests that wait for data, and ends the waits of those that have lost theirs.
+    pub(crate) fn tick(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) {
+        let is_valid = |home, guest: &_| ranges.get_mut(home).is_some_and(|home| home.renew_ticket(now, guest));
+        self.coordinator.check_tickets(now.mono, is_valid);
     }
 
     /// How many answers wait for [`Transactions::take_answers`].

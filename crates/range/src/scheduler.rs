@@ -9,7 +9,7 @@ use std::sync::Arc;
 use dstore_kv::{Message, ScriptCalls};
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_wire::{Batch, Charge, Done, Origin, Outcome, Outgoing, Refused, ReplyTo, Request, Told};
+use dstore_wire::{Batch, Charge, Done, Hint, Origin, Outcome, Outgoing, Refused, ReplyTo, Request, Told};
 
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
@@ -183,8 +183,12 @@ impl Scheduler {
 
     /// Returns a batch to its gateway, if it still waits.
     pub(crate) fn cancel(&mut self, reason: Reason, token: Token, why: Refused) {
-        if let Some(waiter) = self.take(reason, token) {
-            self.refuse(waiter.task, why);
+        match self.take(reason, token) {
+            Some(Waiter { task, .. }) if reason == Reason::Key => {
+                self.refuse_with(task, why, Hint { has_waited: true, ..Hint::default() })
+            }
+            Some(Waiter { task, .. }) => self.refuse(task, why),
+            None => {}
         }
     }
 
@@ -229,6 +233,12 @@ impl Scheduler {
     /// Returns a batch that was not executed here or whose result is unknown.
     pub(crate) fn refuse(&mut self, task: Task, why: Refused) {
         self.tell_outcome(task, Err(why));
+    }
+
+    /// The same with a hint for its gateway.
+    pub(crate) fn refuse_with(&mut self, task: Task, why: Refused, hint: Hint) {
+        self.tell(Told::Hint(task.request.reply_to, hint.into()));
+        self.refuse(task, why);
     }
 
     fn tell_outcome(&mut self, task: Task, result: Result<Vec<Done>, Refused>) {
@@ -303,8 +313,9 @@ mod tests {
         park(&mut scheduler, 2, Reason::Disk, Resume::Write(None));
         park(&mut scheduler, 1, Reason::LongRead, Resume::LongRead);
         scheduler.cancel_writes();
-        let returned = scheduler.outputs.iter().map(|output| match output {
-            Output::Outcome(Outcome { origin, result: Err(Refused::NotLeader), .. }) => origin.connection,
+        let returned = scheduler.outputs.iter().filter_map(|output| match output {
+            Output::Outcome(Outcome { origin, result: Err(Refused::NotLeader), .. }) => Some(origin.connection),
+            Output::Tell(Told::Hint(ReplyTo::Session(session), hint)) if hint.has_waited && session.client() == 4 => None,
             other => panic!("{other:?}"),
         });
         assert_eq!(returned.collect::<Vec<_>>(), [4, 2]);

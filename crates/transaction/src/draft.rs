@@ -23,6 +23,8 @@ pub struct DraftRequest {
     pub batch: Arc<Batch>,
     /// Set for a batch.
     pub members: Option<Arc<Members>>,
+    /// Set for a guest that runs alone: its home, and itself.
+    pub guest: Option<(RangeId, Member)>,
     /// Whether a batch of this work alone has exceeded the limits of a short draft.
     pub is_long: bool,
     /// The leaders' date, if they have told it; else this node's is used.
@@ -40,6 +42,34 @@ pub struct Member {
     pub request: Request,
     /// Set for a *guest*: the leader of the batch's home has handed it over.
     pub ticket: Option<Ticket>,
+}
+
+/// A blocked client that a batch may serve.
+#[derive(Clone, Debug)]
+pub struct Waiter {
+    /// If it waits at the leader of the home, it has the ticket that it gets when it is served.
+    pub member: Member,
+    /// Set if it waits at this node's coordinator: the name of its transaction.
+    pub transaction: Option<u64>,
+}
+
+/// The first clients that are blocked on a key.
+#[derive(Clone, Debug, Default)]
+pub struct Waiters {
+    /// In their order.
+    pub first: Vec<Waiter>,
+    /// Whether others wait behind them.
+    pub has_more: bool,
+}
+
+impl Waiters {
+    /// Takes the clients of a line up to the first that is none, or that is too far behind for one batch.
+    pub fn of(line: impl IntoIterator<Item = Option<Waiter>>) -> Waiters {
+        const FIRST_MAX: usize = 128;
+        let mut line = line.into_iter().peekable();
+        let first = std::iter::from_fn(|| line.next_if(Option::is_some)?).take(FIRST_MAX).collect();
+        Waiters { first, has_more: line.peek().is_some() }
+    }
 }
 
 /// What the draft of a batch needs.
@@ -95,7 +125,7 @@ pub struct Draft {
     /// For a batch: the results of its first members, at least one; then those of `woken`.
     pub results: Vec<MemberResult>,
     /// The blocked clients of its home that a batch has served.
-    pub woken: Vec<Member>,
+    pub woken: Vec<Waiter>,
     /// The share of each range that it has read or changed; at least one.
     pub parts: BTreeMap<RangeId, (Locks, Part)>,
     /// The ranges in which it has read a key that a prepared transaction writes.
@@ -125,6 +155,8 @@ pub struct MemberResult {
     pub done: Vec<Done>,
     /// What its scripts have called.
     pub script_calls: Option<Box<ScriptCalls>>,
+    /// Whether it is a blocking command that has found nothing. Then its result is the one after a timeout.
+    pub blocks: bool,
 }
 
 /// The records of the large collections and strings that a draft creates.

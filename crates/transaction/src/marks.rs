@@ -17,6 +17,7 @@ dstore_raft::list_marks! {
     MemberLeaves => "a member of a batch must run apart from the others",
     MemberSentHome => "a member of a batch meets a conflict, and goes to the home of its key",
     GuestDismissed => "a home may no longer run a request that its leader has handed over",
+    GuestServedInBatch => "a batch serves a client that waits at its home for keys of several ranges",
     WokenReturned => "a batch that has served a blocked client fails, and the client waits again",
     HoldQueued => "a hold waits for locks",
     HoldExpired => "a hold ends because its coordinator is silent",

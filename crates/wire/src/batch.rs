@@ -66,6 +66,8 @@ pub struct Item {
     pub no_touch: bool,
     /// Which changes its client hears of.
     pub tracks: Tracks,
+    /// Whether it is a blocking command that has waited before. Then it goes on waiting for a key of the wrong type.
+    pub has_waited: bool,
     /// When the request arrived.
     pub arrived: Time,
 }
@@ -255,6 +257,11 @@ impl Batch {
             Work::One(command) if command.may_wait() => Some(command),
             _ => None,
         }
+    }
+
+    /// The same if it takes an element from a list or a sorted set, as BLPOP does. Such a *taker* may wait at a home.
+    pub fn taker(&self) -> Option<&Command> {
+        self.waiting_command().filter(|command| matches!(command.spec.group, Group::List | Group::SortedSet))
     }
 
     /// Whether any item may change data.

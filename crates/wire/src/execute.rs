@@ -72,9 +72,23 @@ pub struct Executed {
     /// What its scripts have called.
     #[prost(message, optional, boxed, tag = "5")]
     calls: Option<Box<WireCalls>>,
-    /// With [`Refused::Contended`]: the data key of the conflict.
-    #[prost(bytes = "bytes", optional, tag = "6")]
+    /// What helps the gateway to send a refused batch again.
+    #[prost(message, optional, boxed, tag = "6")]
+    pub hint: Option<Box<Hint>>,
+}
+
+/// Comes with some refusals.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Hint {
+    /// With [`Refused::Contended`]: the data key that is the cause.
+    #[prost(bytes = "bytes", optional, tag = "1")]
     pub contended: Option<Bytes>,
+    /// If the clients that wait for that key have their home in another range: that range.
+    #[prost(uint64, optional, tag = "2")]
+    pub home: Option<u64>,
+    /// The batch is a blocking command, and was waiting.
+    #[prost(bool, tag = "3")]
+    pub has_waited: bool,
 }
 
 /// Why a leader refused a batch.
@@ -95,7 +109,7 @@ pub enum Refused {
     Forgotten = 5,
     /// Nothing was done, and its first piece must go another way: from a range to the coordinator of transactions, or from there to its range.
     Elsewhere = 6,
-    /// From feature level 10 on: nothing was done because of a conflict. It should go to the home of the contended key.
+    /// From feature level 10 on: nothing was done, and it should go to the home of the key that its [`Hint`] names.
     Contended = 7,
 }
 
@@ -121,6 +135,8 @@ pub struct WireItem {
     no_touch: bool,
     #[prost(uint32, tag = "14")]
     tracks: u32,
+    #[prost(bool, tag = "13")]
+    has_waited: bool,
     #[prost(message, repeated, tag = "3")]
     commands: Vec<WireCommand>,
     #[prost(message, repeated, tag = "4")]
@@ -197,7 +213,7 @@ fn to_wire(item: &Item) -> WireItem {
         options: command.caller.as_ref().map(|caller| WireOptions::new(caller.options()).into()),
     };
     let (resp3, tracks) = (item.version == ProtocolVersion::Resp3, item.tracks as u32);
-    let mut wire = WireItem { resp3, no_touch: item.no_touch, tracks, ..WireItem::default() };
+    let mut wire = WireItem { resp3, no_touch: item.no_touch, tracks, has_waited: item.has_waited, ..WireItem::default() };
     match &item.work {
         Work::One(one) => (wire.kind, wire.commands) = (ONE, vec![command(one)]),
         Work::Block { watched, commands } => {
@@ -250,7 +266,7 @@ fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option
     };
     let version = if wire.resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
     let tracks = *[Tracks::Nothing, Tracks::AllWrites, Tracks::WritesOfOthers].get(wire.tracks as usize)?;
-    Some(Item { work, version, no_touch: wire.no_touch, tracks, arrived })
+    Some(Item { work, version, no_touch: wire.no_touch, tracks, has_waited: wire.has_waited, arrived })
 }
 
 /// Encodes a reply in a protocol version.
@@ -341,10 +357,9 @@ impl Executed {
         Executed { refused: why as i32, ..Executed::default() }.encode_to_vec().into()
     }
 
-    /// The same for [`Refused::Contended`].
-    pub fn encode_contended(data_key: Bytes) -> Bytes {
-        let refused = Refused::Contended as i32;
-        Executed { refused, contended: Some(data_key), ..Executed::default() }.encode_to_vec().into()
+    /// The same with a hint.
+    pub fn encode_hint(why: Refused, hint: Box<Hint>) -> Bytes {
+        Executed { refused: why as i32, hint: Some(hint), ..Executed::default() }.encode_to_vec().into()
     }
 
     /// The results. `None` if this version cannot read them.
@@ -414,7 +429,7 @@ mod tests {
         let version = ProtocolVersion::Resp3;
         let items = works
             .into_iter()
-            .map(|work| Item { work, version, no_touch: true, tracks: Tracks::WritesOfOthers, arrived: Time::from_millis(7) })
+            .map(|work| Item { work, version, no_touch: true, tracks: Tracks::WritesOfOthers, has_waited: true, arrived: Time::from_millis(7) })
             .collect();
         let batch = Batch { first: 42, items };
         let mut request = Execute { range: 1, term: 2, ..Execute::default() };

@@ -31,7 +31,7 @@ mod script;
 
 pub use batch::{Tracks, joining, Batch, Command, Done, Item, Watched, Work, bytes_of, has_caller, publishes};
 pub use consensus::{RaftBody, kind_number, kind_of};
-pub use execute::{Execute, Executed, Refused};
+pub use execute::{Execute, Executed, Hint, Refused};
 pub use limits::{DATABASES, NodeLimits};
 pub use now::Now;
 #[cfg(feature = "planted")]

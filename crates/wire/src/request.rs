@@ -10,7 +10,7 @@ use dstore_storage::RangeId;
 
 use crate::batch::{Batch, Command, Done, publishes};
 use crate::channels::Cause;
-use crate::execute::Refused;
+use crate::execute::{Hint, Refused};
 use crate::reply_budget::Charge;
 
 /// To a gateway, its node's coordinator of transactions is one more range, with this id. It takes the work that no single range can do.
@@ -141,8 +141,8 @@ pub enum Told {
     Proposed(dstore_storage::Position, Vec<(Bytes, Origin)>),
     /// Scripts have called these commands. Told before their outcome, which goes to this receiver.
     ScriptCalls(ReplyTo, Box<ScriptCalls>),
-    /// The request of this receiver has met a conflict on this data key. Told before [`Refused::Contended`].
-    Contended(ReplyTo, Bytes),
+    /// Told before the refusal that goes to this receiver.
+    Hint(ReplyTo, Box<Hint>),
 }
 
 /// A message, and the work that has sent it.

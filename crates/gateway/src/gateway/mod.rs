@@ -387,10 +387,10 @@ impl Gateway {
                 let all = self.tracking.invalidate_all();
                 self.invalidate(all);
             }
-            Told::Contended(ReplyTo::Session(id), key) => self.router.note_contended(env.now.mono, id, &key),
+            Told::Hint(ReplyTo::Session(id), hint) => self.router.note_hint(env.now.mono, id, &hint),
             Told::ScriptCalls(ReplyTo::Session(id), called) => self.hear_calls(env.now, id, called),
             // The node passes these on to other nodes.
-            Told::ScriptCalls(ReplyTo::Peer { .. }, _) | Told::Contended(ReplyTo::Peer { .. }, _) | Told::Proposed(..) => {}
+            Told::ScriptCalls(ReplyTo::Peer { .. }, _) | Told::Hint(ReplyTo::Peer { .. }, _) | Told::Proposed(..) => {}
         }
     }
 

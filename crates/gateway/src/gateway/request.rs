@@ -268,7 +268,7 @@ impl Gateway {
         let (bytes, version) = (work.bytes(), session.client.resp);
         session.expect(expects, bytes, &mut self.out);
         let (no_touch, tracks) = (session.client.no_touch, self.tracking.tracks(id));
-        let item = Item { work, version, no_touch, tracks, arrived: env.now.mono };
+        let item = Item { work, version, no_touch, tracks, has_waited: false, arrived: env.now.mono };
         if self.router.submit(id, item, transaction, bytes) {
             self.sessions.schedule(id, self.out.turn());
         }

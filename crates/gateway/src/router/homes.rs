@@ -34,6 +34,8 @@ pub(super) struct Homes {
     /// The same for the ranges of the requests that had the first.
     ranges: BTreeMap<RangeId, Time>,
     crowded_until: Option<Time>,
+    /// The data keys whose blocked clients have their home in another range, with that range and the time at which they are forgotten.
+    awaited: BTreeMap<Box<[u8]>, (RangeId, Time)>,
     /// The writes across ranges since `counted_from`, and those of their conflicts that were the first on a key.
     writes: Cell<u64>,
     conflicts: u64,
@@ -47,7 +49,7 @@ impl Homes {
     }
 
     /// A request with keys in these ranges has met a conflict on one key.
-    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: impl Iterator<Item = RangeId>) {
+    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: Vec<RangeId>) {
         if self.warm.remove(data_key).is_some() || self.hot.contains_key(data_key) {
             self.hot.insert(data_key.into(), now + USED_FOR);
             return;
@@ -55,14 +57,30 @@ impl Homes {
         if self.warm.len() + self.hot.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
             self.warm.insert(data_key.into(), now + COUNTED_FOR);
         }
-        self.ranges.extend(ranges.map(|range| (range, now + COUNTED_FOR)));
+        self.ranges.extend(ranges.into_iter().map(|range| (range, now + COUNTED_FOR)));
         self.conflicts += 1;
         if self.conflicts >= CROWDED_CONFLICTS_MIN && self.conflicts * CROWDED_ONE_IN >= self.writes.get() {
             self.crowded_until.get_or_insert(now + USED_FOR);
         }
     }
 
+    /// The clients that wait for a key have this home. It serves them in the transaction of the write.
+    pub(super) fn note_awaited(&mut self, now: Time, data_key: &[u8], home: RangeId) {
+        if self.awaited.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+            self.awaited.insert(data_key.into(), (home, now + USED_FOR));
+        }
+    }
+
+    pub(super) fn has_awaited(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    pub(super) fn of_awaited(&self, data_key: &[u8]) -> Option<RangeId> {
+        self.awaited.get(data_key).map(|(home, _)| *home)
+    }
+
     pub(super) fn expire(&mut self, now: Time) {
+        self.awaited.retain(|_, (_, until)| now < *until);
         [&mut self.warm, &mut self.hot].into_iter().for_each(|keys| keys.retain(|_, until| now < *until));
         self.crowded_until.take_if(|until| *until <= now);
         if self.crowded_until.is_none() {
@@ -75,7 +93,7 @@ impl Homes {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.hot.is_empty() && self.crowded_until.is_none()
+        self.hot.is_empty() && self.crowded_until.is_none() && self.awaited.is_empty()
     }
 
     pub(super) fn is_hot(&self, data_key: &[u8]) -> bool {

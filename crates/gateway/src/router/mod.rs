@@ -17,6 +17,7 @@ mod fences;
 mod fetches;
 mod homes;
 mod lanes;
+mod map;
 mod queue;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -32,7 +33,7 @@ use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unblock};
 use dstore_wire::{
-    Batch, CLAIM_INTERVAL, COORDINATOR, Command, Done, Execute, Executed, Item, NodeLimits, Origin, Refused, ReplyTo,
+    Batch, CLAIM_INTERVAL, COORDINATOR, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, Refused, ReplyTo,
     Request, SessionId, Way, Work, planted,
 };
 use prost::Message as _;
@@ -42,8 +43,8 @@ pub(crate) use self::fences::leader_publishes_for;
 use self::fetches::Fetches;
 pub(crate) use self::lanes::Answered;
 use self::lanes::Queues;
-pub(crate) use self::queue::RangeMap;
-pub use self::queue::Route;
+pub(crate) use self::map::RangeMap;
+pub use self::map::Route;
 use self::queue::{Part, Place, Queue};
 use crate::env::Env;
 use crate::output::{Notice, Outbox, Output};
@@ -260,7 +261,7 @@ impl Router {
                 return self.take_answer(now, id, executed.done(), out);
             }
             Ok(Ok(executed)) => {
-                executed.contended.iter().for_each(|data_key| self.note_contended(now, id, data_key));
+                executed.hint.iter().for_each(|hint| self.note_hint(now, id, hint));
                 self.take_back(now, id, first, executed.refused());
             }
             Ok(Err(error)) => return self.give_up_unreadable(id, &error.to_string(), out),
@@ -542,12 +543,11 @@ impl Router {
         self.queues.get(id)?.part()
     }
 
-    /// A session's part has met a conflict on this key.
-    pub(crate) fn note_contended(&mut self, now: Time, id: SessionId, data_key: &[u8]) {
-        let Some(part) = self.queues.get_mut(id).and_then(Queue::part_mut) else { return };
-        part.contended = Some(self.map.range_at(data_key));
-        let ranges = Vec::from_iter(part.batch.data_keys().map(|key| self.map.range_at(&key)));
-        self.map.homes.note_conflict(now, data_key, ranges.into_iter());
+    /// Takes in what comes with the refusal of a session's part.
+    pub(crate) fn note_hint(&mut self, now: Time, id: SessionId, hint: &Hint) {
+        if let Some(part) = self.queues.get_mut(id).and_then(Queue::part_mut) {
+            part.note_hint(now, hint, &mut self.map);
+        }
     }
 
     pub(crate) fn note_stamp(&mut self, stamp: u64) {

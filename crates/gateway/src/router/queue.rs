@@ -1,6 +1,6 @@
-//! Which range gets which work: the [`RangeMap`], and the [`Queue`] that cuts a session's work into [`Part`]s by it.
+//! [`Queue`]: cuts a session's work into [`Part`]s, by the [`RangeMap`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,144 +8,18 @@ use bytes::Bytes;
 use dstore_kv::Wait;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Reply};
-use dstore_storage::layout::key;
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
-use dstore_wire::{Batch, COORDINATOR, Command, Done, Item, Way, Work, joining, publishes};
+use dstore_wire::{Batch, COORDINATOR, Command, Done, Hint, Item, Way, Work};
 
 use super::fences::MessagePaths;
-use super::homes::Homes;
+use super::map::RangeMap;
 use crate::reply::array_of;
 use crate::session::Transaction;
 
 /// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ITEMS_MAX: usize = 1024;
-
-/// A pipeline that changes its range so often joins a batch across ranges. That takes one commit instead of one for each run.
-const JOINING_RUNS_MIN: usize = 3;
-
-/// The route to a range.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Route {
-    /// The leader and its term, if known.
-    pub leader: Option<(u64, Term)>,
-    /// Whether this node leads the range and executes commands.
-    pub is_served_here: bool,
-    /// Whether this node lacks a replica that it could read from.
-    pub is_remote: bool,
-    /// The highest known generation of the range; 0 if the key space is not cut.
-    pub generation: u64,
-}
-
-/// Which range has which keys, and which node leads it. This may be outdated: a node refuses requests for a range that it
-/// does not lead.
-#[derive(Debug, Default)]
-pub(crate) struct RangeMap {
-    /// The first data key of each of `ranges`, ascending from the empty key. Each range ends where the next begins.
-    starts: Vec<Bytes>,
-    ranges: Vec<RangeId>,
-    routes: BTreeMap<RangeId, Route>,
-    pub(super) homes: Homes,
-}
-
-impl RangeMap {
-    /// Returns the ranges that are gone, each with the one that has its first key now.
-    pub(super) fn set_spans(&mut self, spans: BTreeMap<Bytes, RangeId>) -> BTreeMap<RangeId, RangeId> {
-        assert!(spans.contains_key(&Bytes::new()), "some range has the first key");
-        let heir =
-            |(start, range): (&Bytes, &RangeId)| Some((*range, *spans.range::<Bytes, _>(..=start).next_back()?.1));
-        let heirs: BTreeMap<_, _> = self.spans().filter_map(heir).filter(|(range, heir)| range != heir).collect();
-        self.routes.retain(|range, _| !heirs.contains_key(range));
-        (self.starts, self.ranges) = spans.into_iter().unzip();
-        heirs
-    }
-
-    /// Returns the previous route.
-    pub(super) fn set_route(&mut self, range: RangeId, route: Route) -> Route {
-        self.routes.insert(range, route).unwrap_or_default()
-    }
-
-    pub(super) fn route(&self, range: RangeId) -> Route {
-        self.routes.get(&range).copied().unwrap_or_default()
-    }
-
-    /// All ranges with user keys.
-    pub(crate) fn ranges(&self) -> &[RangeId] {
-        &self.ranges
-    }
-
-    /// The same, each with its first data key.
-    pub(crate) fn spans(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
-        self.starts.iter().zip(&self.ranges)
-    }
-
-    /// The ranges whose leader is known, with that leader and its term.
-    pub(crate) fn leaders(&self) -> impl Iterator<Item = (RangeId, (u64, Term))> {
-        self.ranges.iter().filter_map(|range| Some((*range, self.route(*range).leader?)))
-    }
-
-    /// The range that has all keys that a piece of work names; else the coordinator. A command without keys may concern any range.
-    #[inline]
-    pub(super) fn range_of(&self, work: &Work) -> RangeId {
-        if let [only] = self.ranges[..] { only } else { self.owner_of(work).unwrap_or(COORDINATOR) }
-    }
-
-    /// How many of these items of a pipeline are better off in a batch across ranges than run by run; may be 0.
-    fn joined<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
-        let (mut count, mut runs, mut last) = (0, 0, None);
-        for place in joining(items).map(|item| self.place_of(&item.work)) {
-            // An item that needs several ranges would be a transaction anyway.
-            runs += if place.is_none() { 2 } else { usize::from(place != last) };
-            (count, last) = (count + 1, place);
-        }
-        if runs >= JOINING_RUNS_MIN { count } else { 0 }
-    }
-
-    /// The range that has a data key.
-    pub(super) fn range_at(&self, data_key: &[u8]) -> RangeId {
-        self.ranges[self.place_at(data_key)]
-    }
-
-    fn place_at(&self, data_key: &[u8]) -> usize {
-        self.starts.partition_point(|start| start[..] <= *data_key) - 1
-    }
-
-    /// The home for work across ranges, if it has one with a leader. Of several, the lowest range wins.
-    fn home_of(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
-        let writes = batch.writes();
-        let home_for = |data_key: &[u8]| {
-            let range = self.range_at(data_key);
-            self.homes.of_crowded(range).filter(|_| writes).or(self.homes.is_hot(data_key).then_some(range))
-        };
-        let known = (!self.homes.is_empty()).then(|| batch.data_keys().filter_map(|key| home_for(&key)));
-        let homes = known.into_iter().flatten().chain(contended);
-        homes.min().filter(|home| self.route(*home).leader.is_some() && batch.may_join())
-    }
-
-    fn owner_of(&self, work: &Work) -> Option<RangeId> {
-        self.place_of(work).map(|at| self.ranges[at])
-    }
-
-    /// The owner's place among the ranges.
-    fn place_of(&self, work: &Work) -> Option<usize> {
-        let mut owner = None;
-        let mut is_with_others = |db: u8, name: &Bytes| {
-            let at = self.place_at(&key::encode_buf(db, name));
-            *owner.get_or_insert(at) == at
-        };
-        let are_together = match work {
-            Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(*db, name)),
-            Work::One(_) | Work::Block { .. } => {
-                work.commands().iter().filter(|command| !publishes(command.spec)).all(|command| {
-                    let mut names = command.spec.keys(&command.args).peekable();
-                    names.peek().is_some() && names.all(|name| is_with_others(command.db, name))
-                })
-            }
-        };
-        owner.filter(|_| are_together)
-    }
-}
 
 /// The items of a session that are in flight to one range.
 #[derive(Debug)]
@@ -167,11 +41,30 @@ pub(super) struct Part {
     pub(super) needs_leader: bool,
     /// CLIENT UNBLOCK has ended its wait; with an error, if true.
     pub(super) unblocked: Option<bool>,
-    /// The range of the key on which it has just met a conflict.
-    pub(super) contended: Option<RangeId>,
+    /// The home that the hint with its last refusal has named.
+    contended: Option<RangeId>,
     bytes: usize,
     /// The client's request, if this part only looks up stream ids for it: see [`ask_last_ids`].
     xread: Option<Box<Item>>,
+}
+
+impl Part {
+    /// Takes in what comes with its refusal.
+    pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, map: &mut RangeMap) {
+        if hint.has_waited && self.batch.waiting_command().is_some() {
+            let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
+            self.batch = Arc::new(Batch { first: self.batch.first, items });
+        }
+        let Some(data_key) = &hint.contended else { return };
+        self.contended = Some(hint.home.map_or_else(|| map.range_at(data_key), RangeId));
+        match hint.home {
+            Some(home) => map.homes.note_awaited(now, data_key, RangeId(home)),
+            None => {
+                let ranges = Vec::from_iter(self.batch.data_keys().map(|key| map.range_at(&key)));
+                map.homes.note_conflict(now, data_key, ranges);
+            }
+        }
+    }
 }
 
 /// The location of a part.
@@ -252,7 +145,7 @@ impl Queue {
     pub(super) fn next_wave(&self, map: &RangeMap) -> Vec<usize> {
         // A range may have a record of the items up to `by_runs_until`, which it would not find for a lane.
         let behind = self.by_key_behind.unwrap_or(u64::MAX).max(self.by_runs_until);
-        if map.ranges.len() == 1 || self.part.is_some() || self.last_number < behind {
+        if map.ranges().len() == 1 || self.part.is_some() || self.last_number < behind {
             return Vec::new();
         }
         let works = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);
@@ -303,7 +196,7 @@ impl Queue {
         }
         self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
         let batch = Arc::new(Batch { first: self.last_number + 1, items });
-        let home = if range == COORDINATOR { find_home(&batch, map) } else { None };
+        let home = if range == COORDINATOR { map.home_of_new(&batch) } else { None };
         self.part = Some(Part {
             range: home.unwrap_or(range),
             way: if home.is_some() { Way::ToHome } else { Way::Direct },
@@ -325,7 +218,7 @@ impl Queue {
     /// How many of the next items join a batch across ranges, only to keep their order; 0 if they go run by run.
     #[inline]
     fn joined_items(&self, map: &RangeMap, watches: &Transaction) -> usize {
-        if map.ranges.len() == 1 || self.unsent.len() == 1 || self.last_number < self.by_runs_until {
+        if map.ranges().len() == 1 || self.unsent.len() == 1 || self.last_number < self.by_runs_until {
             return 0;
         }
         let unwatched = self.unsent.iter().take_while(|(_, of)| of.is_none_or(|number| !watches.has_watched(number)));
@@ -409,15 +302,6 @@ fn wait_of(work: &Work) -> Option<Duration> {
     command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
 }
 
-/// The home of new work across ranges, if it has one.
-#[inline(never)]
-fn find_home(batch: &Batch, map: &RangeMap) -> Option<RangeId> {
-    if batch.writes() {
-        map.homes.count_write();
-    }
-    map.home_of(batch, None)
-}
-
 /// Whether it is a single command that does not block, and whose arguments show all its keys.
 fn names_all_keys(work: &Work) -> bool {
     // Only the replicas of the key's range know the answer to these.
@@ -447,12 +331,14 @@ fn ids_of(outcome: &Done) -> Option<Vec<Bytes>> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use dstore_storage::layout::key;
+
     use super::*;
 
     pub(crate) fn item(line: &'static str) -> Item {
         let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
         let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None, caller: None };
-        Item { work: Work::One(command), version: Default::default(), no_touch: false, tracks: Default::default(), arrived: Time::default() }
+        Item { work: Work::One(command), version: Default::default(), no_touch: false, tracks: Default::default(), has_waited: false, arrived: Time::default() }
     }
 
     /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.

@@ -36,7 +36,7 @@ use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::{
-    COORDINATOR, Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId,
+    COORDINATOR, Done, Executed, NodeLimits, Now, Origin, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId,
 };
 
 use crate::NodeError;
@@ -410,12 +410,21 @@ impl<E: Engine> Node<E> {
             (Some(replica), Notice::Leave(origin)) => {
                 replica.leave(origin);
                 coordinator.leave(now.mono, origin.connection);
+                coordinator.dismiss(now.mono, origin);
             }
-            (Some(replica), Notice::Unblock(unblock)) => replica.unblock(now, node, &unblock),
-            (Some(replica), Notice::Forget(forget)) => return replica.forget(now, node, &forget),
+            (Some(replica), Notice::Unblock(unblock)) => {
+                replica.unblock(now, node, &unblock);
+                coordinator.unblock(now.mono, (node, unblock.connection), unblock.with_error);
+            }
+            (Some(replica), Notice::Forget(forget)) => {
+                replica.forget(now, node, &forget)?;
+                for &connection in &forget.connections {
+                    coordinator.dismiss(now.mono, Origin { node, incarnation: forget.incarnation, connection });
+                }
+            }
             (None, Notice::Leave(origin)) if is_own => coordinator.leave(now.mono, origin.connection),
             (None, Notice::Unblock(unblock)) if is_own => {
-                coordinator.unblock(now.mono, unblock.connection, unblock.with_error)
+                coordinator.unblock(now.mono, (node, unblock.connection), unblock.with_error)
             }
             (None, _) => {}
         }
@@ -454,6 +463,7 @@ impl<E: Engine> Node<E> {
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
             self.gateway.tick(now);
+            self.transactions.tick(now, &mut self.ranges);
             self.cluster.report_databases(now.mono, &self.gateway.counts().lookups, &self.ranges, &mut self.outputs);
             self.invalidations.tick(now.mono, &mut self.outputs);
             self.follow_changes(true);

@@ -83,7 +83,7 @@ impl<E: Engine> Node<E> {
                 self.invalidations.publish_writers(range, entry, writers, &mut self.outputs)
             }
             Told::FlushedNothing => self.invalidations.publish_flush(&mut self.outputs),
-            Told::Message(_) | Told::ScriptCalls(..) | Told::Contended(..) => {}
+            Told::Message(_) | Told::ScriptCalls(..) | Told::Hint(..) => {}
         }
         self.gateway.hear_range(at!(self, now), told);
     }

@@ -9,22 +9,22 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_kv::{Block, Change, Changes, Cursors, Meter, Mode, Outcome, ScriptCalls, ViewError};
 use dstore_resp::Reply;
+use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 use dstore_transaction::messages::batch::{Guest, Writer};
 use dstore_transaction::messages::{Basis, Part};
-use dstore_transaction::{Draft, Drafted, Locks, Member, MemberResult, Members};
+use dstore_transaction::{Draft, Drafted, Locks, Member, MemberResult, Members, Waiter};
 use dstore_wire::{Done, Item, Origin, Outgoing, Tracks, planted};
 
 use super::data::AllData;
-use super::evaluate::{HAVE_ALL_KEYS, LibraryUse, Sources, needs_library_version};
+use super::evaluate::{HAVE_ALL_KEYS, LibraryUse, Sources, guest_of, needs_library_version};
 use super::filled::Filled;
 use super::staging;
 use crate::eval::ownership::is_of_script;
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::{Evaluator, conclude_calls, done_of};
 use crate::executor::loop_meter;
-use crate::format::request_record;
-use crate::leader::blocked::{has_nothing, shares};
+use crate::leader::blocked::{goes_on_waiting, has_nothing, shares};
 use crate::leader::long_writes::encoded_for;
 
 /// A batch takes no further member once its changes and replies have this size.
@@ -60,7 +60,7 @@ struct Run<'a, 'b> {
     reply_bytes: usize,
     messages: Vec<Outgoing>,
     guests: Vec<Guest>,
-    woken: Vec<(Member, MemberResult)>,
+    woken: Vec<(Waiter, MemberResult)>,
     /// The keys that some item has deleted.
     deleted: Vec<Bytes>,
     /// If a member has NOLOOP: the changed keys, each with its writer if that is the only one and has NOLOOP.
@@ -100,10 +100,9 @@ impl Sources {
             ..self.basis().clone()
         };
         let mut shares = self.share(read.keys(), changes).expect(HAVE_ALL_KEYS);
-        self.share_notes(&mut shares, filled.into_reused(), writers.unwrap_or_default());
+        self.share_notes(&mut shares, members.home, filled, writers.unwrap_or_default());
         if !guests.is_empty() {
-            let home = self.all.iter().position(|source| Some(source.range()) == members.home);
-            let Some(home) = home else { return Ok(Drafted::Unavailable) };
+            let Some(home) = members.home.and_then(|home| self.place_of(home)) else { return Ok(Drafted::Unavailable) };
             shares[home].1.guests = guests;
         }
         let results = results.into_iter().chain(of_woken).collect();
@@ -112,9 +111,20 @@ impl Sources {
     }
 
     /// Adds what the leaders must know about single keys to their shares.
-    fn share_notes(&self, shares: &mut [(Locks, Part)], reused: Vec<Bytes>, writers: BTreeMap<Bytes, Option<Origin>>) {
+    fn share_notes(
+        &self,
+        shares: &mut [(Locks, Part)],
+        home: Option<RangeId>,
+        filled: Filled<'_>,
+        writers: BTreeMap<Bytes, Option<Origin>>,
+    ) {
+        let (reused, served) = filled.into_keys();
         for key in reused {
             shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.reused.push(key);
+        }
+        // The draft has seen the whole line of its home.
+        for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(HAVE_ALL_KEYS), key)) {
+            shares[at].1.served.extend((Some(self.all[at].range()) != home).then_some(key));
         }
         for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?.into()))) {
             shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.writers.push(Writer { origin, key });
@@ -130,7 +140,7 @@ impl<'a, 'b> Run<'a, 'b> {
         cursors: &'b mut Cursors,
         block: Block<'b>,
     ) -> Run<'a, 'b> {
-        let clients = members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first));
+        let clients = members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first).map(|it| &it.member));
         let mut items = clients.flat_map(|member| &member.request.batch.items);
         let writers = items.any(|item| item.tracks == Tracks::WritesOfOthers).then(BTreeMap::new);
         let (versions, spent, reply_bytes, messages, guests, woken, deleted) = Default::default();
@@ -161,7 +171,7 @@ impl<'a, 'b> Run<'a, 'b> {
 
     fn member(&mut self, member: &Member) -> Result<Result<MemberResult, Obstacle>, ViewError> {
         let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.bytes()));
-        let (mut result, mut has_changed) = (MemberResult { done: Vec::with_capacity(items.len()), script_calls: None }, false);
+        let (mut result, mut has_changed) = (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
         let was_due = self.filled.has_due();
         for item in items {
             let evaluated = self.evaluate(item)?;
@@ -169,6 +179,10 @@ impl<'a, 'b> Run<'a, 'b> {
                 return Ok(Err(if was_due { Obstacle::Waits } else { Obstacle::Leaves }));
             }
             match evaluated {
+                Some(Evaluated { done, .. }) if has_nothing(item, &done) => (result.done, result.blocks) = (vec![done], true),
+                Some(Evaluated { done, .. }) if item.has_waited && goes_on_waiting(&item.work, &done) => {
+                    (result.done, result.blocks) = (vec![Done::Reply(Reply::NullArray)], true);
+                }
                 Some(evaluated) => has_changed |= self.add(member, evaluated, &mut result),
                 // This run counts for nothing. The later items may miss more.
                 None if self.data.has_misses() => result.done.push(Done::Block(None)),
@@ -250,13 +264,10 @@ impl<'a, 'b> Run<'a, 'b> {
         has_changed
     }
 
-    fn add_guest(&mut self, Member { request, ticket }: &Member, done: &[Done]) {
-        if let Some(ticket) = *ticket {
-            let (batch, is_recorded) = (&request.batch, request.is_remembered && request.batch.writes());
-            let record = is_recorded.then(|| request_record::encode(batch, done));
-            let end = batch.first + batch.items.len() as u64;
-            self.reply_bytes += record.as_ref().map_or(0, Bytes::len);
-            self.guests.push(Guest { origin: request.origin.into(), ticket, end, record });
+    fn add_guest(&mut self, member: &Member, done: &[Done]) {
+        if let Some(guest) = guest_of(member, done) {
+            self.reply_bytes += guest.record.as_ref().map_or(0, Bytes::len);
+            self.guests.push(guest);
         }
     }
 
@@ -278,10 +289,10 @@ impl<'a, 'b> Run<'a, 'b> {
         for waiter in &waiters.first {
             if !self.filled.has(data_key) {
                 return Ok(true);
-            } else if self.woken.iter().any(|(woken, _)| woken.ticket == waiter.ticket) {
+            } else if self.woken.iter().any(|(woken, _)| woken.member.ticket == waiter.member.ticket) {
                 continue;
             }
-            let item = &waiter.request.batch.items[0];
+            let item = &waiter.member.request.batch.items[0];
             let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
             let evaluated = if has_room { self.evaluate(item)? } else { None };
             let has_passed = self.filled.take_passed();
@@ -291,8 +302,8 @@ impl<'a, 'b> Run<'a, 'b> {
                 Some(Evaluated { done, .. }) if has_nothing(item, &done) => return Ok(true),
                 Some(evaluated) => {
                     let mut result = MemberResult::default();
-                    self.add(waiter, evaluated, &mut result);
-                    self.add_guest(waiter, &result.done);
+                    self.add(&waiter.member, evaluated, &mut result);
+                    self.add_guest(&waiter.member, &result.done);
                     self.woken.push((waiter.clone(), result));
                 }
             }

@@ -10,9 +10,10 @@ use dstore_cache::Cached;
 use dstore_kv::{Change, Changes, Cursors, Meter, Mode, Outcome, View, ViewError, Visitor};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key, tag};
-use dstore_storage::{Direction, Engine};
+use dstore_storage::{Direction, Engine, RangeId};
+use dstore_transaction::messages::batch::Guest;
 use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
-use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted, KeySet, Locks, Members, asks_for_point};
+use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted, KeySet, Locks, Member, Members, Waiters, asks_for_point};
 use dstore_wire::{Batch, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
 use prost::Message as _;
 
@@ -26,9 +27,9 @@ use crate::eval::ownership::is_of_script;
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
 use crate::eval::{Evaluator, Settings, conclude_calls, done_of};
+use crate::format::request_record;
 use crate::format::spans::{LIBRARY_RANGE, library_span};
 use crate::job::Evaluated;
-use crate::leader::guests::Waiters;
 use crate::leader::long_writes::{encoded_for, why_too_long};
 
 pub(super) const HAVE_ALL_KEYS: &str = "the sources have all keys and the library";
@@ -44,6 +45,8 @@ pub(super) struct Sources {
     pub(super) are_plain: bool,
     /// Set for a batch.
     pub(super) members: Option<Arc<Members>>,
+    /// Set for a guest that runs alone: its home, and itself.
+    guest: Option<(RangeId, Member)>,
     /// The clients that are blocked at its home, by data key.
     pub(super) waiters: BTreeMap<Bytes, Waiters>,
     /// A scan that misses also asks so many further ranges.
@@ -78,7 +81,7 @@ impl Sources {
                 let decided = members.as_ref().map(|members| local.decided(|id| members.outcomes.get(&id).copied()));
                 all.push(Source::local(range, ownership.clone(), applied, decided.unwrap_or_default()));
                 if let Some(members) = members.as_ref().filter(|members| members.home == Some(range)) {
-                    waiters = local.waiters(&members.all);
+                    waiters = local.waiters(&members.all, coordinator);
                 }
                 latest = latest.max(applied.stamp.as_u64());
                 library = library.or((range == LIBRARY_RANGE).then_some((replica, executor)));
@@ -105,6 +108,7 @@ impl Sources {
             are_local: all.iter().all(Source::is_local),
             are_plain: all.iter().all(|source| source.is_local() && source.decided().is_empty()),
             members,
+            guest: request.guest.clone(),
             waiters,
             all,
             ranges_ahead: 0,
@@ -211,7 +215,12 @@ impl Sources {
         }
         let mut reads = read.into_keys();
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
+        let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
         let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
+        if let Some((home, member)) = guest {
+            let Some(home) = self.place_of(*home) else { return Ok(Drafted::Unavailable) };
+            shares[home].1.guests.extend(guest_of(member, &draft.done));
+        }
         self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
         draft.staged = basis.is_staged.then(|| self.stage(staged, &mut shares));
         Ok(self.with_parts(draft, shares, &basis, all.is_needed(), all_data))
@@ -288,6 +297,11 @@ impl Sources {
         (self.all.get(at)?.span().start <= data_key).then_some(at)
     }
 
+    /// The place of a range's source.
+    pub(super) fn place_of(&self, range: RangeId) -> Option<usize> {
+        self.all.iter().position(|source| source.range() == range)
+    }
+
     /// The keys and changes of each source. None if no range owns a change.
     pub(super) fn share(&self, reads: &KeySet, changes: Vec<Change>) -> Option<Vec<(Locks, Part)>> {
         let spans = || self.all.iter().map(Source::span);
@@ -332,6 +346,13 @@ impl Sources {
         }
         Some(())
     }
+}
+
+/// What the part of a home says about a member with these results; none unless that is a guest.
+pub(super) fn guest_of(Member { request, ticket }: &Member, done: &[Done]) -> Option<Guest> {
+    let (batch, ticket) = (&request.batch, (*ticket)?);
+    let record = (request.is_remembered && batch.writes()).then(|| request_record::encode(batch, done));
+    Some(Guest { origin: request.origin.into(), ticket, end: batch.first + batch.items.len() as u64, record })
 }
 
 /// The result of work that exceeds a limit.

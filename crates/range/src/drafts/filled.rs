@@ -12,8 +12,7 @@ use bytes::Bytes;
 use dstore_kv::{View, ViewError, Visitor};
 use dstore_storage::Direction;
 use dstore_storage::layout::{Head, Kind, key};
-
-use crate::leader::guests::Waiters;
+use dstore_transaction::Waiters;
 
 /// See the [module](self).
 pub(super) struct Filled<'a> {
@@ -22,6 +21,8 @@ pub(super) struct Filled<'a> {
     keys: BTreeMap<Bytes, bool>,
     /// Those with known clients that were written since the last look.
     ready: Vec<Bytes>,
+    /// All that were ever ready.
+    served: BTreeSet<Bytes>,
     reused: RefCell<BTreeSet<Bytes>>,
     has_passed: Cell<bool>,
 }
@@ -34,8 +35,8 @@ pub(super) struct FilledView<'a> {
 
 impl<'a> Filled<'a> {
     pub(super) fn new(waiters: &'a BTreeMap<Bytes, Waiters>) -> Filled<'a> {
-        let (keys, ready, reused, has_passed) = Default::default();
-        Filled { waiters, keys, ready, reused, has_passed }
+        let (keys, ready, served, reused, has_passed) = Default::default();
+        Filled { waiters, keys, ready, served, reused, has_passed }
     }
 
     pub(super) fn over<'v>(&'v self, below: &'v dyn View) -> FilledView<'v> {
@@ -49,6 +50,7 @@ impl<'a> Filled<'a> {
             self.keys.entry(data_key.clone()).or_default();
             if self.waiters.contains_key(data_key) && !self.ready.contains(data_key) {
                 self.ready.push(data_key.clone());
+                self.served.insert(data_key.clone());
             }
         } else if !self.keys.is_empty() {
             self.keys.remove(data_key);
@@ -76,8 +78,9 @@ impl<'a> Filled<'a> {
         self.has_passed.take()
     }
 
-    pub(super) fn into_reused(self) -> Vec<Bytes> {
-        self.reused.into_inner().into_iter().collect()
+    /// The keys that were reused, and those that were filled for known clients.
+    pub(super) fn into_keys(self) -> (BTreeSet<Bytes>, BTreeSet<Bytes>) {
+        (self.reused.into_inner(), self.served)
     }
 
     fn note_use(&self, data_key: &Bytes, is_due: bool) {

@@ -25,6 +25,7 @@ use bytes::Bytes;
 use dstore_kv::{Change, claim_interval, releasing_stream};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
+use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::Subject;
 use dstore_wire::{Done, Item, Work};
@@ -55,6 +56,8 @@ pub(super) struct BlockedClients {
     behind_locks: Vec<Bytes>,
     /// Number of changes that may concern a waiting client.
     changes: u64,
+    /// Number of clients with a home.
+    guests: usize,
     /// For the next client. The others wait as well, so that their order stays.
     prefetches: Prefetches,
 }
@@ -72,6 +75,17 @@ struct Client {
     found: Option<(u64, Found)>,
     /// If it waits at a coordinator instead of here: its wait, and the kind of key that it needs.
     remote: Option<(Subject, u32)>,
+    /// The range whose guest it is there.
+    home: Option<RangeId>,
+}
+
+/// What a client waits for at a coordinator.
+pub(super) struct RemoteWait {
+    pub(super) keys: Vec<Bytes>,
+    /// The kind that such a key must have; 0 if any change will do.
+    pub(super) kind: u32,
+    /// The range whose guest it is.
+    pub(super) home: Option<RangeId>,
 }
 
 /// Why a client keeps waiting after an evaluation.
@@ -176,25 +190,30 @@ impl BlockedClients {
         mark!(ClientLinesUp);
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
         let (deadline, is_of_group) = (arrived + wait.timeout, command.spec.id == CommandId::XReadGroup);
-        let interval = claim_interval(command.spec, &command.args);
+        let (interval, has_waited) = (claim_interval(command.spec, &command.args), task.batch().items[0].has_waited);
         // It replaces an earlier copy.
         scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
         let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
         self.insert(
             token,
-            Client { arrived, deadline, keys, is_of_group, nothing, found: None, remote: None, claim_interval: None },
+            Client { arrived, deadline, keys, is_of_group, nothing, found: None, remote: None, home: None, claim_interval: None },
         );
         self.set_claim_interval(now, token, interval);
+        if has_waited {
+            // It may have stopped at a key of the wrong type.
+            self.clients[&token].keys.clone().iter().for_each(|key| self.signal(key));
+        }
         None
     }
 
     /// Gives a client that waits at a coordinator its place. It has no batch here, and has just found nothing.
-    pub(super) fn block_remote(&mut self, (arrived, token): Place, keys: Vec<Bytes>, subject: Subject, kind: u32) {
+    pub(super) fn block_remote(&mut self, (arrived, token): Place, subject: Subject, wait: RemoteWait) {
+        let RemoteWait { keys, kind, home } = wait;
         let (found, remote) = (Some((self.changes, Found::NothingForItself)), Some((subject, kind)));
         let (deadline, is_of_group, nothing) = (Time::FAR_FUTURE, kind == 0, Reply::Null);
         self.insert(
             token,
-            Client { arrived, deadline, keys, is_of_group, nothing, found, remote, claim_interval: None },
+            Client { arrived, deadline, keys, is_of_group, nothing, found, remote, home, claim_interval: None },
         );
     }
 
@@ -202,6 +221,23 @@ impl BlockedClients {
     pub(super) fn remote(&self, token: Token) -> Option<(Subject, u32, &[Bytes])> {
         let client = self.clients.get(&token)?;
         client.remote.map(|(subject, kind)| (subject, kind, &client.keys[..]))
+    }
+
+    /// The clients that wait for a key, in their order.
+    pub(super) fn line(&self, data_key: &[u8]) -> impl DoubleEndedIterator<Item = Token> {
+        self.keys.get(data_key).into_iter().flatten().map(|(_, token)| *token)
+    }
+
+    /// The home of the clients that wait for a key, if the first and the last are guests of the same one.
+    pub(super) fn home_of(&self, data_key: &[u8]) -> Option<RangeId> {
+        let mut homes = self.line(data_key).map(|token| self.clients[&token].home);
+        homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
+    }
+
+    /// Whether guests of some home wait here.
+    #[inline]
+    pub(super) fn has_guests(&self) -> bool {
+        self.guests > 0
     }
 
     /// Ends the wait of such a client.
@@ -216,6 +252,7 @@ impl BlockedClients {
         if client.deadline < Time::FAR_FUTURE {
             self.deadlines.insert((client.deadline, (client.arrived, token)));
         }
+        self.guests += usize::from(client.home.is_some());
         self.clients.insert(token, client);
     }
 
@@ -228,6 +265,7 @@ impl BlockedClients {
     fn remove(&mut self, token: Token) -> Option<Client> {
         let client = self.clients.remove(&token)?;
         let place = (client.arrived, token);
+        self.guests -= usize::from(client.home.is_some());
         for key in &client.keys {
             if let Some(places) = self.keys.get_mut(key) {
                 places.remove(&place);
@@ -308,7 +346,7 @@ pub(crate) fn shares(work: &Work) -> bool {
 
 /// Whether a client keeps waiting although its key has the wrong type: the key may be replaced. A client that waits for
 /// a consumer group gets an error instead.
-pub(super) fn goes_on_waiting(work: &Work, outcome: &Done) -> bool {
+pub(crate) fn goes_on_waiting(work: &Work, outcome: &Done) -> bool {
     let is_of_group = matches!(work, Work::One(command) if command.spec.id == CommandId::XReadGroup);
     !is_of_group && matches!(outcome, Done::Reply(Reply::Error(text)) if text.starts_with(b"WRONGTYPE"))
 }

@@ -14,7 +14,7 @@ use dstore_kv::{Change, Changes, Meter, Outcome, View, ViewError};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, Position};
-use dstore_wire::{Batch, Command, Done, Now, Refused, Told, Watched, Work, planted};
+use dstore_wire::{Batch, Command, Done, Hint, Now, Refused, Told, Watched, Way, Work, planted};
 
 use super::Leader;
 use super::blocked::{Found, goes_on_waiting, has_nothing, shares};
@@ -44,6 +44,8 @@ enum Ran {
     Refused(Refused),
     /// Nothing is done: it should run in a batch across ranges, with this range as its home.
     Joins,
+    /// The same with another home.
+    HasHome(Hint),
     /// Nothing is done: the first piece must wait.
     Waits(Reason),
     /// Nothing is done: the first piece is a blocking command without data. Holds its reply after a timeout.
@@ -84,11 +86,7 @@ impl Leader {
                 mark!(GuestComesAgain);
                 Ran::Refused(Refused::Lost)
             }
-            Ok(record)
-                if self.is_invited(&task.request, executor.has_homes()) && record.as_ref().is_none_or(|it| !it.has(task.batch().first)) =>
-            {
-                Ran::Joins
-            }
+            Ok(record) if self.may_have_home(&task) && let Some(ran) = self.send_home(&task, record.as_ref(), replica, executor) => ran,
             record => {
                 executor.begin_batch(task.batch(), replica);
                 let record = record?;
@@ -104,6 +102,7 @@ impl Leader {
             Ran::Refused(why) => scheduler.refuse(task, why),
             Ran::Joins if executor.has_homes() => self.hand_over(now, task, scheduler),
             Ran::Joins => scheduler.refuse(task, Refused::Elsewhere),
+            Ran::HasHome(hint) => scheduler.refuse_with(task, Refused::Contended, hint),
             Ran::Blocks(nothing) => self.block(now, task, nothing, replica, scheduler),
             Ran::Waits(Reason::LongRead) => return Ok(Some(task)),
             Ran::Waits(reason) => self.park(now, task, reason, replica, executor, scheduler),
@@ -131,6 +130,23 @@ impl Leader {
             Reason::NextTurn | Reason::Lock | Reason::Eviction => _ = scheduler.park(now.mono, task, reason, resume),
             Reason::Quorum | Reason::LongRead | Reason::Key => unreachable!("{reason:?} has a way of its own"),
         }
+    }
+
+    #[inline]
+    fn may_have_home(&self, task: &Task) -> bool {
+        task.request.way == Way::ToHome || self.guests.is_inviting() || self.blocked.has_guests()
+    }
+
+    /// Decides whether a batch that has not run yet is better off at a home.
+    fn send_home(&self, task: &Task, record: Option<&Record>, replica: &Replica<impl Engine>, executor: &Executor) -> Option<Ran> {
+        if record.is_some_and(|record| record.has(task.batch().first)) {
+            return None;
+        } else if self.is_invited(&task.request, executor.has_homes()) {
+            return Some(Ran::Joins);
+        }
+        let (key, home) = self.awaited_at_home(task.batch())?;
+        let hint = Hint { contended: Some(key), home: Some(home.0), has_waited: false };
+        Some(if home == replica.id() { Ran::Joins } else { Ran::HasHome(hint) })
     }
 
     #[inline]
@@ -185,6 +201,9 @@ impl Leader {
                         Done::Reply(nothing) if at == 0 => return Ok(Ran::Blocks(nothing)),
                         _ => break,
                     },
+                    Tried::Done(done, _) if item.has_waited && at == 0 && goes_on_waiting(&item.work, &done) => {
+                        return Ok(Ran::Blocks(Reply::NullArray));
+                    }
                     Tried::Done(done, has_changed) => {
                         if !has_changed && has_flushed(&item.work, &done) {
                             scheduler.tell(Told::FlushedNothing);

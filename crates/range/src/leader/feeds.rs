@@ -12,6 +12,7 @@ use dstore_transaction::{HoldState, KeySet};
 use dstore_wire::Now;
 
 use super::Leader;
+use super::blocked::RemoteWait;
 use super::steps::Response;
 use crate::eval::view::IoMode;
 use crate::format::feeds::{LocalFeeds, span_of};
@@ -89,7 +90,7 @@ impl Leader {
             return Ok(Response::Now(Verdict::CONFLICT));
         }
         let token = scheduler.next_token();
-        self.blocked.block_remote((now.mono, token), vec![key::named_like(prefix)], subject, FEED_KIND);
+        self.blocked.block_remote((now.mono, token), subject, RemoteWait { keys: vec![key::named_like(prefix)], kind: FEED_KIND, home: None });
         self.holds.set(now.mono, subject, HoldState::Blocked(token));
         Ok(Response::Nothing)
     }

@@ -14,10 +14,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
-use dstore_storage::{Engine, WriteOp};
+use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::messages::batch::{Guest, Ticket, Tickets};
-use dstore_transaction::messages::{Id, Part};
-use dstore_transaction::{LockOwner, Member};
+use dstore_transaction::messages::{Id, Part, Subject};
+use dstore_transaction::{LockOwner, Member, Waiter, Waiters};
 use dstore_wire::{Batch, Now, Origin, Refused, Request, Way, joining, planted};
 
 use super::Leader;
@@ -28,31 +28,27 @@ use crate::output::Output;
 use crate::replica::Replica;
 use crate::scheduler::{Reason, Scheduler, Task};
 
-/// A draft sees so many of the clients that wait for one key.
-const WAITERS_MAX: usize = 256;
+/// A ticket ends after this time, unless its guest waits for data or the timeout of requests is longer.
+const TICKET_LIFE: Duration = Duration::from_secs(3);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Guests {
-    /// The valid ticket of each connection, and when it was issued.
+    /// The valid ticket of each connection, and when it was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
     /// The hold or the prepared part of this node's latest batch, if writes of its keys should join the next one.
     inviting: Option<LockOwner>,
     expires_at: Time,
 }
 
-/// The first clients that are blocked on a key.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Waiters {
-    /// In their order. Each has the ticket that it gets if a batch serves it.
-    pub(crate) first: Vec<Member>,
-    /// Whether there are others, or one that waits at a coordinator.
-    pub(crate) has_more: bool,
-}
-
 impl Guests {
     pub(super) fn invite(&mut self, hold: Id) {
         self.inviting = Some(LockOwner::Hold(hold));
+    }
+
+    #[inline]
+    pub(super) fn is_inviting(&self) -> bool {
+        self.inviting.is_some()
     }
 
     /// A Prepare has taken the place of a hold.
@@ -64,6 +60,7 @@ impl Guests {
 
     /// Ends the tickets of requests that no gateway waits for any more. Most were never needed: their guests only read, or went elsewhere.
     pub(super) fn expire(&mut self, now: Time, timeout: Duration) {
+        let timeout = timeout.max(TICKET_LIFE);
         if !self.tickets.is_empty() && now >= self.expires_at {
             self.expires_at = now + timeout;
             self.tickets.retain(|_, (_, issued_at)| now.since(*issued_at) < timeout);
@@ -73,13 +70,20 @@ impl Guests {
 
 impl Leader {
     /// Whether a batch should join the next batch of this home, instead of running here or waiting for locks.
-    #[inline]
     pub(super) fn is_invited(&self, request: &Request, has_homes: bool) -> bool {
         request.way == Way::ToHome
             || self.guests.inviting.filter(|_| has_homes).and_then(|owner| self.locks.of(owner)).is_some_and(|locks| {
                 let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
                 commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
             })
+    }
+
+    /// A key that a batch may write, and the home of the clients that wait for it. That serves them in the transaction of the write.
+    pub(super) fn awaited_at_home(&self, batch: &Batch) -> Option<(Bytes, RangeId)> {
+        if !self.blocked.has_guests() || !batch.writes() || !batch.may_join() {
+            return None;
+        }
+        batch.data_keys().find_map(|key| self.blocked.home_of(&key).map(|home| (Bytes::copy_from_slice(&key), home)))
     }
 
     /// Whether a batch begins with a script that belongs here by the keys that it names, though it needs others.
@@ -91,7 +95,8 @@ impl Leader {
 
     /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
     pub(super) fn hand_over(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
-        let (count, Batch { first, items }) = (joining(&task.batch().items).count(), task.batch());
+        let Batch { first, items } = task.batch();
+        let count = if task.batch().taker().is_some() { 1 } else { joining(items).count() };
         let batch = match count {
             0 => return scheduler.refuse(task, Refused::Elsewhere),
             count if count < items.len() => Arc::new(Batch { first: *first, items: items[..count].to_vec() }),
@@ -123,17 +128,32 @@ impl Leader {
         }
     }
 
-    /// The clients that a batch must serve when it fills a key.
-    pub(crate) fn waiters(&self, data_key: &[u8], scheduler: &Scheduler) -> Option<Waiters> {
-        let mut next = Some(self.blocked.next(data_key, None)?);
-        let mut first = Vec::new();
-        while let Some(place @ (_, token)) = next.filter(|_| first.len() < WAITERS_MAX)
-            && let Some(waiter) = scheduler.waiting(Reason::Key).get(&token)
-        {
-            first.push(Member { request: waiter.task.request.clone(), ticket: Some(self.ticket(token)) });
-            next = self.blocked.next(data_key, Some(place));
-        }
-        Some(Waiters { first, has_more: next.is_some() })
+    /// The clients that a batch must serve when it fills a key. `guest` finds one that waits at this node's coordinator, by its name there.
+    pub(crate) fn waiters(
+        &self,
+        data_key: &[u8],
+        guest: impl Fn(Subject) -> Option<Waiter>,
+        scheduler: &Scheduler,
+    ) -> Option<Waiters> {
+        let waiter = |token| match self.blocked.remote(token) {
+            Some((subject, ..)) => guest(subject),
+            None => {
+                let request = scheduler.waiting(Reason::Key).get(&token)?.task.request.clone();
+                Some(Waiter { member: Member { request, ticket: Some(self.ticket(token)) }, transaction: None })
+            }
+        };
+        self.blocked.next(data_key, None).map(|_| Waiters::of(self.blocked.line(data_key).map(waiter)))
+    }
+
+    /// Keeps the ticket of a guest that waits for data. False if it has ended.
+    pub(crate) fn renew_ticket(&mut self, now: Time, Member { request, ticket }: &Member) -> bool {
+        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
+        self.guests.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
+    }
+
+    /// Ends the tickets of another node's clients. If it lives, it sends their requests again.
+    pub(super) fn dismiss_node(&mut self, node: u64) {
+        self.guests.tickets.retain(|origin, _| origin.node != node);
     }
 
     pub(crate) fn has_blocked_clients(&self) -> bool {
@@ -141,8 +161,9 @@ impl Leader {
     }
 
     /// Makes guests of the blocked clients that a draft has served. Does nothing and returns false unless all of them still wait.
-    pub(crate) fn hand_over_woken(&mut self, now: Now, woken: &[Member], scheduler: &mut Scheduler) -> bool {
-        let tickets = || woken.iter().filter_map(|member| Some((member.request.origin, member.ticket?)));
+    pub(crate) fn hand_over_woken(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
+        let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
+        let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
         let waits = |ticket: Ticket| {
             ticket == self.ticket(ticket.number) && scheduler.waiting(Reason::Key).contains_key(&ticket.number)
         };
@@ -169,9 +190,12 @@ impl Leader {
         Some(Tickets { all: invalid.map(|guest| guest.ticket).collect() }).filter(|tickets| !tickets.all.is_empty())
     }
 
-    /// The reused keys of a part that blocked clients wait for. These were due what a later command has seen.
-    pub(super) fn awaited_keys(&self, part: &Part) -> Vec<Bytes> {
-        part.reused.iter().filter(|key| self.blocked.next(key, None).is_some()).cloned().collect()
+    /// The keys of a part on which the batch of this node has passed a blocked client.
+    pub(super) fn awaited_keys(&self, node: u64, part: &Part) -> Vec<Bytes> {
+        let is_of_node = |token| self.blocked.remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
+        let has_others = |key: &&Bytes| !self.blocked.line(key).all(is_of_node);
+        let reused = part.reused.iter().filter(|key| self.blocked.next(key, None).is_some());
+        reused.chain(part.served.iter().filter(has_others)).cloned().collect()
     }
 
     /// Stores the request records of a committed part.

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
-use dstore_storage::Engine;
 use dstore_storage::layout::{Head, Kind};
+use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::{Grant, Hold, Id, Subject, Verdict, Wait, Why, WireKeys};
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
 use dstore_wire::Now;
 
 use super::Leader;
-use super::blocked::Found;
+use super::blocked::{Found, RemoteWait};
 use super::execute::Served;
 use super::feeds::FEED_KIND;
 use super::steps::{CONFLICT, Response, answer, refusal};
@@ -128,15 +129,22 @@ impl Leader {
         replica: &Replica<impl Engine>,
         scheduler: &mut Scheduler,
     ) -> Response {
-        let reads = KeySet::from(&wait.part.locks.reads);
-        if self.check_reads(now, subject.id, &wait.part, &reads, replica).is_none()
-            || !wait.keys.iter().all(|key| reads.has(key))
-        {
+        let (reads, is_unchecked) = (KeySet::from(&wait.part.locks.reads), wait.is_unchecked && wait.kind != 0);
+        let is_current = self.check_reads(now, subject.id, &wait.part, &reads, replica).is_some();
+        let is_covered = |key: &Bytes| if is_unchecked { self.proposals.shard().0.has(key) } else { reads.has(key) };
+        if !(is_current || is_unchecked) || !wait.keys.iter().all(is_covered) {
             return CONFLICT;
         }
         let arrived = Time::from_nanos(now.mono.as_nanos().saturating_sub(wait.waited_us.saturating_mul(1000)));
         let token = scheduler.next_token();
-        self.blocked.block_remote((arrived, token), wait.keys, subject, wait.kind);
+        let remote = RemoteWait { keys: wait.keys.clone(), kind: wait.kind, home: wait.home.map(RangeId) };
+        self.blocked.block_remote((arrived, token), subject, remote);
+        for key in wait.keys.iter().filter(|_| is_unchecked) {
+            // A prepared part that writes it does the same at its Finish.
+            if !matches!(self.proposals.view(IoMode::NonBlocking, replica).get(key), Ok(None)) {
+                self.blocked.signal(key);
+            }
+        }
         let interval = wait.claim_interval_ms.map(|ms| Duration::from_millis(ms.max(1).into()));
         self.blocked.set_claim_interval(now.mono, token, interval);
         self.holds.set(now.mono, subject, HoldState::Blocked(token));
@@ -157,9 +165,10 @@ impl Leader {
             scheduler.push(answer(subject.id.node, subject, Verdict::CONFLICT));
             return Ok(Served::Done);
         }
-        let mut offered = KeySet::default();
+        let (mut offered, mut are_absent) = (KeySet::default(), true);
         for key in keys {
             let stored = self.proposals.view(IoMode::Blocking, replica).get(key)?;
+            are_absent &= stored.is_none();
             if kind == 0
                 || stored.and_then(|stored| Head::decode(&stored).ok()).is_some_and(|head| head.kind as u32 == kind)
             {
@@ -170,7 +179,8 @@ impl Leader {
         let writes = if kind == Kind::Stream as u32 { KeySet::default() } else { offered.clone() };
         let locks = Locks { reads: offered, writes };
         if locks.reads.is_empty() {
-            return Ok(Served::Found(Found::NothingForItself));
+            let is_last = are_absent && kind != Kind::Stream as u32;
+            return Ok(Served::Found(if is_last { Found::Nothing } else { Found::NothingForItself }));
         } else if self.locks.conflicts_with(&locks) || self.locks.takes_turn(&locks) {
             return Ok(Served::Locked);
         }

@@ -162,6 +162,7 @@ impl Leader {
     /// The connection to another node is lost.
     pub(crate) fn peer_lost(&mut self, peer: NodeId) {
         self.briefing.peer_lost(peer);
+        self.dismiss_node(peer.0);
     }
 
     pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {

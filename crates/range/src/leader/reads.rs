@@ -102,7 +102,7 @@ fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read
     let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
     let command = Some(Command { spec, args, db, user: None, caller: None }).filter(Command::names_all_keys)?;
     let version = if is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
-    let item = Item { work: Work::One(command), version, no_touch, tracks: Tracks::Nothing, arrived: now.mono };
+    let item = Item { work: Work::One(command), version, no_touch, tracks: Tracks::Nothing, has_waited: false, arrived: now.mono };
     item.work.only_reads().then_some((item, wants_elements))
 }
 

@@ -358,7 +358,7 @@ impl Leader {
         {
             return Ok(self.conflict(&part, &locks));
         }
-        if let Some(refusal) = self.check_members(&part, replica) {
+        if let Some(refusal) = self.check_members(id, &part, replica) {
             return Ok(refusal);
         }
         if let Some(room) = lacks_room(&part.basis, part.basis.is_staged, executor).filter(|_| !part.changes.is_empty())
@@ -376,9 +376,9 @@ impl Leader {
         if part.basis.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(Why::Observed(()).into()));
         }
-        let (watched, after, reused) = Default::default();
+        let (watched, after, reused, served) = Default::default();
         let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
-        let mut record = Record { part: Part { watched, after, reused, timeout_ms, ..part }, is_committed: false };
+        let mut record = Record { part: Part { watched, after, reused, served, timeout_ms, ..part }, is_committed: false };
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(Why::TooLarge(()).into()));
@@ -401,11 +401,11 @@ impl Leader {
     }
 
     /// The refusal of a batch that has a guest without a ticket, or has passed a blocked client.
-    fn check_members(&self, part: &Part, replica: &Replica<impl Engine>) -> Option<Response> {
+    fn check_members(&self, id: Id, part: &Part, replica: &Replica<impl Engine>) -> Option<Response> {
         if let Some(tickets) = self.dismissed(part).filter(|_| !planted!(replica, IgnoreTickets)) {
             return Some(Response::Now(Why::Dismissed(tickets).into()));
         }
-        let awaited = self.awaited_keys(part);
+        let awaited = self.awaited_keys(id.node, part);
         (!awaited.is_empty() && !planted!(replica, PassBlockedClients)).then(|| refusal(Some(Why::Observed(())), awaited))
     }
 

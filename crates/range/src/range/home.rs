@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_storage::Engine;
-use dstore_transaction::Member;
-use dstore_transaction::messages::Id;
-use dstore_wire::{Now, Refused};
+use dstore_transaction::messages::{Id, Subject};
+use dstore_transaction::{Coordinator, Member, Waiter, Waiters};
+use dstore_wire::{Command, Hint, Now, Refused};
 
 use super::{Range, serving};
 use crate::error::NodeError;
 use crate::eval::decided::Decided;
-use crate::leader::guests::Waiters;
+use crate::leader::Leader;
 use crate::scheduler::Task;
 
 impl<E: Engine> Range<E> {
@@ -21,24 +21,34 @@ impl<E: Engine> Range<E> {
         self.replica.state().ownership().map(|ownership| Decided::of(ownership, outcome)).unwrap_or_default()
     }
 
-    /// The clients that are blocked on the keys of these members, by data key.
-    pub(crate) fn waiters(&self, members: &[Member]) -> BTreeMap<Bytes, Waiters> {
-        let mut all = BTreeMap::new();
-        let Some(leader) = self.serving_leader().filter(|it| it.has_blocked_clients() && self.executor.has_homes()) else {
-            return all;
-        };
-        for key in members.iter().flat_map(|member| member.request.batch.data_keys()) {
-            if !all.contains_key(&key[..])
-                && let Some(waiters) = leader.waiters(&key, &self.scheduler)
-            {
-                all.insert(Bytes::copy_from_slice(&key), waiters);
+    /// The clients that are blocked on the keys of a batch at this home, by data key. For a key of another range, these are the home's own guests.
+    pub(crate) fn waiters(&self, members: &[Member], coordinator: &Coordinator) -> BTreeMap<Bytes, Waiters> {
+        let (mut all, home, me) = (BTreeMap::new(), self.id(), self.replica.raft().id().0);
+        let has_any = |leader: &&Leader| leader.has_blocked_clients() || coordinator.has_blocked_guests(home);
+        let leader = self.serving_leader().filter(|_| self.executor.has_homes()).filter(has_any);
+        let Some((leader, ownership)) = leader.zip(self.replica.state().ownership()) else { return all };
+        let guest = |subject: Subject| coordinator.waiter(home, subject.connection).filter(|_| subject.id.node == me);
+        let writing = members.iter().flat_map(|member| member.request.batch.commands()).filter(|it| it.spec.writes());
+        for key in writing.flat_map(Command::data_keys) {
+            if all.contains_key(&key[..]) {
+                continue;
             }
+            let waiters = match ownership.has(&key) {
+                true => leader.waiters(&key, guest, &self.scheduler),
+                false => coordinator.waiters(home, &key),
+            };
+            all.extend(waiters.map(|waiters| (Bytes::copy_from_slice(&key), waiters)));
         }
         all
     }
 
+    /// Keeps the ticket of a guest that waits for data. False if it has ended.
+    pub fn renew_ticket(&mut self, now: Now, guest: &Member) -> bool {
+        self.leader.as_mut().is_some_and(|leader| leader.renew_ticket(now.mono, guest))
+    }
+
     /// Hands the blocked clients that a draft has served to the coordinator. Does nothing and returns false unless all of them still wait.
-    pub fn hand_over_woken(&mut self, now: Now, woken: &[Member]) -> bool {
+    pub fn hand_over_woken(&mut self, now: Now, woken: &[Waiter]) -> bool {
         serving(&mut self.leader, &self.replica).is_some_and(|it| it.hand_over_woken(now, woken, &mut self.scheduler))
     }
 
@@ -51,7 +61,8 @@ impl<E: Engine> Range<E> {
         if self.leader.as_mut().is_some_and(|leader| leader.takes_back(&woken)) {
             return self.handle_request(now, woken.request);
         }
-        self.scheduler.refuse(Task::new(woken.request), Refused::NotLeader);
+        let hint = Hint { has_waited: true, ..Hint::default() };
+        self.scheduler.refuse_with(Task::new(woken.request), Refused::NotLeader, hint);
         Ok(())
     }
 }

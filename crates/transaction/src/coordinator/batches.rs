@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_wire::{Refused, Request, Told, Way};
+use dstore_wire::{Hint, Refused, Request, Way};
 
 use super::holding::BatchHolds;
 use super::line::Line;
@@ -116,8 +116,13 @@ impl Batches {
         let mut scatter = Scatter::new(now, post);
         let drafted = Vec::from_iter(take_batch(reads, MEMBERS_MAX).into_iter().filter_map(|seat| scatter.add(seat)));
         self.gathered.entry(Kind::DraftedReads).or_default().extend(drafted);
+        Some((self.next_number(), scatter))
+    }
+
+    /// A name for a transaction that has no connection of this node.
+    pub(super) fn next_number(&mut self) -> u64 {
         self.count += 1;
-        Some((FIRST_NUMBER + self.count - 1, scatter))
+        FIRST_NUMBER + self.count
     }
 
     /// The next transaction to begin, with its name.
@@ -125,12 +130,11 @@ impl Batches {
         if let Some(seat) = self.alone.pop_front() {
             return Some((seat.member.request.origin.connection, Transaction::of_seat(seat)));
         }
-        let number = FIRST_NUMBER + self.count;
+        let number = self.next_number();
         let (seats, line, holds) = self.next_of_line(now, number, post).or_else(|| self.next_gathered())?;
         if seats.len() > 1 {
             mark!(RequestsBatched);
         }
-        self.count += 1;
         Some((number, Transaction::of_batch(now, number, seats, line, holds)))
     }
 
@@ -176,7 +180,8 @@ impl Batches {
             if !attempt.woken.is_empty() {
                 mark!(WokenReturned);
             }
-            post.outputs.extend(attempt.woken.drain(..).map(|member| Output::Return(range, member)));
+            let lent = attempt.woken.drain(..).filter(|woken| woken.transaction.is_none());
+            post.outputs.extend(lent.map(|woken| Output::Return(range, woken.member)));
             if !attempt.ranges.is_empty() {
                 self.line(range).note_ranges(std::mem::take(&mut attempt.ranges));
             }
@@ -301,8 +306,7 @@ impl Batches {
         let request = &seat.member.request;
         if seat.member.ticket.is_some() || (self.has_homes && request.way == Way::Direct) {
             mark!(MemberSentHome);
-            post.outputs.push_back(Output::Tell(Told::Contended(request.reply_to, key)));
-            post.answer(seat.member.request, Err(Refused::Contended));
+            post.refuse(seat.member.request, Refused::Contended, Hint { contended: Some(key), ..Hint::default() });
         } else {
             self.line(range).note_conflict(now, &key, post);
             self.line_up(range, seat, post);

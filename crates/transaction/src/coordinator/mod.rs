@@ -1,6 +1,7 @@
 //! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
 
 mod batches;
+mod blocked;
 mod commits;
 mod divide;
 mod following;
@@ -24,6 +25,7 @@ use dstore_storage::{RangeId, Term};
 use dstore_wire::{NodeLimits, Request, client_of};
 
 use self::batches::Batches;
+use self::blocked::BlockedGuests;
 use self::commits::Commits;
 pub use self::post::Output;
 use self::post::Post;
@@ -72,6 +74,7 @@ pub struct Coordinator {
     /// By the connection of a client that runs alone, or the number of a batch.
     transactions: BTreeMap<u64, Transaction>,
     batches: Batches,
+    blocked: BlockedGuests,
     /// By their numbers, which rise.
     scatters: BTreeMap<u64, Scatter>,
     timers: BTreeSet<(Time, u64)>,
@@ -189,6 +192,9 @@ impl Coordinator {
 
     /// Takes the result of [`Output::Draft`].
     pub fn handle_drafted(&mut self, now: Time, name: u64, drafted: Drafted) {
+        if let Drafted::Done(draft) = &drafted {
+            self.borrow(name, &draft.woken);
+        }
         self.with(now, name, |transaction, context| transaction.handle_drafted(drafted, context));
     }
 
@@ -236,8 +242,10 @@ impl Coordinator {
         self.with(now, connection, Transaction::end);
     }
 
-    /// Ends a client's wait early: CLIENT UNBLOCK.
-    pub fn unblock(&mut self, now: Time, connection: u64, with_error: bool) {
+    /// Ends the wait of a client of any node early: CLIENT UNBLOCK.
+    pub fn unblock(&mut self, now: Time, (node, connection): (u64, u64), with_error: bool) {
+        let own = Some(connection).filter(|_| node == self.context.post.last_id.node);
+        let Some(connection) = self.blocked.name_of(node, connection).or(own) else { return };
         self.with(now, connection, |transaction, context| transaction.unblock(with_error, context));
     }
 
@@ -294,16 +302,17 @@ impl Coordinator {
 
     /// The transactions whose clients wait at this node.
     pub fn open(&self) -> impl Iterator<Item = OpenTransaction> {
-        let of_own = |seat: &Seat, status: OpenTransaction| {
+        let is_own = |member: &Member| member.request.origin.node == self.context.post.last_id.node;
+        let of_own = move |seat: &Seat, status: OpenTransaction| {
             let Request { origin, batch, .. } = &seat.member.request;
             let (client, arrived) = (client_of(origin.connection), batch.items[0].arrived);
             let status = OpenTransaction { client, arrived, conflicts: seat.refusals, ..status };
-            (origin.node == self.context.post.last_id.node).then_some(status)
+            is_own(&seat.member).then_some(status)
         };
         let running = self.transactions.values().flat_map(move |transaction| {
             let (status, attempt) = (transaction.status(&self.context), transaction.attempt());
             let seats = attempt.into_iter().flat_map(|attempt| attempt.seats.iter().chain(&attempt.postponed));
-            attempt.is_none().then_some(status).into_iter().chain(seats.filter_map(move |seat| of_own(seat, status)))
+            (attempt.is_none() && transaction.guest().is_none_or(|(_, it)| is_own(&it))).then_some(status).into_iter().chain(seats.filter_map(move |seat| of_own(seat, status)))
         });
         let queued = self.batches.waiting().map(|(range, seat)| (seat, OpenTransaction::waiting("queued", Some(range))));
         let reading = self.scatters.values().flat_map(Scatter::waiting);
@@ -319,7 +328,10 @@ impl Coordinator {
         self.catching_up.remove(&connection);
         event(transaction, &mut self.context);
         if transaction.has_ended() {
-            if let Some(attempt) = self.transactions.remove(&connection).and_then(Transaction::into_attempt) {
+            let Some(transaction) = self.transactions.remove(&connection) else { return };
+            self.blocked.remove(connection, &transaction);
+            if let Some(mut attempt) = transaction.into_attempt() {
+                self.settle_blocked(now, connection, &mut attempt);
                 self.batches.handle_ended(now, connection, attempt, &mut self.context.post);
             }
             return;

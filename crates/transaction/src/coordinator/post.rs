@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{RangeId, Term};
-use dstore_wire::{Done, Outcome, Refused, Request, Told};
+use dstore_wire::{Done, Hint, Outcome, Refused, Request, Told};
 
 use crate::draft::{DraftRequest, Member};
 use crate::messages::{Action, Followers, Id, Party, Step, Subject};
@@ -66,6 +66,12 @@ impl Post {
     /// Sends the result of a request to its gateway.
     pub(super) fn answer(&mut self, request: Request, result: Result<Vec<Done>, Refused>) {
         self.outputs.push_back(Output::Outcome(request.outcome(result)));
+    }
+
+    /// Refuses a request, and tells its gateway how to go on.
+    pub(super) fn refuse(&mut self, request: Request, why: Refused, hint: Hint) {
+        self.outputs.push_back(Output::Tell(Told::Hint(request.reply_to, hint.into())));
+        self.answer(request, Err(why));
     }
 
     pub(super) fn next_id(&mut self) -> Id {

@@ -233,6 +233,9 @@ pub struct Part {
     /// Whether a client waits for its Finish.
     #[prost(bool, tag = "20")]
     pub is_awaited: bool,
+    /// The data keys that a batch has filled for blocked clients of its own coordinator. No other client may wait for them.
+    #[prost(bytes = "bytes", repeated, tag = "21")]
+    pub served: Vec<Bytes>,
 }
 
 /// Asks for a hold. To a node below feature level 10 it looks like [`WireLocks`].
@@ -364,6 +367,12 @@ pub struct Wait {
     /// For XREADGROUP CLAIM: it gets a turn after this time, also without a write.
     #[prost(uint32, optional, tag = "5")]
     pub claim_interval_ms: Option<u32>,
+    /// From feature level 10 on: it has no draft. The leader puts it in line, and then looks whether its keys have data.
+    #[prost(bool, tag = "6")]
+    pub is_unchecked: bool,
+    /// If it waits as a guest: its home. Writes of its keys are cheaper there.
+    #[prost(uint64, optional, tag = "7")]
+    pub home: Option<u64>,
 }
 
 /// A blocked KV.WATCH.

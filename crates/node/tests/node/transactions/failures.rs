@@ -18,6 +18,9 @@ fn a_coordinator_that_dies_with_1000_open_transactions_leaves_no_lock_and_no_hal
     for number in 0..1000 {
         let client = cluster.connect(3);
         cluster.send(3, client, &format!("MSET a{number} 1 z{number} 1"));
+        // Requests of one turn would share a transaction.
+        let now = cluster.now;
+        cluster.machine(3).node.end_turn(now).unwrap();
     }
     cluster.pass(5);
     let steps = take_steps(cluster);

@@ -104,7 +104,14 @@ fn a_new_leader_refuses_a_draft_from_before_its_history(cluster: &mut Cluster) {
 }
 
 fn a_draft_is_not_trusted_after_its_hold_has_ended(cluster: &mut Cluster) {
-    let mut steps = increment(cluster);
+    // With a watched key it runs alone, and takes its holds from its own node.
+    let client = begin(cluster, 3, "WATCH k");
+    assert_eq!(replies(cluster, 3, 1), ["+OK"]);
+    withhold_steps(cluster);
+    ["MULTI", "INCR a", "INCR z", "EXEC"].into_iter().for_each(|line| cluster.send(3, client, line));
+    assert_eq!(replies(cluster, 3, 3), ["+OK", "+QUEUED", "+QUEUED"]);
+    cluster.pass(2);
+    let mut steps = take_steps(cluster);
     run(cluster, 1, "SET a 3");
     let is_under_holds = |step: &Step| matches!(&step.action, Some(Action::Prepare(part)) if part.hold != 0);
     let has_drafted_again = (0..50).any(|_| {

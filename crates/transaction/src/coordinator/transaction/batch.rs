@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_wire::{Refused, Told};
+use dstore_wire::{Done, Refused, Told};
 
 use super::{Phase, Transaction};
 use crate::coordinator::Context;
 use crate::coordinator::commits::Commits;
 use crate::coordinator::holding::{BatchHolds, Holding};
 use crate::coordinator::post::{Output, Post};
-use crate::draft::{Draft, Member, MemberResult, Members};
+use crate::draft::{Draft, Member, MemberResult, Members, Waiter};
 use crate::locks::Locks;
-use crate::messages::Refusal;
+use crate::messages::{Refusal, Why};
 
 /// A member at the coordinator.
 #[derive(Debug)]
@@ -60,7 +60,9 @@ pub(crate) struct Attempt {
     /// Those that its draft had no room for.
     pub(crate) postponed: Vec<Seat>,
     /// The blocked clients that its draft has served, while they have no outcome.
-    pub(crate) woken: Vec<Member>,
+    pub(crate) woken: Vec<Waiter>,
+    /// The members that have found nothing and must wait, once it is confirmed; each with its result after a timeout.
+    pub(crate) blocked: Vec<(Seat, Done)>,
     /// The range in whose line it runs.
     pub(crate) line: Option<RangeId>,
     /// The ranges of its draft.
@@ -78,7 +80,13 @@ impl Attempt {
     }
 
     pub(super) fn is_tracking(&self) -> bool {
-        self.seats.iter().map(|seat| &seat.member).chain(&self.woken).any(|member| member.request.batch.is_tracking())
+        self.seats.iter().map(|seat| &seat.member).chain(self.woken.iter().map(|it| &it.member)).any(|member| member.request.batch.is_tracking())
+    }
+
+    /// Whether its home has refused it because of this guest's ticket.
+    pub(crate) fn has_dismissed(&self, guest: &Member) -> bool {
+        let Some(Setback::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.setback else { return false };
+        guest.ticket.is_some_and(|ticket| tickets.all.contains(&ticket))
     }
 
     pub(super) fn note_draft(&mut self, draft: &mut Draft) {
@@ -87,23 +95,29 @@ impl Attempt {
         self.ranges = draft.parts.keys().copied().collect();
     }
 
-    fn take_members(&mut self) -> impl Iterator<Item = Member> {
-        self.seats.drain(..).map(|seat| seat.member).chain(self.woken.drain(..))
-    }
-
     /// Sends the results of a draft that is validated or committed.
     pub(super) fn succeed(&mut self, draft: Draft, post: &mut Post) {
         post.outputs.extend(draft.messages.into_iter().map(|message| Output::Tell(Told::Message(message.into()))));
-        for (Member { request, .. }, MemberResult { done, script_calls }) in self.take_members().zip(draft.results) {
-            post.outputs.extend(script_calls.map(|calls| Output::Tell(Told::ScriptCalls(request.reply_to, calls))));
-            post.answer(request, Ok(done));
+        let mut results = draft.results.into_iter();
+        for (seat, mut result) in self.seats.drain(..).zip(&mut results) {
+            match result.done.pop_if(|_| result.blocks) {
+                Some(nothing) => self.blocked.push((seat, nothing)),
+                None => send(seat.member, result, post),
+            }
         }
+        self.woken.drain(..).zip(results).for_each(|(woken, result)| send(woken.member, result, post));
     }
 
     /// The outcome is not known in time.
     pub(super) fn lose(&mut self, post: &mut Post) {
-        self.take_members().for_each(|member| post.answer(member.request, Err(Refused::Lost)));
+        let members = self.seats.drain(..).map(|seat| seat.member).chain(self.woken.drain(..).map(|it| it.member));
+        members.for_each(|member| post.answer(member.request, Err(Refused::Lost)));
     }
+}
+
+fn send(Member { request, .. }: Member, MemberResult { done, script_calls, .. }: MemberResult, post: &mut Post) {
+    post.outputs.extend(script_calls.map(|calls| Output::Tell(Told::ScriptCalls(request.reply_to, calls))));
+    post.answer(request, Ok(done));
 }
 
 impl Transaction {
@@ -124,6 +138,14 @@ impl Transaction {
     /// The transaction of a member that goes on alone.
     pub(in crate::coordinator) fn of_seat(Seat { member, deadline, is_long, .. }: Seat) -> Transaction {
         Transaction { is_long, ..Transaction::new(deadline, member.request) }
+    }
+
+    /// The transaction of a guest that has found nothing in a batch of its home.
+    pub(in crate::coordinator) fn of_blocked(number: u64, home: RangeId, seat: Seat, nothing: Done) -> Transaction {
+        let guest = seat.member.ticket.map(|ticket| (home, ticket));
+        let mut transaction = Transaction { name: number, guest, holding: Holding::new(number), ..Transaction::of_seat(seat) };
+        transaction.blocking.nothing = Some(nothing);
+        transaction
     }
 
     pub(in crate::coordinator) fn attempt(&self) -> Option<&Attempt> {

@@ -30,6 +30,7 @@ use super::holding::{Awaits, Holding};
 use super::post::Output;
 use super::staging::Staging;
 use crate::draft::{Draft, DraftRequest, Drafted, asks_for_point};
+use crate::messages::batch::Ticket;
 use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Why};
 use crate::status::OpenTransaction;
 
@@ -77,6 +78,8 @@ pub(super) struct Transaction {
     name: u64,
     /// Set for a batch.
     attempt: Option<Attempt>,
+    /// Set for a blocked client that waits at its home.
+    guest: Option<(RangeId, Ticket)>,
     /// See [`DraftRequest::is_long`].
     is_long: bool,
     phase: Phase,
@@ -106,17 +109,19 @@ impl Transaction {
         let command = request.batch.waiting_command();
         let timeout = command.and_then(|it| dstore_kv::Wait::of(it.spec, &it.args)).map(|wait| wait.timeout);
         let until = timeout.map_or(Time::default(), |timeout| request.batch.items[0].arrived + timeout);
+        let has_found_nothing = request.batch.items[0].has_waited && request.batch.taker().is_some();
         Transaction {
             holding: Holding::new(request.origin.connection),
             name: request.origin.connection,
             request,
             attempt: None,
+            guest: None,
             is_long: false,
             following: Following::default(),
             phase: Phase::Backoff,
             draft: None,
             versions: BTreeMap::new(),
-            blocking: Blocking { until, ..Blocking::default() },
+            blocking: Blocking { until, has_found_nothing, ..Blocking::default() },
             room: Room::default(),
             conflicts: 0,
             obstacle: Obstacle::Conflicts,
@@ -221,7 +226,8 @@ impl Transaction {
                 at_least.extend(self.following.goals());
                 let (batch, date_ms) = (self.request.batch.clone(), self.holding.date_ms(context.now));
                 let members = self.attempt.as_ref().map(|attempt| attempt.members(&context.commits).into());
-                let request = DraftRequest { connection: self.name, batch, members, is_long: self.is_long, date_ms, room, at_least };
+                let (guest, is_long) = (self.guest(), self.is_long);
+                let request = DraftRequest { connection: self.name, batch, members, guest, is_long, date_ms, room, at_least };
                 context.post.outputs.push_back(Output::Draft(request));
             }
         }
@@ -436,7 +442,7 @@ impl Transaction {
                 if matches!(phase, Phase::Blocked) {
                     mark!(TransactionWoken);
                     self.holding.keep_only(RangeId(subject.range), &mut context.post);
-                    self.conflicts = 0;
+                    (self.conflicts, self.blocking.was_offered) = (0, true);
                 }
                 self.holding.note_grant(context.now, RangeId(subject.range), grant);
                 if self.holding.note_progress() {
@@ -522,8 +528,12 @@ impl Transaction {
                 mark!(TransactionInDoubt);
                 self.back_off(Obstacle::InDoubt(in_doubt), context);
             }
-            // Only batches get the last two.
-            None | Some(Why::Observed(()) | Why::Dismissed(_)) => {
+            Some(Why::Dismissed(_)) => {
+                self.phase = Phase::Backoff;
+                self.dismiss(context);
+            }
+            // Only batches are observed.
+            None | Some(Why::Observed(())) => {
                 mark!(TransactionHolds);
                 self.draft.iter().for_each(|draft| self.holding.want(draft, &context.post));
                 self.conflicts += 1;
@@ -570,7 +580,7 @@ impl Transaction {
             }
             _ if is_late => self.time_out(context),
             Phase::Backoff | Phase::Following => self.begin_attempt(context),
-            Phase::Blocked if context.now >= self.blocking.until => self.begin_attempt(context),
+            Phase::Blocked if context.now >= self.blocking.until => self.end_wait(context),
             Phase::Holding(Awaits::Replica(_)) if self.holding.has_lagged_too_long() => {
                 // A point holds all keys, and a backup can use another node.
                 if asks_for_point(&self.request.batch) {

@@ -1,0 +1,128 @@
+//! [`BlockedGuests`]: the clients that wait at this node, as their home, for keys of several ranges.
+//!
+//! Each is a transaction with a place among the blocked clients of every such range. So a leader can offer it a key, like any client that
+//! waits at a coordinator. But that takes several commits, so the leaders send writes of these keys here. The batch that fills a key then
+//! serves the client too, and *borrows* its transaction until it knows its own outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_wire::Origin;
+
+use super::Coordinator;
+use super::transaction::{Attempt, Transaction};
+use crate::draft::{Member, Waiter, Waiters};
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct BlockedGuests {
+    /// For each home and data key: when each arrived, and the name of its transaction.
+    by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, u64)>>>,
+    /// The name of the latest of each connection, by node and connection.
+    by_connection: BTreeMap<(u64, u64), u64>,
+    /// By the batch that has served them; each with its name.
+    borrowed: BTreeMap<u64, Vec<(u64, Transaction)>>,
+}
+
+impl BlockedGuests {
+    fn add(&mut self, name: u64, transaction: &Transaction) {
+        let Some((home, Member { request, .. })) = transaction.guest() else { return };
+        self.by_connection.insert((request.origin.node, request.origin.connection), name);
+        for key in transaction.awaited_keys() {
+            self.by_key.entry(home).or_default().entry(key).or_default().insert((request.batch.items[0].arrived, name));
+        }
+    }
+
+    pub(super) fn remove(&mut self, name: u64, transaction: &Transaction) {
+        let Some((home, Member { request, .. })) = transaction.guest() else { return };
+        let connection = (request.origin.node, request.origin.connection);
+        if self.by_connection.get(&connection) == Some(&name) {
+            self.by_connection.remove(&connection);
+        }
+        let Some(lines) = self.by_key.get_mut(&home) else { return };
+        for key in transaction.awaited_keys() {
+            if lines.get_mut(&key).is_some_and(|line| line.remove(&(request.batch.items[0].arrived, name)) && line.is_empty()) {
+                lines.remove(&key);
+            }
+        }
+        if lines.is_empty() {
+            self.by_key.remove(&home);
+        }
+    }
+
+    /// The transaction of a connection of any node.
+    pub(super) fn name_of(&self, node: u64, connection: u64) -> Option<u64> {
+        self.by_connection.get(&(node, connection)).copied()
+    }
+}
+
+impl Coordinator {
+    /// Whether guests of this home wait here.
+    pub fn has_blocked_guests(&self, home: RangeId) -> bool {
+        self.blocked.by_key.contains_key(&home)
+    }
+
+    /// Those that wait for a data key, if there are any.
+    pub fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
+        Some(Waiters::of(self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| self.waiter(home, *name))))
+    }
+
+    /// The guest of this home whose transaction has this name, if it waits and a batch may serve it.
+    pub fn waiter(&self, home: RangeId, name: u64) -> Option<Waiter> {
+        let (own, member) = self.transactions.get(&name).filter(|it| it.is_blocked())?.guest()?;
+        (own == home).then_some(Waiter { member, transaction: Some(name) })
+    }
+
+    /// Ends the wait of each guest whose ticket is not valid any more.
+    pub fn check_tickets(&mut self, now: Time, mut is_valid: impl FnMut(RangeId, &Member) -> bool) {
+        let guests = self.transactions.iter().filter_map(|(name, transaction)| Some((*name, transaction.guest()?)));
+        for name in Vec::from_iter(guests.filter(|(_, (home, guest))| !is_valid(*home, guest)).map(|(name, _)| name)) {
+            self.with(now, name, Transaction::dismiss);
+        }
+    }
+
+    /// The same for one connection, whose ticket has just ended.
+    #[inline]
+    pub fn dismiss(&mut self, now: Time, origin: Origin) {
+        let is_its = |name: &u64| self.transactions.get(name).and_then(Transaction::guest).is_some_and(|(_, it)| it.request.origin == origin);
+        if let Some(name) = self.blocked.name_of(origin.node, origin.connection).filter(is_its) {
+            self.with(now, name, Transaction::dismiss);
+        }
+    }
+
+    /// Takes the transactions that the draft of a batch has served out of service. The caller has seen that they wait.
+    pub(super) fn borrow(&mut self, batch: u64, woken: &[Waiter]) {
+        for name in woken.iter().filter_map(|woken| woken.transaction) {
+            if let Some(transaction) = self.transactions.remove(&name) {
+                mark!(GuestServedInBatch);
+                self.timers.remove(&(transaction.timer(), name));
+                self.blocked.borrowed.entry(batch).or_default().push((name, transaction));
+            }
+        }
+    }
+
+    /// A batch has ended. The guests that it has borrowed end with it, or wait again; those that have found nothing in it begin to.
+    pub(super) fn settle_blocked(&mut self, now: Time, batch: u64, attempt: &mut Attempt) {
+        for (name, transaction) in self.blocked.borrowed.remove(&batch).unwrap_or_default() {
+            let event = match transaction.guest() {
+                _ if attempt.woken.is_empty() => Transaction::end,
+                Some((_, guest)) if attempt.has_dismissed(&guest) => Transaction::dismiss,
+                _ => Transaction::resume_wait,
+            };
+            self.transactions.insert(name, transaction);
+            self.with(now, name, event);
+        }
+        let Some(home) = attempt.line else { return };
+        for (seat, nothing) in attempt.blocked.drain(..) {
+            // An earlier copy of it has lost its ticket.
+            self.dismiss(now, seat.member.request.origin);
+            let name = self.batches.next_number();
+            let transaction = Transaction::of_blocked(name, home, seat, nothing);
+            self.blocked.add(name, &transaction);
+            self.transactions.insert(name, transaction);
+            self.with(now, name, Transaction::block_after_batch);
+        }
+    }
+}
