@@ -118,6 +118,8 @@ pub enum BackupStep {
 pub enum OperatorRequest {
     /// List them.
     List,
+    /// List the requests that need several of them.
+    Crossings,
     /// Change them, or ask how far a change is.
     Reshape(Box<Reshape>),
     /// Manage their replicas, or the nodes that hold them.

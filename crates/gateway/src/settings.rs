@@ -252,6 +252,7 @@ impl Settings {
         let mut list = self.config.list();
         list.extend(shared.list());
         list.push(("maxmemory-db", shared.database_quotas.to_string()));
+        list.push(("order-by-key", shared.order_by_key.clone()));
         list.extend(shared.tuning.list(&self.limits.commands));
         list.push((REQUEST_LIMIT, self.request_bytes_max().to_string()));
         let is_protected = shared.protected_mode.unwrap_or(self.info.protected_mode);

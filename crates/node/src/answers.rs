@@ -67,13 +67,7 @@ impl Answers {
     }
 
     /// The answer to an EXECUTE call. `fetches`: whether the gateway's version can fetch.
-    pub(crate) fn encode(
-        &mut self,
-        now: Time,
-        outcome: Outcome,
-        Notes { calls, hint }: Notes,
-        fetches: bool,
-    ) -> Bytes {
+    pub(crate) fn encode(&mut self, now: Time, outcome: Outcome, Notes { calls, hint }: Notes, fetches: bool) -> Bytes {
         let Outcome { origin, batch, result, .. } = outcome;
         let done = match result {
             Ok(done) => done,

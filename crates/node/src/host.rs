@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_range::{NodeError, Scratch};
@@ -12,6 +13,11 @@ use dstore_wire::Now;
 pub trait Host {
     /// Memory and processor time used by the process so far.
     fn usage(&self) -> Usage;
+
+    /// For how long the calling thread has run or waited for a processor so far, if that is known.
+    fn busy_time(&self) -> Option<Duration> {
+        None
+    }
 
     /// Size of the log.
     fn log(&self) -> LogUse;

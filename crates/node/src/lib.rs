@@ -83,9 +83,10 @@ pub use dstore_wire::overview::{
     Cut, KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, PlacedNode, PlacedRange, PlacementOverview,
     RangeOverview, SAMPLE_S, Sample, Share, SlowCommand, TransactionOverview,
 };
-pub use dstore_wire::placement::{Assignment, LABELS_MAX, Move, Policy, PolicyChange, Reason, is_label};
+pub use dstore_wire::placement::{Assignment, LABELS_MAX, Move, Policy, PolicyChange, Prefixes, Reason, is_label};
 pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 pub use dstore_wire::rollback::{DiskPoint, Witnessed};
+pub use dstore_wire::traffic::{Crossing, Traffic as CommandTraffic};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};

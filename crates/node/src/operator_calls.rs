@@ -42,7 +42,9 @@ impl OperatorCalls {
     /// The call that passes a request on to `leader`.
     pub(crate) fn begin(&mut self, session: SessionId, request: OperatorRequest, leader: NodeId) -> Output {
         let (method, body) = match &request {
-            OperatorRequest::List => (OVERVIEW.number, OverviewAsked { after_s: u64::MAX }.encode_to_vec()),
+            OperatorRequest::List | OperatorRequest::Crossings => {
+                (OVERVIEW.number, OverviewAsked { after_s: u64::MAX }.encode_to_vec())
+            }
             OperatorRequest::Administer(administer) => (ADMINISTER.number, administer.encode_to_vec()),
             OperatorRequest::Reshape(reshape) => {
                 let administer = Administer { reshape: Some(*reshape.clone()), ..Administer::default() };

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use dstore_wire::placement::Reason;
 
 use crate::room;
-use crate::round::{BUSY_LOAD, MERGE_PIN_MS, Round, VOTER};
+use crate::round::{BUSY_LOAD, MERGE_PIN_MS, Node, Round, VOTER};
 
 /// A cluster with less load in all is not split by load.
 const HEAVY_LOAD: u64 = 3 * BUSY_LOAD;
@@ -16,6 +16,14 @@ const HOT_RANGE_PERCENT: u64 = 80;
 const IDLE_LOAD: u64 = BUSY_LOAD / 40;
 /// A range is merged no sooner after its last split or merge.
 const MERGE_AFTER_MS: u64 = 600_000;
+/// A node whose loop is busy for so much of the time is saturated.
+const SATURATED_PERCENT: u32 = 75;
+/// A cut costs more than it brings if one in so many commands of its two ranges crosses it, since such a command costs about three.
+const COSTLY_ONE_IN: u64 = 4;
+/// A cut that fewer commands a second cross does no harm.
+pub const CROSSING_MIN: u64 = IDLE_LOAD;
+/// A cut is judged no sooner after the last split or merge.
+const LOOK_BACK_AFTER_MS: u64 = 30_000;
 /// A merged range may be this fraction of a node's share. Balance splits only those above a tenth.
 const MERGED_PER_SHARE: u64 = 32;
 
@@ -60,6 +68,7 @@ pub(crate) fn split_by_load(round: &mut Round<'_>) {
         discount(total) >= HEAVY_LOAD
             && discount(range.load) >= (mean * HOT_RANGE_PERCENT / 100).max(BUSY_LOAD / 2)
             && discount(leader.load.max(range.load)) >= (mean * HOT_NODE_PERCENT / 100).max(BUSY_LOAD)
+            && is_saturated_alone(round, leader)
             && leader.sends == 0
             && range.is_measured()
             && !range.state.lacks_cut
@@ -71,7 +80,14 @@ pub(crate) fn split_by_load(round: &mut Round<'_>) {
     }
 }
 
-/// Merges two small and idle neighbours that are on the same nodes.
+/// Whether a leader has no time left, and another node has plenty. Where that is not known, the rates decide alone.
+fn is_saturated_alone(round: &Round<'_>, leader: &Node) -> bool {
+    let Some(busy) = leader.busy_percent else { return true };
+    let has_time = |node: usize| round.node(node).busy_percent.is_none_or(|other| other * 3 <= busy * 2);
+    busy >= SATURATED_PERCENT && round.pool(VOTER).any(has_time)
+}
+
+/// Merges two neighbours whose cut is not wanted, and that are on the same nodes.
 pub(crate) fn merge(round: &mut Round<'_>) {
     let found = mergeable(round).find(|at| round.range(*at - 1).members == round.range(*at).members);
     found.into_iter().for_each(|at| round.merge(at));
@@ -107,8 +123,22 @@ fn mergeable(round: &Round<'_>) -> impl Iterator<Item = usize> {
     };
     (1..round.core()).filter(move |at| {
         let (left, right) = (round.range(at - 1).state, round.range(*at).state);
-        right.has_planned_cut && left.bytes + right.bytes <= bytes_max && is_idle(at - 1) && is_idle(*at)
+        let is_needless = || left.bytes + right.bytes <= bytes_max && is_idle(at - 1) && is_idle(*at);
+        right.has_planned_cut && (is_needless() || is_harmful(round, *at))
     })
+}
+
+/// Whether the cut at the start of a range parts keys that belong together. If the data needs a cut, the next one avoids these keys.
+fn is_harmful(round: &Round<'_>, at: usize) -> bool {
+    let (left, right) = (round.range(at - 1), round.range(at));
+    let commands = [left, right].map(|range| range.state.reads.saturating_add(range.state.writes));
+    let is_costly = || {
+        right.state.crossing >= CROSSING_MIN
+            && right.state.crossing.saturating_mul(COSTLY_ONE_IN) >= commands[0].saturating_add(commands[1])
+            && [left, right].iter().all(|range| range.is_measured() && range.state.reshaped_ms >= LOOK_BACK_AFTER_MS)
+    };
+    (right.state.parts_prefix || is_costly())
+        && [at - 1, at].into_iter().all(|at| round.is_healthy(at) && !round.range(at).is_pinned)
 }
 
 /// The ranges with keys of clients: the core, if there is no other.

@@ -1,7 +1,7 @@
 //! Whether the data needs more room than its nodes have.
 //!
 //! Every cut slows the requests that cross it. So with the default sizes, a range is split for its bytes only if that helps: because a part
-//! can go to other nodes, or because its snapshot would not fit beside the data. Any other size always holds.
+//! can go to other nodes, or because its snapshot would not fit beside the data. A size that an operator has set always holds.
 
 use dstore_wire::placement::Policy;
 
@@ -37,7 +37,7 @@ fn is_cramped(round: &Round<'_>) -> bool {
 /// The size above which a range is split.
 pub(crate) fn range_bytes_max(round: &Round<'_>) -> u64 {
     let bytes_max = round.cluster.policy.range_bytes_max;
-    if bytes_max != Policy::default().range_bytes_max || is_cramped(round) {
+    if round.cluster.policy.has_set_bytes_max || bytes_max != Policy::default().range_bytes_max || is_cramped(round) {
         return bytes_max;
     }
     let least_free = round.nodes().iter().filter(|node| node.stays()).filter_map(free_bytes).min();
@@ -46,5 +46,6 @@ pub(crate) fn range_bytes_max(round: &Round<'_>) -> u64 {
 
 /// Whether ranges may be split so that the nodes get even shares.
 pub(crate) fn wants_even_shares(round: &Round<'_>) -> bool {
-    round.cluster.policy.range_bytes_min != Policy::default().range_bytes_min || is_cramped(round)
+    let policy = &round.cluster.policy;
+    policy.has_set_bytes_min || policy.range_bytes_min != Policy::default().range_bytes_min || is_cramped(round)
 }

@@ -49,6 +49,7 @@ pub(crate) struct Node {
     pub(crate) is_full: bool,
     pub(crate) takes_leadership: bool,
     pub(crate) free_bytes: Option<u64>,
+    pub(crate) busy_percent: Option<u32>,
     /// Its ranges when the round began.
     pub(crate) ranges: Vec<usize>,
     pub(crate) bytes: u64,
@@ -357,6 +358,7 @@ fn nodes_of(cluster: &Cluster) -> Vec<Node> {
         is_dead: state.silent_ms >= cluster.policy.repair_after_ms,
         is_leaving: state.is_leaving,
         is_full: state.is_full,
+        busy_percent: state.busy_percent,
         takes_leadership: state.takes_leadership,
         free_bytes: state.free_bytes,
         ..Node::default()

@@ -42,6 +42,8 @@ pub struct NodeState {
     pub is_full: bool,
     /// The free space on its disk, if known.
     pub free_bytes: Option<u64>,
+    /// The share of the time in which its loop is not idle, if known.
+    pub busy_percent: Option<u32>,
 }
 
 /// A range.
@@ -67,6 +69,11 @@ pub struct RangeState {
     pub is_reshaping: bool,
     /// Whether the planner has made the cut at its start. It removes no other.
     pub has_planned_cut: bool,
+    /// Whether that cut parts keys which an operator wants together.
+    pub parts_prefix: bool,
+    /// Commands a second in requests that need this range and its left neighbour, and no other. Zero if the cut was made in spite of
+    /// a lesson: there was no better one then.
+    pub crossing: u64,
     /// Whether its leader has lately looked for a cut, and found none.
     pub lacks_cut: bool,
     /// The time since its keys last changed, as far as this node has seen.

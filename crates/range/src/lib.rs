@@ -68,6 +68,7 @@ pub use pool::NodePool;
 pub use pool::data_size::{ClusterSize, DataSize};
 pub use pool::removals::Removals;
 pub use range::Range;
+pub use range::cut::group_of;
 pub use replica::RangeCounts;
 pub use replica::applied::Applied;
 pub use replica::boundary::{ops as boundary_ops, retirement};

@@ -301,7 +301,8 @@ mod tests {
             ReplyTo::Session(dstore_wire::SessionId::new(0, connection)),
             Batch { first: 0, items: Vec::new() }.into(),
         );
-        let request = Request { reply_to, origin: origin(connection), is_remembered: false, way: Default::default(), batch };
+        let request =
+            Request { reply_to, origin: origin(connection), is_remembered: false, way: Default::default(), batch };
         scheduler.park(Time::default(), Task::new(request), reason, resume)
     }
 
@@ -315,7 +316,9 @@ mod tests {
         scheduler.cancel_writes();
         let returned = scheduler.outputs.iter().filter_map(|output| match output {
             Output::Outcome(Outcome { origin, result: Err(Refused::NotLeader), .. }) => Some(origin.connection),
-            Output::Tell(Told::Hint(ReplyTo::Session(session), hint)) if hint.has_waited && session.client() == 4 => None,
+            Output::Tell(Told::Hint(ReplyTo::Session(session), hint)) if hint.has_waited && session.client() == 4 => {
+                None
+            }
             other => panic!("{other:?}"),
         });
         assert_eq!(returned.collect::<Vec<_>>(), [4, 2]);

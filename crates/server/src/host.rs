@@ -1,6 +1,7 @@
 //! The process's resource usage, from `/proc`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_node::{Host, LogUse, Scratch, Usage};
@@ -38,6 +39,14 @@ impl Process {
 impl Host for Process {
     fn usage(&self) -> Usage {
         self.read().unwrap_or_default()
+    }
+
+    /// The time that a control group has throttled it counts as waiting.
+    fn busy_time(&self) -> Option<Duration> {
+        let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+        let mut times = stat.split_ascii_whitespace().map(|ns| ns.parse().ok().map(Duration::from_nanos));
+        // A kernel that does not measure shows zeros.
+        Some(times.next()?? + times.next()??).filter(|time| !time.is_zero())
     }
 
     fn log(&self) -> LogUse {

@@ -128,6 +128,8 @@ pub struct Draft {
     pub woken: Vec<Waiter>,
     /// The share of each range that it has read or changed; at least one.
     pub parts: BTreeMap<RangeId, (Locks, Part)>,
+    /// The lowest and the highest key of clients that it has read; for a batch, that its first member has.
+    pub ends: Option<(Bytes, Bytes)>,
     /// The ranges in which it has read a key that a prepared transaction writes.
     pub locked_ranges: Vec<RangeId>,
     /// For a batch: those keys.

@@ -39,7 +39,7 @@ impl KeySet {
     }
 
     /// The single keys, in order.
-    pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &Bytes> + Clone {
         self.keys.iter()
     }
 

@@ -31,7 +31,9 @@ mod status;
 
 pub use balance::balance_of;
 pub use coordinator::{Coordinator, Output, TransactionCounts};
-pub use draft::{Draft, DraftRequest, Drafted, FeedRead, Member, MemberResult, Members, Staged, Waiter, Waiters, asks_for_point};
+pub use draft::{
+    Draft, DraftRequest, Drafted, FeedRead, Member, MemberResult, Members, Staged, Waiter, Waiters, asks_for_point,
+};
 pub use history::{ChangedKeys, History};
 pub use holds::{HoldState, Holds};
 pub use key_set::{KeyBag, KeySet};

@@ -124,22 +124,28 @@ fn a_bag_has_the_keys_of_the_sets_that_are_left() {
 #[test]
 fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
     let (random, mut history) = (&mut Random(seed()), History::new(Stamp::from_u64(100)));
-    let (mut changed_at, mut now) = ([100; KEYS as usize], 101);
+    let (mut changed_at, mut by_others_at, mut now) = ([100; KEYS as usize], [100; KEYS as usize], 101);
+    let [known, other] = [1, 2].map(|number| Id { node: 1, incarnation: 1, number });
     for round in 0..30_000 {
         now += random.below(2);
         // Ever fewer keys change, so the last changes of the others leave the history.
         let (op, changed) = any_op(random);
         if changed.iter().all(|number| *number >= round / 2_000) {
+            let batch = [None, Some(&known), Some(&other)][random.below(3) as usize];
+            history.set_batch(batch.cloned());
             history.note(Stamp::from_u64(now), &op);
             changed.iter().for_each(|number| changed_at[*number as usize] = now);
+            changed.iter().filter(|_| batch != Some(&known)).for_each(|number| by_others_at[*number as usize] = now);
         }
         let (set, keys) = any_set(random);
-        let last = keys.iter().map(|number| changed_at[*number as usize]).max().unwrap_or(100);
-        let recent = now - random.below(20);
-        assert_eq!(history.changed_at(&set, Stamp::from_u64(recent)).as_u64(), last.max(recent));
-        assert!(round % 50 != 0 || !history.is_unchanged(&set, Stamp::from_u64(last - 1)), "{set:?}");
+        let last_of = |times: &[u64]| keys.iter().map(|number| times[*number as usize]).max().unwrap_or(100);
+        let (last, recent) = (last_of(&changed_at), Stamp::from_u64(now - random.below(20)));
+        assert_eq!(history.changed_at(&set, recent, |_| false).as_u64(), last.max(recent.as_u64()));
+        let but_for_the_known = history.changed_at(&set, recent, |batch| *batch == known);
+        assert_eq!(but_for_the_known.as_u64(), last_of(&by_others_at).max(recent.as_u64()));
+        assert!(round % 50 != 0 || !history.is_unchanged(&set, Stamp::from_u64(last - 1), &[]), "{set:?}");
     }
-    assert!(!history.is_unchanged(&KeySet::default(), Stamp::from_u64(100)), "its memory is bounded");
+    assert!(!history.is_unchanged(&KeySet::default(), Stamp::from_u64(100), &[]), "its memory is bounded");
 }
 
 struct PlainHold {

@@ -213,7 +213,8 @@ fn to_wire(item: &Item) -> WireItem {
         options: command.caller.as_ref().map(|caller| WireOptions::new(caller.options()).into()),
     };
     let (resp3, tracks) = (item.version == ProtocolVersion::Resp3, item.tracks as u32);
-    let mut wire = WireItem { resp3, no_touch: item.no_touch, tracks, has_waited: item.has_waited, ..WireItem::default() };
+    let mut wire =
+        WireItem { resp3, no_touch: item.no_touch, tracks, has_waited: item.has_waited, ..WireItem::default() };
     match &item.work {
         Work::One(one) => (wire.kind, wire.commands) = (ONE, vec![command(one)]),
         Work::Block { watched, commands } => {
@@ -429,7 +430,14 @@ mod tests {
         let version = ProtocolVersion::Resp3;
         let items = works
             .into_iter()
-            .map(|work| Item { work, version, no_touch: true, tracks: Tracks::WritesOfOthers, has_waited: true, arrived: Time::from_millis(7) })
+            .map(|work| Item {
+                work,
+                version,
+                no_touch: true,
+                tracks: Tracks::WritesOfOthers,
+                has_waited: true,
+                arrived: Time::from_millis(7),
+            })
             .collect();
         let batch = Batch { first: 42, items };
         let mut request = Execute { range: 1, term: 2, ..Execute::default() };

@@ -28,8 +28,9 @@ mod reply_budget;
 mod request;
 pub mod rollback;
 mod script;
+pub mod traffic;
 
-pub use batch::{Tracks, joining, Batch, Command, Done, Item, Watched, Work, bytes_of, has_caller, publishes};
+pub use batch::{Batch, Command, Done, Item, Tracks, Watched, Work, bytes_of, has_caller, joining, publishes};
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Hint, Refused};
 pub use limits::{DATABASES, NodeLimits};

@@ -36,6 +36,7 @@
 //! | 32 | stream | [`SNAPSHOT`]: the data of a range; the opening says of which, the chunks are `dstore-storage`'s |
 //! | 33 | stream | [`SNAPSHOT_REST`]: the rest of a snapshot whose connection broke |
 //! | 34 | call | [`TESTIFY`](crate::rollback::TESTIFY): a node asks how far a peer has seen its log |
+//! | 35 | message | [`TRAFFIC`](crate::traffic::TRAFFIC): a node tells all others how busy it is, and which of its commands cross ranges |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
 

@@ -5,6 +5,7 @@ use dstore_rpc::service::CallMethod;
 
 use crate::databases::DatabaseOverview;
 use crate::placement::{Assignment, Policy};
+use crate::traffic::Traffic;
 
 /// Asks a node for its [`Overview`].
 pub const OVERVIEW: CallMethod<OverviewAsked, Overview> = CallMethod::new(20, "overview");
@@ -106,6 +107,9 @@ pub struct PlacementOverview {
     /// The last entry of the system range that the node has applied.
     #[prost(uint64, tag = "5")]
     pub system_index: u64,
+    /// The commands of all nodes, and those that cross ranges.
+    #[prost(message, required, tag = "6")]
+    pub traffic: Traffic,
 }
 
 /// A node in a [`PlacementOverview`].

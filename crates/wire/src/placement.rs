@@ -1,8 +1,11 @@
 //! Which nodes hold which ranges: the operator's [`Policy`], each range's [`Assignment`], and the [`News`] by which nodes learn of the
 //! ranges that they lack. See `docs/internals/placement.md`.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use dstore_rpc::service::MessageMethod;
+use dstore_storage::layout::key;
 
 use crate::eviction::Scores;
 
@@ -22,6 +25,14 @@ pub const LABELS_MAX: usize = 8;
 
 /// The most voting copies of a range, and the most far ones.
 pub const REPLICAS_MAX: u32 = 15;
+
+/// The most prefixes that stay together, and their greatest length.
+const TOGETHER_MAX: usize = 64;
+const PREFIX_BYTES_MAX: usize = 256;
+
+/// Applications change, so a lesson counts for 30 days. The policy keeps so many.
+const LESSON_MS: u64 = 30 * 86_400_000;
+const LESSONS_MAX: usize = 64;
 
 /// See [`Assignment::is_pinned`].
 const PINNED_MS: u64 = 600_000;
@@ -63,12 +74,64 @@ pub struct Policy {
     /// How many of these each range has.
     #[prost(uint32, tag = "9", default = "1")]
     pub far_replicas: u32,
+    /// From feature level 10 on: the planner makes no cut between keys of one database whose names begin with one of these.
+    #[prost(bytes = "bytes", repeated, tag = "10")]
+    pub together: Vec<Bytes>,
+    /// What the planner has learned from the cuts that it took back, the oldest first.
+    #[prost(message, repeated, tag = "11")]
+    pub lessons: Vec<Lesson>,
+    /// Whether an operator has set `range_bytes_max`. Then it holds even if it is the default.
+    #[prost(bool, tag = "12")]
+    pub has_set_bytes_max: bool,
+    /// The same for `range_bytes_min`.
+    #[prost(bool, tag = "13")]
+    pub has_set_bytes_min: bool,
+}
+
+/// Data keys that many requests have used together, so that a cut between them cost more than it brought.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Lesson {
+    /// The start of their span.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: Bytes,
+    /// Its end.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: Bytes,
+    /// When the cut was taken back, in milliseconds since the Unix epoch.
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
+}
+
+/// The new value of [`Policy::together`].
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Prefixes {
+    /// In no order.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub all: Vec<Bytes>,
 }
 
 impl Policy {
     /// Whether a node with these labels holds only copies without a vote.
     pub fn is_far(&self, place: &[String]) -> bool {
         place.contains(&self.far_place)
+    }
+
+    /// Whether a cut would part keys that must stay together.
+    pub fn forbids_cut(&self, cut: &[u8]) -> bool {
+        let is_within = |prefix: Vec<u8>| cut.len() > prefix.len() && cut.starts_with(&prefix);
+        cut.get(1).is_some_and(|db| self.together.iter().any(|name| is_within(key::encode_prefix(*db, name))))
+    }
+
+    /// The spans of the lessons that count at this date.
+    pub fn learned_spans(&self, now_ms: u64) -> impl Iterator<Item = Range<Bytes>> {
+        let current = self.lessons.iter().filter(move |lesson| now_ms.abs_diff(lesson.since_ms) < LESSON_MS);
+        current.map(|lesson| lesson.start.clone()..lesson.end.clone())
+    }
+
+    /// Adds a lesson.
+    pub fn learn(&mut self, now_ms: u64, Range { start, end }: Range<Bytes>) {
+        self.lessons.drain(..(self.lessons.len() + 1).saturating_sub(LESSONS_MAX));
+        self.lessons.push(Lesson { start, end, since_ms: now_ms });
     }
 
     /// Why no cluster can follow it, if so.
@@ -82,6 +145,10 @@ impl Policy {
             "range_bytes_min must be above 0, and at most half of range_bytes_max"
         } else if self.range_bytes_max > 1 << 40 {
             "range_bytes_max must be at most 1 TiB"
+        } else if self.together.len() > TOGETHER_MAX
+            || self.together.iter().any(|prefix| !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()))
+        {
+            &format!("together takes at most {TOGETHER_MAX} prefixes, each of 1 to {PREFIX_BYTES_MAX} bytes")
         } else if !is_place(&self.leader_place) || !is_place(&self.far_place) {
             "a place is one label, such as zone=a"
         } else if !self.far_place.is_empty() && self.far_place == self.leader_place {
@@ -118,21 +185,32 @@ pub struct PolicyChange {
     /// Whether the operator accepts fewer copies of the data. None from an older tool, which cannot ask.
     #[prost(bool, optional, tag = "10")]
     pub accepts_fewer_copies: Option<bool>,
+    #[prost(message, optional, tag = "11")]
+    pub together: Option<Prefixes>,
+    /// Whether both sizes of ranges return to their defaults, which hold only when the cluster needs the room.
+    #[prost(bool, tag = "12")]
+    pub resets_sizes: bool,
 }
 
 impl PolicyChange {
     /// A policy after this change.
     pub fn applied_to(self, old: Policy) -> Policy {
+        let Policy { range_bytes_max, range_bytes_min, has_set_bytes_max, has_set_bytes_min, .. } =
+            if self.resets_sizes { Policy::default() } else { old.clone() };
         Policy {
             replicas: self.replicas.unwrap_or(old.replicas),
             is_paused: self.is_paused.unwrap_or(old.is_paused),
             repair_after_ms: self.repair_after_ms.unwrap_or(old.repair_after_ms),
-            range_bytes_max: self.range_bytes_max.unwrap_or(old.range_bytes_max),
-            range_bytes_min: self.range_bytes_min.unwrap_or(old.range_bytes_min),
+            range_bytes_max: self.range_bytes_max.unwrap_or(range_bytes_max),
+            range_bytes_min: self.range_bytes_min.unwrap_or(range_bytes_min),
             move_bytes_per_second: self.move_bytes_per_second.unwrap_or(old.move_bytes_per_second),
             leader_place: self.leader_place.unwrap_or(old.leader_place),
             far_place: self.far_place.unwrap_or(old.far_place),
             far_replicas: self.far_replicas.unwrap_or(old.far_replicas),
+            together: self.together.map_or(old.together, |prefixes| prefixes.all),
+            lessons: old.lessons,
+            has_set_bytes_max: has_set_bytes_max || self.range_bytes_max.is_some(),
+            has_set_bytes_min: has_set_bytes_min || self.range_bytes_min.is_some(),
         }
     }
 }

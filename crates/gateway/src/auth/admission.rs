@@ -247,7 +247,9 @@ fn shows_status(spec: &CommandSpec, args: &[Bytes]) -> bool {
     match spec.parent.unwrap_or(spec.id) {
         Id::Info | Id::Ping | Id::Echo | Id::Time | Id::Role | Id::Cluster | Id::Sentinel => true,
         Id::Hello | Id::Reset | Id::Command | Id::ReadOnly | Id::ReadWrite => true,
-        Id::KvSharding => args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"RANGES")),
+        Id::KvSharding => args
+            .get(1)
+            .is_some_and(|word| word.eq_ignore_ascii_case(b"RANGES") || word.eq_ignore_ascii_case(b"CROSSINGS")),
         _ => matches!(
             spec.id,
             Id::ClientId | Id::ClientGetName | Id::ClientSetName | Id::ClientSetInfo | Id::ClientMaintNotifications

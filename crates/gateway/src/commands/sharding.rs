@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  KV.SHARDING RANGES               for each: id, db and key of its start, the same of its end, bytes, keys, leader, replicas, state
+//!  KV.SHARDING CROSSINGS            for each: its two ranges, db and key of its lowest key, the same of its highest, commands a second
 //!  KV.SHARDING ENABLE               the operator's consent to splits
 //!  KV.SHARDING SPLIT db key [plan]  makes a cut
 //!  KV.SHARDING MERGE db key [plan]  removes a cut
@@ -30,6 +31,7 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
     }
     let (kind, cut, plan) = match (args[1].to_ascii_uppercase().as_slice(), &args[2..]) {
         (b"RANGES", []) => return Ok(OperatorRequest::List),
+        (b"CROSSINGS", []) => return Ok(OperatorRequest::Crossings),
         (b"ENABLE", []) => (ReshapeKind::Allow, Bytes::new(), &[][..]),
         (b"SPLIT", [db, name, plan @ ..]) => (ReshapeKind::Split, cut(db, name)?, plan),
         (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, cut(db, name)?, plan),

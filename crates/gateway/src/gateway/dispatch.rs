@@ -80,7 +80,7 @@ impl Gateway {
             }
             CommandId::ClientReply => return session.set_reply_mode(&args[2]),
             CommandId::KvOrder => {
-                self.router.order_by_key(id, either(&args[1], "KEY", "ALL")?);
+                self.router.order_by_key(id, Some(either(&args[1], "KEY", "ALL")?));
                 return Ok(Some(Reply::OK));
             }
             CommandId::Wait | CommandId::WaitAof => {
@@ -151,7 +151,7 @@ impl Gateway {
             CommandId::Reset => {
                 session.reset(self.auth.default_user());
                 self.auth.begin_session(env.now.mono, session);
-                self.router.order_by_key(id, false);
+                self.router.order_by_key(id, None);
                 self.stop_messages(id);
                 Reply::Simple("RESET")
             }

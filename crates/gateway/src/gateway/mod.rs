@@ -275,7 +275,9 @@ impl Gateway {
     }
 
     /// Housekeeping, once per second.
-    pub fn tick(&mut self, now: Now) {
+    pub fn tick(&mut self, env: Env<'_>) {
+        let now = env.now;
+        self.router.set_default_order(&env.node.shared().order_by_key);
         self.collect_from_threads();
         self.stats.sample(now);
         self.abort(self.client_view().idle(now, self.settings.config()));

@@ -267,6 +267,7 @@ impl Gateway {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let (bytes, version) = (work.bytes(), session.client.resp);
         session.expect(expects, bytes, &mut self.out);
+        self.router.follow_default_order(id, session.user().name());
         let (no_touch, tracks) = (session.client.no_touch, self.tracking.tracks(id));
         let item = Item { work, version, no_touch, tracks, has_waited: false, arrived: env.now.mono };
         if self.router.submit(id, item, transaction, bytes) {

@@ -28,6 +28,8 @@ const LANES_MAX: usize = 32;
 pub(super) struct Queues {
     own: PerSession<Queue>,
     lanes: PerSession<Lanes>,
+    /// The setting `order-by-key`.
+    by_key_users: String,
 }
 
 /// The lanes of one session. They last as long as it does, since their numbers must not begin again.
@@ -109,9 +111,31 @@ fn lane_mut(lanes: &mut PerSession<Lanes>, id: SessionId) -> Option<&mut Lane> {
 }
 
 impl Router {
-    /// Sets whether a session's further commands keep their order only for each key.
-    pub(crate) fn order_by_key(&mut self, id: SessionId, is_on: bool) {
-        self.queues.get_or_default(id).order_by_key(is_on);
+    /// Sets whether a session's further commands keep their order only for each key; none to follow the default of its user.
+    pub(crate) fn order_by_key(&mut self, id: SessionId, is_on: Option<bool>) {
+        let queue = self.queues.get_or_default(id);
+        queue.has_own_order = is_on.is_some();
+        queue.order_by_key(is_on.unwrap_or(false));
+    }
+
+    /// Takes in the setting `order-by-key`. It holds from each session's next command on.
+    pub(crate) fn set_default_order(&mut self, users: &str) {
+        if self.queues.by_key_users != users {
+            users.clone_into(&mut self.queues.by_key_users);
+            self.queues.own.iter_mut().filter(|(_, it)| !it.has_own_order).for_each(|(_, it)| it.order_by_key(false));
+        }
+    }
+
+    /// Gives a session the order of its user, unless it has chosen one.
+    #[inline]
+    pub(crate) fn follow_default_order(&mut self, id: SessionId, user: &[u8]) {
+        if !self.queues.by_key_users.is_empty() {
+            let is_on = self.queues.by_key_users.split(' ').any(|name| name == "*" || name.as_bytes() == user);
+            Some(self.queues.own.get_or_default(id))
+                .filter(|it| !it.has_own_order)
+                .into_iter()
+                .for_each(|it| it.order_by_key(is_on));
+        }
     }
 
     /// [`Router::cut`] for a session that has asked for order by key. It returns one lane with a new part; the others are due as retries.

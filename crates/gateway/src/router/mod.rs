@@ -33,8 +33,8 @@ use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unblock};
 use dstore_wire::{
-    Batch, CLAIM_INTERVAL, COORDINATOR, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, Refused, ReplyTo,
-    Request, SessionId, Way, Work, planted,
+    Batch, CLAIM_INTERVAL, COORDINATOR, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, Refused,
+    ReplyTo, Request, SessionId, Way, Work, planted,
 };
 use prost::Message as _;
 
@@ -155,7 +155,8 @@ impl Router {
         let queue = self.queues.get_mut(id)?;
         let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
         let Route { leader, is_served_here, is_remote, generation } = self.map.route(part.range);
-        let may_follow = self.follower_reads && !is_remote && !part.needs_leader && part.way != Way::ToHome && leader.is_some();
+        let may_follow =
+            self.follower_reads && !is_remote && !part.needs_leader && part.way != Way::ToHome && leader.is_some();
         if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
             part.place = Place::Here;
             let (is_remembered, way, batch) = (part.is_recorded, part.way, part.batch.clone());

@@ -96,6 +96,8 @@ pub(super) struct Queue {
     pub(super) answered: Time,
     /// The items behind this number keep their order only for each key. None if the session has never asked for that.
     by_key_behind: Option<u64>,
+    /// Whether it has sent KV.ORDER.
+    pub(super) has_own_order: bool,
     /// Whether a leader on another node may have a request record or a blocked command of this session.
     pub(super) has_remote_state: bool,
     pub(super) paths: MessagePaths,
@@ -338,7 +340,14 @@ pub(super) mod tests {
     pub(crate) fn item(line: &'static str) -> Item {
         let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
         let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None, caller: None };
-        Item { work: Work::One(command), version: Default::default(), no_touch: false, tracks: Default::default(), has_waited: false, arrived: Time::default() }
+        Item {
+            work: Work::One(command),
+            version: Default::default(),
+            no_touch: false,
+            tracks: Default::default(),
+            has_waited: false,
+            arrived: Time::default(),
+        }
     }
 
     /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.

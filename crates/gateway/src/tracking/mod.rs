@@ -365,7 +365,9 @@ impl Tracking {
 
     #[inline]
     pub(crate) fn tracks(&self, id: SessionId) -> Tracks {
-        self.clients.get(id).map_or(Tracks::Nothing, |it| if it.no_loop { Tracks::WritesOfOthers } else { Tracks::AllWrites })
+        self.clients
+            .get(id)
+            .map_or(Tracks::Nothing, |it| if it.no_loop { Tracks::WritesOfOthers } else { Tracks::AllWrites })
     }
 
     pub(crate) fn is_broadcast(&self, id: SessionId) -> bool {

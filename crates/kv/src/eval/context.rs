@@ -105,6 +105,8 @@ pub struct Features {
     pub has_redis_8: bool,
     /// Quotas for single databases, counts of the keys with an expiry, HOTKEYS, and users that are limited to databases.
     pub has_quotas: bool,
+    /// The setting `order-by-key`.
+    pub has_default_order: bool,
 }
 
 impl Features {
@@ -131,6 +133,7 @@ impl Default for Features {
             has_short_cursors: true,
             has_redis_8: true,
             has_quotas: true,
+            has_default_order: true,
         }
     }
 }

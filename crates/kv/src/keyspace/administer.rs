@@ -45,6 +45,9 @@ fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), St
     if !evaluation.context.state.features.has_quotas && Shared::needs_quotas(&name, value) {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
+    if name == "order-by-key" && !evaluation.context.state.features.has_default_order {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
     let key = key(Table::Settings, Tuning::name_of(&name).unwrap_or(&name).as_bytes());
     evaluation.changes.push(Change::Sub { key, record: Some(Bytes::copy_from_slice(value)) });
     Ok(())

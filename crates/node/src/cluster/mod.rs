@@ -18,6 +18,7 @@ pub(crate) mod snapshots;
 mod steering;
 #[cfg(test)]
 mod testing;
+pub(crate) mod traffic;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,6 +43,7 @@ use self::placement::Placement;
 use self::rollback::RollbackGuard;
 use self::snapshots::SnapshotQueue;
 use self::steering::Steering;
+use self::traffic::TrafficReports;
 use crate::NodeError;
 use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE};
@@ -60,6 +62,7 @@ pub(crate) struct Controller {
     pub(crate) snapshots: SnapshotQueue,
     pub(crate) gossip: Gossip,
     pub(crate) database_reports: DatabaseReports,
+    pub(crate) traffic: TrafficReports,
     steering: Steering,
     placement: Placement,
     invitations: Invitations,
@@ -334,8 +337,12 @@ impl Controller {
 
     /// Takes the steps of the running split or merge that are due at this node.
     #[inline]
-    pub(crate) fn follow_plan(&self, now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
-        ranges.described().running().cloned().map_or(Ok(()), |plan| plans::advance(now, &plan, ranges))
+    pub(crate) fn follow_plan(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+        let Some(plan) = ranges.described().running().cloned() else { return Ok(()) };
+        if plans::advance(now, &plan, ranges)? {
+            self.learn(now, &plan, ranges);
+        }
+        Ok(())
     }
 
     /// Takes in what the turn has applied.

@@ -1,6 +1,6 @@
 //! An operator's word on placement, at the leader of the system range: the policy, moves by hand, and the moves before a merge.
 
-use dstore_range::SYSTEM_RANGE;
+use dstore_range::{HOMES, SYSTEM_RANGE};
 use dstore_storage::layout::system;
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
@@ -31,6 +31,8 @@ impl Controller {
             } else {
                 why
             });
+        } else if !new.together.is_empty() && self.level() < HOMES {
+            return refuse("not all nodes run a version that can keep prefixes together");
         } else if self.registry().members().all(|record| new.is_far(&record.place)) {
             return refuse(format!("all nodes are in {}, so none could vote", new.far_place));
         }

@@ -124,6 +124,7 @@ pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges:
             .get(range)
             .and_then(|it| it.news.cut.as_ref())
             .filter(|cut| is_valid_cut(cut, key_bytes_max) && is_inside(cut))
+            .filter(|cut| !described.policy.as_ref().is_some_and(|policy| policy.forbids_cut(cut)))
     };
     let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, described.horizon(), described)) else { return false };
     if let Some(system) = ranges.served_mut(SYSTEM_RANGE) {
@@ -153,21 +154,23 @@ fn plan_for(kind: ReshapeKind, cut: &Bytes, number: u64, described: &Described) 
     Some(Plan { number, kind: kind.into(), cut, left, right, is_running: true, is_planned: false })
 }
 
-/// Takes the steps of the running plan that are due at this node.
-pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+/// Takes the steps of the running plan that are due at this node. True if it has just ended a merge of the planner that was not declined.
+pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -> Result<bool, NodeError> {
     let left = ranges.shape(RangeId(plan.left)).cloned();
     for id in [plan.left, plan.right].map(RangeId) {
         ranges.touch_if(id, |replica| replica.follow_plan(now, plan, left.as_ref()))?;
     }
-    let Some(leader) = ranges.get(SYSTEM_RANGE).filter(|system| system.serving().is_some()) else { return Ok(()) };
-    let Some(ops) = result_of(plan, ranges) else { return Ok(()) };
+    let Some(leader) = ranges.get(SYSTEM_RANGE).filter(|system| system.serving().is_some()) else { return Ok(false) };
+    let Some(ops) = result_of(plan, ranges) else { return Ok(false) };
     if metadata::decode(leader.get(&system::plan_key())?).as_ref() == Some(plan)
         && let Some(leader) = ranges.get_mut(SYSTEM_RANGE)
     {
         let ended = metadata::put(system::plan_key(), &Plan { is_running: false, ..plan.clone() });
+        let has_merged = plan.is_planned && plan.kind() == ReshapeKind::Merge && !ops.is_empty();
         ops.into_iter().chain([ended]).for_each(|op| leader.put(now, op));
+        return Ok(has_merged);
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Hands over the right range of a merge, on a node that is being removed. A leader of the left range that does not know the plan may have

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_placement::{Cluster, NodeState, RangeState, Step};
 use dstore_raft::{NodeId, Time};
-use dstore_range::{PLACEMENT, SYSTEM_RANGE};
+use dstore_range::{PLACEMENT, SYSTEM_RANGE, group_of};
 use dstore_storage::layout::system;
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::{Descriptor, NodeRecord};
 use dstore_wire::placement::{Assignment, Directive, ORDER, Order, Policy, REPLICAS_MAX, Reason};
-use dstore_wire::plan::ReshapeKind;
+use dstore_wire::plan::{Plan, ReshapeKind};
+use dstore_wire::traffic::Crossing;
 
 use super::health::Space;
 use super::{Controller, plans};
@@ -89,17 +91,25 @@ impl Controller {
         let mut with_keys = Vec::from_iter(described.ranges.values().filter(|range| range.range != described.core().0));
         with_keys.sort_by_key(|range| &range.start);
         let state = |descriptor| self.range_state(now.mono, descriptor, ranges);
+        let (policy, traffic) = (policy(ranges), self.traffic.of_cluster());
+        let mut states = Vec::from_iter(with_keys.iter().copied().map(state));
+        for (pair, state) in with_keys.windows(2).zip(states.iter_mut().skip(1)) {
+            let cut = &pair[1].start;
+            let was_forced = || policy.learned_spans(now.wall_ms()).any(|span| span.start < *cut && *cut < span.end);
+            let crossing = traffic.between(pair[0].range, pair[1].range).filter(|_| !was_forced());
+            (state.parts_prefix, state.crossing) = (policy.forbids_cut(cut), crossing.map_or(0, |it| it.commands));
+        }
         let core = described.ranges.get(&described.core()).map(state).unwrap_or_default();
         // All founders vote, however many they are, and a repair does not change their number.
         let voting = core.assignment.as_ref().map_or(&core.voters, |assignment| &assignment.voters).len();
         Cluster {
             now_ms: now.wall_ms(),
-            policy: policy(ranges),
+            policy,
             nodes: nodes.map(|record| (record.node, self.node_state(now.mono, record))).collect(),
             cache_bytes: ranges.resources().limits.cache_bytes_max as u64,
             core,
             core_voters: core_voters(ranges).max(voting),
-            ranges: with_keys.into_iter().map(state).collect(),
+            ranges: states,
             may_reshape: described.running().is_none() && !plans::is_node_leaving(registry, ranges),
             may_move_leaders: !self.health.is_balance_paused(now.mono),
         }
@@ -118,6 +128,7 @@ impl Controller {
             takes_leadership: self.health.takes_leadership(now, (!is_own).then_some(node)),
             is_full: Space::Ample < if is_own { disks.space() } else { disks.peer_space(now, node) },
             free_bytes: if is_announced { free_bytes } else { Some(0) },
+            busy_percent: self.traffic.busy_percent(node),
         }
     }
 
@@ -175,6 +186,27 @@ impl Controller {
         }
     }
 
+    /// Remembers which keys were used together across the cut that a merge of the planner has just removed.
+    pub(super) fn learn(&self, now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) {
+        let traffic = self.traffic.of_cluster();
+        let Some(Crossing { first, last, commands, .. }) = traffic.between(plan.left, plan.right) else { return };
+        if *commands >= dstore_placement::CROSSING_MIN {
+            let (mut policy, group) = (policy(ranges), group_of(&(first.clone(), last.clone())));
+            // The keys are shortened, and the span must still have the cut inside.
+            let behind = |key: &Bytes| Bytes::from([key, &[0xff][..]].concat());
+            policy.learn(now.wall_ms(), group.start..group.end.max(behind(last)).max(behind(&plan.cut)));
+            tracing::info!(
+                "ranges {} and {} are merged again: {commands} commands a second needed both",
+                plan.left,
+                plan.right
+            );
+            ranges
+                .served_mut(SYSTEM_RANGE)
+                .into_iter()
+                .for_each(|system| system.put(now, metadata::put(system::policy_key(), &policy)));
+        }
+    }
+
     fn order(&mut self, now: Now, order: Order, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
         match ranges.leader(RangeId(order.range)) {
             Some(leader) if leader == ranges.me() => self.handle_order(now, order, ranges),
@@ -191,7 +223,10 @@ impl Controller {
                 self.health.hand_over(now, range, NodeId(to), self.membership.registry(), ranges)
             }
             Some(Directive::FindCut(is_by_load)) => {
-                ranges.served_mut(range).into_iter().for_each(|leader| leader.find_cut(now, is_by_load))
+                let policy = policy(ranges);
+                if let Some(leader) = ranges.served_mut(range) {
+                    leader.find_cut(now, is_by_load, policy);
+                }
             }
             None => {}
         }

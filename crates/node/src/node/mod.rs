@@ -45,6 +45,7 @@ use crate::backups::{Backups, FrozenRange};
 use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
 use crate::cluster::rollback::{self, History, RollbackGuard};
+use crate::cluster::traffic::Totals;
 use crate::directory::Directory;
 use crate::host::{Host, Process};
 use crate::invalidations::Invalidations;
@@ -285,7 +286,12 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::Answer(to, answer) => {
-                    self.transactions.answer(to, Answer { applied, ..*answer }, self.gateway.stamp(), &mut self.outputs);
+                    self.transactions.answer(
+                        to,
+                        Answer { applied, ..*answer },
+                        self.gateway.stamp(),
+                        &mut self.outputs,
+                    );
                     continue;
                 }
                 FromRange::Overdue { id, parties, is_committed } => {
@@ -341,7 +347,8 @@ impl<E: Engine> Node<E> {
             return self.deliver_outcome(now, outcome.reply_to, outcome.batch.first, outcome.result);
         };
         let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches);
-        self.outputs.push_back(Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) });
+        self.outputs
+            .push_back(Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) });
     }
 
     fn deliver_outcome(&mut self, now: Now, reply_to: ReplyTo, first: u64, result: Result<Vec<Done>, Refused>) {
@@ -462,9 +469,12 @@ impl<E: Engine> Node<E> {
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
-            self.gateway.tick(now);
+            self.gateway.tick(at!(self, now));
             self.transactions.tick(now, &mut self.ranges);
             self.cluster.report_databases(now.mono, &self.gateway.counts().lookups, &self.ranges, &mut self.outputs);
+            let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());
+            let crossings = self.transactions.coordinator.take_crossings();
+            self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);
             self.invalidations.tick(now.mono, &mut self.outputs);
             self.follow_changes(true);
             self.answers.expire(now.mono);

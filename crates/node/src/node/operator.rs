@@ -7,7 +7,8 @@ use dstore_resp::Reply;
 use dstore_rpc::{NodeId, Status};
 use dstore_storage::{Engine, LogIndex, RangeId};
 use dstore_wire::messages::{ADMINISTER, Administer};
-use dstore_wire::overview::{OVERVIEW, Overview, PlacedRange, PlacementOverview};
+use dstore_wire::overview::{Cut, OVERVIEW, Overview, PlacedRange, PlacementOverview};
+use dstore_wire::traffic::Crossing;
 use dstore_wire::{Now, SessionId};
 
 use super::Node;
@@ -16,6 +17,7 @@ use crate::cluster::membership::Announced;
 use crate::operator_calls::{NO_LEADER, estimate_bytes, progress, relayed, row};
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
+use crate::status::ranges::cut;
 use crate::status::totals::Totals;
 use crate::status::view::NodeView;
 use crate::status::{NodeStatus, RangeStatus, Stats};
@@ -69,6 +71,7 @@ impl<E: Engine> Node<E> {
         let is_about_one_range = matches!(request, OperatorRequest::List) && !self.transactions.has_cuts();
         let reply = match (self.ranges.leader(SYSTEM_RANGE), request) {
             (_, OperatorRequest::Administer(request)) => return self.relay(now, session, request),
+            (_, OperatorRequest::Crossings) => Ok(self.list_crossings()),
             (Some(leader), request) if leader != self.ranges.me() && !is_about_one_range => {
                 return self.outputs.push_back(self.operator_calls.begin(session, request, leader));
             }
@@ -81,6 +84,17 @@ impl<E: Engine> Node<E> {
             }
         };
         self.answer_operator(now, session, reply);
+    }
+
+    /// The reply to KV.SHARDING CROSSINGS.
+    fn list_crossings(&self) -> Reply {
+        let number = |number: u64| Reply::Integer(number.try_into().unwrap_or(i64::MAX));
+        let row = |Crossing { left, right, first, last, commands }| {
+            let keys = [first, last].map(|key| cut(&key).unwrap_or_default());
+            let keys = keys.into_iter().flat_map(|Cut { db, name }| [number(db.into()), Reply::Bulk(name)]);
+            Reply::Array([number(left), number(right)].into_iter().chain(keys).chain([number(commands)]).collect())
+        };
+        Reply::Array(self.cluster.traffic.of_cluster().crossings.into_iter().map(row).collect())
     }
 
     /// Carries out a client's KV.CLUSTER, or passes it on to the node that is responsible.
@@ -109,6 +123,7 @@ impl<E: Engine> Node<E> {
                 let told = OVERVIEW.decode_reply(result).ok().and_then(|told| told.placement);
                 self.list_ranges(told.map(|placement| placement.ranges).unwrap_or_default())
             }
+            OperatorRequest::Crossings => Ok(self.list_crossings()),
             OperatorRequest::Administer(_) => Ok(relayed(ADMINISTER.decode_reply(result).ok())),
             OperatorRequest::Reshape(asked) => {
                 let answer = ADMINISTER.decode_reply(result);

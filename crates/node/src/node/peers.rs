@@ -18,6 +18,7 @@ use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::overview::OVERVIEW;
 use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
+use dstore_wire::traffic::TRAFFIC;
 use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request, Way};
 use prost::Message as _;
 
@@ -119,6 +120,7 @@ impl<E: Engine> Node<E> {
             number if number == DATABASE_REPORT.number => {
                 self.cluster.database_reports.hear(now.mono, from, decode(body))
             }
+            number if number == TRAFFIC.number => self.cluster.traffic.hear(now.mono, from, decode(body)),
             number if number == INVALIDATION.number => self.handle_invalidation(now, peer, decode(body)),
             _ => {
                 mark!(UnknownMessage);

@@ -49,6 +49,7 @@ pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Op
         copies: u64::from(survey.policy.replicas).min(may_vote.count() as u64),
         system_index: ranges.described().index.0,
         policy: survey.policy,
+        traffic: cluster.traffic.of_cluster(),
     }))
 }
 

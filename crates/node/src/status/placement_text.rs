@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use dstore_wire::overview::{PlacedNode, PlacedRange, PlacementOverview, Share};
 use dstore_wire::placement::{Assignment, Policy, Reason};
+use dstore_wire::traffic::Traffic;
 
 /// The name of a reason for operators.
 pub fn reason_name(reason: Reason) -> &'static str {
@@ -32,6 +33,8 @@ pub(super) fn lines(placement: &PlacementOverview) -> Vec<String> {
         format!("placement_far_place:{}", placement.policy.far_place),
         format!("placement_copies:{}", placement.copies),
         format!("placement_system_index:{}", placement.system_index),
+        format!("placement_commands_per_second:{}", placement.traffic.commands),
+        format!("placement_crossing_per_second:{}", placement.traffic.crossing),
     ];
     for (at, PlacedNode { node, place, bytes, share_bytes, silent_ms }) in placement.nodes.iter().enumerate() {
         let (place, silent) = (place.join("+"), silent_ms.map(|ms| format!(",silent_ms={ms}")).unwrap_or_default());
@@ -67,6 +70,11 @@ pub fn parse_placement(info: &str) -> Option<PlacementOverview> {
         ranges: all.rows("range", parse_range)?,
         copies: all.number("copies")?,
         system_index: all.number("system_index")?,
+        traffic: Traffic {
+            commands: all.number("commands_per_second").unwrap_or(0),
+            crossing: all.number("crossing_per_second").unwrap_or(0),
+            ..Traffic::default()
+        },
     })
 }
 
@@ -133,7 +141,9 @@ mod tests {
             PlacedRange { range: 4, leader: 1, voters: vec![1, 2], assignment: Some(to), reads: 3, ..bare.clone() };
         let pinned = PlacedRange { voters: vec![1, 0xab], ..moving.clone() };
         let (nodes, ranges) = (vec![node, PlacedNode::default()], vec![moving, pinned, bare]);
-        let placement = PlacementOverview { nodes, ranges, copies: 2, system_index: 8, ..PlacementOverview::default() };
+        let traffic = Traffic { commands: 10, crossing: 4, ..Traffic::default() };
+        let placement =
+            PlacementOverview { nodes, ranges, copies: 2, system_index: 8, traffic, ..PlacementOverview::default() };
         assert_eq!(parse_placement(&lines(&placement).join("\r\n")), Some(placement));
         assert_eq!(parse_placement("# Placement\r\n"), None);
     }

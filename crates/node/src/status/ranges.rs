@@ -63,7 +63,7 @@ pub(super) fn share(replica: &Range<impl Engine>, is_cut: bool) -> Result<Option
 }
 
 /// The key at a bound of a span; none at the two ends of the key space.
-pub(super) fn cut(bound: &Bytes) -> Option<Cut> {
+pub(crate) fn cut(bound: &Bytes) -> Option<Cut> {
     let named = key::named_like(bound);
     key::decode(&named).ok().map(|decoded| Cut { db: decoded.db.into(), name: decoded.key.into() })
 }

@@ -79,7 +79,8 @@ impl Sources {
         let library = LibraryUse::new(data);
         let view = Recorder::new(&library, Granularity::Key(Stamp::from_u64(self.basis().stamp)));
         let mut run = Run::new(self, members, data, cursors, Block::new(&view));
-        let results = run.members(&members.all);
+        let mut ends = None;
+        let results = run.members(&members.all, || ends = view.ends());
         _ = meter.count_record(run.spent as usize);
         let results = match results? {
             ControlFlow::Continue(results) => results,
@@ -106,7 +107,7 @@ impl Sources {
             shares[home].1.guests = guests;
         }
         let results = results.into_iter().chain(of_woken).collect();
-        let draft = Box::new(Draft { results, woken, messages, ..Draft::default() });
+        let draft = Box::new(Draft { results, woken, messages, ends, ..Draft::default() });
         Ok(self.with_parts(draft, shares, &basis, library.is_needed(), data))
     }
 
@@ -140,12 +141,27 @@ impl<'a, 'b> Run<'a, 'b> {
         cursors: &'b mut Cursors,
         block: Block<'b>,
     ) -> Run<'a, 'b> {
-        let clients = members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first).map(|it| &it.member));
+        let clients =
+            members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first).map(|it| &it.member));
         let mut items = clients.flat_map(|member| &member.request.batch.items);
         let writers = items.any(|item| item.tracks == Tracks::WritesOfOthers).then(BTreeMap::new);
         let (versions, spent, reply_bytes, messages, guests, woken, deleted) = Default::default();
         let filled = Filled::new(&sources.waiters);
-        Run { sources, data, cursors, block, filled, versions, spent, reply_bytes, messages, guests, woken, deleted, writers }
+        Run {
+            sources,
+            data,
+            cursors,
+            block,
+            filled,
+            versions,
+            spent,
+            reply_bytes,
+            messages,
+            guests,
+            woken,
+            deleted,
+            writers,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -153,8 +169,13 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     /// Runs members until the budget is spent. Breaks if the draft must be made again with fewer.
-    fn members(&mut self, members: &[Member]) -> Result<ControlFlow<Drafted, Vec<MemberResult>>, ViewError> {
+    fn members(
+        &mut self,
+        members: &[Member],
+        after_first: impl FnOnce(),
+    ) -> Result<ControlFlow<Drafted, Vec<MemberResult>>, ViewError> {
         let (mut results, mut leaving) = (Vec::with_capacity(members.len()), Vec::new());
+        let mut after_first = Some(after_first);
         for (at, member) in members.iter().enumerate() {
             match self.member(member)? {
                 Ok(result) => results.push(result),
@@ -162,16 +183,22 @@ impl<'a, 'b> Run<'a, 'b> {
                 Err(Obstacle::Waits) if leaving.is_empty() => return Ok(ControlFlow::Break(Drafted::Fewer(at))),
                 Err(Obstacle::Waits) => break,
             }
+            after_first.take().into_iter().for_each(|after_first| after_first());
             if self.bytes() >= BYTES_MAX || self.spent >= self.sources.limits().read_bytes_max {
                 break;
             }
         }
-        Ok(if leaving.is_empty() { ControlFlow::Continue(results) } else { ControlFlow::Break(Drafted::Leaving(leaving)) })
+        Ok(if leaving.is_empty() {
+            ControlFlow::Continue(results)
+        } else {
+            ControlFlow::Break(Drafted::Leaving(leaving))
+        })
     }
 
     fn member(&mut self, member: &Member) -> Result<Result<MemberResult, Obstacle>, ViewError> {
         let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.bytes()));
-        let (mut result, mut has_changed) = (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
+        let (mut result, mut has_changed) =
+            (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
         let was_due = self.filled.has_due();
         for item in items {
             let evaluated = self.evaluate(item)?;
@@ -179,7 +206,9 @@ impl<'a, 'b> Run<'a, 'b> {
                 return Ok(Err(if was_due { Obstacle::Waits } else { Obstacle::Leaves }));
             }
             match evaluated {
-                Some(Evaluated { done, .. }) if has_nothing(item, &done) => (result.done, result.blocks) = (vec![done], true),
+                Some(Evaluated { done, .. }) if has_nothing(item, &done) => {
+                    (result.done, result.blocks) = (vec![done], true)
+                }
                 Some(Evaluated { done, .. }) if item.has_waited && goes_on_waiting(&item.work, &done) => {
                     (result.done, result.blocks) = (vec![Done::Reply(Reply::NullArray)], true);
                 }

@@ -13,7 +13,9 @@ use dstore_storage::layout::{Stamp, key, tag};
 use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::messages::batch::Guest;
 use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
-use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted, KeySet, Locks, Member, Members, Waiters, asks_for_point};
+use dstore_transaction::{
+    Coordinator, Draft, DraftRequest, Drafted, KeySet, Locks, Member, Members, Waiters, asks_for_point,
+};
 use dstore_wire::{Batch, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
 use prost::Message as _;
 
@@ -195,7 +197,7 @@ impl Sources {
         let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
             self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?;
         let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
-        let (read, changes_library) = (view.finish(), changes.iter().any(needs_library_version));
+        let (ends, read, changes_library) = (view.ends(), view.finish(), changes.iter().any(needs_library_version));
         let basis = Basis {
             versions: versions_used,
             expires_at_ms: read.first_deadline_ms(),
@@ -209,7 +211,8 @@ impl Sources {
         let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
         let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
         let messages = messages.into_iter().map(Into::into).collect();
-        let mut draft = Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ..Draft::default() });
+        let mut draft =
+            Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ends, ..Draft::default() });
         if draft.feed.is_some() {
             return Ok(Drafted::Done(draft));
         }

@@ -103,7 +103,8 @@ impl View for FilledView<'_> {
 
     /// A walk over keys would lock them all for the whole batch.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        let is_in_one_key = |head: &[u8]| span.end.starts_with(head) || key::prefix_successor(head).is_some_and(|it| it == span.end);
+        let is_in_one_key =
+            |head: &[u8]| span.end.starts_with(head) || key::prefix_successor(head).is_some_and(|it| it == span.end);
         if key::is_users(span.start) && !key::head(span.start).is_ok_and(is_in_one_key) {
             return Err(ViewError::Locked);
         }

@@ -112,7 +112,8 @@ impl Task {
 
     /// The cursors for an evaluation that may not count.
     fn cursors(&mut self, all: &mut Cursors) -> Cursors {
-        let named = Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
+        let named =
+            Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
         self.cursors.get_or_insert_with(|| all.branch(&named).into()).twin(&named)
     }
 }
@@ -203,8 +204,7 @@ impl Drafts {
         mut spawn: impl FnMut(Reading),
     ) -> Result<Option<(u64, Drafted)>, NodeError> {
         while let Some(request) = self.throttled.pop_front_if(|request| {
-            !is_throttled(request, &self.pool)
-                || now.mono.since(request.batch.items[0].arrived) >= WAIT_MAX
+            !is_throttled(request, &self.pool) || now.mono.since(request.batch.items[0].arrived) >= WAIT_MAX
         }) {
             self.new.push_back(Task::new(request));
         }

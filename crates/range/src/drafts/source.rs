@@ -66,7 +66,11 @@ impl Source {
 
     /// The committed parts whose changes it shows on top of its state.
     pub(super) fn after(&self) -> Vec<Id> {
-        if let Location::Fetched(excerpt) = &self.location { excerpt.after().to_vec() } else { self.decided.committed() }
+        if let Location::Fetched(excerpt) = &self.location {
+            excerpt.after().to_vec()
+        } else {
+            self.decided.committed()
+        }
     }
 
     pub(super) fn range(&self) -> RangeId {

@@ -165,7 +165,11 @@ impl Ownership {
     /// The lowest version that a prepared part has reserved in the feeds of these keys.
     pub(crate) fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
         let keys = KeySet::from(span);
-        self.feed_versions.iter().filter(|(id, _)| self.prepared[id].keys.meets(&keys)).map(|(_, version)| *version).min()
+        self.feed_versions
+            .iter()
+            .filter(|(id, _)| self.prepared[id].keys.meets(&keys))
+            .map(|(_, version)| *version)
+            .min()
     }
 
     /// Whether [`Ownership::note`] needs an operation.
@@ -190,7 +194,8 @@ impl Ownership {
             self.feed_versions.extend((record.part.feed_version > 0).then_some((id, record.part.feed_version)));
             let (keys, changes) = ((&record.part.locks.writes).into(), record.part.changes);
             self.locked.add(&keys);
-            self.prepared.insert(id, Arc::new(Prepared { keys, changes: record.part.basis.is_batch.then_some(changes) }));
+            self.prepared
+                .insert(id, Arc::new(Prepared { keys, changes: record.part.basis.is_batch.then_some(changes) }));
         }
     }
 
@@ -213,7 +218,12 @@ impl Ownership {
 
     /// Reads a record from `all`, the data of the whole node, if the range may.
     #[inline(never)]
-    pub(super) fn get(&self, all: &dyn View, locked: &impl Barrier, data_key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+    pub(super) fn get(
+        &self,
+        all: &dyn View,
+        locked: &impl Barrier,
+        data_key: &[u8],
+    ) -> Result<Option<Bytes>, ViewError> {
         match data_key {
             [tag::RANGE_LOCAL, ..] => all.get(data_key),
             _ if locked.has(data_key) => Err(ViewError::Locked),

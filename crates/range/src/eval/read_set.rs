@@ -76,6 +76,13 @@ impl<'a> Recorder<'a> {
         self.read.into_inner()
     }
 
+    /// The lowest and the highest single key of clients that was read so far.
+    pub(crate) fn ends(&self) -> Option<(Bytes, Bytes)> {
+        let read = self.read.borrow();
+        let keys = || read.keys.keys().filter(|key| key::is_users(key));
+        keys().next().cloned().zip(keys().next_back().cloned())
+    }
+
     /// Records the deadline of a key that was read, from its head record.
     fn note_deadline(&self, data_key: &[u8], record: &[u8]) {
         if let Granularity::Key(at) = self.granularity

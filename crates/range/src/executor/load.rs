@@ -7,7 +7,7 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::Part;
-use dstore_wire::Work;
+use dstore_wire::{Batch, Work};
 
 use super::hot_keys::ONE_OF;
 
@@ -37,6 +37,7 @@ pub(crate) struct LoadMeter {
     counts: [(u64, [u64; 2]); SECONDS + 1],
     requests: Samples<Ends>,
     groups: Samples<Ends>,
+    pipelines: u32,
 }
 
 impl LoadMeter {
@@ -48,6 +49,16 @@ impl LoadMeter {
         self.requests.offer(now, ends);
         if work.commands().len() > 1 || work.runs_script() {
             self.groups.offer(now, || ends().filter(|(first, last)| first != last));
+        }
+    }
+
+    /// Notes the keys of a pipeline. One that a cut parts becomes a transaction.
+    pub(super) fn note_pipeline(&mut self, now: Time, batch: &Batch) {
+        self.pipelines = self.pipelines.wrapping_add(1);
+        if self.pipelines.is_multiple_of(ONE_OF) {
+            let names = || batch.commands().flat_map(|one| one.keys().map(|name| (one.db, &name[..])));
+            self.requests
+                .offer(now, || names().min().zip(names().max()).map(|(first, last)| (head(first), head(last))));
         }
     }
 

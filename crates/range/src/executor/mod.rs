@@ -26,7 +26,7 @@ use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::{Action, Step};
-use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Work, planted};
+use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Request, Work, client_of, planted};
 
 use self::hot_keys::{Estimate, HotKeySampler};
 use self::load::{LoadMeter, Period};
@@ -125,6 +125,14 @@ impl Executor {
 
     pub(crate) fn load(&self) -> &LoadMeter {
         &self.load
+    }
+
+    /// Takes samples of the pipelines that arrive, for the choice of a cut. A lane has none: its order is only by key.
+    #[inline]
+    pub(crate) fn note_pipeline(&mut self, now: Now, request: &Request) {
+        if request.batch.items.len() > 1 && request.origin.connection == client_of(request.origin.connection) {
+            self.load.note_pipeline(now.mono, &request.batch);
+        }
     }
 
     /// Counts the part of a transaction as load, if the step has one.

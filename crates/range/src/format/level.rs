@@ -10,7 +10,7 @@
 //! level 7    nodes with only some ranges: the policy, assignments, and markers of dropped replicas
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
-//! level 10   homes: parts of transactions that hold request records; reads that travel as commands
+//! level 10   homes: parts of transactions that hold request records; reads that travel as commands; prefixes that stay together; order-by-key
 //! ```
 
 use bytes::Bytes;
@@ -64,6 +64,7 @@ pub(crate) fn features(level: u32) -> Features {
         has_short_cursors: level >= SHORT_CURSORS,
         has_redis_8: level >= REDIS_8,
         has_quotas: level >= QUOTAS,
+        has_default_order: level >= HOMES,
     }
 }
 

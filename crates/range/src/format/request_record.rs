@@ -132,7 +132,14 @@ mod tests {
 
     fn batch(first: u64, len: usize) -> Batch {
         let work = Work::Watch { db: 0, keys: Vec::new() };
-        let item = Item { work, version: ProtocolVersion::Resp2, no_touch: false, tracks: Default::default(), has_waited: false, arrived: Time::default() };
+        let item = Item {
+            work,
+            version: ProtocolVersion::Resp2,
+            no_touch: false,
+            tracks: Default::default(),
+            has_waited: false,
+            arrived: Time::default(),
+        };
         Batch { first, items: vec![item; len] }
     }
 

@@ -196,7 +196,17 @@ impl BlockedClients {
         let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
         self.insert(
             token,
-            Client { arrived, deadline, keys, is_of_group, nothing, found: None, remote: None, home: None, claim_interval: None },
+            Client {
+                arrived,
+                deadline,
+                keys,
+                is_of_group,
+                nothing,
+                found: None,
+                remote: None,
+                home: None,
+                claim_interval: None,
+            },
         );
         self.set_claim_interval(now, token, interval);
         if has_waited {

@@ -86,7 +86,12 @@ impl Leader {
                 mark!(GuestComesAgain);
                 Ran::Refused(Refused::Lost)
             }
-            Ok(record) if self.may_have_home(&task) && let Some(ran) = self.send_home(&task, record.as_ref(), replica, executor) => ran,
+            Ok(record)
+                if self.may_have_home(&task)
+                    && let Some(ran) = self.send_home(&task, record.as_ref(), replica, executor) =>
+            {
+                ran
+            }
             record => {
                 executor.begin_batch(task.batch(), replica);
                 let record = record?;
@@ -138,7 +143,13 @@ impl Leader {
     }
 
     /// Decides whether a batch that has not run yet is better off at a home.
-    fn send_home(&self, task: &Task, record: Option<&Record>, replica: &Replica<impl Engine>, executor: &Executor) -> Option<Ran> {
+    fn send_home(
+        &self,
+        task: &Task,
+        record: Option<&Record>,
+        replica: &Replica<impl Engine>,
+        executor: &Executor,
+    ) -> Option<Ran> {
         if record.is_some_and(|record| record.has(task.batch().first)) {
             return None;
         } else if self.is_invited(&task.request, executor.has_homes()) {

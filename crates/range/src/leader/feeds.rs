@@ -90,7 +90,11 @@ impl Leader {
             return Ok(Response::Now(Verdict::CONFLICT));
         }
         let token = scheduler.next_token();
-        self.blocked.block_remote((now.mono, token), subject, RemoteWait { keys: vec![key::named_like(prefix)], kind: FEED_KIND, home: None });
+        self.blocked.block_remote(
+            (now.mono, token),
+            subject,
+            RemoteWait { keys: vec![key::named_like(prefix)], kind: FEED_KIND, home: None },
+        );
         self.holds.set(now.mono, subject, HoldState::Blocked(token));
         Ok(Response::Nothing)
     }

@@ -73,7 +73,13 @@ impl Leader {
             let tried = executor.metered(now, &item.work, replica, |executor, replica, meter| {
                 let (state, lately_ms) = (replica.state().view(IoMode::NonBlocking), since.ms() + 1..applied.ms() + 1);
                 let below = &Expiring { below: &state, lately_ms, unsteady: &unsteady };
-                executor.read_over(now, &item.work, (&Guarded { below, ownership, barrier: &unsteady }, meter), None, replica)
+                executor.read_over(
+                    now,
+                    &item.work,
+                    (&Guarded { below, ownership, barrier: &unsteady }, meter),
+                    None,
+                    replica,
+                )
             })?;
             let (has_events, is_outdated) = (executor.take_read_events().is_some(), unsteady.is_outdated.take());
             let pieces = match &tried {
@@ -102,7 +108,14 @@ fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read
     let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
     let command = Some(Command { spec, args, db, user: None, caller: None }).filter(Command::names_all_keys)?;
     let version = if is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
-    let item = Item { work: Work::One(command), version, no_touch, tracks: Tracks::Nothing, has_waited: false, arrived: now.mono };
+    let item = Item {
+        work: Work::One(command),
+        version,
+        no_touch,
+        tracks: Tracks::Nothing,
+        has_waited: false,
+        arrived: now.mono,
+    };
     item.work.only_reads().then_some((item, wants_elements))
 }
 

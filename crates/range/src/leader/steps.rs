@@ -378,7 +378,8 @@ impl Leader {
         }
         let (watched, after, reused, served) = Default::default();
         let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
-        let mut record = Record { part: Part { watched, after, reused, served, timeout_ms, ..part }, is_committed: false };
+        let mut record =
+            Record { part: Part { watched, after, reused, served, timeout_ms, ..part }, is_committed: false };
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(Why::TooLarge(()).into()));
@@ -406,7 +407,8 @@ impl Leader {
             return Some(Response::Now(Why::Dismissed(tickets).into()));
         }
         let awaited = self.awaited_keys(id.node, part);
-        (!awaited.is_empty() && !planted!(replica, PassBlockedClients)).then(|| refusal(Some(Why::Observed(())), awaited))
+        (!awaited.is_empty() && !planted!(replica, PassBlockedClients))
+            .then(|| refusal(Some(Why::Observed(())), awaited))
     }
 
     /// An upper bound for the bytes that Finish will log for the changes of a part, and for its records in feeds.
@@ -451,7 +453,9 @@ impl Leader {
         executor: &Executor,
     ) -> Result<Response, ViewError> {
         self.participant.raise_fence(id);
-        let Some(record) = self.participant.take(id, false) else { return Ok(Response::Receipt(Verdict::Finished(()))) };
+        let Some(record) = self.participant.take(id, false) else {
+            return Ok(Response::Receipt(Verdict::Finished(())));
+        };
         self.proposals.make_room_for_cleanup(replica);
         self.proposals.set_finishing(record.part.basis.is_batch.then_some(id));
         let bytes_max = executor.settings().limits.entry_bytes_max;

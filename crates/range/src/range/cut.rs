@@ -1,11 +1,12 @@
 //! [`Choice`]: where to cut a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
 //!
-//! A cut never parts keys whose common prefix has a `{tag}`. Among the others, the best parts no keys that are used together, then
+//! A cut never parts keys whose common prefix has a `{tag}`, or that the policy keeps together. Among the others, the best parts no keys that are used together, then
 //! is near the middle, then is short.
 
 use std::ops::Range;
 
 use bytes::Bytes;
+use dstore_wire::placement::Policy;
 
 use crate::format::feeds::span_of;
 
@@ -35,6 +36,7 @@ struct Rank {
 pub(super) struct Choice {
     /// Spans whose keys are used together: ascending and disjoint.
     groups: Vec<Range<Bytes>>,
+    policy: Policy,
     total: u64,
     /// The weight up to and including `last`.
     passed: u64,
@@ -54,7 +56,20 @@ impl Choice {
             }
             overlaps
         });
-        Choice { groups, total: total.max(1), passed: 0, last: Vec::new(), best: None, cut: Vec::new() }
+        Choice {
+            groups,
+            policy: Policy::default(),
+            total: total.max(1),
+            passed: 0,
+            last: Vec::new(),
+            best: None,
+            cut: Vec::new(),
+        }
+    }
+
+    /// The same, without the cuts that a policy forbids.
+    pub(super) fn under(self, policy: Policy) -> Choice {
+        Choice { policy, ..self }
     }
 
     /// Takes the next head key, which may equal the last. False once no better cut can follow.
@@ -79,6 +94,7 @@ impl Choice {
         if self.best.is_none_or(|best| rank < best)
             && cut.len() <= NAME_AT + NAME_BYTES_MAX
             && !cut.get(NAME_AT..cut.len() - 1).is_some_and(has_tag)
+            && !self.policy.forbids_cut(cut)
         {
             self.best = Some(rank);
             cut.clone_into(&mut self.cut);
@@ -93,9 +109,9 @@ impl Choice {
 
 /// The cut that halves these requests, and that few of them cross. Each is its lowest and its highest head key; the oldest come first.
 /// Empty if there is no such cut.
-pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>) -> Bytes {
+pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>, policy: Policy) -> Bytes {
     let keys = Vec::from_iter(requests.iter().map(|(first, _)| first.clone()));
-    let (mut sorted, mut choice) = (keys.clone(), Choice::new(keys.len() as u64, groups));
+    let (mut sorted, mut choice) = (keys.clone(), Choice::new(keys.len() as u64, groups).under(policy));
     sorted.sort();
     sorted.iter().for_each(|head| _ = choice.push(head, 1));
     let cut = choice.finish();
@@ -112,7 +128,7 @@ pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>
 
 /// The span to keep whole for a script or MULTI with these lowest and highest head keys. Scripts also build names from a prefix
 /// such as `bull:mail:`, so it is all of a common prefix that ends with a colon.
-pub(super) fn group_of((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
+pub fn group_of((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
     match first[..common_length(first, last)].iter().rposition(|byte| *byte == b':') {
         Some(colon) => span_of(&first.slice(..=colon)),
         None => first.clone()..last.clone(),
@@ -176,6 +192,21 @@ mod tests {
     }
 
     #[test]
+    fn no_cut_parts_a_prefix_of_the_policy() {
+        let cut = |families: [(&str, u64); 2]| {
+            let policy = Policy { together: vec!["bull:".into()], ..Policy::default() };
+            let mut choice = Choice::new(1000, vec![]).under(policy);
+            let mut names =
+                families.iter().flat_map(|(name, count)| (0..*count).map(move |at| format!("{name}{at:03}")));
+            _ = names.all(|name| choice.push(&head(&name), 1));
+            choice.finish()
+        };
+        assert_eq!(cut([("bull:", 800), ("user:", 200)]), prefix("u"));
+        assert_eq!(cut([("bull", 300), ("bull:", 700)]), prefix("bull:"));
+        assert_eq!(cut([("bull:", 950), ("user:", 50)]), "");
+    }
+
+    #[test]
     fn keys_that_are_used_together_stay_together_while_another_cut_will_do() {
         let queue = || vec![group_of(&(head("bull:a:active"), head("bull:a:wait"))), span_of(&prefix("bull:a:1"))];
         assert_eq!(cut(&[("bull:a:", 800), ("bull:b:", 200)], queue()), prefix("bull:b"));
@@ -186,12 +217,12 @@ mod tests {
     fn requests_are_halved_unless_their_key_rises_or_is_one() {
         let cut = |number: fn(u64) -> u64| {
             let keys = (0..200).map(|at| head(&format!("{:03}", number(at))));
-            by_requests(&Vec::from_iter(keys.map(|key| (key.clone(), key))), vec![])
+            by_requests(&Vec::from_iter(keys.map(|key| (key.clone(), key))), vec![], Policy::default())
         };
         assert_eq!(cut(|at| at * 77 % 200), prefix("1"));
         assert_eq!(cut(|at| at), "");
         assert_eq!(cut(|at| if at % 7 == 0 { at * 77 % 200 } else { 100 }), "");
-        assert_eq!(by_requests(&[], vec![]), "");
+        assert_eq!(by_requests(&[], vec![], Policy::default()), "");
     }
 
     #[test]
@@ -202,7 +233,7 @@ mod tests {
                 let session = head(&format!("session:{:03}", at * 77 % 200));
                 (session.clone(), if at.is_multiple_of(one_in) { head("timeouts") } else { session })
             };
-            by_requests(&Vec::from_iter((0..200).map(request)), vec![])
+            by_requests(&Vec::from_iter((0..200).map(request)), vec![], Policy::default())
         };
         assert_eq!([cut(1), cut(3), cut(21)], [Bytes::new(), Bytes::new(), prefix("session:1")]);
     }

@@ -9,6 +9,7 @@ use dstore_raft::Time;
 use dstore_storage::layout::key;
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError};
 use dstore_wire::Now;
+use dstore_wire::placement::Policy;
 
 use super::Range;
 use super::cut::{self, Choice};
@@ -37,7 +38,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// On the leader: begins to search a cut that halves the bytes or the requests, unless a search runs or has a fresh result.
-    pub fn find_cut(&mut self, now: Now, by_load: bool) {
+    pub fn find_cut(&mut self, now: Now, by_load: bool, policy: Policy) {
         if self.serving().is_none() || self.current_search(now).is_some() {
             return;
         }
@@ -47,15 +48,20 @@ impl<E: Engine> Range<E> {
         let (data, bytes) = (state.engine().freeze(Caching::Pass), state.stored_size().bytes());
         let requests = Vec::from_iter(load.requests(now.mono).filter(|(first, _)| span.contains(first)).cloned());
         let mut groups: Vec<_> = load.groups(now.mono).map(cut::group_of).collect();
+        let learned = Vec::from_iter(policy.learned_spans(now.wall_ms()));
+        groups.extend(learned.iter().cloned());
         self.scheduler.spawn(range, token, move || {
             groups.extend(LocalFeeds { view: &OverlayView::frozen(range, &*data), range }.all()?.keys().map(span_of));
             // Every cut parts such a group, and it would hide the smaller ones.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
-                return Ok(Read::Cut(cut::by_requests(&requests, groups)));
+                // Room may force a cut that was costly before. Load does not.
+                let found = Some(cut::by_requests(&requests, groups, policy));
+                let is_new = |cut: &Bytes| !learned.iter().any(|span| span.start < *cut && *cut < span.end);
+                return Ok(Read::Cut(found.filter(is_new).unwrap_or_default()));
             }
             let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
-            Ok(Read::Cut(by_bytes(&mut *cursor, Choice::new(bytes, groups), &is_wanted)?))
+            Ok(Read::Cut(by_bytes(&mut *cursor, Choice::new(bytes, groups).under(policy), &is_wanted)?))
         });
         self.cut_search = Some(CutSearch { token, generation: self.generation(), _wanted: wanted, found: None });
     }

@@ -6,7 +6,7 @@
 
 mod control;
 mod currency;
-mod cut;
+pub(crate) mod cut;
 mod eviction;
 mod home;
 mod lease;

@@ -40,6 +40,7 @@ impl<E: Engine> Range<E> {
     pub fn handle_request(&mut self, now: Now, request: Request) -> Result<(), NodeError> {
         let task = Task::new(request);
         self.executor.note_batch(now, task.batch(), &self.replica);
+        self.executor.note_pipeline(now, &task.request);
         if !task.batch().only_reads() || task.request.way == Way::ToHome {
             self.write(now, task, None)
         } else if self.is_latest(now) {

@@ -162,6 +162,13 @@ fn placement(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     )?;
     page.gauge("placement_ranges_short", "Ranges with too few live copies", None, placement.ranges_short)?;
     page.gauge("placement_ranges_leaderless", "Ranges without a known leader", None, placement.ranges_leaderless)?;
+    let crossing = placement.crossings.percent;
+    page.gauge(
+        "placement_crossing_percent",
+        "Share of the cluster's commands that need several ranges",
+        None,
+        crossing,
+    )?;
     let moving = |reason| placement.notable.iter().filter(|range| range.reason == Some(reason)).count() as u64;
     let reasons = (0..).map_while(|number| Reason::try_from(number).ok()).map(reason_name);
     page.gauges("placement_ranges_moving", "Ranges that move", None, reasons.map(|it| ([("reason", it)], moving(it))))?;

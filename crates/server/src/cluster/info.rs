@@ -130,7 +130,15 @@ impl NodeInfo {
             Ok([server, raft, persistence].join("\r\n"))
         });
         match answers {
-            Ok(text) => NodeInfo::parse(&text),
+            Ok(text) => {
+                let mut info = NodeInfo::parse(&text)?;
+                // INFO names no key. This user may lack the right to see them, too.
+                if let Some(traffic) = info.placement.as_mut().map(|it| &mut it.traffic).filter(|it| it.crossing > 0) {
+                    let reply = client.call(&["KV.SHARDING", "CROSSINGS"]);
+                    traffic.crossings = reply.map(|reply| super::crossings::parse(&reply)).unwrap_or_default();
+                }
+                Ok(info)
+            }
             Err(error) if error.to_string().starts_with("NOAUTH") => {
                 bail!("wants a password: give --password-file FILE")
             }

@@ -8,6 +8,7 @@ pub mod access;
 pub mod administer;
 pub mod churn;
 pub mod command;
+pub mod crossings;
 mod drain;
 pub mod info;
 pub mod link;

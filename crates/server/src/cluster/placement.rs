@@ -8,6 +8,7 @@ use dstore_rpc::NodeId;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use serde::Serialize;
 
+use super::crossings::Crossings;
 use crate::console::aligned;
 use crate::identity::node_text;
 
@@ -37,6 +38,8 @@ pub struct Placement {
     pub notable: Vec<NotableRange>,
     /// The ranges at rest whose voters share the widest place, although there is a choice.
     pub crowded: Vec<u64>,
+    /// The commands that need several ranges.
+    pub crossings: Crossings,
 }
 
 /// What a node holds.
@@ -125,6 +128,7 @@ impl Placement {
             nodes: nodes.into_values().collect(),
             notable,
             crowded: overview.ranges.iter().filter(|it| is_crowded(it, overview)).map(|it| it.range).collect(),
+            crossings: Crossings::of(&overview.traffic),
         }
     }
 
@@ -207,7 +211,7 @@ impl Placement {
         if self.notable.len() > LISTED_MAX {
             text += &format!("and {} more: see --json\n", self.notable.len() - LISTED_MAX);
         }
-        text
+        text + &self.crossings.text()
     }
 }
 

@@ -1,11 +1,11 @@
 //! `dstore cluster placement`: the flags that change a cluster's policy, and the policy as text.
 
 use clap::Args;
-use dstore_node::{Policy, PolicyChange};
+use dstore_node::{Policy, PolicyChange, Prefixes};
 use serde_json::{Value, json};
 
 use crate::config::{ByteSize, Period};
-use crate::console::aligned;
+use crate::console::{aligned, printable};
 
 /// Changes to the policy.
 #[derive(Args)]
@@ -19,13 +19,21 @@ pub struct PolicyArgs {
     #[arg(long, value_name = "TIME")]
     repair_after: Option<Period>,
 
-    /// A larger range is split; with 4GiB, only if the cluster needs the room
+    /// A larger range is split
     #[arg(long, value_name = "SIZE")]
     range_bytes_max: Option<ByteSize>,
 
     /// No split for balance makes a smaller range
     #[arg(long, value_name = "SIZE")]
     range_bytes_min: Option<ByteSize>,
+
+    /// Go back to the default sizes, with which ranges are split only when the cluster needs the room
+    #[arg(long, conflicts_with_all = ["range_bytes_max", "range_bytes_min"])]
+    default_sizes: bool,
+
+    /// Keep the keys that begin with this prefix in one range, such as bull:. Repeat it for more. It replaces all earlier ones; "" for none
+    #[arg(long, value_name = "PREFIX")]
+    together: Option<Vec<String>>,
 
     /// Maximum rate at which each node sends ranges to others; 0 for no limit
     #[arg(long, value_name = "SIZE")]
@@ -70,6 +78,10 @@ impl PolicyArgs {
             far_place: self.far_place,
             far_replicas: self.far_replicas,
             accepts_fewer_copies: None,
+            together: self
+                .together
+                .map(|all| Prefixes { all: all.into_iter().filter(|it| !it.is_empty()).map(Into::into).collect() }),
+            resets_sizes: self.default_sizes,
         };
         // An empty request only reads the policy, which takes fewer rights.
         PolicyChange { accepts_fewer_copies: (change != PolicyChange::default()).then_some(self.yes), ..change }
@@ -86,6 +98,7 @@ pub fn table(policy: &Policy) -> String {
         ("repair-after", Period(policy.repair_after_ms).to_string()),
         ("range-bytes-max", ByteSize(policy.range_bytes_max).to_string()),
         ("range-bytes-min", ByteSize(policy.range_bytes_min).to_string()),
+        ("together", label(&together(policy).join(" "))),
         ("move-bytes-per-second", if rate == 0 { "no limit".to_owned() } else { ByteSize(rate).to_string() }),
         ("leader-place", label(&policy.leader_place)),
         ("far-place", label(&policy.far_place)),
@@ -107,5 +120,10 @@ pub fn json(policy: &Policy) -> Value {
         "leader_place": label(&policy.leader_place),
         "far_place": label(&policy.far_place),
         "far_replicas": policy.far_replicas,
+        "together": together(policy),
     })
+}
+
+fn together(policy: &Policy) -> Vec<String> {
+    policy.together.iter().map(|prefix| printable(&String::from_utf8_lossy(prefix)).into_owned()).collect()
 }

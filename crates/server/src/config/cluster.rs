@@ -162,6 +162,8 @@ fn first_policy(settings: &Settings, voters_max: usize) -> anyhow::Result<Policy
         range_bytes_max,
         range_bytes_min: bytes(settings.range_bytes_min, usual.range_bytes_min.min(range_bytes_max / 2)),
         move_bytes_per_second: bytes(settings.move_bytes_per_second, usual.move_bytes_per_second),
+        has_set_bytes_max: settings.range_bytes_max.is_some(),
+        has_set_bytes_min: settings.range_bytes_min.is_some(),
         ..usual
     };
     if let Some(why) = policy.objection() {

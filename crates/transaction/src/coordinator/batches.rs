@@ -138,7 +138,12 @@ impl Batches {
         Some((number, Transaction::of_batch(now, number, seats, line, holds)))
     }
 
-    fn next_of_line(&mut self, now: Time, number: u64, post: &Post) -> Option<(Vec<Seat>, Option<RangeId>, BatchHolds)> {
+    fn next_of_line(
+        &mut self,
+        now: Time,
+        number: u64,
+        post: &Post,
+    ) -> Option<(Vec<Seat>, Option<RangeId>, BatchHolds)> {
         while let Some(range) = self.due.pop_first() {
             let Some(line) = self.lines.get_mut(&range).filter(|line| line.running.is_none()) else { continue };
             let seats = take_batch(&mut line.waiting, MEMBERS_MAX);
@@ -266,7 +271,9 @@ impl Batches {
                 }
                 _ if seat.refusals >= REFUSALS_MAX => self.set_apart(seat, post),
                 (Some(Why::Dismissed(_)), _) => staying.push(seat),
-                (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => self.send_home(now, seat, cause, post),
+                (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => {
+                    self.send_home(now, seat, cause, post)
+                }
                 (None, None) if attempt.line.is_none() && keys.is_empty() => {
                     let range = attempt.locks.keys().next().copied().unwrap_or(dstore_wire::COORDINATOR);
                     self.line(range).want(&attempt.locks);

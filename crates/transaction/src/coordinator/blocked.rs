@@ -43,7 +43,10 @@ impl BlockedGuests {
         }
         let Some(lines) = self.by_key.get_mut(&home) else { return };
         for key in transaction.awaited_keys() {
-            if lines.get_mut(&key).is_some_and(|line| line.remove(&(request.batch.items[0].arrived, name)) && line.is_empty()) {
+            if lines
+                .get_mut(&key)
+                .is_some_and(|line| line.remove(&(request.batch.items[0].arrived, name)) && line.is_empty())
+            {
                 lines.remove(&key);
             }
         }
@@ -66,7 +69,9 @@ impl Coordinator {
 
     /// Those that wait for a data key, if there are any.
     pub fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
-        Some(Waiters::of(self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| self.waiter(home, *name))))
+        Some(Waiters::of(
+            self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| self.waiter(home, *name)),
+        ))
     }
 
     /// The guest of this home whose transaction has this name, if it waits and a batch may serve it.
@@ -86,7 +91,9 @@ impl Coordinator {
     /// The same for one connection, whose ticket has just ended.
     #[inline]
     pub fn dismiss(&mut self, now: Time, origin: Origin) {
-        let is_its = |name: &u64| self.transactions.get(name).and_then(Transaction::guest).is_some_and(|(_, it)| it.request.origin == origin);
+        let is_its = |name: &u64| {
+            self.transactions.get(name).and_then(Transaction::guest).is_some_and(|(_, it)| it.request.origin == origin)
+        };
         if let Some(name) = self.blocked.name_of(origin.node, origin.connection).filter(is_its) {
             self.with(now, name, Transaction::dismiss);
         }

@@ -50,7 +50,8 @@ pub(super) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Op
         let shares = vec![share(first, command.args.clone(), false)];
         return Some(Divided { merge: Merge::Whole, shares, order: Vec::new() });
     }
-    let (merge, mut shares, mut order) = (merge_of(command)?, Vec::<Share>::new(), Vec::with_capacity(command.args.len()));
+    let (merge, mut shares, mut order) =
+        (merge_of(command)?, Vec::<Share>::new(), Vec::with_capacity(command.args.len()));
     for (name, key) in command.keys().zip(command.data_keys()) {
         let range = locate(&key)?;
         let at = shares.iter().position(|share| share.range == range).unwrap_or_else(|| {

@@ -36,6 +36,8 @@ pub(super) struct Holding {
     growths: u32,
     /// How often it was found waiting for this node's replicas.
     lags: u32,
+    /// The range that it last waited for.
+    lagging: Option<RangeId>,
     /// The most holds that an attempt was granted.
     grants_max: usize,
     /// Names the holds in `asked`.
@@ -245,9 +247,14 @@ impl Holding {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Counts an interval of waiting for this node's replicas. They must not keep others from the keys for long, so the holds are given up
-    /// after 2, 4, 8 ... intervals.
-    pub(super) fn has_lagged_too_long(&mut self) -> bool {
+    /// Counts an interval of waiting for this node's replica of a range. They must not keep others from the keys for long, so the holds are
+    /// given up after 2, 4, 8 ... intervals. An interval does not count if the wait has got further, or is for a commit of this node.
+    pub(super) fn has_lagged_too_long(&mut self, range: RangeId, post: &Post) -> bool {
+        let is_led_here =
+            post.replicas.get(&range).and_then(|it| it.leader).is_some_and(|(node, _)| node == post.last_id.node);
+        if self.lagging.replace(range).is_some_and(|before| before < range) || is_led_here {
+            return false;
+        }
         self.lags += 1;
         self.lags > 1 && self.lags.is_power_of_two()
     }

@@ -78,11 +78,16 @@ impl Line {
     pub(super) fn holds(&mut self, now: Time, range: RangeId, seats: &[Seat], post: &Post) -> BatchHolds {
         let mut wanted = std::mem::take(&mut self.wanted);
         self.contended.retain(|_, (until, _)| now < *until);
-        self.contended.iter().filter(|(_, (_, is_repeated))| *is_repeated).for_each(|(key, _)| hold(&mut wanted, key, post));
+        self.contended
+            .iter()
+            .filter(|(_, (_, is_repeated))| *is_repeated)
+            .for_each(|(key, _)| hold(&mut wanted, key, post));
         let (span, mut own) = (post.replicas.get(&range).map(|replica| &replica.span), Locks::default());
         for batch in seats.iter().map(|seat| &seat.member.request.batch) {
             let writes = batch.writes();
-            for key in batch.data_keys().filter(|key| span.is_some_and(|it| it.start[..] <= key[..] && key[..] < it.end[..])) {
+            for key in
+                batch.data_keys().filter(|key| span.is_some_and(|it| it.start[..] <= key[..] && key[..] < it.end[..]))
+            {
                 own.reads.add_record(&key);
                 if writes {
                     own.writes.add_record(&key);

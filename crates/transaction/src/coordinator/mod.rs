@@ -3,6 +3,7 @@
 mod batches;
 mod blocked;
 mod commits;
+mod crossings;
 mod divide;
 mod following;
 mod holding;
@@ -22,11 +23,13 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{RangeId, Term};
+use dstore_wire::traffic::Traffic;
 use dstore_wire::{NodeLimits, Request, client_of};
 
 use self::batches::Batches;
 use self::blocked::BlockedGuests;
 use self::commits::Commits;
+use self::crossings::Crossings;
 pub use self::post::Output;
 use self::post::Post;
 use self::scatter::{Scatter, Scattered};
@@ -58,6 +61,7 @@ struct Context {
     post: Post,
     commits: Commits,
     counts: TransactionCounts,
+    crossings: Crossings,
 }
 
 impl Context {
@@ -210,6 +214,7 @@ impl Coordinator {
             if scatter.has_ended() {
                 self.scatters.remove(&subject.connection);
             }
+            self.count_reads(&ended);
             ended.into_iter().for_each(|scattered| self.end_read(scattered));
         } else if !commits.has(subject.id) {
             self.with(now, subject.connection, |transaction, context| {
@@ -218,6 +223,12 @@ impl Coordinator {
         } else if let Some((connection, vote)) = commits.handle_answer(now, subject, verdict, post) {
             self.with(now, connection, |transaction, context| transaction.handle_vote(subject.id, vote, context));
         }
+    }
+
+    fn count_reads(&mut self, ended: &[Scattered]) {
+        let done = || ended.iter().filter_map(Scattered::done);
+        let ends = done().next().and_then(|batch| batch.data_keys().min().zip(batch.data_keys().max()));
+        ends.iter().for_each(|(first, last)| self.context.crossings.note((first, last), done(), &self.context.post));
     }
 
     fn end_read(&mut self, scattered: Scattered) {
@@ -295,6 +306,11 @@ impl Coordinator {
         self.context.post.outputs.pop_front()
     }
 
+    /// The commands that have needed several ranges since the last call.
+    pub fn take_crossings(&mut self) -> Traffic {
+        self.context.crossings.take()
+    }
+
     /// The counters.
     pub fn counts(&self) -> TransactionCounts {
         self.context.counts
@@ -312,9 +328,13 @@ impl Coordinator {
         let running = self.transactions.values().flat_map(move |transaction| {
             let (status, attempt) = (transaction.status(&self.context), transaction.attempt());
             let seats = attempt.into_iter().flat_map(|attempt| attempt.seats.iter().chain(&attempt.postponed));
-            (attempt.is_none() && transaction.guest().is_none_or(|(_, it)| is_own(&it))).then_some(status).into_iter().chain(seats.filter_map(move |seat| of_own(seat, status)))
+            (attempt.is_none() && transaction.guest().is_none_or(|(_, it)| is_own(&it)))
+                .then_some(status)
+                .into_iter()
+                .chain(seats.filter_map(move |seat| of_own(seat, status)))
         });
-        let queued = self.batches.waiting().map(|(range, seat)| (seat, OpenTransaction::waiting("queued", Some(range))));
+        let queued =
+            self.batches.waiting().map(|(range, seat)| (seat, OpenTransaction::waiting("queued", Some(range))));
         let reading = self.scatters.values().flat_map(Scatter::waiting);
         let reading = reading.map(|(range, seat)| (seat, OpenTransaction::waiting("validating", range)));
         running.chain(queued.chain(reading).filter_map(move |(seat, status)| of_own(seat, status)))

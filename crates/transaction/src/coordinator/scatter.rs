@@ -8,7 +8,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_wire::Done;
+use dstore_wire::{Batch, Done};
 
 use super::divide::{self, Divided, Merge, divide};
 use super::post::Post;
@@ -24,6 +24,13 @@ pub(super) enum Scattered {
     Done(Seat, Vec<Done>),
     /// It has no result. Its seat says whether it may be sent again.
     Failed(Seat),
+}
+
+impl Scattered {
+    /// Its work, if that has a result.
+    pub(super) fn done(&self) -> Option<&Batch> {
+        if let Scattered::Done(seat, _) = self { Some(&seat.member.request.batch) } else { None }
+    }
 }
 
 /// A request whose commands are under way.
@@ -129,7 +136,8 @@ impl Scatter {
         for (reader, share) in self.ranges.remove(at).senders {
             let (count, first) = (counts.next(), self.pieces.len());
             let pieces = lengths.by_ref().take(count.map_or(0, |count| count.max(0) as usize));
-            self.pieces.extend(pieces.map_while(|len| (len as usize <= data.len()).then(|| data.split_to(len as usize))));
+            self.pieces
+                .extend(pieces.map_while(|len| (len as usize <= data.len()).then(|| data.split_to(len as usize))));
             let Some(waiting) = &mut self.readers[reader] else { continue };
             (waiting.shares[share], waiting.missing) = (first..self.pieces.len(), waiting.missing - 1);
             // It is sent again only when all its leaders have told their stamps.

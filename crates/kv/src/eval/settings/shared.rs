@@ -13,6 +13,9 @@ use crate::eval::settings::tuning::{Tuning, parse_bytes};
 use crate::eval::settings::users;
 use crate::eval::view::View;
 
+/// The greatest length of `order-by-key`.
+const ORDER_BYTES_MAX: usize = 4096;
+
 /// The cluster-wide settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shared {
@@ -30,6 +33,8 @@ pub struct Shared {
     pub tuning: Tuning,
     /// `protected-mode`, if it was set.
     pub protected_mode: Option<bool>,
+    /// `order-by-key`: the users whose connections begin as after `KV.ORDER KEY`, separated by spaces; `*` for all.
+    pub order_by_key: String,
     /// Whether CONFIG SET has ever removed the password of `default`.
     pub has_removed_password: bool,
     /// The users, except `default` as long as nobody has changed it.
@@ -52,9 +57,11 @@ impl Shared {
     /// If the view fails.
     pub fn read(before: &Shared, view: &dyn View) -> Result<Shared, ViewError> {
         let mut shared = Shared::default();
-        for name in
-            Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain(["protected-mode", "maxmemory-db"])
-        {
+        for name in Shared::NAMES_OF_ALL_RELEASES.into_iter().chain(Tuning::names()).chain([
+            "protected-mode",
+            "maxmemory-db",
+            "order-by-key",
+        ]) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
                 let _ = shared.set(name, &value);
@@ -154,6 +161,13 @@ impl Shared {
                     Ok(())
                 }
                 _ => Err("argument(s) must be one of the following: allchannels, resetchannels"),
+            }),
+            "order-by-key" => Some(match std::str::from_utf8(value) {
+                Ok(names) if names.len() <= ORDER_BYTES_MAX => {
+                    self.order_by_key = Vec::from_iter(names.split_ascii_whitespace()).join(" ");
+                    Ok(())
+                }
+                _ => Err("argument must be * or names of users, and at most 4096 bytes"),
             }),
             "protected-mode" => Some(match value.to_ascii_lowercase().as_slice() {
                 word @ (b"yes" | b"no") => {

@@ -9,7 +9,7 @@ rows! {
         tips("request_policy:all_shards", "response_policy:agg_min");
     KvSharding "kv.sharding" -2 [ADMIN NOSCRIPT NO_MULTI] @[]
         in Server("0.1.0", "O(N) in the number of ranges", "Lists, splits and merges ranges, for `dstore cluster`")
-        args("operation(RANGES|ENABLE|SPLIT|MERGE) db:integer? key:string? plan:integer?");
+        args("operation(RANGES|CROSSINGS|ENABLE|SPLIT|MERGE) db:integer? key:string? plan:integer?");
     KvOrder "kv.order" 2 [NOSCRIPT LOADING STALE FAST NO_MULTI] @[CONNECTION]
         in Connection("0.1.0", "O(1)", "Sets whether the connection's pipelines keep their order over all keys, or only for each key")
         args("order(ALL|KEY)");

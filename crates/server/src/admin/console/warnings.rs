@@ -160,7 +160,12 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
 fn of_placement(placement: &Placement) -> Vec<Warning> {
     let shortage = placement.shortage().map(|what| urgent(what + ".", sentence(&placement.repair()) + "."));
     let advice = "It repairs and balances nothing until `dstore cluster placement --resume`.";
-    shortage.into_iter().chain(placement.paused.then(|| mild("The planner is paused.", advice))).collect()
+    let crossings = Some(&placement.crossings).filter(|it| it.are_notable()).map(|it| mild(it.summary(), it.advice()));
+    shortage
+        .into_iter()
+        .chain(placement.paused.then(|| mild("The planner is paused.", advice)))
+        .chain(crossings)
+        .collect()
 }
 
 fn of_members(status: &ClusterStatus) -> Option<Warning> {

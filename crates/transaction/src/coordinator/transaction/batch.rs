@@ -80,12 +80,18 @@ impl Attempt {
     }
 
     pub(super) fn is_tracking(&self) -> bool {
-        self.seats.iter().map(|seat| &seat.member).chain(self.woken.iter().map(|it| &it.member)).any(|member| member.request.batch.is_tracking())
+        self.seats
+            .iter()
+            .map(|seat| &seat.member)
+            .chain(self.woken.iter().map(|it| &it.member))
+            .any(|member| member.request.batch.is_tracking())
     }
 
     /// Whether its home has refused it because of this guest's ticket.
     pub(crate) fn has_dismissed(&self, guest: &Member) -> bool {
-        let Some(Setback::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.setback else { return false };
+        let Some(Setback::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.setback else {
+            return false;
+        };
         guest.ticket.is_some_and(|ticket| tickets.all.contains(&ticket))
     }
 
@@ -143,7 +149,8 @@ impl Transaction {
     /// The transaction of a guest that has found nothing in a batch of its home.
     pub(in crate::coordinator) fn of_blocked(number: u64, home: RangeId, seat: Seat, nothing: Done) -> Transaction {
         let guest = seat.member.ticket.map(|ticket| (home, ticket));
-        let mut transaction = Transaction { name: number, guest, holding: Holding::new(number), ..Transaction::of_seat(seat) };
+        let mut transaction =
+            Transaction { name: number, guest, holding: Holding::new(number), ..Transaction::of_seat(seat) };
         transaction.blocking.nothing = Some(nothing);
         transaction
     }

@@ -33,7 +33,9 @@ pub(super) struct Blocking {
 impl Transaction {
     /// Whether a blocking command that runs alone has found no data.
     pub(super) fn has_nothing(&self, draft: &Draft) -> bool {
-        let Some(command) = self.request.batch.waiting_command().filter(|_| self.attempt.is_none()) else { return false };
+        let Some(command) = self.request.batch.waiting_command().filter(|_| self.attempt.is_none()) else {
+            return false;
+        };
         // With data in its source, the wrong type of a move is that of its destination.
         let stays_on_wrong_type = match command.spec.id {
             CommandId::BLMove | CommandId::BRPopLPush => !self.blocking.was_offered,
@@ -55,7 +57,8 @@ impl Transaction {
     pub(super) fn block(&mut self, parties: &[Party], draft: &mut Draft, context: &mut Context) {
         let (keys, mut wait) = self.begin_wait(context);
         // The source of a move may have data all the same.
-        wait.is_unchecked = matches!(draft.done[0], Done::Reply(Reply::Error(_))) && self.request.batch.taker().is_some();
+        wait.is_unchecked =
+            matches!(draft.done[0], Done::Reply(Reply::Error(_))) && self.request.batch.taker().is_some();
         for (party, (locks, part)) in parties.iter().zip(draft.parts.values_mut()) {
             let keys = keys.iter().filter(|key| locks.reads.has(key)).cloned().collect();
             let part = Part { changes: Vec::new(), ..std::mem::take(part) };

@@ -227,7 +227,8 @@ impl Transaction {
                 let (batch, date_ms) = (self.request.batch.clone(), self.holding.date_ms(context.now));
                 let members = self.attempt.as_ref().map(|attempt| attempt.members(&context.commits).into());
                 let (guest, is_long) = (self.guest(), self.is_long);
-                let request = DraftRequest { connection: self.name, batch, members, guest, is_long, date_ms, room, at_least };
+                let request =
+                    DraftRequest { connection: self.name, batch, members, guest, is_long, date_ms, room, at_least };
                 context.post.outputs.push_back(Output::Draft(request));
             }
         }
@@ -581,7 +582,7 @@ impl Transaction {
             _ if is_late => self.time_out(context),
             Phase::Backoff | Phase::Following => self.begin_attempt(context),
             Phase::Blocked if context.now >= self.blocking.until => self.end_wait(context),
-            Phase::Holding(Awaits::Replica(_)) if self.holding.has_lagged_too_long() => {
+            &Phase::Holding(Awaits::Replica(range)) if self.holding.has_lagged_too_long(range, &context.post) => {
                 // A point holds all keys, and a backup can use another node.
                 if asks_for_point(&self.request.batch) {
                     return self.fail("TRYAGAIN this node does not have all data yet", context);
@@ -624,6 +625,11 @@ impl Transaction {
     fn succeed(&mut self, context: &mut Context) {
         let mut draft = self.draft.take().expect("it was confirmed");
         self.phase = Phase::Ended;
+        if let Some((first, last)) = &draft.ends {
+            let others = self.attempt.iter().flat_map(|attempt| &attempt.seats[1..]).map(|seat| &seat.member.request);
+            let all = std::iter::once(&self.request).chain(others).map(|request| &*request.batch);
+            context.crossings.note((first, last), all, &context.post);
+        }
         if let Some(attempt) = &mut self.attempt {
             attempt.succeed(*draft, &mut context.post);
             return self.end(context);

@@ -123,6 +123,7 @@ function showNodes({ nodes, here, placement }) {
   );
   const moving = nodes.filter(({ state }) => /joining|catching up|leaving/.test(state));
   const sentences = moving.map(({ node, state }) => `Node ${short(node)} is ${state}.`);
+  if (placement?.crossings.percent) sentences.push(`${placement.crossings.percent} % of the commands need several ranges.`);
   if (placement?.ranges_moving) sentences.push(`${plural(placement.ranges_moving, "range")} on the move.`);
   $("moves").textContent = sentences.join(" ") || "No data is moving between nodes.";
 }

@@ -1,0 +1,161 @@
+//! [`Crossings`]: the share of a cluster's commands that need several ranges, the keys that cause it, and what to do.
+
+use dstore_node::{CommandTraffic, Crossing};
+use dstore_resp::Reply;
+use dstore_storage::layout::key;
+use indicatif::HumanCount;
+use serde::Serialize;
+
+use crate::console::aligned;
+
+/// So many causes are shown.
+const CAUSES_MAX: usize = 5;
+
+/// From this share on, and this many commands a second, an operator should know.
+const NOTABLE_PERCENT: u64 = 20;
+const NOTABLE_COMMANDS: u64 = 100;
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Crossings {
+    /// The commands that need several ranges.
+    pub commands_per_second: u64,
+    /// Their share of all commands.
+    pub percent: u64,
+    /// The most frequent causes. Empty if the user may not read all keys.
+    pub causes: Vec<Cause>,
+}
+
+/// Requests between two ranges.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Cause {
+    /// The ranges of their lowest and their highest keys.
+    pub ranges: [u64; 2],
+    /// The start of the lowest key, with all but printable ASCII escaped.
+    pub first: String,
+    /// The same for the highest.
+    pub last: String,
+    /// Their commands.
+    pub commands_per_second: u64,
+    /// What all these keys begin with, up to the last colon.
+    pub prefix: Option<String>,
+}
+
+impl Crossings {
+    /// Sums up a node's report.
+    pub fn of(traffic: &CommandTraffic) -> Crossings {
+        let percent = traffic.crossing.saturating_mul(100).checked_div(traffic.commands).unwrap_or(0).min(100);
+        let causes = traffic.crossings.iter().take(CAUSES_MAX).map(Cause::of).collect();
+        Crossings { commands_per_second: traffic.crossing, percent, causes }
+    }
+
+    /// Whether they slow the cluster noticeably.
+    pub fn are_notable(&self) -> bool {
+        self.percent >= NOTABLE_PERCENT && self.commands_per_second >= NOTABLE_COMMANDS
+    }
+
+    /// Their share and their main cause, as a sentence.
+    pub fn summary(&self) -> String {
+        let most =
+            self.causes.first().map(|cause| format!(", most of all on keys from {} to {}", cause.first, cause.last));
+        format!("{} % of the commands need several ranges{}.", self.percent, most.unwrap_or_default())
+    }
+
+    /// What to do about them.
+    pub fn advice(&self) -> String {
+        let together = match self.causes.first().and_then(|cause| cause.prefix.as_ref()) {
+            Some(prefix) => format!(
+                "If the keys with the prefix {prefix} fit on one node, keep them in one range: `dstore cluster placement --together {}`.",
+                quoted(prefix)
+            ),
+            None => "Give keys that are used together a common prefix, or merge their ranges.".to_owned(),
+        };
+        format!(
+            "They cost two to five times as much. {together} If pipelines need no order across keys: `CONFIG SET order-by-key \"*\"`."
+        )
+    }
+
+    /// The lines for people. Empty if no command crosses ranges.
+    pub fn text(&self) -> String {
+        if self.commands_per_second == 0 {
+            return String::new();
+        }
+        let rate = HumanCount(self.commands_per_second);
+        let mut text = format!("commands that need several ranges: {} %, {rate} a second\n", self.percent);
+        if !self.causes.is_empty() {
+            let head = ["ranges", "lowest key", "highest key", "commands/s"].map(str::to_owned);
+            text += &format!(
+                "\n{}",
+                aligned(&Vec::from_iter([head].into_iter().chain(self.causes.iter().map(Cause::row))))
+            );
+        }
+        text.extend(self.are_notable().then(|| format!("\n{}\n", self.advice())));
+        text
+    }
+}
+
+impl Cause {
+    fn of(Crossing { left, right, first, last, commands }: &Crossing) -> Cause {
+        let name = |data_key: &[u8]| data_key.get(2..).unwrap_or_default().escape_ascii().to_string();
+        let common = &first[..first.iter().zip(last).take_while(|(a, b)| a == b).count()];
+        let prefix = common.iter().rposition(|byte| *byte == b':').map(|colon| name(&common[..=colon]));
+        // An escaped prefix could not be typed.
+        let prefix = prefix.filter(|prefix| !prefix.is_empty() && !prefix.contains('\\'));
+        Cause { ranges: [*left, *right], first: name(first), last: name(last), commands_per_second: *commands, prefix }
+    }
+
+    fn row(&self) -> [String; 4] {
+        let [left, right] = self.ranges;
+        [
+            format!("{left} and {right}"),
+            self.first.clone(),
+            self.last.clone(),
+            HumanCount(self.commands_per_second).to_string(),
+        ]
+    }
+}
+
+/// A prefix as one word of a shell. It has no quote, since that would have been escaped.
+fn quoted(prefix: &str) -> String {
+    let is_plain = prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":_./".contains(&byte));
+    if is_plain { prefix.to_owned() } else { format!("'{prefix}'") }
+}
+
+/// Reads the reply to `KV.SHARDING CROSSINGS`. Rows that make no sense are left out.
+pub fn parse(reply: &Reply) -> Vec<Crossing> {
+    let Reply::Array(rows) = reply else { return Vec::new() };
+    let number = |reply: &Reply| if let Reply::Integer(number) = reply { u64::try_from(*number).ok() } else { None };
+    let data_key = |db: &Reply, name: &Reply| match name {
+        Reply::Bulk(name) => Some(key::encode_prefix(number(db)?.try_into().ok()?, name).into()),
+        _ => None,
+    };
+    let crossing = |row: &Reply| {
+        let Reply::Array(row) = row else { return None };
+        let [left, right, first_db, first, last_db, last, commands, ..] = &row[..] else { return None };
+        let (first, last) = (data_key(first_db, first)?, data_key(last_db, last)?);
+        Some(Crossing { left: number(left)?, right: number(right)?, first, last, commands: number(commands)? })
+    };
+    rows.iter().filter_map(crossing).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(first: &str, last: &str, crossing: u64) -> String {
+        let [first, last] = [first, last].map(|name| key::encode_prefix(0, name.as_bytes()).into());
+        let crossings = vec![Crossing { left: 1, right: 4, first, last, commands: crossing }];
+        Crossings::of(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None }).text()
+    }
+
+    #[test]
+    fn a_common_prefix_is_suggested_once_many_commands_cross() {
+        assert!(text("bull:mail:1", "bull:mail:wait", 500).contains("--together bull:mail:`"));
+        assert!(text("$(x):1", "$(x):2", 500).contains("--together '$(x):'`"));
+        assert!(text("account:1", "wallet:1", 500).contains("a common prefix"));
+        assert!(!text("a\x1b':1", "a\x1b':2", 500).contains(['\x1b']));
+        let few = text("bull:mail:1", "bull:mail:wait", 50);
+        assert!(few.contains("5 %") && few.contains("bull:mail:wait") && !few.contains("--together"), "{few}");
+        assert_eq!(text("a", "b", 0), "");
+    }
+}
