@@ -58,7 +58,7 @@ impl Bug {
 
     /// Whether it shows only with splits and merges. These are the last of those.
     pub(crate) fn needs_churn(self) -> bool {
-        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::CursorPassesSlowRange as u32)
+        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::SilenceAllWriters as u32)
     }
 
     /// Whether it shows only with more nodes than replicas.

@@ -6,11 +6,22 @@ use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
 /// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/` catch them instead.
-const SCRIPTED: [CoreBug; 7] = [
+const SCRIPTED: [CoreBug; 18] = [
     CoreBug::NotLeaderCountsAsNo,
     CoreBug::ForgetBeforeCoordinator,
     CoreBug::ValidatePastPrepared,
     CoreBug::HistoryFromZero,
+    CoreBug::ForgetGuests,
+    CoreBug::IgnorePreparedGuests,
+    CoreBug::IgnoreTickets,
+    CoreBug::IgnoreChangesAfterBatch,
+    CoreBug::ReadUndecided,
+    CoreBug::ReadWithoutStamp,
+    CoreBug::PassBlockedClients,
+    CoreBug::HidePassingKeys,
+    CoreBug::BatchPastFullDatabase,
+    CoreBug::BatchPastLeaderless,
+    CoreBug::SilenceAllWriters,
     CoreBug::KeepLeftStamp,
     CoreBug::FetchPastSpan,
     CoreBug::KeepCachesAtNewLeader,

@@ -1,6 +1,6 @@
 //! Single decisions.
 
-use dstore_placement::{Cluster, Step, plan};
+use dstore_placement::{Cluster, RangeState, Step, plan};
 use dstore_wire::placement::Reason;
 
 use crate::world::{Counts, GIB, MIB, World};
@@ -149,6 +149,43 @@ fn a_settled_node_needs_more_load_for_a_split() {
         (cluster.ranges[0].led_ms, cluster.ranges[0].reads) = (led_ms, reads);
         assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(2, Reason::Load))));
     }
+}
+
+#[test]
+fn load_is_a_reason_for_a_split_only_if_the_leader_is_saturated_and_another_node_is_not() {
+    for (leader, others, splits) in [(90, 40, true), (60, 10, false), (90, 85, false)] {
+        let mut cluster = small(4).cluster;
+        cluster.ranges[0].reads = 50_000;
+        cluster
+            .nodes
+            .iter_mut()
+            .for_each(|(id, node)| node.busy_percent = Some(if *id == 1 { leader } else { others }));
+        assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(2, Reason::Load))));
+    }
+}
+
+#[test]
+fn a_size_that_an_operator_has_set_holds_even_if_it_is_the_default() {
+    let mut cluster = Cluster { cache_bytes: 64 * GIB, ..roomy(6, 5 * GIB) };
+    cluster.policy.has_set_bytes_max = true;
+    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Size)]);
+}
+
+#[test]
+fn the_planner_takes_back_its_own_cut_if_many_commands_cross_it_or_it_parts_a_prefix() {
+    let merges = |change: &dyn Fn(&mut RangeState)| {
+        let mut world = small(3);
+        world.add(2, &[1, 2, 3], GIB);
+        for range in &mut world.cluster.ranges {
+            (range.writes, range.reshaped_ms, range.led_ms, range.has_planned_cut) = (1000, 30_000, 30_000, true);
+        }
+        change(&mut world.cluster.ranges[1]);
+        plan(&world.cluster).iter().any(|step| matches!(step, Step::Merge(..)))
+    };
+    assert!(merges(&|range| range.crossing = 500) && merges(&|range| range.parts_prefix = true));
+    assert!(!merges(&|range| range.crossing = 499));
+    assert!(!merges(&|range| (range.crossing, range.reshaped_ms) = (2000, 29_000)));
+    assert!(!merges(&|range| (range.crossing, range.has_planned_cut) = (2000, false)));
 }
 
 #[test]

@@ -170,6 +170,9 @@ pub struct MemberSnapshot {
 impl Snapshot {
     /// The snapshot for a node's status.
     pub fn of(driver: &DriverStatus) -> Snapshot {
+        // It is served without a password.
+        let mut placement = driver.placement.as_ref().map(Placement::of);
+        placement.iter_mut().for_each(|placement| placement.crossings.hide_keys(|_, _| false));
         let own = Snapshot {
             version: env!("CARGO_PKG_VERSION"),
             cluster: driver.identity.cluster.to_string(),
@@ -179,7 +182,7 @@ impl Snapshot {
             fatal: driver.fatal.clone(),
             clients_closed_total: driver.clients_closed,
             tls_handshakes_failed_total: driver.handshakes_failed,
-            placement: driver.placement.as_ref().map(Placement::of),
+            placement,
             ..Snapshot::default()
         };
         match &driver.core {

@@ -1,5 +1,6 @@
 //! [`Crossings`]: the share of a cluster's commands that need several ranges, the keys that cause it, and what to do.
 
+use bytes::Bytes;
 use dstore_node::{CommandTraffic, Crossing};
 use dstore_resp::Reply;
 use dstore_storage::layout::key;
@@ -39,6 +40,9 @@ pub struct Cause {
     pub commands_per_second: u64,
     /// What all these keys begin with, up to the last colon.
     pub prefix: Option<String>,
+    /// The data keys of `first` and `last`.
+    #[serde(skip)]
+    keys: [Bytes; 2],
 }
 
 impl Crossings {
@@ -47,6 +51,12 @@ impl Crossings {
         let percent = traffic.crossing.saturating_mul(100).checked_div(traffic.commands).unwrap_or(0).min(100);
         let causes = traffic.crossings.iter().take(CAUSES_MAX).map(Cause::of).collect();
         Crossings { commands_per_second: traffic.crossing, percent, causes }
+    }
+
+    /// Keeps only the causes whose keys may be shown. `may_see` gets a database and a name.
+    pub fn hide_keys(&mut self, may_see: impl Fn(u32, &Bytes) -> bool) {
+        let is_shown = |key: &Bytes| key.get(1).is_some_and(|db| may_see((*db).into(), &key.slice(2..)));
+        self.causes.retain(|cause| cause.keys.iter().all(is_shown));
     }
 
     /// Whether they slow the cluster noticeably.
@@ -71,7 +81,7 @@ impl Crossings {
             None => "Give keys that are used together a common prefix, or merge their ranges.".to_owned(),
         };
         format!(
-            "They cost two to five times as much. {together} If pipelines need no order across keys: `CONFIG SET order-by-key \"*\"`."
+            "They cost about three times as much. {together} If pipelines need no order across keys: `CONFIG SET order-by-key \"*\"`."
         )
     }
 
@@ -101,7 +111,8 @@ impl Cause {
         let prefix = common.iter().rposition(|byte| *byte == b':').map(|colon| name(&common[..=colon]));
         // An escaped prefix could not be typed.
         let prefix = prefix.filter(|prefix| !prefix.is_empty() && !prefix.contains('\\'));
-        Cause { ranges: [*left, *right], first: name(first), last: name(last), commands_per_second: *commands, prefix }
+        let (ranges, keys) = ([*left, *right], [first.clone(), last.clone()]);
+        Cause { ranges, first: name(first), last: name(last), commands_per_second: *commands, prefix, keys }
     }
 
     fn row(&self) -> [String; 4] {
@@ -142,10 +153,23 @@ pub fn parse(reply: &Reply) -> Vec<Crossing> {
 mod tests {
     use super::*;
 
-    fn text(first: &str, last: &str, crossing: u64) -> String {
+    fn between(first: &str, last: &str, crossing: u64) -> Crossings {
         let [first, last] = [first, last].map(|name| key::encode_prefix(0, name.as_bytes()).into());
         let crossings = vec![Crossing { left: 1, right: 4, first, last, commands: crossing }];
-        Crossings::of(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None }).text()
+        Crossings::of(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None })
+    }
+
+    fn text(first: &str, last: &str, crossing: u64) -> String {
+        between(first, last, crossing).text()
+    }
+
+    #[test]
+    fn a_cause_is_shown_only_to_a_user_who_may_see_both_its_keys() {
+        for (last, is_shown) in [("own:z", true), ("secret", false)] {
+            let mut crossings = between("own:a", last, 500);
+            crossings.hide_keys(|db, name| db == 0 && name.starts_with(b"own:"));
+            assert_eq!((crossings.summary().contains("own:a"), crossings.percent), (is_shown, 50));
+        }
     }
 
     #[test]

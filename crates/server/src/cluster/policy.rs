@@ -91,13 +91,17 @@ impl PolicyArgs {
 /// The policy for people, by the names of the flags.
 pub fn table(policy: &Policy) -> String {
     let label = |label: &str| if label.is_empty() { "-" } else { label }.to_owned();
-    let rate = policy.move_bytes_per_second;
+    let (rate, default) = (policy.move_bytes_per_second, Policy::default());
+    let size = |bytes, default, is_set: bool| match ByteSize(bytes) {
+        size if is_set || bytes != default => size.to_string(),
+        size => format!("{size}, once the cluster needs the room"),
+    };
     let rows = [
         ("planner", if policy.is_paused { "paused" } else { "running" }.to_owned()),
         ("replicas", policy.replicas.to_string()),
         ("repair-after", Period(policy.repair_after_ms).to_string()),
-        ("range-bytes-max", ByteSize(policy.range_bytes_max).to_string()),
-        ("range-bytes-min", ByteSize(policy.range_bytes_min).to_string()),
+        ("range-bytes-max", size(policy.range_bytes_max, default.range_bytes_max, policy.has_set_bytes_max)),
+        ("range-bytes-min", size(policy.range_bytes_min, default.range_bytes_min, policy.has_set_bytes_min)),
         ("together", label(&together(policy).join(" "))),
         ("move-bytes-per-second", if rate == 0 { "no limit".to_owned() } else { ByteSize(rate).to_string() }),
         ("leader-place", label(&policy.leader_place)),

@@ -195,7 +195,7 @@ pub struct Settings {
     #[arg(long, value_name = "TIME", help_heading = PLACEMENT)]
     pub repair_after: Option<Period>,
 
-    /// A larger range is split; with 4GiB, only if the cluster needs the room. [default: 4GiB]
+    /// A larger range is split. [default: 4GiB, and only if the cluster needs the room]
     #[arg(long, value_name = "SIZE", help_heading = PLACEMENT)]
     pub range_bytes_max: Option<ByteSize>,
 

@@ -449,6 +449,16 @@ impl Cluster {
         }
     }
 
+    /// The open calls of a node end without their answers, as when its connections break.
+    pub(crate) fn break_calls(&mut self, id: u64) {
+        let open = self.calls.iter().filter(|(_, (caller, _))| *caller == id);
+        for call in Vec::from_iter(open.map(|(call, _)| *call)) {
+            let (_, token) = self.calls.insert(call, (u64::MAX, 0)).unwrap();
+            let (now, status) = (self.now_at(id), Status::new(Code::Unavailable, Execution::MayHaveExecuted, "broken"));
+            self.machine(id).node.handle_reply(now, token, Err(status)).unwrap();
+        }
+    }
+
     fn answered(&mut self, call: u64, result: Result<Bytes, Status>) {
         match self.calls.remove(&call) {
             Some((caller, token)) => {

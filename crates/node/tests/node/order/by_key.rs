@@ -76,6 +76,24 @@ fn it_holds_only_between_the_request_for_it_and_its_end() {
 }
 
 #[test]
+fn an_operator_turns_it_on_for_users_unless_a_connection_has_chosen() {
+    for (users, before, found) in
+        [("*", "PING", "$1 1"), ("default", "PING", "$1 1"), ("other", "PING", "$-1"), ("*", "KV.ORDER ALL", "$-1")]
+    {
+        let cluster = &mut cluster();
+        let ([(a, slow), (b, fast)], third) = apart(cluster);
+        let (client, other) = (Client::at(third, cluster), Client::at(fast, cluster));
+        assert_eq!(other.call(cluster, &format!("CONFIG SET order-by-key {users}")), "+OK");
+        cluster.pass(200);
+        pipeline(cluster, client, before);
+        cluster.machine(slow).away = true;
+        [a, b].iter().for_each(|key| client.send(cluster, &format!("INCR {key}")));
+        cluster.pass(2);
+        assert_eq!(other.call(cluster, &format!("GET {b}")), found, "{users}, {before}");
+    }
+}
+
+#[test]
 fn commands_on_several_ranges_or_on_unnamed_keys_wait_for_all_earlier_ones() {
     let cluster = &mut cluster();
     for node in 1..=3 {

@@ -1,5 +1,7 @@
 //! Clients that wait for keys of several ranges.
 
+use dstore_rpc::NodeId;
+
 use super::*;
 
 #[test]
@@ -73,14 +75,51 @@ fn a_client_that_has_disconnected_takes_nothing_and_delays_nobody() {
 }
 
 #[test]
-fn an_element_that_is_offered_to_a_dead_node_goes_to_the_next_client() {
+fn an_entry_that_is_offered_to_a_dead_node_goes_to_the_next_client() {
     let cluster = &mut cut_cluster();
-    begin(cluster, 3, "BLPOP a z 0");
-    begin(cluster, 2, "BLPOP z 0");
+    run(cluster, 1, "XGROUP CREATE a g $ MKSTREAM; XGROUP CREATE z g $ MKSTREAM");
+    begin(cluster, 3, "XREADGROUP GROUP g dead BLOCK 0 STREAMS a z > >");
+    begin(cluster, 2, "XREADGROUP GROUP g next BLOCK 0 STREAMS z >");
     cluster.machine(3).away = true;
-    run(cluster, 1, "RPUSH z 1");
+    run(cluster, 1, "XADD z 1-1 job 1");
     cluster.pass(2 * ELECTION_TIMEOUT);
-    assert_eq!(cluster.take_replies(2), ["*2 $1 z $1 1"]);
+    assert_eq!(cluster.take_replies(2), ["*1 *2 $1 z *1 *2 $3 1-1 *2 $3 job $1 1"]);
+}
+
+#[test]
+fn no_element_is_taken_for_a_node_whose_link_is_down_or_that_has_fallen_silent() {
+    for (wait, is_noticed) in [("BLPOP z 0", true), ("BLPOP a z 0", true), ("BLPOP z 0", false), ("BLPOP a z 0", false)]
+    {
+        let cluster = &mut cut_cluster();
+        begin(cluster, 3, wait);
+        begin(cluster, 2, "BLPOP z 0");
+        cluster.machine(3).away = true;
+        let now = cluster.now;
+        if is_noticed {
+            cluster.machine(1).node.handle_link(now, NodeId(3), false)
+        } else {
+            cluster.pass(1500)
+        }
+        run(cluster, 1, "RPUSH z 1");
+        cluster.pass(2 * ELECTION_TIMEOUT);
+        assert_eq!(cluster.take_replies(2), ["*2 $1 z $1 1"], "{wait}, {is_noticed}");
+    }
+}
+
+#[test]
+fn an_element_that_is_taken_for_a_node_that_is_cut_off_reaches_its_client_later() {
+    for wait in ["BLPOP z 0", "BLPOP a z 0"] {
+        let cluster = &mut cut_cluster();
+        begin(cluster, 3, wait);
+        (cluster.machine(3).away, cluster.loses_answers) = (true, true);
+        run(cluster, 1, "RPUSH z 1 2");
+        cluster.pass(20);
+        cluster.loses_answers = false;
+        cluster.back(3);
+        cluster.break_calls(3);
+        assert_eq!(replies(cluster, 3, 1), ["*2 $1 z $1 1"], "{wait}");
+        assert_eq!(run(cluster, 2, "LRANGE z 0 -1"), "*1 $1 2", "{wait}");
+    }
 }
 
 #[test]

@@ -2,10 +2,6 @@
 
 use super::*;
 
-fn entries(cluster: &Cluster) -> u64 {
-    RANGES.iter().map(|range| status(cluster, 1, *range).last).sum()
-}
-
 /// Each request comes from a new client of node 3. They arrive while a transaction on `a` waits for another. Returns all replies but OK and QUEUED.
 fn behind_a_conflict(cluster: &mut Cluster, requests: &[&str]) -> Vec<String> {
     let all = ["MSET a 0 z 0", "MSET a 0 z 0"].iter().chain(requests);

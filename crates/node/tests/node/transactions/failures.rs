@@ -1,14 +1,8 @@
 //! Nodes that die, join or send nonsense, and ranges without a quorum.
 
-use dstore_node::RAFT_METHOD;
 use dstore_testkit::babble::Babble;
 
 use super::*;
-
-fn silence_range_4(cluster: &mut Cluster) {
-    // The range is the first field of a Raft message.
-    cluster.withholds = |_, _, method, body| method == RAFT_METHOD && body.starts_with(&[8, 4]);
-}
 
 #[test]
 fn a_coordinator_that_dies_with_1000_open_transactions_leaves_no_lock_and_no_half() {

@@ -19,19 +19,22 @@ macro_rules! scenarios {
     };
 }
 
+mod batches;
 mod blocked;
 mod commands;
 mod contention;
 mod crosswise;
 mod failures;
 mod fetches;
+mod homes;
 mod large;
 mod outlasting;
 mod protocol;
+mod reads;
 mod reshape;
 mod spread;
 
-use dstore_node::{Administer, HandOver, LIBRARY_RANGE, NodeLimits, RangeStatus, SessionId, is_prepared};
+use dstore_node::{Administer, HandOver, LIBRARY_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};
 use dstore_storage::layout::local;
 use dstore_storage::{Direction, RangeId, Reader};
 use dstore_transaction::messages::{Action, Envelope, Step};
@@ -138,6 +141,15 @@ fn assert_nothing_is_left(cluster: &mut Cluster) {
         records(cluster, 1) == (0, 0)
             && RANGES.iter().all(|range| cluster.differing(*range).iter().all(|node| lacks(node, *range)))
     });
+}
+
+fn entries(cluster: &Cluster) -> u64 {
+    RANGES.iter().map(|range| status(cluster, 1, *range).last).sum()
+}
+
+fn silence_range_4(cluster: &mut Cluster) {
+    // The range is the first field of a Raft message.
+    cluster.withholds = |_, _, method, body| method == RAFT_METHOD && body.starts_with(&[8, 4]);
 }
 
 /// From now on, the steps of node 3 arrive only by [`deliver`].

@@ -132,11 +132,12 @@ impl Page {
     pub(super) fn new(
         cluster: &ClusterOverview,
         asked: &[Asked],
-        status: ClusterStatus,
+        mut status: ClusterStatus,
         history: &History,
         (viewer, has_session): (&Viewer, bool),
         after_s: u64,
     ) -> Page {
+        status.placement.iter_mut().for_each(|it| it.crossings.hide_keys(|db, name| viewer.may_see(db, name)));
         let placed = newest_placement(asked).map_or(&[][..], |overview| &overview.ranges);
         let answers = || cluster.nodes.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
         let named: Vec<(String, &Overview)> =

@@ -548,7 +548,7 @@ impl Transaction {
     }
 
     fn back_off(&mut self, obstacle: Obstacle, context: &mut Context) {
-        if self.attempt.is_some() {
+        if self.attempt.is_some() && !dstore_wire::planted!(context.commits, BatchPastLeaderless) {
             return self.give_up(Setback::Apart, context);
         }
         self.end(context);
