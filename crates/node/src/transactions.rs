@@ -145,7 +145,7 @@ impl Transactions {
             let home = self.coordinator.drafting_line(name);
             let home = home.filter(|home| guests.all(|name| self.coordinator.waiter(*home, name).is_some()));
             if !home.and_then(|home| ranges.get_mut(home)).is_some_and(|home| home.hand_over_woken(now, &draft.woken)) {
-                drafted = Drafted::Leaving(Vec::new());
+                drafted = Drafted::Outdated;
             }
         }
         self.coordinator.handle_drafted(now.mono, name, drafted);

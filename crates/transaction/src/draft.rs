@@ -113,6 +113,8 @@ pub enum Drafted {
     TooMany,
     /// The members at these places cannot run in a batch. The others need a new draft.
     Leaving(Vec<usize>),
+    /// A blocked client that the draft of a batch has served waits no more.
+    Outdated,
     /// Only so many members can run now. They need a new draft.
     Fewer(usize),
 }

@@ -118,7 +118,7 @@ impl Router {
         queue.order_by_key(is_on.unwrap_or(false));
     }
 
-    /// Takes in the setting `order-by-key`. It holds from each session's next command on.
+    /// Takes in the setting `order-by-key`, once a second.
     pub(crate) fn set_default_order(&mut self, users: &str) {
         if self.queues.by_key_users != users {
             users.clone_into(&mut self.queues.by_key_users);

@@ -163,7 +163,9 @@ impl Router {
             return Some((part.range, Request { reply_to: ReplyTo::Session(id), origin, is_remembered, way, batch }));
         }
         // A part past its deadline is not sent: the next check answers it.
-        let Some((leader, term)) = leader.filter(|(leader, _)| *leader != self.node && part.deadline > now) else {
+        let is_earlier = |term| part.sent_to.is_some_and(|(range, last)| range == part.range && term < last);
+        let leader = leader.filter(|(leader, term)| *leader != self.node && !is_earlier(*term));
+        let Some((leader, term)) = leader.filter(|_| part.deadline > now) else {
             self.retries.hold(id, part);
             return None;
         };
@@ -182,7 +184,7 @@ impl Router {
         execute.set_batch(now, &part.batch);
         let token = out.call(leader, EXECUTE.number, &execute, CALL_MAX);
         self.calls.insert(token, id);
-        part.place = Place::Sent { token, leader, term };
+        (part.place, part.sent_to) = (Place::Sent { token, leader, term }, Some((part.range, term)));
         part.is_recorded |= part.batch.writes();
         queue.has_remote_state |= part.is_recorded || part.batch.waiting_command().is_some();
         None

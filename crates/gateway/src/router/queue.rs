@@ -35,6 +35,8 @@ pub(super) struct Part {
     pub(super) asked_at: Time,
     /// Whether a leader that never answered may have executed it.
     pub(super) maybe_executed: bool,
+    /// The range and the highest term to which it was sent. An earlier leader would not know that it has run.
+    pub(super) sent_to: Option<(RangeId, Term)>,
     /// Whether it writes and was sent to another node, which may have a request record.
     pub(super) is_recorded: bool,
     /// Whether it needs the leader because a follower could not answer it.
@@ -211,6 +213,7 @@ impl Queue {
             needs_leader: false,
             unblocked: None,
             contended: None,
+sent_to: None,
             bytes,
             xread,
         });

@@ -125,7 +125,10 @@ impl Sources {
         }
         // The draft has seen the whole line of its home.
         for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(HAVE_ALL_KEYS), key)) {
-            shares[at].1.served.extend((Some(self.all[at].range()) != home).then_some(key));
+            if Some(self.all[at].range()) != home {
+                shares[at].1.served.push(key);
+                shares[at].1.home = home.map(|home| home.0);
+            }
         }
         for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?.into()))) {
             shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.writers.push(Writer { origin, key });

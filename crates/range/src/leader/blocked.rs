@@ -238,9 +238,14 @@ impl BlockedClients {
         self.keys.get(data_key).into_iter().flatten().map(|(_, token)| *token)
     }
 
+    /// The home of a client, if it is a guest.
+    pub(super) fn home(&self, token: Token) -> Option<RangeId> {
+        self.clients.get(&token)?.home
+    }
+
     /// The home of the clients that wait for a key, if the first and the last are guests of the same one.
     pub(super) fn home_of(&self, data_key: &[u8]) -> Option<RangeId> {
-        let mut homes = self.line(data_key).map(|token| self.clients[&token].home);
+        let mut homes = self.line(data_key).map(|token| self.home(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
     }
 

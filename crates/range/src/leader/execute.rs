@@ -228,11 +228,7 @@ impl Leader {
                             self.wake_blocked(now, replica, executor, scheduler)?;
                         }
                     }
-                    Tried::NotHere if at == 0 => {
-                        mark!(BatchNotHere);
-                        let joins = self.is_home_of_script(task.batch());
-                        return Ok(if joins { Ran::Joins } else { Ran::Refused(Refused::Elsewhere) });
-                    }
+                    Tried::NotHere if at == 0 => return Ok(self.not_here(task.batch())),
                     tried if at == 0 => return Ok(Ran::Waits(reason_to_wait(&tried, &item.work))),
                     _ => break,
                 },
@@ -248,6 +244,12 @@ impl Leader {
         }
         run.record(now, &mut self.proposals, replica);
         Ok(Ran::Done(run.begun, run.done))
+    }
+
+    /// The first piece of a batch needs keys of other ranges.
+    fn not_here(&self, batch: &Batch) -> Ran {
+        mark!(BatchNotHere);
+        if self.is_home_of_script(batch) { Ran::Joins } else { Ran::Refused(Refused::Elsewhere) }
     }
 
     /// Runs the next piece of a batch. Seals the open entry first if the effects do not fit into it.

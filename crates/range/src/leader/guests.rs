@@ -128,6 +128,11 @@ impl Leader {
         }
     }
 
+    /// A connection is closed.
+    pub(crate) fn forget_guest(&mut self, origin: Origin) {
+        self.participant.forget_guest(origin);
+    }
+
     /// The clients that a batch must serve when it fills a key. `guest` finds one that waits at this node's coordinator, by its name there.
     pub(crate) fn waiters(
         &self,
@@ -193,7 +198,8 @@ impl Leader {
     /// The keys of a part on which the batch of this node has passed a blocked client.
     pub(super) fn awaited_keys(&self, node: u64, part: &Part) -> Vec<Bytes> {
         let is_of_node = |token| self.blocked.remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
-        let has_others = |key: &&Bytes| !self.blocked.line(key).all(is_of_node);
+        let is_its_guest = |token| is_of_node(token) && self.blocked.home(token) == part.home.map(RangeId);
+        let has_others = |key: &&Bytes| !self.blocked.line(key).all(is_its_guest);
         let reused = part.reused.iter().filter(|key| self.blocked.next(key, None).is_some());
         reused.chain(part.served.iter().filter(has_others)).cloned().collect()
     }

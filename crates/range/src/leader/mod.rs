@@ -171,8 +171,8 @@ impl Leader {
 
     /// Whether a transaction that the applied state shows as prepared is committed, if that is known here.
     pub(crate) fn outcome(&self, id: Id, replica: &Replica<impl Engine>) -> Option<bool> {
-        let outcome = self.participant.outcome(id, replica.state().applied().stamp);
-        if planted!(replica, ReadUndecided) { outcome.or(Some(true)) } else { outcome }
+        let is_committed = self.participant.is_committed(id, replica.state().applied().stamp);
+        (is_committed || planted!(replica, ReadUndecided)).then_some(true)
     }
 
     pub(crate) fn check(&self) -> Option<&CheckStatus> {

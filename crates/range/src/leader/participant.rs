@@ -6,6 +6,7 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
+use dstore_transaction::messages::batch::Guest;
 use dstore_transaction::messages::{Answer, Id, InDoubt, Record};
 use dstore_transaction::{LockOwner, LockTable, Locks, PreparedPart};
 use dstore_wire::{Origin, planted};
@@ -27,6 +28,8 @@ pub(super) struct Participant {
     records: BTreeMap<Id, (Record, Time)>,
     /// The prepared ones that have guests.
     hosting: Vec<Id>,
+    /// The guests of aborted parts, until the entry with this stamp is applied. A deposed leader may abort what its successor has committed.
+    aborting: VecDeque<(Stamp, Guest)>,
     /// The stamp of the last Finish that has woken blocked clients. Nobody may see its changes without what those have taken.
     woke_at: Stamp,
     /// The prepared ones that were overdue when it last looked.
@@ -85,16 +88,27 @@ impl Participant {
     /// Whether a prepared part has a request of this connection, with the item of this number or a later one.
     #[inline]
     pub(super) fn has_guest(&self, origin: Origin, number: u64) -> bool {
-        let mut guests = self.hosting.iter().flat_map(|id| &self.records[id].0.part.guests);
+        let prepared = self.hosting.iter().flat_map(|id| &self.records[id].0.part.guests);
+        let mut guests = prepared.chain(self.aborting.iter().map(|(_, guest)| guest));
         guests.any(|guest| guest.origin == origin.into() && number < guest.end)
     }
 
-    /// Whether a transaction that the applied state shows as prepared is committed, if readers may know that.
-    pub(super) fn outcome(&self, id: Id, applied: Stamp) -> Option<bool> {
-        match self.records.get(&id) {
-            None => Some(false),
-            Some((record, _)) => (record.is_committed && self.woke_at <= applied).then_some(true),
+    /// A connection is closed, so the Finish of its prepared request need not store a record that nobody would delete.
+    pub(super) fn forget_guest(&mut self, origin: Origin) {
+        for id in &self.hosting {
+            let guests = self.records.get_mut(id).into_iter().flat_map(|(record, _)| &mut record.part.guests);
+            guests.filter(|guest| guest.origin == origin.into()).for_each(|guest| guest.record = None);
         }
+    }
+
+    /// The entry with this stamp aborts a part with these guests.
+    pub(super) fn note_aborted(&mut self, stamp: Stamp, guests: Vec<Guest>) {
+        self.aborting.extend(guests.into_iter().map(|guest| (stamp, guest)));
+    }
+
+    /// Whether readers may take a transaction for committed that the applied state shows as prepared. An abort counts only when it is applied.
+    pub(super) fn is_committed(&self, id: Id, applied: Stamp) -> bool {
+        self.woke_at <= applied && self.records.get(&id).is_some_and(|(record, _)| record.is_committed)
     }
 
     pub(super) fn note_woken(&mut self, stamp: Stamp) {
@@ -164,6 +178,7 @@ impl Participant {
     /// Sends the answers whose entries are applied.
     #[inline]
     pub(super) fn release(&mut self, applied: Stamp, scheduler: &mut Scheduler) {
+        while self.aborting.pop_front_if(|(stamp, _)| *stamp <= applied).is_some() {}
         for answers in [&mut self.answers, &mut self.receipts] {
             while let Some((_, to, answer)) = answers.pop_front_if(|(stamp, ..)| *stamp <= applied) {
                 scheduler.push(Output::Answer(to, answer));

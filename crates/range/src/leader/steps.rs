@@ -376,10 +376,7 @@ impl Leader {
         if part.basis.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(Why::Observed(()).into()));
         }
-        let (watched, after, reused, served) = Default::default();
-        let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
-        let mut record =
-            Record { part: Part { watched, after, reused, served, timeout_ms, ..part }, is_committed: false };
+        let mut record = record_of(part);
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(Why::TooLarge(()).into()));
@@ -485,8 +482,11 @@ impl Leader {
         if self.blocked.has_ready_keys() {
             self.participant.note_woken(self.proposals.stamp(now, replica));
         }
-        let finished = Verdict::Finished(());
-        Ok(if part.is_awaited { Response::AfterCommit(finished) } else { Response::Receipt(finished) })
+        let (finished, frees_guests) = (Verdict::Finished(()), !commits && !part.guests.is_empty());
+        if frees_guests {
+            self.participant.note_aborted(self.proposals.stamp(now, replica), part.guests);
+        }
+        Ok(if part.is_awaited || frees_guests { Response::AfterCommit(finished) } else { Response::Receipt(finished) })
     }
 
     /// Logs the record of a part, or its deletion.
@@ -496,4 +496,11 @@ impl Leader {
         self.proposals.put(now, WriteOp::Put { key, value: record.encode_to_vec().into() }, replica);
         self.participant.insert(now.mono, id, record);
     }
+}
+
+/// The record of a part that is prepared. It lacks what only the vote has needed.
+fn record_of(part: Part) -> Record {
+    let (watched, after, reused, served, home) = Default::default();
+    let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
+    Record { part: Part { watched, after, reused, served, home, timeout_ms, ..part }, is_committed: false }
 }

@@ -382,6 +382,7 @@ impl<E: Engine> Range<E> {
         let origins = forget.connections.iter().map(|&connection| Origin { node, incarnation, connection });
         origins.clone().for_each(|origin| self.leave(origin));
         let Some(leader) = &mut self.leader else { return Ok(()) };
+        origins.clone().for_each(|origin| leader.forget_guest(origin));
         forget_connections(now, origins, leader.proposals_mut(), &mut self.replica)
     }
 

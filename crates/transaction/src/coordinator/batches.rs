@@ -193,8 +193,14 @@ impl Batches {
         }
         self.resize(&attempt);
         let mut seats = std::mem::take(&mut attempt.seats);
+        attempt.postponed.retain(|seat| !seat.has_left);
+        if seats.extract_if(.., |seat| seat.has_left).count() > 0 {
+            // The setback may be theirs, and its places count them.
+            attempt.setback = Some(Setback::Outdated);
+        }
         match attempt.setback.take() {
             None => attempt.line.into_iter().for_each(|range| self.line(range).has_conflicted = false),
+            Some(Setback::Outdated) => {}
             Some(Setback::Apart) => seats.drain(..).for_each(|seat| self.set_apart(seat, post)),
             Some(Setback::TooLarge) => {
                 let is_long = seats.len() == 1;
@@ -205,7 +211,7 @@ impl Batches {
                 let leaving = seats.extract_if(.., |_| at.next().is_some_and(|at| places.contains(&at)));
                 leaving.for_each(|seat| self.set_apart(seat, post));
             }
-            Some(Setback::Fewer(count)) => return self.retry_first(&attempt, seats, count),
+            Some(Setback::Fewer(count)) => seats.get_mut(count).into_iter().for_each(|seat| seat.begins_batch = true),
             Some(Setback::Refused(refusal)) => seats = self.handle_refusal(now, &attempt, seats, refusal, post),
         }
         seats.append(&mut attempt.postponed);
@@ -220,7 +226,7 @@ impl Batches {
             None => self.shrinkage = self.shrinkage.saturating_sub(1),
             Some(Setback::Apart | Setback::TooLarge) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half),
             Some(Setback::Refused(_)) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half.max(MEMBERS_MIN)),
-            Some(Setback::Leaving(_) | Setback::Fewer(_)) => {}
+            Some(Setback::Leaving(_) | Setback::Fewer(_) | Setback::Outdated) => {}
         }
     }
 
@@ -230,12 +236,6 @@ impl Batches {
             Some(range) => seats.into_iter().rev().for_each(|seat| self.line(range).waiting.push_front(seat)),
             None => seats.into_iter().for_each(|seat| self.gather(seat)),
         }
-    }
-
-    /// The same, but that batch ends behind so many of them.
-    fn retry_first(&mut self, attempt: &Attempt, mut seats: Vec<Seat>, count: usize) {
-        seats.iter_mut().skip(count).take(1).for_each(|seat| seat.begins_batch = true);
-        self.retry(attempt.line, seats);
     }
 
     /// A member goes on without a batch. Guests and pipelines need their gateway for that.

@@ -249,7 +249,10 @@ impl Coordinator {
     /// A client no longer waits. Its transaction may still commit if it has sent its parts, or is in a batch that has begun.
     pub fn leave(&mut self, now: Time, connection: u64) {
         let me = self.context.post.last_id.node;
-        self.batches.leave(|request| (request.origin.node, request.origin.connection) == (me, connection));
+        let is_its = |request: &Request| (request.origin.node, request.origin.connection) == (me, connection);
+        self.batches.leave(is_its);
+        let begun = self.transactions.values_mut().flat_map(Transaction::seats_mut);
+        begun.filter(|seat| is_its(&seat.member.request)).for_each(|seat| seat.has_left = true);
         self.with(now, connection, Transaction::end);
     }
 

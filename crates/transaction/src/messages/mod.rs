@@ -233,9 +233,12 @@ pub struct Part {
     /// Whether a client waits for its Finish.
     #[prost(bool, tag = "20")]
     pub is_awaited: bool,
-    /// The data keys that a batch has filled for blocked clients of its own coordinator. No other client may wait for them.
+    /// The data keys that a batch has filled for the blocked guests of its home. No other client may wait for them.
     #[prost(bytes = "bytes", repeated, tag = "21")]
     pub served: Vec<Bytes>,
+    /// With `served`: that home.
+    #[prost(uint64, optional, tag = "22")]
+    pub home: Option<u64>,
 }
 
 /// Asks for a hold. To a node below feature level 10 it looks like [`WireLocks`].

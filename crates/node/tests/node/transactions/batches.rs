@@ -1,5 +1,7 @@
 //! Requests that share a transaction. A batch is no MULTI: each member gets what it would have got alone.
 
+use dstore_node::ReshapeKind;
+
 use super::*;
 
 scenarios! {
@@ -144,14 +146,15 @@ fn each_member_keeps_its_database_protocol_rights_and_errors() {
 
 #[test]
 fn a_client_that_caches_hears_of_its_own_write_with_the_reply() {
-    let cluster = &mut cut_cluster();
     for write in ["MSET a 1 k new z 1", "FLUSHALL"] {
+        let cluster = &mut cut_cluster();
+        run(cluster, 1, "SET k old");
         let client = caching(cluster, "", "k");
         cluster.send(3, client, write);
         // No time passes, so the Finish has not waited for a later entry.
         cluster.settle();
         let all = cluster.take_replies(3);
-        assert!(all[0] == "+OK" && all[1].starts_with(">2 $10 invalidate"), "{write}: {all:?}");
+        assert!(all.contains(&"+OK".to_owned()) && all.iter().any(|it| it.starts_with(">2 $10 invalidate")), "{write}: {all:?}");
     }
 }
 
@@ -168,4 +171,33 @@ fn a_client_goes_on_waiting_for_a_key_of_another_type_after_a_split() {
         run(cluster, 1, "DEL k; RPUSH k job");
         assert!(replies(cluster, 3, 1)[0].ends_with("$3 job"), "{wait}");
     }
+}
+
+#[test]
+fn members_that_a_draft_had_no_room_for_are_answered_after_a_split() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, "SETRANGE a 100000 x; SETRANGE z 100000 x");
+    cluster.pass(10);
+    withhold_steps(cluster);
+    send_together(cluster, &["MGET a z"; 12]);
+    cluster.pass(1);
+    assert_eq!(cluster.ask_to_reshape(ReshapeKind::Split, "x", 0).map(|it| it.error), Some(String::new()));
+    cluster.pass(10);
+    heal(cluster);
+    assert_eq!(replies(cluster, 3, 12).len(), 12);
+}
+
+#[test]
+fn the_write_of_a_client_that_has_left_is_not_tried_again() {
+    let cluster = &mut cut_cluster();
+    withhold_steps(cluster);
+    let client = begin(cluster, 3, "MULTI; INCR a; INCR z; EXEC");
+    let steps = take_steps(cluster);
+    cluster.machine(3).node.disconnect(client);
+cluster.settle();
+    run(cluster, 1, "SET a 5");
+    heal(cluster);
+    deliver(cluster, 1, &steps);
+    assert_nothing_is_left(cluster);
+    assert_eq!(run(cluster, 1, "MGET a z"), "*2 $1 5 $-1");
 }

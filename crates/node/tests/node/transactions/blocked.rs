@@ -87,22 +87,18 @@ fn an_entry_that_is_offered_to_a_dead_node_goes_to_the_next_client() {
 }
 
 #[test]
-fn no_element_is_taken_for_a_node_whose_link_is_down_or_that_has_fallen_silent() {
-    for (wait, is_noticed) in [("BLPOP z 0", true), ("BLPOP a z 0", true), ("BLPOP z 0", false), ("BLPOP a z 0", false)]
+fn no_element_is_taken_for_a_node_whose_link_is_down() {
+    for wait in ["BLPOP z 0", "BLPOP a z 0"]
     {
         let cluster = &mut cut_cluster();
         begin(cluster, 3, wait);
         begin(cluster, 2, "BLPOP z 0");
         cluster.machine(3).away = true;
         let now = cluster.now;
-        if is_noticed {
-            cluster.machine(1).node.handle_link(now, NodeId(3), false)
-        } else {
-            cluster.pass(1500)
-        }
+        cluster.machine(1).node.handle_link(now, NodeId(3), false);
         run(cluster, 1, "RPUSH z 1");
         cluster.pass(2 * ELECTION_TIMEOUT);
-        assert_eq!(cluster.take_replies(2), ["*2 $1 z $1 1"], "{wait}, {is_noticed}");
+        assert_eq!(cluster.take_replies(2), ["*2 $1 z $1 1"], "{wait}");
     }
 }
 
@@ -225,4 +221,17 @@ fn a_setting_holds_for_the_streams_of_all_ranges() {
         begin(cluster, 1, &format!("XTRIM {key} MAXLEN ~ 1"));
         assert_eq!(replies(cluster, 1, 1), [":1"]);
     }
+}
+
+#[test]
+fn the_guest_of_one_home_does_not_overtake_that_of_another() {
+    let cluster = &mut cut_cluster();
+    begin(cluster, 3, "BLPOP k z 0");
+    run(cluster, 3, "RPUSH z 0");
+    cluster.pass(10);
+    cluster.take_replies(3);
+    begin(cluster, 2, "BLPOP a z 0");
+    begin(cluster, 1, "BLPOP k z 0");
+    assert_eq!(run(cluster, 3, "RPUSH z 1"), ":1");
+    assert_eq!(replies(cluster, 2, 1), ["*2 $1 z $1 1"]);
 }

@@ -29,11 +29,13 @@ pub(crate) struct Seat {
     pub(crate) is_long: bool,
     /// Whether it must not share a batch with those before it.
     pub(crate) begins_batch: bool,
+    /// Whether its client has left since its batch began. It joins no other.
+    pub(crate) has_left: bool,
 }
 
 impl Seat {
     pub(crate) fn new(member: Member, deadline: Time) -> Seat {
-        Seat { member, deadline, refusals: 0, rounds: 0, is_long: false, begins_batch: false }
+        Seat { member, deadline, refusals: 0, rounds: 0, is_long: false, begins_batch: false, has_left: false }
     }
 }
 
@@ -46,6 +48,8 @@ pub(crate) enum Setback {
     TooLarge,
     /// The members at these places cannot run in a batch.
     Leaving(Vec<usize>),
+    /// Its ranges or its blocked clients have changed. All members need a new draft.
+    Outdated,
     /// Only so many members can run together.
     Fewer(usize),
     /// A leader has refused it, or would.
@@ -138,7 +142,7 @@ impl Transaction {
         let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
         let first = Transaction::new(deadline, seats[0].member.request.clone());
         let attempt = Some(Attempt { seats, line, began: now, ..Attempt::default() });
-        Transaction { name: number, attempt, holding: Holding::for_batch(number, holds), ..first }
+        Transaction { name: number, attempt, deadline, holding: Holding::for_batch(number, holds), ..first }
     }
 
     /// The transaction of a member that goes on alone.
@@ -157,6 +161,11 @@ impl Transaction {
 
     pub(in crate::coordinator) fn attempt(&self) -> Option<&Attempt> {
         self.attempt.as_ref()
+    }
+
+    /// The members of its batch that have no outcome yet.
+    pub(in crate::coordinator) fn seats_mut(&mut self) -> impl Iterator<Item = &mut Seat> {
+        self.attempt.iter_mut().flat_map(|attempt| attempt.seats.iter_mut().chain(&mut attempt.postponed))
     }
 
     pub(in crate::coordinator) fn into_attempt(self) -> Option<Attempt> {

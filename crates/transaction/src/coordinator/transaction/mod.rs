@@ -162,7 +162,9 @@ impl Transaction {
             Phase::Validating { pending, .. } => pending.iter().any(|party| party.range == range.0),
             Phase::Holding(_) | Phase::Drafting | Phase::Staging(_) | Phase::Blocked => had_holds,
         };
-        if begins_anew {
+        if begins_anew && self.attempt.is_some() {
+            self.give_up(Setback::Outdated, context);
+        } else if begins_anew {
             self.conflicts = 0;
             self.begin_attempt(context);
         }
@@ -241,6 +243,7 @@ impl Transaction {
             Drafted::Refused(error) => self.answer(Ok(vec![error]), context),
             Drafted::TooMany => self.give_up(Setback::TooLarge, context),
             Drafted::Leaving(places) => self.give_up(Setback::Leaving(places), context),
+            Drafted::Outdated => self.give_up(Setback::Outdated, context),
             Drafted::Fewer(count) => self.give_up(Setback::Fewer(count), context),
             Drafted::Unavailable => self.back_off(Obstacle::Replicas, context),
             Drafted::Unreachable(range) => {
