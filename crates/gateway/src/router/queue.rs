@@ -213,7 +213,7 @@ impl Queue {
             needs_leader: false,
             unblocked: None,
             contended: None,
-sent_to: None,
+            sent_to: None,
             bytes,
             xread,
         });

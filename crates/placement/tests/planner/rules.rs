@@ -179,8 +179,9 @@ fn the_planner_takes_back_its_own_cut_if_many_commands_cross_it_or_it_parts_a_pr
         for range in &mut world.cluster.ranges {
             (range.writes, range.reshaped_ms, range.led_ms, range.has_planned_cut) = (1000, 30_000, 30_000, true);
         }
+        world.cluster.may_move_leaders = false;
         change(&mut world.cluster.ranges[1]);
-        dbg!(plan(&world.cluster)).iter().any(|step| matches!(step, Step::Merge(..)))
+        plan(&world.cluster).iter().any(|step| matches!(step, Step::Merge(..)))
     };
     assert!(merges(&|range| range.crossing = 500) && merges(&|range| range.parts_prefix = true));
     assert!(!merges(&|range| range.crossing = 499));

@@ -154,7 +154,10 @@ fn a_client_that_caches_hears_of_its_own_write_with_the_reply() {
         // No time passes, so the Finish has not waited for a later entry.
         cluster.settle();
         let all = cluster.take_replies(3);
-        assert!(all.contains(&"+OK".to_owned()) && all.iter().any(|it| it.starts_with(">2 $10 invalidate")), "{write}: {all:?}");
+        assert!(
+            all.contains(&"+OK".to_owned()) && all.iter().any(|it| it.starts_with(">2 $10 invalidate")),
+            "{write}: {all:?}"
+        );
     }
 }
 
@@ -194,7 +197,7 @@ fn the_write_of_a_client_that_has_left_is_not_tried_again() {
     let client = begin(cluster, 3, "MULTI; INCR a; INCR z; EXEC");
     let steps = take_steps(cluster);
     cluster.machine(3).node.disconnect(client);
-cluster.settle();
+    cluster.settle();
     run(cluster, 1, "SET a 5");
     heal(cluster);
     deliver(cluster, 1, &steps);

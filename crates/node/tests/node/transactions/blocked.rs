@@ -88,8 +88,7 @@ fn an_entry_that_is_offered_to_a_dead_node_goes_to_the_next_client() {
 
 #[test]
 fn no_element_is_taken_for_a_node_whose_link_is_down() {
-    for wait in ["BLPOP z 0", "BLPOP a z 0"]
-    {
+    for wait in ["BLPOP z 0", "BLPOP a z 0"] {
         let cluster = &mut cut_cluster();
         begin(cluster, 3, wait);
         begin(cluster, 2, "BLPOP z 0");
