@@ -8,7 +8,8 @@
 //! With several ranges, a node's entries compete with those of other leaders. If commits queue, more entries would only lengthen the queues.
 //! So the maximum delay grows by the time that recent commits have queued.
 //!
-//! An entry that only ends transactions waits for the next writer, up to the maximum delay: no client waits for it, and it would delay the next one.
+//! An entry that only ends transactions waits for the next writer, up to five times the maximum delay: no client waits for it, and it would
+//! delay the next one. That is long enough for a busy home to fetch and draft its next batch.
 //!
 //! The group may never come, for example if one program awaits the replies on all its connections. After such waits the node backs off, so that
 //! at most 1/30 of the time is lost.
@@ -29,6 +30,9 @@ const WRITERS_PER_DELAY: usize = 128;
 
 /// Queueing adds at most so many times the maximum delay.
 const QUEUEING_DELAYS_MAX: u32 = 10;
+
+/// An entry that nobody needs waits so many times the maximum delay.
+const PATIENT_DELAYS: u32 = 5;
 
 /// A turn reads no more requests, so that clients get replies early and timers stay on time.
 pub(crate) const TURN_REQUESTS_MAX: usize = 256;
@@ -81,7 +85,8 @@ impl GroupCommit {
             return false;
         }
         if load.patient_entries == load.open_entries && load.open_bytes < GROUP_BYTES_MAX {
-            self.patient_until = Some(patient_until.unwrap_or(now + self.delay_max)).filter(|until| now < *until);
+            let until = patient_until.unwrap_or(now + self.delay_max * PATIENT_DELAYS);
+            self.patient_until = Some(until).filter(|until| now < *until);
             return self.patient_until.is_none() && self.seal(now);
         }
         let lacks_writers = load.open_writers < self.group() && self.backoff_until <= now + BACKOFF_MIN;
@@ -150,8 +155,8 @@ mod tests {
         let patient = Uncommitted { open_entries: 1, patient_entries: 1, ..load(0, 0) };
         assert!(!policy.should_seal(at(10), patient) && policy.should_seal(at(11), load(1, 0)));
         assert!(!policy.should_seal(at(12), patient) && !policy.should_seal(at(13), patient));
-        assert_eq!(policy.deadline(), Some(at(14)));
-        assert!(policy.should_seal(at(14), patient) && policy.deadline().is_none());
+        assert_eq!(policy.deadline(), Some(at(22)));
+        assert!(policy.should_seal(at(22), patient) && policy.deadline().is_none());
     }
 
     #[test]

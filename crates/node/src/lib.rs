@@ -18,7 +18,7 @@
 //! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
 //! | `cluster::gossip`, `atlas` | what leaders tell all nodes about their ranges |
 //! | `cluster::steering` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
-//! | `invalidations` | changed keys, for clients that cache keys of ranges which their node lacks |
+//! | `invalidations` | changed keys between nodes, for clients that cache keys |
 //! | `cluster::placement`, `cluster::member_changes` | whom a range adds, promotes or removes |
 //! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |

@@ -30,6 +30,7 @@ dstore_raft::list_marks! {
     ReplicaDropped => "a node drops a replica whose keys are on other nodes",
     UncoveredKeysDeleted => "a node deletes keys that none of its replicas has",
     InvalidationsMissed => "a node without a replica notices that it has missed changed keys",
+    CachesKept => "clients keep their caches although a range has split, merged, moved or got another leader",
     AnswerKept => "an answer is too large for one message, and is kept until its gateway fetches it",
     UnknownMessage => "a message comes that this version does not know",
     UnknownCall => "a call comes that this version does not know",

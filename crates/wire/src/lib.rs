@@ -38,7 +38,9 @@ pub use now::Now;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use reply_budget::{CLAIM_INTERVAL, Charge, Claim, ReplyBudget, Shortage};
-pub use request::{COORDINATOR, Origin, Outcome, Outgoing, ReplyTo, Request, SessionId, Told, Touched, Way, client_of};
+pub use request::{
+    AppliedChanges, COORDINATOR, Origin, Outcome, Outgoing, ReplyTo, Request, SessionId, Told, Touched, Way, client_of,
+};
 
 /// Whether a planted bug is active. Without the feature `planted` this is the constant `false`.
 #[macro_export]

@@ -390,9 +390,12 @@ pub struct Subscription {
     /// Whether this is a repetition. If it is news to the receiver, changes were missed.
     #[prost(bool, tag = "1")]
     pub renews: bool,
+    /// Whether the sender wants the changes of the ranges in which it votes too. One below feature level 10 would tell its clients twice.
+    #[prost(bool, tag = "2")]
+    pub wants_all: bool,
 }
 
-/// Keys that have changed in ranges which the sender leads, and in which the receiver does not vote.
+/// Keys that have changed in a range which the sender leads.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Invalidation {
     /// Counts these messages between two starts of the two nodes, from 1.
@@ -401,7 +404,7 @@ pub struct Invalidation {
     /// The keys.
     #[prost(message, repeated, tag = "2")]
     pub keys: Vec<ChangedKey>,
-    /// Whether any key may have changed.
+    /// Whether any key may have changed. Without `entries`, it means that changes are missing.
     #[prost(bool, tag = "3")]
     pub all: bool,
     /// Whether a client has flushed databases that were empty. No log entry tells of that.
@@ -410,6 +413,32 @@ pub struct Invalidation {
     /// For a receiver that applies the entries itself.
     #[prost(message, optional, tag = "5")]
     pub writers: Option<Writers>,
+    /// The range of the keys.
+    #[prost(uint64, tag = "6")]
+    pub range: u64,
+    /// The entries that have changed them, in the order of the keys.
+    #[prost(message, repeated, tag = "7")]
+    pub entries: Vec<ChangedEntry>,
+    /// Whether the sender tells this receiver the changes of all ranges that it leads.
+    #[prost(bool, tag = "8")]
+    pub is_whole: bool,
+    /// In the answer to a new subscription: the time since the sender last began to lead a range.
+    #[prost(uint64, optional, tag = "9")]
+    pub settled_us: Option<u64>,
+}
+
+/// A log entry in an [`Invalidation`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct ChangedEntry {
+    /// Its index.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    /// The number of its keys.
+    #[prost(uint32, tag = "2")]
+    pub keys: u32,
+    /// Whether it empties a database.
+    #[prost(bool, tag = "3")]
+    pub is_flush: bool,
 }
 
 /// The keys that the receiver's connections change in an entry. It is sent before the entry is committed.

@@ -133,8 +133,8 @@ pub struct Outcome {
 pub enum Told {
     /// Publish this message to the subscribers of its channel.
     Message(Box<Outgoing>),
-    /// These keys have changed: tell the clients that track them.
-    Changed(Touched),
+    /// Entries have changed keys. The node decides what its own clients and other nodes must hear.
+    Applied(AppliedChanges),
     /// A client has flushed databases that were empty: clients at all nodes drop their caches, as after any flush.
     FlushedNothing,
     /// The leader has proposed an entry that changes these keys, each for one connection.
@@ -203,6 +203,17 @@ impl Cause {
     pub fn origin(&self) -> Origin {
         Origin { node: self.node, incarnation: self.incarnation, connection: self.connection }
     }
+}
+
+/// What a replica has applied in a turn, for clients that cache keys.
+#[derive(Debug, Default)]
+pub struct AppliedChanges {
+    /// The entries that have changed keys.
+    pub entries: Vec<(dstore_storage::LogIndex, Touched)>,
+    /// Whether it has skipped entries, as with a snapshot.
+    pub has_gap: bool,
+    /// Whether this node leads, or led when some of them were committed. Then it must tell the other nodes.
+    pub are_led: bool,
 }
 
 /// Keys changed by applied entries, for clients that cache keys.

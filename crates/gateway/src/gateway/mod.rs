@@ -21,7 +21,7 @@ use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants};
 use dstore_wire::messages::Awaited;
 use dstore_wire::overview::Overview;
-use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, client_of};
+use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, Touched, client_of};
 use prost::Message as _;
 
 use crate::auth::{Attempt, Auth, DENIED, LogIn, Unwelcome, Viewer};
@@ -317,13 +317,17 @@ impl Gateway {
         self.router.stamp()
     }
 
-    /// Updates the route to a range.
-    pub fn set_route(&mut self, now: Now, range: RangeId, route: Route) {
-        if self.router.set_route(now.mono, range, route).leader.is_some() && route.leader.is_none() {
-            // Without a leader this node may miss changes, so invalidate all client-side caches.
-            let all = self.tracking.invalidate_all();
-            self.invalidate(all);
-        }
+    /// Updates the route to a range. Returns the previous one.
+    pub fn set_route(&mut self, now: Now, range: RangeId, route: Route) -> Route {
+        self.router.set_route(now.mono, range, route)
+    }
+
+    /// Tells the clients that cache these keys that they have changed.
+    pub fn hear_changes(&mut self, mut touched: Touched) {
+        let writers = touched.keys.iter_mut().filter_map(|(_, writer)| writer.as_mut());
+        writers.for_each(|writer| writer.connection = client_of(writer.connection));
+        let changed = self.tracking.keys_changed(&touched, |id| self.router.origin(id));
+        self.invalidate(changed);
     }
 
     /// The connection to a peer is up or down.
@@ -379,20 +383,14 @@ impl Gateway {
                 self.pubsub.defer(*message, &self.settings.limits().commands);
                 self.publish_deferred();
             }
-            Told::Changed(mut touched) => {
-                let writers = touched.keys.iter_mut().filter_map(|(_, writer)| writer.as_mut());
-                writers.for_each(|writer| writer.connection = client_of(writer.connection));
-                let changed = self.tracking.keys_changed(&touched, |id| self.router.origin(id));
-                self.invalidate(changed);
-            }
-            Told::FlushedNothing => {
-                let all = self.tracking.invalidate_all();
-                self.invalidate(all);
-            }
+            Told::FlushedNothing => self.hear_changes(Touched { all: true, ..Touched::default() }),
             Told::Hint(ReplyTo::Session(id), hint) => self.router.note_hint(env.now.mono, id, &hint),
             Told::ScriptCalls(ReplyTo::Session(id), called) => self.hear_calls(env.now, id, called),
             // The node passes these on to other nodes.
-            Told::ScriptCalls(ReplyTo::Peer { .. }, _) | Told::Hint(ReplyTo::Peer { .. }, _) | Told::Proposed(..) => {}
+            Told::ScriptCalls(ReplyTo::Peer { .. }, _)
+            | Told::Hint(ReplyTo::Peer { .. }, _)
+            | Told::Proposed(..)
+            | Told::Applied(_) => {}
         }
     }
 

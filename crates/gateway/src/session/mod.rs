@@ -212,13 +212,16 @@ impl Expects {
 #[derive(Clone, Debug)]
 pub(crate) enum Invalidation {
     Keys(Vec<Bytes>),
+    /// For BCAST: keys with this prefix.
+    Prefixed(Bytes, Vec<Bytes>),
     All,
 }
 
 impl Invalidation {
     /// Its approximate size in memory.
     pub(crate) fn bytes_len(&self) -> usize {
-        let names = if let Invalidation::Keys(names) = self { &names[..] } else { &[] };
+        let names =
+            if let Invalidation::Keys(names) | Invalidation::Prefixed(_, names) = self { &names[..] } else { &[] };
         size_of::<Slot>() + names.iter().map(|name| size_of::<Bytes>() + name.len()).sum::<usize>()
     }
 }
@@ -462,7 +465,24 @@ impl Session {
             (self.invalidation_bytes, keys) = (0, Invalidation::All);
         }
         self.invalidation_bytes += keys.bytes_len();
-        self.slots.push_back(Slot::Ready(Ready::Invalidation(keys)));
+        // The ranges of one command report one by one, and Redis sends a single message for each prefix.
+        if let Invalidation::Prefixed(prefix, names) = &mut keys
+            && let Some(earlier) = self.queued_with_prefix(prefix)
+        {
+            earlier.append(names);
+            self.invalidation_bytes -= keys.bytes_len();
+        } else {
+            self.slots.push_back(Slot::Ready(Ready::Invalidation(keys)));
+        }
+    }
+
+    /// The keys of the invalidation for a prefix that is queued behind the last reply.
+    fn queued_with_prefix(&mut self, prefix: &Bytes) -> Option<&mut Vec<Bytes>> {
+        let mut last = self.slots.iter_mut().rev().map_while(|slot| match slot {
+            Slot::Ready(Ready::Invalidation(Invalidation::Prefixed(prefix, names))) => Some((prefix, names)),
+            _ => None,
+        });
+        last.find(|(known, _)| *known == prefix).map(|(_, names)| names)
     }
 
     /// Removes the first slot, unless it waits for an outcome.

@@ -7,8 +7,8 @@
 //!
 //! Invariant: a client is told of every change after the value that it was sent. So a key is recorded before it is
 //! read, and an invalidation is queued behind the replies still owed, since one of them may hold an older value. A
-//! client that is blocked gets it at once, and again behind the replies if they may hold values. When this node loses
-//! contact with the leader, it may miss changes, so all caches are invalidated.
+//! client that is blocked gets it at once, and again behind the replies if they may hold values. When this node may
+//! have missed changes, all caches are invalidated.
 
 mod keys;
 mod options;
@@ -232,14 +232,14 @@ impl Tracking {
             for &id in clients {
                 let wanted = changed.iter().filter(|(_, writer)| !ignores(id, **writer));
                 let wanted: Vec<Bytes> = wanted.map(|(name, _)| (*name).clone()).collect();
-                all.extend((!wanted.is_empty()).then_some((id, Invalidation::Keys(wanted))));
+                all.extend((!wanted.is_empty()).then(|| (id, Invalidation::Prefixed(prefix.clone(), wanted))));
             }
         }
         all
     }
 
     /// Invalidates everything: changes may have been missed, or all keys were deleted.
-    pub(crate) fn invalidate_all(&mut self) -> Invalidations {
+    fn invalidate_all(&mut self) -> Invalidations {
         self.keys.clear();
         self.clients.ids().map(|id| (id, Invalidation::All)).collect()
     }
@@ -248,11 +248,15 @@ impl Tracking {
     pub(crate) fn send(
         &mut self,
         id: SessionId,
-        keys: Invalidation,
+        mut keys: Invalidation,
         sessions: &Sessions,
         pubsub: &PubSub,
         out: &mut Outbox,
     ) {
+        if let Invalidation::Prefixed(_, names) = &mut keys {
+            names.sort_unstable();
+            names.dedup();
+        }
         let is_open = |session: &&Session| !session.is_closing();
         let Some((mut target, options)) = sessions.get(id).filter(is_open).zip(self.clients.get_mut(id)) else {
             return;
@@ -394,7 +398,9 @@ impl Tracking {
 fn push(target: &Session, keys: Invalidation, pubsub: &PubSub, out: &mut Outbox) {
     let word = Reply::bulk_static;
     let keys = match keys {
-        Invalidation::Keys(names) => Reply::Array(names.into_iter().map(Reply::Bulk).collect()),
+        Invalidation::Keys(names) | Invalidation::Prefixed(_, names) => {
+            Reply::Array(names.into_iter().map(Reply::Bulk).collect())
+        }
         Invalidation::All => Reply::Null,
     };
     let channel = Topic { kind: TopicKind::Channel, name: Bytes::from_static(CHANNEL) };

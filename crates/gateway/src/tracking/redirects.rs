@@ -56,7 +56,7 @@ impl Redirects {
         let outgoing = self.outgoing.entry(node).or_default();
         outgoing.waiting_bytes += keys.bytes_len();
         outgoing.waiting.push(match keys {
-            Invalidation::Keys(keys) => Redirected { client, keys, all: false },
+            Invalidation::Keys(keys) | Invalidation::Prefixed(_, keys) => Redirected { client, keys, all: false },
             Invalidation::All => Redirected { client, keys: Vec::new(), all: true },
         });
         if outgoing.waiting_bytes > WAITING_BYTES_MAX {

@@ -48,7 +48,7 @@ use crate::cluster::rollback::{self, History, RollbackGuard};
 use crate::cluster::traffic::Totals;
 use crate::directory::Directory;
 use crate::host::{Host, Process};
-use crate::invalidations::Invalidations;
+use crate::invalidations::{Streams, Subscribers};
 use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
@@ -107,7 +107,8 @@ pub struct Node<E> {
     transactions: Transactions,
     cluster: Controller,
     directory: Directory,
-    invalidations: Invalidations,
+    subscribers: Subscribers,
+    streams: Streams,
     backups: Backups,
     answers: Answers,
     operator_calls: OperatorCalls,
@@ -165,7 +166,8 @@ impl<E: Engine> Node<E> {
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,
             directory: Directory::default(),
-            invalidations: Invalidations::default(),
+            subscribers: Subscribers::default(),
+            streams: Streams::default(),
             backups: Backups::default(),
             operator_calls: OperatorCalls::default(),
             process: Process::new(parts.host, now),
@@ -390,8 +392,8 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromGateway::ReportChanges(wanted) => {
-                    self.invalidations.set_wanted(wanted);
-                    self.follow_changes(false);
+                    self.streams.set_wanted(wanted);
+                    self.follow_changes(now, false);
                     continue;
                 }
                 FromGateway::AskForFollowers => {
@@ -475,8 +477,7 @@ impl<E: Engine> Node<E> {
             let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());
             let crossings = self.transactions.coordinator.take_crossings();
             self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);
-            self.invalidations.tick(now.mono, &mut self.outputs);
-            self.follow_changes(true);
+            self.tick_invalidations(now);
             self.answers.expire(now.mono);
         }
         self.drain_gateway(now);
@@ -503,7 +504,7 @@ impl<E: Engine> Node<E> {
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
         self.ranges.plant(bug);
         self.gateway.plant(bug);
-        self.invalidations.planted = Some(bug);
+        (self.subscribers.planted, self.streams.planted) = (Some(bug), Some(bug));
         if bug == dstore_wire::Planted::RefoundDroppedRange {
             self.ranges.refound(self.now, self.cluster.founders());
         }

@@ -111,8 +111,8 @@ impl<E: Engine> Node<E> {
             number if number == ORDER.number => self.cluster.handle_order(now, decode(body), ranges),
             number if number == VACANCY.number => self.cluster.handle_vacancy(now, from, decode(body), ranges),
             number if number == SUBSCRIPTION.number => {
-                self.invalidations.handle_subscription(now.mono, peer, decode(body), out);
-                self.follow_changes(false);
+                self.subscribers.handle_subscription(now.mono, peer, decode(body), out);
+                self.follow_changes(now, false);
             }
             number if number == USES.number => {
                 ranges.library().iter().for_each(|it| it.hear_uses(now, &decode(body.clone())))
@@ -322,6 +322,8 @@ impl<E: Engine> Node<E> {
             self.cluster.handle_link_up(now, peer, &mut self.ranges, &mut self.outputs);
         } else {
             self.cluster.handle_link_down(now, peer, &mut self.ranges);
+            let all = self.streams.lose(now.mono, peer);
+            self.drop_caches_if(all);
         }
         self.gateway.handle_link(now, peer.0, is_up);
         self.drain_gateway(now);

@@ -6,7 +6,7 @@ use dstore_rpc::Identity;
 use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
 use dstore_wire::messages::Descriptor;
 use dstore_wire::placement::{Invalidation, Writers};
-use dstore_wire::{Now, Told, Touched, planted};
+use dstore_wire::{AppliedChanges, Now, Told, Touched};
 
 use super::Node;
 use crate::NodeError;
@@ -23,8 +23,9 @@ impl<E: Engine> Node<E> {
         let (leader, is_served_here) =
             (leader.map(|(node, term)| (node.0, term)), local.is_some_and(|it| it.serving().is_some()));
         if !self.ranges.is_cut() {
-            return self.gateway.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
+            return self.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
         }
+        self.subscribers.note_cut();
         if let Some(Shape { span, generation, .. }) = self.ranges.shape(range) {
             self.directory.learn(range, (&span.start, &span.end), *generation);
         }
@@ -32,13 +33,10 @@ impl<E: Engine> Node<E> {
         let remote = if local.is_none() { self.directory.span(range) } else { None };
         if local.is_some() || remote.is_some() {
             let is_served_here = is_served_here && local.is_some_and(|replica| replica.generation() >= generation);
-            self.gateway.set_route(
-                now,
-                range,
-                Route { leader, is_served_here, is_remote: local.is_none(), generation },
-            );
+            let route = Route { leader, is_served_here, is_remote: local.is_none(), generation };
+            self.set_route(now, range, route);
         }
-        match (local, &remote) {
+        match (self.ranges.local(range), &remote) {
             (Some(replica), _) => {
                 self.transactions.note_replica(now.mono, replica);
                 self.cluster.gossip.note_replica(replica, &self.ranges);
@@ -46,10 +44,28 @@ impl<E: Engine> Node<E> {
             (None, Some(span)) => self.transactions.note_remote(now.mono, range, span, leader),
             (None, None) => self.transactions.coordinator.remove_replica(now.mono, range),
         }
-        if range != LIBRARY_RANGE && self.invalidations.set_source(range, remote.map(|_| leader)) {
-            self.follow_changes(false);
-            let all = !planted!(self.ranges, KeepCachesAtNewLeader);
-            self.gateway.hear_range(at!(self, now), Told::Changed(Touched { all, ..Touched::default() }));
+        let all = range != LIBRARY_RANGE && self.streams.set_source(now.mono, range, remote.map(|_| leader));
+        self.drop_caches_if(all);
+    }
+
+    fn set_route(&mut self, now: Now, range: RangeId, route: Route) {
+        let before = self.gateway.set_route(now, range, route).leader;
+        match route.leader {
+            _ if route.leader == before => {}
+            Some((leader, _)) if leader == self.ranges.me().0 => self.subscribers.note_office(now.mono),
+            Some(_) => {}
+            // Without a leader, a replica may miss changes.
+            None => {
+                let all = self.streams.change_way(now.mono);
+                self.drop_caches_if(all);
+            }
+        }
+    }
+
+    /// Tells the clients that any key may have changed.
+    pub(super) fn drop_caches_if(&mut self, all: bool) {
+        if all {
+            self.gateway.hear_changes(Touched { all, ..Touched::default() });
         }
     }
 
@@ -70,19 +86,27 @@ impl<E: Engine> Node<E> {
     }
 
     /// Has replicas and leaders report changed keys, as far as anybody needs them.
-    pub(super) fn follow_changes(&mut self, renews: bool) {
-        self.invalidations.subscribe(self.cluster.registry().peers(), renews, &mut self.outputs);
-        self.ranges.report_changes(self.invalidations.needs_changes());
+    pub(super) fn follow_changes(&mut self, now: Now, renews: bool) {
+        self.streams.subscribe(now.mono, self.cluster.registry().peers(), renews, &mut self.outputs);
+        self.ranges.report_changes(self.streams.is_wanted() || self.subscribers.need_changes());
+    }
+
+    /// Once a second: keeps the streams of changed keys alive, and looks for silent ones.
+    pub(super) fn tick_invalidations(&mut self, now: Now) {
+        self.subscribers.tick(now.mono, &mut self.outputs);
+        self.follow_changes(now, true);
+        let all = self.streams.lose_silent(now.mono);
+        self.drop_caches_if(all);
     }
 
     /// Passes on what a range or the coordinator tells: to the gateway, or to those of other nodes.
     pub(super) fn tell(&mut self, now: Now, range: RangeId, told: Told) {
         match told {
-            Told::Changed(touched) => return self.tell_changes(now, range, touched),
+            Told::Applied(changes) => return self.tell_changes(now, range, changes),
             Told::Proposed(entry, ref writers) => {
-                self.invalidations.publish_writers(range, entry, writers, &mut self.outputs)
+                self.subscribers.publish_writers(range, entry, writers, &mut self.outputs)
             }
-            Told::FlushedNothing => self.invalidations.publish_flush(&mut self.outputs),
+            Told::FlushedNothing => self.subscribers.publish_flush(&mut self.outputs),
             Told::Message(_) | Told::ScriptCalls(..) | Told::Hint(..) => {}
         }
         self.gateway.hear_range(at!(self, now), told);
@@ -98,20 +122,15 @@ impl<E: Engine> Node<E> {
                 keys.into_iter().map(|key| with_writer(me, key)).filter_map(|(key, writer)| Some((key, writer?)));
             replica.hear_writers(Position { index: LogIndex(index), term: Term(term) }, writers);
         }
-        let touched = self.invalidations.receive(me, from, message);
-        self.gateway.hear_range(at!(self, now), Told::Changed(touched));
+        self.gateway.hear_changes(self.streams.receive(now.mono, me, from, message));
         self.drain_gateway(now);
     }
 
     /// Passes on the keys that a replica has changed.
-    fn tell_changes(&mut self, now: Now, range: RangeId, touched: Touched) {
-        if let Some(leader) =
-            self.ranges.get(range).filter(|replica| replica.leads() && !self.ranges.is_everywhere(range))
-        {
-            self.invalidations.publish(&touched, leader, &mut self.outputs);
+    fn tell_changes(&mut self, now: Now, range: RangeId, changes: AppliedChanges) {
+        if changes.are_led && !self.ranges.is_everywhere(range) {
+            self.subscribers.publish(range, &changes, self.ranges.get(range), &mut self.outputs);
         }
-        if !self.invalidations.is_remote(range) {
-            self.gateway.hear_range(at!(self, now), Told::Changed(touched));
-        }
+        self.gateway.hear_changes(self.streams.take_own(now.mono, range, changes));
     }
 }

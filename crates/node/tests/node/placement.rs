@@ -188,6 +188,33 @@ fn a_node_without_a_replica_invalidates_keys_and_after_a_gap_everything() {
     assert_eq!(cluster.take_replies(4), [">2 $10 invalidate _"]);
 }
 
+#[test]
+fn a_client_keeps_its_cache_over_splits_merges_and_moves_and_hears_of_each_change_once() {
+    let mut cluster = four_nodes();
+    let client = cluster.connect(4);
+    ["HELLO 3", "CLIENT TRACKING ON BCAST"].iter().for_each(|line| drop(cluster.request(4, client, line)));
+    let range = RANGES[2];
+    let changes: [&dyn Fn(&mut Cluster) -> String; 5] = [
+        &|cluster| cluster.split("y").error,
+        &|cluster| cluster.merge("y").error,
+        &|cluster| cluster.relocate(range, cluster.leader(range).unwrap(), 4).error,
+        &|cluster| cluster.split("x").error,
+        &|cluster| {
+            let free = (1..=3).find(|node| cluster.machines[node].node.applied(range).is_none());
+            cluster.relocate(range, 4, free.unwrap()).error
+        },
+    ];
+    for (at, change) in changes.into_iter().enumerate() {
+        assert_eq!(change(&mut cluster), "");
+        for key in ["w", "z"] {
+            ask(&mut cluster, 1, &format!("SET {key} {at}"));
+            cluster.pass(200);
+            assert_eq!(cluster.take_replies(4), [format!(">2 $10 invalidate *1 $1 {key}")], "change {at}");
+        }
+    }
+    assert_eq!(cluster.request(4, client, "MSET z 1 a 2 k 3"), "+OK | >2 $10 invalidate *3 $1 a $1 k $1 z");
+}
+
 #[cfg(feature = "planted")]
 #[test]
 fn a_lost_invalidation_empties_the_cache_whether_its_leader_stays_or_dies() {

@@ -345,7 +345,7 @@ impl<E: Engine> Range<E> {
         self.replica.state_mut().tracking().hear_writers(entry, writers.collect());
     }
 
-    /// Turns reports of changed keys on or off: [`Told::Changed`](dstore_wire::Told::Changed).
+    /// Turns reports of changed keys on or off: [`Told::Applied`](dstore_wire::Told::Applied).
     pub fn tell_changes(&mut self, wanted: bool) {
         if !self.replica.is_system() {
             self.replica.state_mut().tracking().tell_changes(wanted);

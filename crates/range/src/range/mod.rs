@@ -164,9 +164,7 @@ impl<E: Engine> Range<E> {
             None => executor.set_full_by(|_| DataSize::default()),
         }
         executor.tell_uses(now, replica, scheduler);
-        if let Some(touched) = replica.state_mut().tracking().take() {
-            scheduler.tell(Told::Changed(touched));
-        }
+        tell_applied(replica, scheduler);
         self.unresolved.resolve(replica, scheduler);
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);
@@ -293,4 +291,15 @@ impl<E: Engine> Range<E> {
 /// The leader, if it serves.
 fn serving<'a>(leader: &'a mut Option<Box<Leader>>, replica: &Replica<impl Engine>) -> Option<&'a mut Leader> {
     leader.as_deref_mut().filter(|leader| leader.serves(replica))
+}
+
+/// Tells which keys the applied entries have changed, if anybody wants to know.
+#[inline]
+fn tell_applied(replica: &mut Replica<impl Engine>, scheduler: &mut Scheduler) {
+    if replica.state_mut().tracking().is_on() {
+        let (leads, applied) = (replica.raft().role() == Role::Leader, replica.state().applied().position.index);
+        let unapplied = Some(replica.raft().commit()).filter(|commit| applied < *commit);
+        let changes = replica.state_mut().tracking().take(leads, unapplied, applied);
+        changes.into_iter().for_each(|changes| scheduler.tell(Told::Applied(changes)));
+    }
 }

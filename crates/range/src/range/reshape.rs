@@ -100,9 +100,9 @@ impl<E: Engine> Range<E> {
         self.unresolved.resolve(&self.replica, &mut self.scheduler);
         self.unresolved.give_up(&mut self.scheduler);
         self.scheduler.cancel_all();
-        if let Some(touched) = self.replica.state_mut().tracking().take() {
-            self.scheduler.tell(dstore_wire::Told::Changed(touched));
-        }
+        let has_unapplied = self.replica.state().applied().position.index < self.replica.raft().commit();
+        self.replica.state_mut().tracking().end(has_unapplied);
+        super::tell_applied(&mut self.replica, &mut self.scheduler);
         std::iter::from_fn(move || self.poll_output()).filter(|output| !matches!(output, Output::Event(_)))
     }
 }

@@ -141,7 +141,7 @@ impl<E: Engine> StateMachine<E> {
     pub(super) fn restart(&mut self, applied: Applied) -> Result<(), NodeError> {
         let tracking = std::mem::take(&mut self.tracking);
         *self = StateMachine { tracking, ..Self::new(self.range(), self.engine.clone(), applied, LogIndex::ZERO)? };
-        self.tracking.add_all();
+        self.tracking.add_gap();
         Ok(())
     }
 
@@ -320,7 +320,8 @@ impl<E: Engine> StateMachine<E> {
             let ops = || self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
             let divided = self.division.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
             let entries = self.logged.iter().take(if self.tracking.is_on() { run.entries } else { 0 });
-            let touched: Vec<_> = entries.map(|logged| self.tracking.of(logged.position, &logged.ops)).collect();
+            let touched: Vec<_> =
+                entries.map(|it| (it.position.index, self.tracking.of(it.position, &it.ops))).collect();
             match self.apply_run(&run, besides, overlay.as_deref_mut()) {
                 Ok(()) => {}
                 Err(EngineError::Busy(_)) => {
@@ -339,7 +340,7 @@ impl<E: Engine> StateMachine<E> {
                 self.take_shape(*shape)?;
             }
             self.has_new_settings |= run.changes_settings;
-            touched.into_iter().for_each(|touched| self.tracking.add(touched));
+            touched.into_iter().for_each(|(index, touched)| self.tracking.add(index, touched));
             self.tracking.applied(run.applied.position.index);
             if let Some(check) = run.check {
                 mark!(CheckOfReplicas);

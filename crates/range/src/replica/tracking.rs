@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_storage::layout::key;
 use dstore_storage::{LogIndex, Position, Term, WriteOp};
-use dstore_wire::{Origin, Touched};
+use dstore_wire::{AppliedChanges, Origin, Touched};
 
 /// Maximum number of entries whose writers a follower keeps.
 const HEARD_MAX: usize = 64;
@@ -16,8 +16,10 @@ const HEARD_MAX: usize = 64;
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
-    /// Keys changed since the last call of [`Tracking::take`], if the node wants them.
-    touched: Option<Touched>,
+    /// What was applied since the last call of [`Tracking::take`], if the node wants to know.
+    changes: Option<AppliedChanges>,
+    /// Whether this node led at that call, and the last entry that it may have committed as a leader but had not applied then.
+    led: (bool, Option<LogIndex>),
     /// Who has changed a key in an entry that is not applied yet; none if there are several, or it is unknown.
     writers: BTreeMap<(LogIndex, Bytes), Option<Origin>>,
     /// The writers up to this entry were passed on.
@@ -29,7 +31,7 @@ pub(crate) struct Tracking {
 impl Tracking {
     /// Turns the collection on or off.
     pub(crate) fn tell_changes(&mut self, wanted: bool) {
-        *self = Tracking { touched: wanted.then(|| self.touched.take().unwrap_or_default()), ..Tracking::default() };
+        *self = Tracking { changes: wanted.then(|| self.changes.take().unwrap_or_default()), ..Tracking::default() };
     }
 
     /// The entries that are not applied yet are dropped, or will come from another leader.
@@ -40,12 +42,12 @@ impl Tracking {
 
     /// Whether anybody wants to know.
     pub(crate) fn is_on(&self) -> bool {
-        self.touched.is_some()
+        self.changes.is_some()
     }
 
     /// A connection, or the range itself, writes a record in this entry.
     pub(crate) fn note(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<Origin>) {
-        if self.touched.is_some()
+        if self.changes.is_some()
             && let Some(key) = op.key().filter(|key| key::is_head(key) == Ok(true))
         {
             let writer = *writer;
@@ -101,23 +103,36 @@ impl Tracking {
         }
     }
 
-    /// Clients of this node drop all keys that they cache, after a snapshot.
-    pub(crate) fn add_all(&mut self) {
-        self.add(Touched { all: true, ..Touched::default() });
+    /// The replica skips entries.
+    pub(crate) fn add_gap(&mut self) {
+        self.changes.iter_mut().for_each(|changes| changes.has_gap = true);
     }
 
-    /// These keys have changed.
-    pub(crate) fn add(&mut self, new: Touched) {
-        if let Some(all) = &mut self.touched {
-            all.keys.extend(new.keys);
-            all.all |= new.all;
+    /// An entry that is applied has changed these keys.
+    pub(crate) fn add(&mut self, index: LogIndex, touched: Touched) {
+        if let Some(changes) = self.changes.as_mut().filter(|_| touched.all || !touched.keys.is_empty()) {
+            changes.entries.push((index, touched));
         }
     }
 
-    /// The keys changed since the last call, if any.
-    pub(crate) fn take(&mut self) -> Option<Touched> {
-        let touched = self.touched.as_mut().filter(|touched| touched.all || !touched.keys.is_empty());
-        touched.map(std::mem::take)
+    /// What was applied since the last call, if anything. `unapplied` is the last committed entry, if that is not applied yet.
+    pub(crate) fn take(
+        &mut self,
+        leads: bool,
+        unapplied: Option<LogIndex>,
+        applied: LogIndex,
+    ) -> Option<AppliedChanges> {
+        let (changes, (has_led, owed)) = (self.changes.as_mut()?, self.led);
+        self.led = (leads, if leads || has_led { unapplied } else { owed.filter(|owed| applied < *owed) });
+        let are_led = leads || has_led || owed.is_some();
+        (changes.has_gap || !changes.entries.is_empty()).then(|| AppliedChanges { are_led, ..std::mem::take(changes) })
+    }
+
+    /// The replica ends. Entries that it has committed as a leader and not applied would be in no stream.
+    pub(crate) fn end(&mut self, has_unapplied: bool) {
+        if has_unapplied && self.led != (false, None) {
+            self.add_gap();
+        }
     }
 }
 
