@@ -233,6 +233,13 @@ test-applications: test-packages build
 	@scripts/need ruby ruby-sidekiq
 	python3 tests/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(CHURN)),--churn) $(APPLICATIONS)
 
+# The same job queues and sessions, while the cluster grows to six nodes and spreads its data.
+.PHONY: test-growth
+test-growth: test-packages build
+	@command -v npm >/dev/null || scripts/need nodejs npm
+	@scripts/need ruby ruby-sidekiq
+	python3 -u tests/applications/growth.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(KEEP)),--keep)
+
 test-libraries: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-redis php-cli php-redis php-predis

@@ -5,6 +5,7 @@
 needs Flask-Session. It runs for about 12 seconds; kill a node meanwhile. docs/manual/applications.md explains it.
 """
 
+import os
 import sys
 import threading
 import time
@@ -18,6 +19,8 @@ from redis.retry import Retry
 
 
 SECONDS = 5  # until a session expires that is not used
+DURATION = float(os.environ.get("DURATION", 10))  # seconds in which browsers arrive
+PACE = float(os.environ.get("PACE", "inf"))  # browsers a second, at most
 
 
 def connect(address):
@@ -64,7 +67,7 @@ def main(addresses):
         listener.start()
     servers = [web_server(address) for address in addresses]
 
-    sessions, end, longest = [], time.monotonic() + 10, 0
+    sessions, end, longest = [], time.monotonic() + DURATION, 0
     while time.monotonic() < end:
         # A browser whose requests go to one web server after the other.
         cookie, visits, begin = "", 0, time.monotonic()
@@ -78,6 +81,7 @@ def main(addresses):
             cookie, visits = page["session"], page["visits"]
             if visits == 1:
                 sessions.append(cookie)
+        time.sleep(1 / PACE)
 
     # Every listener hears of each session once. Events are not stored: a listener that was disconnected misses those of that time, and the others may
     # miss the last events of a leader that fails.

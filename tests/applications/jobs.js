@@ -1,6 +1,9 @@
 // A job queue: BullMQ. One worker at each node. The queue finds the leader through any node, as through a Redis Sentinel.
 const { Queue, Worker } = require('bullmq')
 
+const DURATION = Number(process.env.DURATION ?? 12) // seconds in which jobs are added
+const PACE = Number(process.env.PACE ?? Infinity) // jobs a second, at most
+
 async function main (addresses) {
   const nodes = addresses.map(address => ({ host: address.split(':')[0], port: Number(address.split(':')[1]) }))
   const queue = new Queue('mail', { connection: { sentinels: nodes, name: 'mymaster' } })
@@ -18,10 +21,13 @@ async function main (addresses) {
   for (const part of [queue, ...workers]) part.on('error', () => {}) // connections that break are opened again
 
   const added = []
-  const end = Date.now() + 12000
+  const begin = Date.now()
+  const end = begin + DURATION * 1000
   for (let number = 0; Date.now() < end; number++) {
     await queue.add('send', { number })
     added.push(number)
+    const early = begin + added.length * 1000 / PACE - Date.now()
+    if (early > 0) await new Promise(resolve => setTimeout(resolve, early))
   }
   while (added.some(number => !done.has(number)) && Date.now() < end + 40000) await new Promise(resolve => setTimeout(resolve, 100))
 

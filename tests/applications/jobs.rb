@@ -2,6 +2,9 @@
 require 'sidekiq'
 require 'tempfile'
 
+DURATION = Float(ENV.fetch('DURATION', 12)) # seconds in which jobs are added
+PACE = Float(ENV.fetch('PACE', 200)) # jobs a second, at most
+
 class Mail
   include Sidekiq::Worker
 
@@ -20,11 +23,11 @@ def main(addresses)
   Sidekiq.configure_client { |config| config.redis = { url: 'redis://mymaster', sentinels: sentinels } }
 
   added = 0
-  finish = Time.now + 12
+  finish = Time.now + DURATION
   while Time.now < finish
     Mail.perform_async(added)
     added += 1
-    sleep 0.005
+    sleep 1 / PACE
   end
   lines = []
   200.times do
