@@ -18,9 +18,9 @@ const IDLE_LOAD: u64 = BUSY_LOAD / 40;
 const MERGE_AFTER_MS: u64 = 600_000;
 /// A node whose loop is busy for so much of the time is saturated.
 const SATURATED_PERCENT: u32 = 75;
-/// A cut costs more than it brings if one in so many commands of its two ranges crosses it, since such a command costs about three.
+/// A cut costs more than it brings if one in so many reads and writes of its two ranges crosses it, since those cost about three.
 const COSTLY_ONE_IN: u64 = 4;
-/// A cut that fewer commands a second cross does no harm.
+/// A cut that fewer reads and writes a second cross does no harm.
 pub const CROSSING_MIN: u64 = IDLE_LOAD;
 /// A cut is judged no sooner after the last split or merge.
 const LOOK_BACK_AFTER_MS: u64 = 30_000;
@@ -131,10 +131,10 @@ fn mergeable(round: &Round<'_>) -> impl Iterator<Item = usize> {
 /// Whether the cut at the start of a range parts keys that belong together. If the data needs a cut, the next one avoids these keys.
 fn is_harmful(round: &Round<'_>, at: usize) -> bool {
     let (left, right) = (round.range(at - 1), round.range(at));
-    let commands = [left, right].map(|range| range.state.reads.saturating_add(range.state.writes));
+    let rates = [left, right].map(|range| range.state.reads.saturating_add(range.state.writes));
     let is_costly = || {
         right.state.crossing >= CROSSING_MIN
-            && right.state.crossing.saturating_mul(COSTLY_ONE_IN) >= commands[0].saturating_add(commands[1])
+            && right.state.crossing.saturating_mul(COSTLY_ONE_IN) >= rates[0].saturating_add(rates[1])
             && [left, right].iter().all(|range| range.is_measured() && range.state.reshaped_ms >= LOOK_BACK_AFTER_MS)
     };
     (right.state.parts_prefix || is_costly())

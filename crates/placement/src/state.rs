@@ -71,8 +71,8 @@ pub struct RangeState {
     pub has_planned_cut: bool,
     /// Whether that cut parts keys which an operator wants together.
     pub parts_prefix: bool,
-    /// Commands a second in requests that need this range and its left neighbour, and no other. Zero if the cut was made in spite of
-    /// a lesson: there was no better one then.
+    /// The reads and writes of this range and its left neighbour that come from requests which need both. Zero if the cut was made in spite
+    /// of a lesson: there was no better one then.
     pub crossing: u64,
     /// Whether its leader has lately looked for a cut, and found none.
     pub lacks_cut: bool,

@@ -44,6 +44,9 @@ pub struct Crossing {
     /// Their commands.
     #[prost(uint64, tag = "5")]
     pub commands: u64,
+    /// What they add to the reads and writes of their ranges, which count the part of a transaction once for each key.
+    #[prost(uint64, tag = "6")]
+    pub load: u64,
 }
 
 impl Crossing {
@@ -51,6 +54,7 @@ impl Crossing {
     pub fn add(&mut self, other: &Crossing) {
         (self.first, self.last) = ((&self.first).min(&other.first).clone(), (&self.last).max(&other.last).clone());
         self.commands = self.commands.saturating_add(other.commands);
+        self.load = self.load.saturating_add(other.load);
     }
 }
 
@@ -71,7 +75,11 @@ impl Traffic {
                 known.and_modify(|known: &mut Crossing| known.add(crossing)).or_insert_with(|| crossing.clone());
             }
         }
-        let divided = crossings.into_values().map(|it| Crossing { commands: it.commands / divisor, ..it });
+        let divided = crossings.into_values().map(|it| Crossing {
+            commands: it.commands / divisor,
+            load: it.load / divisor,
+            ..it
+        });
         sum.crossings = divided.filter(|crossing| crossing.commands > 0).collect();
         sum.crossings.sort_by_key(|crossing| std::cmp::Reverse(crossing.commands));
         Traffic { commands: sum.commands / divisor, crossing: sum.crossing / divisor, ..sum }

@@ -97,7 +97,7 @@ impl Controller {
             let cut = &pair[1].start;
             let was_forced = || policy.learned_spans(now.wall_ms()).any(|span| span.start < *cut && *cut < span.end);
             let crossing = traffic.between(pair[0].range, pair[1].range).filter(|_| !was_forced());
-            (state.parts_prefix, state.crossing) = (policy.forbids_cut(cut), crossing.map_or(0, |it| it.commands));
+            (state.parts_prefix, state.crossing) = (policy.forbids_cut(cut), crossing.map_or(0, |it| it.load));
         }
         let core = described.ranges.get(&described.core()).map(state).unwrap_or_default();
         // All founders vote, however many they are, and a repair does not change their number.
@@ -189,8 +189,8 @@ impl Controller {
     /// Remembers which keys were used together across the cut that a merge of the planner has just removed.
     pub(super) fn learn(&self, now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) {
         let traffic = self.traffic.of_cluster();
-        let Some(Crossing { first, last, commands, .. }) = traffic.between(plan.left, plan.right) else { return };
-        if *commands >= dstore_placement::CROSSING_MIN {
+        let Some(Crossing { first, last, commands, load, .. }) = traffic.between(plan.left, plan.right) else { return };
+        if *load >= dstore_placement::CROSSING_MIN {
             let (mut policy, group) = (policy(ranges), group_of(&(first.clone(), last.clone())));
             // The keys are shortened, and the span must still have the cut inside.
             let behind = |key: &Bytes| Bytes::from([key, &[0xff][..]].concat());

@@ -89,7 +89,7 @@ impl<E: Engine> Node<E> {
     /// The reply to KV.SHARDING CROSSINGS.
     fn list_crossings(&self) -> Reply {
         let number = |number: u64| Reply::Integer(number.try_into().unwrap_or(i64::MAX));
-        let row = |Crossing { left, right, first, last, commands }| {
+        let row = |Crossing { left, right, first, last, commands, .. }| {
             let keys = [first, last].map(|key| cut(&key).unwrap_or_default());
             let keys = keys.into_iter().flat_map(|Cut { db, name }| [number(db.into()), Reply::Bulk(name)]);
             Reply::Array([number(left), number(right)].into_iter().chain(keys).chain([number(commands)]).collect())

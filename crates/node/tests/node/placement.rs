@@ -171,6 +171,33 @@ fn moves_that_make_no_sense_are_refused() {
 }
 
 #[test]
+fn the_planner_takes_back_a_cut_that_a_script_crosses_and_then_cuts_elsewhere() {
+    let policy = Policy { range_bytes_max: 64 << 10, range_bytes_min: 1 << 10, ..Policy::default() };
+    let founders = [(1, "one:1"), (2, "two:1"), (3, "three:1")];
+    let cluster = &mut Cluster::with_limits(NodeLimits { policy, ..limits() }, &[], &founders);
+    (1..=3).for_each(|node| cluster.back(node));
+    cluster.pass(400);
+    for (prefix, count) in [("cache", 15), ("job", 55), ("user", 15)] {
+        (0..count).for_each(|number| _ = ask(cluster, 1, &format!("SETRANGE {prefix}:{number:02} 900 x")));
+    }
+    let parts_jobs = |cluster: &mut Cluster| ask(cluster, 2, "KV.SHARDING RANGES").contains(" job:");
+    cluster.pass(3000);
+    assert!(parts_jobs(cluster), "{}", ask(cluster, 2, "KV.SHARDING RANGES"));
+    // One command uses eight keys, of which it names one.
+    let calls = String::from_iter((0..8).map(|at| format!("redis.call('setrange','job:{:02}',0,'y')", 7 * at)));
+    let (script, client) = (format!("EVAL {calls} 1 job:00"), cluster.connect(2));
+    for step in 0..6000 {
+        cluster.request(2, client, &script);
+        cluster.pass(1);
+        if step == 1000 {
+            assert!(ask(cluster, 3, "KV.SHARDING CROSSINGS").contains("job:00"));
+        }
+    }
+    let ranges = ask(cluster, 2, "KV.SHARDING RANGES");
+    assert!(!ranges.contains(" job:") && (ranges.contains(" cache") || ranges.contains(" user")), "{ranges}");
+}
+
+#[test]
 fn a_node_without_a_replica_invalidates_keys_and_after_a_gap_everything() {
     let mut cluster = four_nodes();
     let client = cluster.connect(4);

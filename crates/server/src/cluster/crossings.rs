@@ -81,7 +81,7 @@ impl Crossings {
             None => "Give keys that are used together a common prefix, or merge their ranges.".to_owned(),
         };
         format!(
-            "They cost about three times as much. {together} If pipelines need no order across keys: `CONFIG SET order-by-key \"*\"`."
+            "They cost about three times as much. {together} If they are pipelines that need no order across keys: `CONFIG SET order-by-key \"*\"`."
         )
     }
 
@@ -105,7 +105,7 @@ impl Crossings {
 }
 
 impl Cause {
-    fn of(Crossing { left, right, first, last, commands }: &Crossing) -> Cause {
+    fn of(Crossing { left, right, first, last, commands, .. }: &Crossing) -> Cause {
         let name = |data_key: &[u8]| data_key.get(2..).unwrap_or_default().escape_ascii().to_string();
         let common = &first[..first.iter().zip(last).take_while(|(a, b)| a == b).count()];
         let prefix = common.iter().rposition(|byte| *byte == b':').map(|colon| name(&common[..=colon]));
@@ -144,7 +144,7 @@ pub fn parse(reply: &Reply) -> Vec<Crossing> {
         let Reply::Array(row) = row else { return None };
         let [left, right, first_db, first, last_db, last, commands, ..] = &row[..] else { return None };
         let (first, last) = (data_key(first_db, first)?, data_key(last_db, last)?);
-        Some(Crossing { left: number(left)?, right: number(right)?, first, last, commands: number(commands)? })
+        Some(Crossing { left: number(left)?, right: number(right)?, first, last, commands: number(commands)?, load: 0 })
     };
     rows.iter().filter_map(crossing).collect()
 }
@@ -155,7 +155,7 @@ mod tests {
 
     fn between(first: &str, last: &str, crossing: u64) -> Crossings {
         let [first, last] = [first, last].map(|name| key::encode_prefix(0, name.as_bytes()).into());
-        let crossings = vec![Crossing { left: 1, right: 4, first, last, commands: crossing }];
+        let crossings = vec![Crossing { left: 1, right: 4, first, last, commands: crossing, load: 0 }];
         Crossings::of(&CommandTraffic { commands: 1000, crossing, crossings, busy_percent: None })
     }
 

@@ -120,6 +120,8 @@ pub fn json(policy: &Policy) -> Value {
         "repair_after_ms": policy.repair_after_ms,
         "range_bytes_max": policy.range_bytes_max,
         "range_bytes_min": policy.range_bytes_min,
+        "range_bytes_max_is_set": policy.has_set_bytes_max,
+        "range_bytes_min_is_set": policy.has_set_bytes_min,
         "move_bytes_per_second": policy.move_bytes_per_second,
         "leader_place": label(&policy.leader_place),
         "far_place": label(&policy.far_place),

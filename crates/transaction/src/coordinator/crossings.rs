@@ -24,10 +24,12 @@ pub(super) struct Crossings {
 
 impl Crossings {
     /// Counts requests that have run together. One of them has these lowest and highest head keys, and stands for all.
+    /// `keys`: the number of keys in their parts, if they had any.
     pub(super) fn note<'a>(
         &mut self,
         (first, last): (&[u8], &[u8]),
         all: impl Iterator<Item = &'a Batch>,
+        keys: usize,
         post: &Post,
     ) {
         let Some(pair) = post.range_of(first).zip(post.range_of(last)).filter(|(left, right)| left != right) else {
@@ -36,7 +38,8 @@ impl Crossings {
         // MULTI and EXEC count as commands elsewhere.
         let count = |work: &Work| if let Work::Block { commands, .. } = work { commands.len() as u64 + 2 } else { 1 };
         let commands = all.flat_map(|batch| &batch.items).map(|item| count(&item.work)).sum();
-        let crossing = Crossing { left: pair.0.0, right: pair.1.0, first: prefix(first), last: prefix(last), commands };
+        let (first, last, load) = (prefix(first), prefix(last), u64::max(commands, keys as u64));
+        let crossing = Crossing { left: pair.0.0, right: pair.1.0, first, last, commands, load };
         self.commands += commands;
         if self.by_ranges.len() < PAIRS_MAX || self.by_ranges.contains_key(&pair) {
             self.by_ranges.entry(pair).and_modify(|known| known.add(&crossing)).or_insert(crossing);

@@ -228,7 +228,7 @@ impl Coordinator {
     fn count_reads(&mut self, ended: &[Scattered]) {
         let done = || ended.iter().filter_map(Scattered::done);
         let ends = done().next().and_then(|batch| batch.data_keys().min().zip(batch.data_keys().max()));
-        ends.iter().for_each(|(first, last)| self.context.crossings.note((first, last), done(), &self.context.post));
+        ends.iter().for_each(|(first, last)| self.context.crossings.note((first, last), done(), 0, &self.context.post));
     }
 
     fn end_read(&mut self, scattered: Scattered) {

@@ -30,6 +30,7 @@ use super::holding::{Awaits, Holding};
 use super::post::Output;
 use super::staging::Staging;
 use crate::draft::{Draft, DraftRequest, Drafted, asks_for_point};
+use crate::locks::Locks;
 use crate::messages::batch::Ticket;
 use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Why};
 use crate::status::OpenTransaction;
@@ -631,7 +632,10 @@ impl Transaction {
         if let Some((first, last)) = &draft.ends {
             let others = self.attempt.iter().flat_map(|attempt| &attempt.seats[1..]).map(|seat| &seat.member.request);
             let all = std::iter::once(&self.request).chain(others).map(|request| &*request.batch);
-            context.crossings.note((first, last), all, &context.post);
+            let counted =
+                |locks: &Locks| if locks.writes.is_empty() { &locks.reads } else { &locks.writes }.keys().count();
+            let keys = draft.parts.values().map(|(locks, _)| counted(locks)).sum();
+            context.crossings.note((first, last), all, keys, &context.post);
         }
         if let Some(attempt) = &mut self.attempt {
             attempt.succeed(*draft, &mut context.post);
