@@ -21,6 +21,8 @@ const PASSED_MAX: usize = 8192;
 /// The leader of a remote range and its term, if known.
 pub(crate) type Reporter = Option<(u64, Term)>;
 
+type Entry = (RangeId, LogIndex);
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
@@ -36,7 +38,7 @@ pub(crate) struct Streams {
     /// Whether they have kept their caches over a change of ways, so that they depend on all streams.
     depends_on_all: bool,
     /// The entries that the clients have heard of, also in their order. Both a leader and a local replica report each.
-    passed: (BTreeSet<(RangeId, LogIndex)>, VecDeque<(RangeId, LogIndex)>),
+    passed: (BTreeSet<Entry>, VecDeque<Entry>),
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -181,7 +183,7 @@ impl Streams {
     }
 
     /// Adds the changes of an entry, unless the clients have heard of it.
-    fn pass(&mut self, entry: (RangeId, LogIndex), changes: Touched, touched: &mut Touched) {
+    fn pass(&mut self, entry: Entry, changes: Touched, touched: &mut Touched) {
         let (known, order) = &mut self.passed;
         if known.insert(entry) {
             order.push_back(entry);

@@ -58,6 +58,8 @@ pub(super) struct BlockedClients {
     changes: u64,
     /// Number of clients with a home.
     guests: usize,
+    /// Number of clients of consumer groups.
+    of_groups: usize,
     /// For the next client. The others wait as well, so that their order stays.
     prefetches: Prefetches,
 }
@@ -110,6 +112,8 @@ impl BlockedClients {
     /// Records a change to a key, or to all keys of a database.
     pub(super) fn note(&mut self, change: &Change) {
         match change {
+            // As below. A batch that has pushed and popped an element ends so, and readers would have to wait for its Finish.
+            Change::Key { record: None, .. } if self.of_groups == 0 => {}
             Change::Key { key, .. } => self.signal(key),
             Change::Emptied { db } => {
                 // Nothing is left to take. But a client of a consumer group must be told that its group is gone.
@@ -268,6 +272,7 @@ impl BlockedClients {
             self.deadlines.insert((client.deadline, (client.arrived, token)));
         }
         self.guests += usize::from(client.home.is_some());
+        self.of_groups += usize::from(client.is_of_group);
         self.clients.insert(token, client);
     }
 
@@ -281,6 +286,7 @@ impl BlockedClients {
         let client = self.clients.remove(&token)?;
         let place = (client.arrived, token);
         self.guests -= usize::from(client.home.is_some());
+        self.of_groups -= usize::from(client.is_of_group);
         for key in &client.keys {
             if let Some(places) = self.keys.get_mut(key) {
                 places.remove(&place);

@@ -399,6 +399,7 @@ impl Leader {
     }
 
     /// The refusal of a batch that has a guest without a ticket, or has passed a blocked client.
+    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     fn check_members(&self, id: Id, part: &Part, replica: &Replica<impl Engine>) -> Option<Response> {
         if let Some(tickets) = self.dismissed(part).filter(|_| !planted!(replica, IgnoreTickets)) {
             return Some(Response::Now(Why::Dismissed(tickets).into()));
