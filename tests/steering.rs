@@ -42,7 +42,7 @@ fn the_policy_begins_with_the_settings_and_then_belongs_to_the_cluster() {
     let first = json!({
         "paused": true, "replicas": 3, "repair_after_ms": 90_000, "range_bytes_max": 8 << 20, "range_bytes_min": 4 << 20,
         "move_bytes_per_second": 128 << 20, "leader_place": null, "far_place": null, "far_replicas": 1, "together": [],
-        "range_bytes_max_is_set": true, "range_bytes_min_is_set": true,
+        "range_bytes_max_is_set": true, "range_bytes_min_is_set": false,
     });
     assert_eq!(policy(&cluster, ""), first);
     let changes = "--resume --replicas 5 --repair-after 1h --range-bytes-max 1GiB --range-bytes-min 1MiB \

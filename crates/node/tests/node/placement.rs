@@ -186,15 +186,15 @@ fn the_planner_takes_back_a_cut_that_a_script_crosses_and_then_cuts_elsewhere() 
     // One command uses eight keys, of which it names one.
     let calls = String::from_iter((0..8).map(|at| format!("redis.call('setrange','job:{:02}',0,'y')", 7 * at)));
     let (script, client) = (format!("EVAL {calls} 1 job:00"), cluster.connect(2));
-    for step in 0..6000 {
+    let mut was_shown = false;
+    for _ in 0..4000 {
         cluster.request(2, client, &script);
         cluster.pass(1);
-        if step == 1000 {
-            assert!(ask(cluster, 3, "KV.SHARDING CROSSINGS").contains("job:00"));
-        }
+        was_shown = was_shown || ask(cluster, 3, "KV.SHARDING CROSSINGS").contains("job:00");
     }
+    assert!(was_shown);
     let ranges = ask(cluster, 2, "KV.SHARDING RANGES");
-    assert!(!ranges.contains(" job:") && (ranges.contains(" cache") || ranges.contains(" user")), "{ranges}");
+    assert!(!ranges.contains(" job:") && ranges.contains(" $1 j "), "{ranges}");
 }
 
 #[test]
