@@ -183,6 +183,28 @@ fn the_largest_replies_of_each_type_stay_within_the_bound() {
 }
 
 #[test]
+fn three_copies_of_a_list_that_exceeds_the_memory_stay_within_it() {
+    let _alone = process::alone();
+    let cluster = Plan::new("copies").flags(&["--memory-bytes-max", "64MiB"]).cuts("m").start();
+    let address = cluster.address(0);
+    fill(address, "RPUSH list @", 90_000, 1_000);
+    assert_bounded(&cluster, 64, "the fill");
+    let copy = |to: &str| {
+        let (_, replies) =
+            read(address, &format!("COPY list {to}\nLLEN {to}\nLINDEX {to} 77777"), Duration::ZERO).unwrap();
+        assert!(replies.starts_with(":1\r\n:90000\r\n$1000\r\n00077777x"), "{replies}");
+    };
+    std::thread::scope(|scope| {
+        for to in ["x", "y", "z"] {
+            scope.spawn(move || copy(to));
+        }
+    });
+    assert_bounded(&cluster, 64, "three copies to another range");
+    copy("a");
+    assert_bounded(&cluster, 64, "a copy within the range");
+}
+
+#[test]
 fn redis_py_gets_all_replies_of_a_pipeline_that_it_writes_before_it_reads() {
     let _alone = process::alone();
     let cluster = start(128);

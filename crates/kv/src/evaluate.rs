@@ -8,6 +8,7 @@ use crate::eval::block::Block;
 use crate::eval::context::{Context, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Handler};
+use crate::eval::need::Need;
 use crate::eval::settings::users;
 use crate::eval::view::{Metered, View};
 use crate::run::run;
@@ -71,6 +72,7 @@ impl Block<'_> {
             // The gateway knows the number of receivers.
             return Ok(Reply::Null);
         }
+        self.announce(Need::of(spec, args));
         let outcome = evaluate(spec, args, &*self, self.within(context))?;
         Ok(self.take(outcome))
     }

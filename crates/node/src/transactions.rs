@@ -1,12 +1,11 @@
 //! [`Transactions`]: connects this node's coordinator with the leaders of ranges, here and on other nodes, and with its drafts.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{DraftOutput, Drafts, Pages, Range, ReadDone, SYSTEM_RANGE, Scratch, Served};
+use dstore_range::{DraftOutput, Drafts, Pages, Range, ReadDone, SYSTEM_RANGE, Served};
 use dstore_storage::{Engine, RangeId, Term};
 use dstore_transaction::messages::fetch::{Fetch, Page};
 use dstore_transaction::messages::{Action, Answer, Envelope, Step, Subject, Verdict};
@@ -54,13 +53,10 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub(crate) fn new(
-        Resources { identity, limits, pool, seed, .. }: &Resources<impl Engine>,
-        scratch: Arc<dyn Scratch>,
-    ) -> Transactions {
+    pub(crate) fn new(Resources { identity, limits, pool, seed, .. }: &Resources<impl Engine>) -> Transactions {
         let (me, incarnation) = (identity.node.0, identity.incarnation.0);
         let (coordinator, pages) = (Coordinator::new(me, incarnation, limits), Pages::new(pool.clone(), limits));
-        let drafts = Drafts::new(me, incarnation, limits, pool.clone(), scratch, !seed);
+        let drafts = Drafts::new(me, incarnation, limits, pool.clone(), !seed);
         let (envelopes, answers, unsent) = Default::default();
         Transactions { coordinator, drafts, pages, me, has_cuts: false, envelopes, answers, unsent }
     }
@@ -130,6 +126,8 @@ impl Transactions {
     ) -> Result<(), NodeError> {
         if let Some(page) = self.pages.handle_read(&mut done) {
             self.unsent.push_back(page);
+        } else if let Some(name) = done.loaded_for() {
+            self.coordinator.handle_loaded(now.mono, name);
         } else if let Some((name, drafted)) = self.drafts.handle_read(done, &self.coordinator)? {
             self.pass_drafted(now, name, drafted, ranges);
         }
@@ -217,6 +215,7 @@ impl Transactions {
                 },
                 Some(FromCoordinator::Step(to, step)) => self.envelope(to, step.encoded_len(), out).steps.push(step),
                 Some(FromCoordinator::Draft(request)) => self.drafts.push(request),
+                Some(FromCoordinator::Load(name, load)) => out.push_back(Output::Read(Drafts::load(name, load))),
                 Some(FromCoordinator::CancelDraft(connection)) => self.drafts.cancel(connection),
                 None => match self
                     .drafts

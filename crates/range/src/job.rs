@@ -43,6 +43,8 @@ pub(crate) enum Read {
     Page(Box<Page>),
     /// Fetched records were written to a scratch file, or that has failed.
     Spilled,
+    /// A staged portion of the transaction with this name was read from a scratch file.
+    Loaded(u64),
     /// The answer of a prefetch.
     Prefetched(Box<Prefetched>),
     /// The result of a long write.
@@ -146,6 +148,11 @@ impl ReadDone {
     /// Whether a command was evaluated that is too long for the loop.
     pub fn is_of_long_command(&self) -> bool {
         matches!(self.result, Ok(Read::Answer(_) | Read::Stopped | Read::Written(_)))
+    }
+
+    /// The name of the transaction, if this is the result of [`Drafts::load`](crate::Drafts::load).
+    pub fn loaded_for(&self) -> Option<u64> {
+        if let Ok(Read::Loaded(name)) = self.result { Some(name) } else { None }
     }
 
     /// The range that requested it.

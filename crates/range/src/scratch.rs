@@ -1,9 +1,9 @@
 //! [`Scratch`]: files for data that does not fit into memory. Only jobs use them, never the loop.
 
-use std::io;
+use std::{fmt, io};
 
 /// Creates files that vanish when they are dropped, or when the process ends.
-pub trait Scratch: Send + Sync {
+pub trait Scratch: fmt::Debug + Send + Sync {
     /// An empty file.
     ///
     /// # Errors

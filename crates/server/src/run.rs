@@ -454,6 +454,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         // Clients must wait for the disk before their share of the memory is used up.
         inflight_bytes_max: config.inflight_bytes_max.min(config.clients_bytes_max() / 2),
         replies_bytes_max: config.clients_bytes_max(),
+        fetched_bytes_max: limits.fetched_bytes_max.min(config.memory_bytes_max / 16),
         cache_bytes_max: cache_bytes(config),
         tracked_bytes_max: tracked_bytes(config),
         write_buffer_bytes_max: write_buffer_bytes(config),

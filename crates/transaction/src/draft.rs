@@ -12,7 +12,8 @@ use dstore_wire::{Batch, Charge, Done, Outgoing, Request, Work};
 use crate::locks::Locks;
 use crate::messages::batch::Ticket;
 use crate::messages::fetch::State;
-use crate::messages::{Basis, Id, Part, Room, WireChange};
+use crate::messages::{Basis, Id, Part, Room};
+use crate::staged::StagedPortion;
 
 /// Asks the node for a draft.
 #[derive(Clone, Debug)]
@@ -167,7 +168,7 @@ pub struct MemberResult {
 #[derive(Debug, Default)]
 pub struct Staged {
     /// One for each log entry, range by range. None if the draft was made without holds.
-    pub portions: VecDeque<(RangeId, Vec<WireChange>)>,
+    pub portions: VecDeque<(RangeId, StagedPortion)>,
     /// Counts it among the node's long drafts until it is dropped. This bounds their memory.
     pub slot: Arc<()>,
 }

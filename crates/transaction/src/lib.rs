@@ -27,6 +27,7 @@ mod locks;
 #[cfg(feature = "marks")]
 pub mod marks;
 pub mod messages;
+mod staged;
 mod status;
 
 pub use balance::balance_of;
@@ -38,4 +39,5 @@ pub use history::{ChangedKeys, History};
 pub use holds::{HoldState, Holds};
 pub use key_set::{KeyBag, KeySet};
 pub use locks::{LockOwner, LockTable, Locks};
+pub use staged::{PortionLoad, StagedPortion};
 pub use status::{OpenTransaction, PreparedPart};

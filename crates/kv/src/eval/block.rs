@@ -25,6 +25,9 @@ use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::covered::Covered;
 use crate::eval::error::ViewError;
 use crate::eval::layer::{Bounds, Layer, scan_through};
+use crate::eval::meter::Meter;
+use crate::eval::need::Need;
+use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
 use crate::eval::view::{View, Visitor};
 
 /// The memory for the messages of a block's commands, which wait until it has ended.
@@ -39,6 +42,10 @@ pub struct Block<'a> {
     removed: BTreeMap<Bytes, Change>,
     /// Where the view below is not read.
     covered: Covered,
+    /// Its records show through the view below, although their generations are new and so `covered`.
+    overflow: Option<&'a dyn Overflow>,
+    /// Takes the place of `covered` within these generations.
+    covered_spilled: Covered,
     databases: Databases,
     /// Total size of keys and records in `records` and `removed`.
     bytes: usize,
@@ -47,6 +54,8 @@ pub struct Block<'a> {
     messages: Vec<Message>,
     /// The memory of those that commands have caused.
     event_bytes: usize,
+    /// The most memory that the meter was told of.
+    counted_bytes: usize,
 }
 
 impl<'a> Block<'a> {
@@ -64,15 +73,38 @@ impl<'a> Block<'a> {
             needs_time: false,
             messages: Vec::new(),
             event_bytes: 0,
+            counted_bytes: 0,
+            overflow: None,
+            covered_spilled: Covered::default(),
         }
     }
 
-    /// The context for the next command of the block.
+    /// Starts without changes, for commands that may spill to the overflow of this meter.
+    pub fn with_meter(below: &'a dyn View, meter: &Meter<'a>) -> Block<'a> {
+        Block { overflow: meter.overflow(), ..Block::new(below) }
+    }
+
+    /// Begins the next command of the block, and returns its context.
     pub(crate) fn within<'c>(&self, mut context: Context<'c>) -> Context<'c> {
-        if let Mode::Write { ordinal, .. } = &mut context.mode {
+        if let Mode::Write { stamp, ordinal } = &mut context.mode {
             *ordinal += self.versions_used;
+            if let Some(overflow) = self.overflow {
+                overflow.discard_from(stamp.as_u64() + *ordinal);
+            }
         }
         context
+    }
+
+    /// By how much the memory of its changes and messages exceeds that at all earlier calls.
+    pub fn take_growth(&mut self) -> usize {
+        let count = self.records.len() + self.removed.len() + self.messages.len();
+        let growth = (self.bytes + self.event_bytes + count * CHANGE_OVERHEAD_BYTES).saturating_sub(self.counted_bytes);
+        self.counted_bytes += growth;
+        growth
+    }
+
+    fn covered_in(&self, span: &Range<&[u8]>) -> &Covered {
+        if self.overflow.is_some_and(|overflow| overflow.covers(span)) { &self.covered_spilled } else { &self.covered }
     }
 
     /// Adds what a command of the block did. Returns its reply.
@@ -199,10 +231,14 @@ impl<'a> Block<'a> {
 }
 
 impl View for Block<'_> {
+    fn announce(&self, need: Need) {
+        self.below.announce(need);
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.records.get(key) {
             Some(change) => Ok(change.record().cloned()),
-            None if self.removed.contains_key(key) || self.covered.contains(key) => Ok(None),
+            None if self.removed.contains_key(key) || self.covered_in(&(key..key)).contains(key) => Ok(None),
             None => self.below.get(key),
         }
     }
@@ -210,7 +246,7 @@ impl View for Block<'_> {
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let is_removed = |key: &[u8]| self.removed.contains_key(key);
         scan_through(self, span.clone(), direction, visit, |visit| {
-            self.covered.scan(self.below, is_removed, span, direction, visit)
+            self.covered_in(&span).scan(self.below, is_removed, span, direction, visit)
         })
     }
 

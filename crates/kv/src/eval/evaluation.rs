@@ -16,7 +16,7 @@ use crate::eval::events::Happening;
 use crate::eval::keymiss::MissedKeys;
 use crate::eval::meter::Meter;
 use crate::eval::stop::Stop;
-use crate::eval::value::{Record, WHOLE_BYTES_MAX, chunk_bits, chunk_index};
+use crate::eval::value::{Chunks, Record, WHOLE_BYTES_MAX, chunk_bits, chunk_index};
 use crate::eval::view::View;
 
 /// A request with its entry in the command table.
@@ -215,7 +215,7 @@ impl Evaluation<'_> {
     }
 
     /// Stores a string in new chunks.
-    fn put_long(&mut self, slot: &Slot, value: &Bytes, expires_at_ms: Option<u64>) -> Result<u64, Stop> {
+    pub(crate) fn put_long(&mut self, slot: &Slot, value: &Bytes, expires_at_ms: Option<u64>) -> Result<u64, Stop> {
         let chunked = Chunked { len: value.len() as u64, bits: chunk_bits(&slot.data_key) };
         let chunks = value.chunks(1 << chunked.bits).map(|chunk| value.slice_ref(chunk)).enumerate();
         self.put_new_chunks(slot, chunked, chunks, expires_at_ms)
@@ -253,6 +253,30 @@ impl Evaluation<'_> {
         let (generation, chunked) = (Some(version), Some(chunked));
         self.put_head(slot, Head { generation, chunked, ..Head::string(version, expires_at_ms) }, [b"", b""]);
         Ok(version)
+    }
+
+    /// Stores a copy of a string's chunks, in a new generation.
+    pub(crate) fn copy_chunks(
+        &mut self,
+        slot: &Slot,
+        source: Chunks<'_>,
+        chunked: Chunked,
+        expires_at_ms: Option<u64>,
+    ) -> Result<(), Stop> {
+        self.check_key(slot)?;
+        let version = self.next_version();
+        let overflow = self.context.meter.overflow().filter(|overflow| !overflow.may_keep(chunked.len as usize));
+        source.visit(self.view, 0..chunked.count() as usize, &mut |index, stored| {
+            let key = chunk::chunk_key(&slot.data_key, version, chunk_index(index));
+            let record = Bytes::copy_from_slice(stored);
+            match overflow {
+                Some(overflow) => overflow.spill(&mut std::iter::once((key, record))),
+                None => self.changes.push(Change::Sub { key, record: Some(record) }),
+            }
+        })?;
+        let (generation, chunked) = (Some(version), Some(chunked));
+        self.put_head(slot, Head { generation, chunked, ..Head::string(version, expires_at_ms) }, [b"", b""]);
+        Ok(())
     }
 
     fn put_each_chunk(&mut self, slot: &Slot, generation: u64, chunks: impl Iterator<Item = (usize, Bytes)>) {

@@ -4,7 +4,7 @@
 //! LCS, pattern matching. No clock is involved, so the same command over the same data always costs the same. The unit
 //! is one byte, which takes about a nanosecond.
 //!
-//! Its owner may also limit the memory of the reply: [`Meter::with_memory`].
+//! Its owner may also limit the memory of replies, changes and messages: [`Meter::with_memory`].
 //!
 //! It also carries the caller of a script, and what scripts have called, which its owner takes when the evaluation has succeeded.
 
@@ -14,12 +14,30 @@ use std::sync::Arc;
 use dstore_call::{Caller, ScriptCalls};
 
 use crate::eval::error::ViewError;
+use crate::eval::overflow::Overflow;
 
 /// The cost of a record besides its bytes: a lookup takes about as long as reading this much.
 pub const RECORD_BYTES: u64 = 512;
 
 /// The owner of a meter is asked whenever a reply has grown by this much.
 const MEMORY_STEP_BYTES: usize = 64 << 10;
+
+/// The memory that an evaluation may use. A function from bytes to a verdict is one without an overflow.
+pub trait Memory {
+    /// Whether the evaluation may go on, now that it holds so many bytes.
+    fn may_hold(&self, bytes: usize) -> bool;
+
+    /// Where large new values go. Without it they stay in memory.
+    fn overflow(&self) -> Option<&dyn Overflow> {
+        None
+    }
+}
+
+impl<F: Fn(usize) -> bool> Memory for F {
+    fn may_hold(&self, bytes: usize) -> bool {
+        self(bytes)
+    }
+}
 
 /// A limit on reads. One meter may serve several evaluations in sequence.
 ///
@@ -33,11 +51,11 @@ pub struct Meter<'a> {
     asks_at: Cell<u64>,
     portion: u64,
     goes_on: &'a dyn Fn(u64) -> bool,
-    /// Memory of the finished replies of a transaction.
+    /// Memory of the finished replies, the changes and the messages of a transaction.
     kept_bytes: Cell<usize>,
-    /// Above this much memory, `may_hold` is called.
+    /// Above this much memory, `memory` is asked.
     asks_to_hold_at: Cell<usize>,
-    may_hold: &'a dyn Fn(usize) -> bool,
+    memory: &'a dyn Memory,
     /// What scripts have called.
     script_calls: RefCell<Option<Box<ScriptCalls>>>,
     /// The caller of the next script.
@@ -66,7 +84,7 @@ impl<'a> Meter<'a> {
             goes_on,
             kept_bytes: Cell::new(0),
             asks_to_hold_at: Cell::new(MEMORY_STEP_BYTES),
-            may_hold: &|_| true,
+            memory: &|_: usize| true,
             script_calls: RefCell::default(),
             caller: Cell::new(None),
             shown_version: Cell::new(0),
@@ -74,9 +92,14 @@ impl<'a> Meter<'a> {
         }
     }
 
-    /// The same meter, which calls `may_hold` with the size of the reply while that grows, to decide whether to continue.
-    pub fn with_memory(self, may_hold: &'a dyn Fn(usize) -> bool) -> Meter<'a> {
-        Meter { may_hold, ..self }
+    /// The same meter, which asks `memory` whether to continue while the result grows.
+    pub fn with_memory(self, memory: &'a dyn Memory) -> Meter<'a> {
+        Meter { memory, ..self }
+    }
+
+    /// See [`Memory::overflow`].
+    pub fn overflow(&self) -> Option<&'a dyn Overflow> {
+        self.memory.overflow()
     }
 
     /// Counts a finished reply that stays in memory while further commands are evaluated.
@@ -93,7 +116,7 @@ impl<'a> Meter<'a> {
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), ViewError> {
         let total = self.kept_bytes.get() + bytes;
         if total > self.asks_to_hold_at.get() {
-            if !(self.may_hold)(total) {
+            if !self.memory.may_hold(total) {
                 return Err(ViewError::TooMuch);
             }
             self.asks_to_hold_at.set(total + MEMORY_STEP_BYTES);

@@ -7,6 +7,7 @@ use dstore_storage::Direction;
 
 use crate::eval::error::ViewError;
 use crate::eval::meter::Meter;
+use crate::eval::need::Need;
 
 /// Called with each key and value of a scan; returns whether to continue.
 pub type Visitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
@@ -32,6 +33,9 @@ pub trait View {
 
     /// Says that these keys are about to be read, so that the processor can load their records together. Only a hint.
     fn preload(&self, _keys: &[&[u8]]) {}
+
+    /// Says what the reads from now on need of head records. A view may ignore it, and show whole records.
+    fn announce(&self, _need: Need) {}
 
     /// Calls `visit` with every key in `span` (end exclusive) and its value, in order, until it breaks.
     ///
@@ -63,6 +67,10 @@ pub(crate) struct Metered<'a, V: ?Sized> {
 }
 
 impl<V: View + ?Sized> View for Metered<'_, V> {
+    fn announce(&self, need: Need) {
+        self.view.announce(need);
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let found = self.view.get(key)?;
         self.meter.count_record(found.as_ref().map_or(0, Bytes::len))?;

@@ -184,10 +184,7 @@ fn transfer(evaluation: &mut Evaluation<'_>, from: &Slot, to: Slot) -> Result<()
     let Some((chunks, chunked)) = same_chunks.filter(|(chunks, _)| chunk_bits(to.data_key()) <= chunks.bits) else {
         return evaluation.put_unbounded(&to, &record.value(view)?, expires_at_ms).map(|_| ());
     };
-    let mut copies: Vec<(usize, Bytes)> = Vec::new();
-    let count = record.len().div_ceil(1 << chunked.bits);
-    chunks.visit(view, 0..count, &mut |index, chunk| copies.push((index, Bytes::copy_from_slice(chunk))))?;
-    evaluation.put_new_chunks(&to, chunked, copies.into_iter(), expires_at_ms).map(|_| ())
+    evaluation.copy_chunks(&to, chunks, chunked, expires_at_ms)
 }
 
 /// The number of a database.

@@ -45,11 +45,13 @@ pub(crate) fn sort(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let missed = evaluation.missed.take();
     let mut list = List::new(evaluation.open(destination)?);
     evaluation.missed = missed;
-    for value in &replies {
+    let len = replies.len();
+    // Each element is freed as it enters the list, so the result is not in memory twice.
+    for value in replies {
         list.push(evaluation, End::Back, value.as_deref().unwrap_or_default())?;
     }
     list.store(evaluation)?;
-    Ok(Reply::Integer(replies.len() as i64))
+    Ok(Reply::Integer(len as i64))
 }
 
 /// Resolves `pattern` for an element: `#` is the element itself. Otherwise the element replaces the star, and the

@@ -12,10 +12,11 @@ use dstore_script::{Flags, Halt, Host, LogLevel};
 use crate::eval::block::Block;
 use crate::eval::context::{Context, Mode};
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::need::Need;
 use crate::eval::number::parse_i64;
 use crate::eval::settings::quota::DatabaseSet;
 use crate::eval::stop::Stop;
-use crate::eval::view::Metered;
+use crate::eval::view::{Metered, View};
 use crate::handlers::handler;
 use crate::run::run;
 
@@ -67,7 +68,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             known.cloned().unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name))))
         };
         let user = evaluation.context.user.map(find);
-        let (block, written) = (Block::new(view), DatabaseSet::NONE);
+        let (block, written) = (Block::with_meter(view, evaluation.context.meter), DatabaseSet::NONE);
         ScriptHost { evaluation, block, db, written, flags, user, caller: None, compiled: 0, stopped_by: None }
     }
 
@@ -86,7 +87,8 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
             return self.stop(Stop::error("ERR the script has too many keyspace events; nothing was done"));
         }
         if self.block.bytes_len() <= CHANGES_BYTES_MAX {
-            return Ok(());
+            let kept = self.evaluation.context.meter.keep(self.block.take_growth());
+            return kept.or_else(|error| self.stop(Stop::View(error)));
         }
         self.stop(Stop::error("ERR the changes of the script are too large for one log entry; nothing was done"))
     }
@@ -153,6 +155,7 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         if spec.writes() {
             self.written = self.written | DatabaseSet::of(self.db);
         }
+        self.block.announce(Need::of(spec, args));
         let mode = self.evaluation.context.mode;
         let context = Context { db: self.db, ..self.evaluation.context.borrowed() };
         // The script's own changes are read from memory but metered like other reads.
@@ -285,7 +288,8 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn restart(&mut self) {
-        (self.block, self.db) = (Block::new(self.evaluation.view), self.evaluation.context.db);
+        self.block = Block::with_meter(self.evaluation.view, self.evaluation.context.meter);
+        self.db = self.evaluation.context.db;
     }
 
     fn log(&mut self, level: LogLevel, line: &[u8]) {

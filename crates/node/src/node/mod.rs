@@ -137,7 +137,7 @@ impl<E: Engine> Node<E> {
         let engine = Cached::new(engine, limits.cache_bytes_max, buffer_limits, parts.cache_seed);
         engine.keep_warm(limits.warm_up_records);
         let replies = ReplyBudget::new(&limits);
-        let pool = NodePool::new(&limits, replies.clone());
+        let pool = NodePool::new(&limits, replies.clone()).with_scratch(parts.host.scratch());
         let is_restart = rollback::has_taken_part(&*log);
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
@@ -161,7 +161,7 @@ impl<E: Engine> Node<E> {
         cluster.health.update_verdicts(now, &mut ranges);
         Ok(Node {
             cluster,
-            transactions: Transactions::new(ranges.resources(), parts.host.scratch()),
+            transactions: Transactions::new(ranges.resources()),
             answers: Answers::new(identity, &limits, replies.clone()),
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,

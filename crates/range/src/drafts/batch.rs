@@ -19,9 +19,9 @@ use dstore_wire::{Done, Item, Origin, Outgoing, Tracks, planted};
 use super::data::AllData;
 use super::evaluate::{HAVE_ALL_KEYS, LibraryUse, Sources, guest_of, needs_library_version};
 use super::filled::Filled;
-use super::staging;
 use crate::eval::ownership::is_of_script;
 use crate::eval::read_set::{Granularity, Recorder};
+use crate::eval::staged;
 use crate::eval::{Evaluator, conclude_calls, done_of};
 use crate::executor::loop_meter;
 use crate::leader::blocked::{goes_on_waiting, has_nothing, shares};
@@ -259,7 +259,7 @@ impl<'a, 'b> Run<'a, 'b> {
             || meter.has_question()
             || meter.shown_version() >= stamp.as_u64()
             || !outcome.changes.iter().all(is_plain)
-            || !staging::are_few(&outcome.changes, stamp, sources.limits())
+            || !staged::are_few(&outcome.changes, stamp, sources.limits())
         {
             return Ok(None);
         }
@@ -274,6 +274,7 @@ impl<'a, 'b> Run<'a, 'b> {
         let (request, first_message) = (&member.request, self.messages.len());
         let has_changed = !outcome.changes.is_empty() || !outcome.messages.is_empty();
         if !outcome.messages.is_empty() {
+            self.reply_bytes += outcome.messages.iter().map(|it| it.channel.len() + it.payload.len()).sum::<usize>();
             self.messages.extend(outcome.messages.drain(..).map(Outgoing::from));
             request.sign(at, &mut self.messages[first_message..]);
         }

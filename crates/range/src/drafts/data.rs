@@ -2,20 +2,23 @@
 //!
 //! A missing record is guessed to be absent, so that one evaluation finds many misses. A scan of user keys fails with
 //! [`ViewError::NotHere`] instead. After the first miss, nothing that the evaluation returns counts, not even an error.
+//!
+//! A command that [needs](Need) no values asks for [`Stub`]s. For any other command, a record of which only the stub is here is missing.
 
 use std::cell::{Cell, RefCell};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_kv::{Direction, View, ViewError, Visitor};
+use dstore_kv::{Direction, Need, View, ViewError, Visitor};
 use dstore_storage::layout::{Generation, key};
 use dstore_transaction::Drafted;
-use dstore_transaction::messages::fetch::Scan;
+use dstore_transaction::messages::fetch::{Scan, Stub};
 
 use super::evaluate::Sources;
-use super::remote::excerpt::Gap;
+use super::remote::excerpt::{Excerpt, Gap};
 use super::source::{Location, Source};
 use crate::eval::misses::Misses;
+use crate::eval::overflow::WorkMemory;
 use crate::job::Evaluated;
 
 /// See the [module](self).
@@ -28,6 +31,10 @@ pub(super) struct AllData<'a> {
     lacking: Cell<Option<&'a Source>>,
     /// The bytes of the misses when [`AllData::is_worth_more`] last looked.
     seen: Cell<u64>,
+    /// What the current command needs.
+    need: Cell<Need>,
+    /// Set for a long draft.
+    memory: Option<&'a WorkMemory>,
 }
 
 /// The records of one source, with the range-local ones.
@@ -38,7 +45,39 @@ pub(super) struct SourceData<'b, 'a> {
 
 impl<'a> AllData<'a> {
     pub(super) fn new(local: &'a dyn View, sources: &'a Sources) -> AllData<'a> {
-        AllData { local, sources, misses: RefCell::default(), lacking: Cell::new(None), seen: Cell::new(0) }
+        AllData {
+            local,
+            sources,
+            misses: RefCell::default(),
+            lacking: Cell::new(None),
+            seen: Cell::new(0),
+            need: Cell::default(),
+            memory: None,
+        }
+    }
+
+    pub(super) fn with_memory(self, memory: Option<&'a WorkMemory>) -> AllData<'a> {
+        AllData { memory, ..self }
+    }
+
+    pub(super) fn memory(&self) -> Option<&'a WorkMemory> {
+        self.memory
+    }
+
+    fn takes_stubs(&self) -> bool {
+        self.need.get() != Need::Values
+    }
+
+    /// A record that is as good for the current command as the one of this stub; none if the command needs the value.
+    fn in_place_of(&self, Stub { head, value_bytes }: Stub<'_>) -> Option<Bytes> {
+        let mut record = head.to_vec();
+        match self.need.get() {
+            Need::Heads => {}
+            Need::Lengths => record.resize(head.len() + value_bytes, 0),
+            Need::Values => return None,
+        }
+        mark!(StubRead);
+        Some(record.into())
     }
 
     pub(super) fn of(&self, source: &'a Source) -> SourceData<'_, 'a> {
@@ -119,6 +158,10 @@ impl<'a> AllData<'a> {
 }
 
 impl View for AllData<'_> {
+    fn announce(&self, need: Need) {
+        self.need.set(need);
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match (!self.sources.are_plain).then(|| self.sources.owner(key)).flatten() {
             Some(at) => self.of(&self.sources.all[at]).get(key),
@@ -160,6 +203,30 @@ impl View for AllData<'_> {
 }
 
 impl SourceData<'_, '_> {
+    /// See [`Excerpt::scan`]. The visitor gets no stubs.
+    fn scan_fetched(
+        &self,
+        excerpt: &Excerpt,
+        span: Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Gap>, ViewError> {
+        let mut result = Ok(());
+        let gap = excerpt.scan(span, direction, &mut |key, record| {
+            let Some(stub) = Stub::decode(key, record) else { return visit(key, record) };
+            match self.all.in_place_of(stub).map_or_else(|| self.get(key), |record| Ok(Some(record))) {
+                Ok(Some(record)) => visit(key, &record),
+                // The value is noted as a miss. The head stands in, so that a scan with a limit asks for no more than it needs.
+                Ok(None) => visit(key, stub.head),
+                Err(error) => {
+                    result = Err(error);
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        result.map(|()| gap)
+    }
+
     /// Scans as far as the records are known. False if the visitor wants more.
     fn scan_known(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<bool, ViewError> {
         let is_backward = direction == Direction::Backward;
@@ -169,11 +236,12 @@ impl SourceData<'_, '_> {
                 return self.source.decided().over(self.all.local).scan(span, direction, visit).map(|()| true);
             }
             _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
-            Location::Fetched(excerpt) => excerpt.scan(span.clone(), direction, visit)?,
+            Location::Fetched(excerpt) => self.scan_fetched(excerpt, span.clone(), direction, visit)?,
             Location::Unfetched | Location::Unreachable | Location::Unknown => Some(Gap::new(span.clone(), false)),
         };
         let Some(Gap { span: Range { start, end }, continues }) = gap else { return Ok(true) };
-        let scan = Scan { start, end, is_backward, leaps: !is_of_one_key(), bytes: 0 };
+        let scan =
+            Scan { start, end, is_backward, leaps: !is_of_one_key(), bytes: 0, takes_stubs: self.all.takes_stubs() };
         self.all.miss(self.source, |misses| misses.add_scan(self.source.range(), scan, continues)).map(|()| false)
     }
 }
@@ -182,11 +250,17 @@ impl View for SourceData<'_, '_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let known = match self.source.location() {
             Location::Local(..) => return self.source.decided().over(self.all.local).get(key),
-            Location::Fetched(excerpt) => excerpt.get(key)?,
+            Location::Fetched(excerpt) => {
+                let known = excerpt.get(key)?;
+                match known.as_ref().and_then(|record| Stub::decode(key, record.as_ref()?)) {
+                    Some(stub) => self.all.in_place_of(stub).map(Some),
+                    None => known,
+                }
+            }
             Location::Unfetched | Location::Unreachable | Location::Unknown => None,
         };
         if known.is_none() && !self.all.is_new(key) {
-            self.all.miss(self.source, |misses| misses.add_key(self.source.range(), key))?;
+            self.all.miss(self.source, |misses| misses.add_key(self.source.range(), key, self.all.takes_stubs()))?;
         }
         Ok(known.flatten())
     }

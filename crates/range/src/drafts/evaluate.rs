@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
-use dstore_kv::{Change, Changes, Cursors, Meter, Mode, Outcome, View, ViewError, Visitor};
+use dstore_kv::{Change, Cursors, Meter, Mode, Need, Outcome, View, ViewError, Visitor};
+use dstore_resp::Group;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key, tag};
 use dstore_storage::{Direction, Engine, RangeId};
@@ -21,13 +22,15 @@ use prost::Message as _;
 
 use super::data::AllData;
 use super::feeds::{self, MergedFeeds};
+use super::point;
 use super::remote::fetches::Fetches;
 use super::source::{Source, tile};
-use super::{point, staging};
 use crate::eval::misses::Misses;
+use crate::eval::overflow::WorkMemory;
 use crate::eval::ownership::is_of_script;
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
+use crate::eval::staged::NewRecords;
 use crate::eval::{Evaluator, Settings, conclude_calls, done_of};
 use crate::format::request_record;
 use crate::format::spans::{LIBRARY_RANGE, library_span};
@@ -144,10 +147,15 @@ impl Sources {
     /// The keys that the members of a batch name in ranges that were not asked yet. Fetching these first saves an evaluation.
     pub(super) fn named_misses(&self, request: &DraftRequest) -> Misses {
         let mut misses = Misses::default();
-        for key in request.batches().flat_map(Batch::data_keys) {
-            if let Some(source) = self.owner(&key).map(|at| &self.all[at]).filter(|source| source.is_unfetched()) {
-                misses.add_range(source.range(), source.span());
-                misses.add_key(source.range(), &key);
+        for command in request.batches().flat_map(Batch::commands) {
+            // Only its evaluation shows what a script needs.
+            let takes_stub =
+                command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
+            for key in command.data_keys() {
+                if let Some(source) = self.owner(&key).map(|at| &self.all[at]).filter(|source| source.is_unfetched()) {
+                    misses.add_range(source.range(), source.span());
+                    misses.add_key(source.range(), &key, takes_stub);
+                }
             }
         }
         misses
@@ -194,8 +202,12 @@ impl Sources {
         let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
-        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
-            self.within_limits(evaluator.unchecked(&first.work, &view, mode), &first.work, is_last_try)?;
+        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) = self.within_limits(
+            evaluator.unchecked(&first.work, &view, mode),
+            &first.work,
+            all_data.memory(),
+            is_last_try,
+        )?;
         let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
         let (ends, read, changes_library) = (view.ends(), view.finish(), changes.iter().any(needs_library_version));
         let basis = Basis {
@@ -225,7 +237,7 @@ impl Sources {
             shares[home].1.guests.extend(guest_of(member, &draft.done));
         }
         self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
-        draft.staged = basis.is_staged.then(|| self.stage(staged, &mut shares));
+        draft.staged = basis.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
         Ok(self.with_parts(draft, shares, &basis, all.is_needed(), all_data))
     }
 
@@ -273,9 +285,13 @@ impl Sources {
         &self,
         outcome: Result<Outcome, ViewError>,
         work: &Work,
+        memory: Option<&WorkMemory>,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<(Outcome, Changes), ViewError> {
-        let outcome = outcome.map(|outcome| self.without_staged(outcome));
+    ) -> Result<(Outcome, NewRecords), ViewError> {
+        let outcome = outcome.and_then(|mut outcome| {
+            let staged = NewRecords::take_from(&mut outcome, Stamp::from_u64(self.basis.stamp), self.limits(), memory)?;
+            Ok((outcome, staged))
+        });
         let why = match &outcome {
             Err(ViewError::TooMuch) if is_last_try() => why_too_long(work),
             Ok((outcome, _))
@@ -285,13 +301,7 @@ impl Sources {
             }
             _ => return outcome,
         };
-        Ok((Outcome::unchanged(nothing_done(why)), Changes::new()))
-    }
-
-    /// Separates the records that must be staged.
-    fn without_staged(&self, mut outcome: Outcome) -> (Outcome, Changes) {
-        let staged = staging::take_from(&mut outcome.changes, Stamp::from_u64(self.basis.stamp), self.limits());
-        (outcome, staged)
+        Ok((Outcome::unchanged(nothing_done(why)), NewRecords::default()))
     }
 
     /// The place of the source that has a record.
@@ -401,6 +411,10 @@ impl<'a> LibraryUse<'a> {
 }
 
 impl View for LibraryUse<'_> {
+    fn announce(&self, need: Need) {
+        self.data.announce(need);
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let found = self.data.get(key)?;
         self.needs_library.update(|needs| needs || (found.is_none() && is_of_script(key)));

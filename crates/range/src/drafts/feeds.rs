@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_kv::{Change, Direction, View, ViewError, Visitor};
+use dstore_kv::{Change, Direction, Need, View, ViewError, Visitor};
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::feed::{self, Feed};
@@ -177,6 +177,10 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 }
 
 impl View for MergedFeeds<'_, '_> {
+    fn announce(&self, need: Need) {
+        self.data.announce(need);
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if key.first() != Some(&tag::FEED) {
             return self.data.get(key);

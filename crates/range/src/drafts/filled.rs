@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{View, ViewError, Visitor};
+use dstore_kv::{Need, View, ViewError, Visitor};
 use dstore_storage::Direction;
 use dstore_storage::layout::{Head, Kind, key};
 use dstore_transaction::Waiters;
@@ -93,6 +93,10 @@ impl<'a> Filled<'a> {
 }
 
 impl View for FilledView<'_> {
+    fn announce(&self, need: Need) {
+        self.below.announce(need);
+    }
+
     /// Each use of a key begins with its head.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if let Some((key, is_due)) = self.filled.keys.get_key_value(key) {

@@ -26,7 +26,7 @@ use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, Reader};
 use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::Page;
-use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted};
+use dstore_transaction::{Coordinator, Draft, DraftRequest, Drafted, PortionLoad};
 use dstore_wire::{Batch, CLAIM_INTERVAL, COORDINATOR, Claim, Done, NodeLimits, Now};
 
 use self::data::AllData;
@@ -35,6 +35,7 @@ pub use self::remote::fetches::DraftOutput;
 use self::remote::fetches::{Fetches, RoundEnd};
 pub use self::remote::pages::{Pages, Served};
 use crate::error::NodeError;
+use crate::eval::overflow::WorkMemory;
 use crate::eval::refusals::FETCHES_TOO_MUCH;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::executor::long_reads::SCRIPT_BYTES_MAX;
@@ -46,7 +47,6 @@ use crate::leader::long_writes::work_max;
 use crate::pool::NodePool;
 use crate::range::Range;
 use crate::replica::validator::STAMP_MAX;
-use crate::scratch::Scratch;
 
 /// Long drafts at a time. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
@@ -65,7 +65,7 @@ struct Task {
 
 /// What a long draft has besides.
 struct Long {
-    /// The memory for its reply.
+    /// The memory for its reply, changes and messages.
     claim: Claim,
     /// All its evaluations see the same local data.
     frozen: Option<(Sources, FrozenEngine)>,
@@ -120,16 +120,10 @@ impl Task {
 
 impl Drafts {
     /// Creates the one for a start of a node. The seed must differ at every start.
-    pub fn new(
-        node: u64,
-        incarnation: u64,
-        limits: &NodeLimits,
-        pool: NodePool,
-        scratch: Arc<dyn Scratch>,
-        seed: u64,
-    ) -> Drafts {
+    pub fn new(node: u64, incarnation: u64, limits: &NodeLimits, pool: NodePool, seed: u64) -> Drafts {
         let (new, throttled, long, fetching, jobs, slots, last_token, passed) = Default::default();
-        let fetches = Fetches::new(Id { node, incarnation, number: 0 }, limits, pool.replies.clone(), scratch);
+        let fetches =
+            Fetches::new(Id { node, incarnation, number: 0 }, limits, pool.replies.clone(), pool.scratch.clone());
         let cursors = Cursors::new(seed);
         Drafts { pool, cursors, new, throttled, long, fetching, fetches, jobs, slots, last_token, passed }
     }
@@ -173,6 +167,11 @@ impl Drafts {
     /// Takes a node's answer to a fetch.
     pub fn handle_page(&mut self, from: u64, page: &Page) {
         self.fetches.handle_page(from, page);
+    }
+
+    /// The job that loads a staged portion for the transaction with this name.
+    pub fn load(name: u64, load: PortionLoad) -> Reading {
+        Reading::new(COORDINATOR, 0, move || Ok(load.run().map(|()| Read::Loaded(name))?))
     }
 
     /// The next output to carry out.
@@ -356,11 +355,13 @@ impl Drafts {
         let (batch, running) = (task.request.batch.clone(), Arc::new(()));
         let (wanted, claim) = (Arc::downgrade(&running), task.long.as_ref().map(|long| long.claim.clone()));
         let mut cursors = task.cursors(&mut self.cursors);
+        let pool = self.pool.clone();
         self.last_token += 1;
         self.jobs.insert(self.last_token, (task, running));
         Reading::new(COORDINATOR, self.last_token, move || {
             let (work, local) = (&batch.items[0].work, OverlayView::frozen(COORDINATOR, &*local));
-            let data = AllData::new(&local, &sources);
+            let memory = claim.clone().map(|claim| WorkMemory::new(claim, pool, sources.limits()));
+            let data = AllData::new(&local, &sources).with_memory(memory.as_ref());
             let most = match work.writes() {
                 true => work_max(work),
                 false if work.runs_script() => SCRIPT_BYTES_MAX,
@@ -368,8 +369,8 @@ impl Drafts {
             };
             let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most && data.is_worth_more();
             let may_hold = |bytes| claim.as_ref().is_none_or(|claim| claim.hold(bytes));
-            let meter = match claim {
-                Some(_) => Meter::in_portions(sources.limits().portion_bytes_max, &goes_on).with_memory(&may_hold),
+            let meter = match &memory {
+                Some(memory) => Meter::in_portions(sources.limits().portion_bytes_max, &goes_on).with_memory(memory),
                 None => loop_meter(sources.limits(), work),
             };
             let is_last_try = || claim.as_ref().is_some_and(|claim| !claim.waits());
@@ -424,9 +425,11 @@ fn bytes_of(drafted: &Drafted) -> usize {
     if let Drafted::Done(draft) = drafted { draft_bytes(draft) } else { 0 }
 }
 
-/// The memory of its replies and changes.
+/// The memory of its replies, changes and messages.
 fn draft_bytes(draft: &Draft) -> usize {
     let changes = draft.parts.values().flat_map(|(_, part)| &part.changes);
     let done = draft.done.iter().chain(draft.results.iter().flat_map(|result| &result.done));
-    done.map(Done::bytes).chain(changes.map(prost::Message::encoded_len)).sum()
+    let messages =
+        draft.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + it.message.payload.len());
+    done.map(Done::bytes).chain(messages).chain(changes.map(prost::Message::encoded_len)).sum()
 }

@@ -1,6 +1,6 @@
 //! [`Misses`]: what one evaluation of a draft lacked of remote ranges, and how far to read ahead.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -26,7 +26,8 @@ pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) span: Range<Bytes>,
-    pub(crate) keys: BTreeSet<Bytes>,
+    /// Each with whether a stub is enough.
+    pub(crate) keys: BTreeMap<Bytes, bool>,
     /// Each with whether it continues an earlier one.
     pub(crate) scans: Vec<(Scan, bool)>,
 }
@@ -38,6 +39,8 @@ pub(crate) struct Misses {
     bytes: u64,
     /// Where the last miss was, unless it was that of a walk. It has probably stopped the evaluation.
     last: Option<(RangeId, Bytes)>,
+    /// Whether a stub was enough for that miss.
+    last_takes_stub: bool,
 }
 
 impl Misses {
@@ -59,11 +62,14 @@ impl Misses {
         self.ranges.entry(range).or_insert_with(|| Wanted { span: span.clone(), ..Wanted::default() });
     }
 
-    pub(crate) fn add_key(&mut self, range: RangeId, key: &[u8]) {
-        let key = Bytes::copy_from_slice(key);
-        if self.ranges.get_mut(&range).is_some_and(|wanted| wanted.keys.insert(key.clone())) {
+    pub(crate) fn add_key(&mut self, range: RangeId, key: &[u8], takes_stub: bool) {
+        let Some(wanted) = self.ranges.get_mut(&range) else { return };
+        if wanted.keys.get(key).is_none_or(|took_stub| *took_stub && !takes_stub) {
+            let key = Bytes::copy_from_slice(key);
+            wanted.keys.insert(key.clone(), takes_stub);
             self.bytes += record_bytes(&key, &[]);
             self.last = Some((range, key));
+            self.last_takes_stub = takes_stub;
         }
     }
 
@@ -74,6 +80,7 @@ impl Misses {
             self.bytes += record_bytes(&scan.start, &scan.end);
             let edge = if scan.is_backward { &scan.end } else { &scan.start };
             self.last = (!scan.leaps).then(|| (range, edge.clone()));
+            self.last_takes_stub = scan.takes_stubs;
             scans.push((scan, continues));
         }
     }
@@ -82,7 +89,7 @@ impl Misses {
     /// fetches its neighbours: scripts find their keys one by one, and sorted sets their pages.
     pub(crate) fn read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, Wanted> {
         if let Some((range, at)) = self.last.filter(|_| widens) {
-            self.ranges.entry(range).and_modify(|wanted| wanted.widen(at));
+            self.ranges.entry(range).and_modify(|wanted| wanted.widen(at, self.last_takes_stub));
         }
         let count = |kind| self.ranges.values().flat_map(|wanted| &wanted.scans).filter(|scan| scan.1 == kind).count();
         let (near, far) = (near / count(false).max(1) as u64, far / count(true).max(1) as u64);
@@ -94,11 +101,11 @@ impl Misses {
 }
 
 impl Wanted {
-    fn widen(&mut self, at: Bytes) {
+    fn widen(&mut self, at: Bytes, takes_stubs: bool) {
         if self.span.contains(&at) {
             let (Range { start, end }, leaps) = (self.span.clone(), key::is_head(&at) == Ok(true));
-            self.scans.push((Scan { start: at.clone(), end, is_backward: false, leaps, bytes: 0 }, false));
-            self.scans.push((Scan { start, end: at, is_backward: true, leaps, bytes: 0 }, false));
+            self.scans.push((Scan { start: at.clone(), end, is_backward: false, leaps, bytes: 0, takes_stubs }, false));
+            self.scans.push((Scan { start, end: at, is_backward: true, leaps, bytes: 0, takes_stubs }, false));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod decided;
 pub(crate) mod misses;
+pub(crate) mod overflow;
 pub(crate) mod overlay;
 pub(crate) mod ownership;
 pub(crate) mod read_set;
@@ -11,10 +12,10 @@ pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
-    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Outcome, RangeState, ScriptCalls, View,
-    ViewError, Wanted,
+    Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, RangeState,
+    ScriptCalls, View, ViewError, Wanted,
 };
-use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
+use dstore_resp::{Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
@@ -150,7 +151,7 @@ impl<'a> Evaluator<'a> {
     /// Evaluates the commands of a MULTI as one: each sees the changes of those before it. Returns an array of their
     /// replies, or one error if the replies are too large; then nothing changes.
     pub(crate) fn block(&mut self, commands: &[Command], view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
-        let mut block = Block::new(view);
+        let mut block = Block::with_meter(view, self.meter);
         let mut replies = Vec::with_capacity(commands.len());
         let mut reply_bytes = 0;
         for command in commands {
@@ -178,7 +179,9 @@ impl<'a> Evaluator<'a> {
             if reply_bytes > self.settings.limits.commands.reply_bytes_max {
                 return Ok(Outcome::unchanged(nothing_done(REPLIES_TOO_LARGE)));
             }
-            self.meter.keep(bytes)?;
+            // A script has counted its changes and messages itself.
+            let growth = block.take_growth();
+            self.meter.keep(bytes + if command.spec.group == Group::Scripting { 0 } else { growth })?;
             if block.has_too_many_events() {
                 return Ok(Outcome::unchanged(nothing_done(TOO_MANY_EVENTS)));
             }
@@ -192,6 +195,9 @@ impl<'a> Evaluator<'a> {
     /// Evaluates any piece of work without comparing versions. Watched keys are read, so that they count as read.
     pub(crate) fn unchecked(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
         let (Mode::Write { stamp: at, .. } | Mode::Read { applied: at }) = mode;
+        let with_spilled = self.meter.overflow().map(|overflow| OverflowView { below: view, overflow });
+        let view = with_spilled.as_ref().map_or(view, |view| view as &dyn View);
+        view.announce(if let Work::One(command) = work { Need::of(command.spec, &command.args) } else { Need::Heads });
         let look_at = |db: u8, key: &[u8]| dstore_kv::version_of(view, db, key, at).map(drop);
         match work {
             Work::One(command) => self.one(command, view, mode),

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_cache::{Cached, EngineWrites};
-use dstore_kv::{Meter, View, ViewError, Visitor};
+use dstore_kv::{Meter, Need, View, ViewError, Visitor};
 use dstore_storage::layout::{Head, Stamp, key, local};
 use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::KeySet;
@@ -99,6 +99,10 @@ impl<'a> Recorder<'a> {
 }
 
 impl View for Recorder<'_> {
+    fn announce(&self, need: Need) {
+        self.view.announce(need);
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         match self.granularity {
             Granularity::Record(_) => self.read.borrow_mut().keys.add_record(key),

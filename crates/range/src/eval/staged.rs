@@ -9,24 +9,23 @@
 //! entry no head names the new generations, so nobody sees their records. If that entry never comes, because leadership is lost or the
 //! write begins again, the sweep removes them: the expiry index names them as orphans until then.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_kv::{Change, Changes};
-use dstore_storage::layout::{Generation, Head, Stamp, key, local};
+use dstore_kv::{Change, Changes, Outcome, ViewError};
+use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{RangeId, WriteOp};
+use dstore_transaction::{PortionLoad, StagedPortion};
+use dstore_wire::NodeLimits;
 
-/// Maximum bytes of a portion, unless it is a single record.
-const PORTION_BYTES_MAX: usize = 4 << 20;
-
-type Records = std::iter::Peekable<std::vec::IntoIter<Change>>;
+use super::overflow::{WorkMemory, generation_of, named_generation, portion_bytes_max};
+use super::refusals::changes_too_large;
 
 /// See the [module](self).
 #[derive(Debug)]
 pub(crate) struct Staged {
-    left: Records,
-    records_max: usize,
+    left: VecDeque<StagedPortion>,
     /// What names each generation in the expiry index, and whether a head will name it. If not, it stays an orphan.
     generations: BTreeMap<Bytes, bool>,
     /// When the sweep will take them for orphans. None before the first portion.
@@ -36,63 +35,119 @@ pub(crate) struct Staged {
 /// The name of the generation that a record belongs to, if that began at `stamp` or later.
 pub(crate) fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
-    let head = key::head(key).ok()?;
-    let (generation, rest) = Generation::decode(&key[head.len()..])?;
-    (generation.number >= stamp.as_u64()).then(|| &key[..key.len() - rest.len()])
+    generation_of(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(name, _)| name)
 }
 
-/// The bytes of a portion under this limit of entries.
-pub(crate) fn portion_bytes_max(entry_bytes_max: usize) -> usize {
-    PORTION_BYTES_MAX.min(entry_bytes_max / 2)
+/// Whether the records of new generations among these changes fit into one portion.
+pub(crate) fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
+    let new = changes.iter().filter(|change| new_generation(change, stamp).is_some());
+    let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
+    records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
 }
 
-/// Takes the records for one entry; `None` if none are left.
-pub(crate) fn next_portion(left: &mut Records, records_max: usize, entry_bytes_max: usize) -> Option<Changes> {
-    left.peek()?;
-    let (mut portion, mut bytes) = (Changes::new(), 0);
-    let bytes_max = portion_bytes_max(entry_bytes_max);
-    while portion.len() < records_max.max(1)
-        && let Some(change) = left.next_if(|next| portion.is_empty() || bytes + next.bytes_len() <= bytes_max)
-    {
-        bytes += change.bytes_len();
-        portion.push(change);
+/// The records of new generations that must be staged.
+#[derive(Clone, Default)]
+pub(crate) struct NewRecords {
+    /// The names of the generations that have spilled.
+    pub(crate) spilled: Vec<Bytes>,
+    /// The records in memory. They may replace or remove spilled ones.
+    pub(crate) changes: Changes,
+}
+
+impl NewRecords {
+    /// Takes them out of the outcome of work that was evaluated at `stamp`, if they have spilled or are more than a portion.
+    pub(crate) fn take_from(
+        outcome: &mut Outcome,
+        stamp: Stamp,
+        limits: &NodeLimits,
+        memory: Option<&WorkMemory>,
+    ) -> Result<NewRecords, ViewError> {
+        let changes = &mut outcome.changes;
+        // A flush would remove what was staged before it.
+        if changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
+            if !memory.map_or(Ok(true), |memory| memory.restore(changes, limits.entry_bytes_max))? {
+                *outcome = Outcome::unchanged(changes_too_large());
+            }
+            return Ok(NewRecords::default());
+        }
+        let spilled = memory.map(|memory| memory.named_by(changes)).unwrap_or_default();
+        if spilled.is_empty() && are_few(changes, stamp, limits) {
+            return Ok(NewRecords::default());
+        }
+        let others = changes.extract_if(.., |change| new_generation(change, stamp).is_none()).collect();
+        Ok(NewRecords { spilled, changes: std::mem::replace(changes, others) })
     }
-    Some(portion)
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.spilled.is_empty() && self.changes.is_empty()
+    }
+
+    /// Cuts them into portions, which must be logged in this order.
+    pub(crate) fn into_portions(
+        self,
+        limits: &NodeLimits,
+        memory: Option<&WorkMemory>,
+    ) -> Result<Vec<StagedPortion>, ViewError> {
+        let (mut left, bytes_max) = (self.changes.into_iter().peekable(), portion_bytes_max(limits));
+        let of_changes = std::iter::from_fn(|| {
+            let mut portion = vec![left.next()?];
+            let mut bytes = portion[0].bytes_len();
+            while portion.len() < limits.staged_records_max
+                && let Some(change) = left.next_if(|next| bytes + next.bytes_len() <= bytes_max)
+            {
+                bytes += change.bytes_len();
+                portion.push(change);
+            }
+            Some(portion)
+        });
+        let Some(memory) = memory else { return Ok(of_changes.map(StagedPortion::in_memory).collect()) };
+        let mut portions = memory.portions_of(&self.spilled)?;
+        portions.extend(memory.put_aside(of_changes));
+        Ok(portions)
+    }
 }
 
 impl Staged {
-    /// Takes the records of new generations out of the changes of work that was evaluated at `stamp`, if they are more than a portion.
-    pub(crate) fn take_from(changes: &mut Changes, stamp: Stamp, records_max: usize) -> Option<Staged> {
-        let is_new = |change: &Change| new_generation(change, stamp).is_some();
-        // FLUSHALL would remove what was staged before it.
-        let empties = |change: &Change| matches!(change, Change::Emptied { .. });
-        if changes.iter().any(empties) || changes.iter().filter(|change| is_new(change)).count() <= records_max {
-            return None;
+    /// Takes the [`NewRecords`] out of an outcome, and loads their first portion. May block on the disk.
+    pub(crate) fn take_from(
+        outcome: &mut Outcome,
+        stamp: Stamp,
+        limits: &NodeLimits,
+        memory: &WorkMemory,
+    ) -> Result<Option<Staged>, ViewError> {
+        let new = NewRecords::take_from(outcome, stamp, limits, Some(memory))?;
+        if new.is_empty() {
+            return Ok(None);
         }
-        let (left, rest): (Vec<Change>, Vec<Change>) = std::mem::take(changes).into_iter().partition(is_new);
-        *changes = rest;
-        let mut generations = BTreeMap::new();
+        let mut generations = BTreeMap::from_iter(new.spilled.iter().map(|name| (name.clone(), false)));
         let mut last: &[u8] = &[];
-        for name in left.iter().filter_map(|change| new_generation(change, stamp)) {
+        for name in new.changes.iter().filter_map(|change| new_generation(change, stamp)) {
             if name != last {
                 generations.insert(Bytes::copy_from_slice(name), false);
                 last = name;
             }
         }
-        for change in &*changes {
-            if let Change::Key { key, record: Some(record), .. } = change
-                && let Some(generation) = Head::decode(record).ok().and_then(|head| head.sub_records())
-                && let Some(is_named) = generations.get_mut(&generation.prefix(key)[..])
-            {
-                *is_named = true;
-            }
+        for name in outcome.changes.iter().filter_map(named_generation) {
+            generations.entry(name).and_modify(|is_named| *is_named = true);
         }
-        Some(Staged { left: left.into_iter().peekable(), records_max, generations, due_ms: None })
+        let mut staged = Staged { left: new.into_portions(limits, Some(memory))?.into(), generations, due_ms: None };
+        staged.take_load().map_or(Ok(()), PortionLoad::run)?;
+        Ok(Some(staged))
     }
 
-    /// The next portion; `None` if all have been logged.
-    pub(crate) fn next_portion(&mut self, entry_bytes_max: usize) -> Option<Changes> {
-        next_portion(&mut self.left, self.records_max, entry_bytes_max)
+    /// The job that loads the next portion, if that is needed and was not taken before.
+    pub(crate) fn take_load(&mut self) -> Option<PortionLoad> {
+        self.left.front_mut()?.take_load()
+    }
+
+    /// False while the next portion is not in memory.
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.left.front().is_none_or(|portion| portion.changes().is_some())
+    }
+
+    /// The next portion, which must be [loaded](Staged::is_loaded); `None` if all have been logged.
+    pub(crate) fn next_portion(&mut self) -> Option<Changes> {
+        Some(self.left.pop_front()?.changes().expect("the portion is loaded").clone())
     }
 
     /// Whether a portion was logged already.

@@ -26,7 +26,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dstore_kv::{Meter, Mode, Outcome, ViewError};
+use dstore_kv::{Change, Meter, Mode, Outcome, ViewError};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::layout::Stamp;
@@ -35,6 +35,7 @@ use dstore_transaction::{KeySet, LockOwner, LockTable, Locks};
 use dstore_wire::{Batch, Claim, Done, Item, NodeLimits, Now, Work, planted};
 
 use super::proposals::Proposals;
+use crate::eval::overflow::WorkMemory;
 use crate::eval::read_set::{Granularity, ReadSet, Recorder};
 use crate::eval::refusals::{EXPIRES_TOO_FAST, LOADS_TOO_LONG, READS_TOO_MUCH, RUNS_TOO_LONG, nothing_done};
 use crate::eval::staged::Staged;
@@ -54,7 +55,7 @@ const TRIES_MAX: u32 = 8;
 /// If nothing follows a portion for this many request timeouts, the sweep removes what was staged.
 const STAGED_FOR: u32 = 2;
 
-/// Maximum bytes read. Bounds its memory.
+/// Maximum bytes read. Bounds its time and its scratch file.
 const READ_BYTES_MAX: u64 = 2 << 30;
 
 /// Maximum work of a script: what Redis does in a few seconds. Other long writes wait that long for one that never ends.
@@ -79,7 +80,7 @@ pub(super) struct LongWrites {
 struct LongWrite {
     token: Token,
     batch: Arc<Batch>,
-    /// The memory of its reply.
+    /// The memory of its reply, changes and messages.
     claim: Claim,
     /// Number of failed attempts.
     tries: u32,
@@ -93,7 +94,7 @@ enum Phase {
     Draining(LogIndex),
     /// Running on another thread, which stops when this is dropped.
     Running { _wanted: Arc<()> },
-    /// Evaluated, and being logged in portions. The next one follows when this entry is applied.
+    /// Evaluated, and being logged in portions. The next one follows when it is loaded and this entry is applied.
     Staging(Box<Written>, LogIndex),
 }
 
@@ -159,7 +160,12 @@ impl LongWrites {
     }
 
     /// The next step, as far as it depends on memory and on applied entries.
-    pub(super) fn poll(&mut self, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) -> Step {
+    pub(super) fn poll(
+        &mut self,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+        scheduler: &mut Scheduler,
+    ) -> Step {
         if matches!(self.phase, Phase::Idle)
             && let Some(at) = self.queue.iter().position(|write| write.claim.try_grant())
         {
@@ -168,6 +174,15 @@ impl LongWrites {
             proposals.seal(replica);
             proposals.track_changes();
             self.phase = Phase::Draining(replica.state().last());
+        }
+        if let Phase::Staging(written, _) = &mut self.phase
+            && let Some(staged) = &mut written.staged
+            && !staged.is_loaded()
+        {
+            if let Some(load) = staged.take_load() {
+                scheduler.spawn(replica.id(), self.queue[0].token, move || Ok(load.run().map(|()| Read::Nothing)?));
+            }
+            return Step::Wait;
         }
         let applied = replica.state().applied().position.index;
         match std::mem::take(&mut self.phase) {
@@ -198,13 +213,14 @@ impl LongWrites {
         let data = replica.state().engine().freeze(Caching::Keep);
         let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors().branch(&batch.items[0].work.cursors());
+        let pool = executor.pool().clone();
         self.phase = Phase::Running { _wanted: running };
         scheduler.spawn(range, write.token, move || {
             let (limits, work) = (&settings.limits, &batch.items[0].work);
             let most = work_max(work);
             let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
-            let may_hold = |bytes| claim.hold(bytes);
-            let meter = Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&may_hold);
+            let memory = WorkMemory::new(claim.clone(), pool, limits);
+            let meter = Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&memory);
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
             let (recorder, mode) = (Recorder::new(&view, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
             let outcome = Evaluator::new(now_ms, &settings, &mut cursors, &meter).unchecked(work, &recorder, mode);
@@ -216,8 +232,10 @@ impl LongWrites {
                 Ok(outcome) if !claim.hold(outcome.reply.bytes_len()) => None,
                 Ok(mut outcome) => {
                     outcome.reply = encoded_for(&batch.items[0], outcome.reply);
-                    staged = Staged::take_from(&mut outcome.changes, stamp, limits.staged_records_max);
-                    Some(outcome)
+                    staged = Staged::take_from(&mut outcome, stamp, limits, &memory)?;
+                    // The evaluation may have needed much more memory than its result does.
+                    claim.clear();
+                    claim.hold(bytes_of(&outcome)).then_some(outcome)
                 }
                 Err(ViewError::TooMuch) => None,
                 Err(ViewError::NotHere | ViewError::Locked) => return Ok(Read::Elsewhere),
@@ -269,7 +287,7 @@ impl LongWrites {
             return Ok(write.retry(&written.read, locks));
         }
         let Some(staged) = &mut written.staged else { return Ok(Step::Commit(written)) };
-        let Some(mut changes) = staged.next_portion(limits.entry_bytes_max) else { return Ok(Step::Commit(written)) };
+        let Some(mut changes) = staged.next_portion() else { return Ok(Step::Commit(written)) };
         mark!(LongWriteStaged);
         if planted!(replica, LoseStaged) {
             changes.clear();
@@ -317,6 +335,12 @@ pub(crate) fn why_too_long(work: &Work) -> &'static str {
         work if work.runs_script() => RUNS_TOO_LONG,
         _ => READS_TOO_MUCH,
     }
+}
+
+/// The memory of a reply with its changes and messages.
+fn bytes_of(outcome: &Outcome) -> usize {
+    let messages = outcome.messages.iter().map(|message| message.channel.len() + message.payload.len());
+    outcome.reply.bytes_len() + outcome.changes.iter().map(Change::bytes_len).chain(messages).sum::<usize>()
 }
 
 fn refusal(why: &str) -> Step {

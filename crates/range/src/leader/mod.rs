@@ -270,7 +270,7 @@ impl Leader {
         self.proposals.release(replica, scheduler);
         self.participant.release(replica.state().applied().stamp, scheduler);
         if self.long_writes.first().is_some() && self.serves(replica) {
-            let step = self.long_writes.poll(&mut self.proposals, replica);
+            let step = self.long_writes.poll(&mut self.proposals, replica, scheduler);
             self.step_long_write(now, step, replica, executor, scheduler)?;
         }
         if self.reshaper.is_busy() {

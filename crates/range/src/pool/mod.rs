@@ -18,6 +18,7 @@ use dstore_wire::{NodeLimits, ReplyBudget};
 use self::absent_keys::KeyTurnover;
 use self::data_size::ClusterSize;
 use self::removals::Removals;
+use crate::scratch::{MemoryScratch, Scratch};
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
 const PORTIONS_A_TURN: u64 = 4;
@@ -35,6 +36,7 @@ pub struct NodePool {
     /// When and how often keys were used. The node lets it grow.
     pub uses: Arc<UseTable>,
     removals: Arc<Mutex<Removals>>,
+    pub(crate) scratch: Arc<dyn Scratch>,
     pub(crate) turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
     pub(crate) key_turnover: Arc<KeyTurnover>,
@@ -52,8 +54,15 @@ impl NodePool {
             log_cache: log_cache.into(),
             uses: Arc::default(),
             removals: Arc::default(),
+            scratch: Arc::new(MemoryScratch { file_bytes_max: 0 }),
             key_turnover: Arc::default(),
         }
+    }
+
+    /// Gives long work a place for the data that exceeds its memory.
+    #[must_use]
+    pub fn with_scratch(self, scratch: Arc<dyn Scratch>) -> NodePool {
+        NodePool { scratch, ..self }
     }
 
     /// How many keys the leaders on this node have evicted and swept.

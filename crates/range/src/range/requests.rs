@@ -316,7 +316,9 @@ impl<E: Engine> Range<E> {
                 long_reads.cancel(token, Refused::Elsewhere, scheduler)
             }
             Read::Cut(cut) => self.found_cut(now, token, cut),
-            Read::Draft(_) | Read::Page(_) | Read::Spilled => unreachable!("drafts belong to no range"),
+            Read::Draft(_) | Read::Page(_) | Read::Spilled | Read::Loaded(_) => {
+                unreachable!("drafts belong to no range")
+            }
             Read::Elsewhere
             | Read::Nothing
             | Read::Prefetched(_)

@@ -202,6 +202,11 @@ impl Coordinator {
         self.with(now, name, |transaction, context| transaction.handle_drafted(drafted, context));
     }
 
+    /// The job of an [`Output::Load`] has ended.
+    pub fn handle_loaded(&mut self, now: Time, name: u64) {
+        self.with(now, name, |transaction, context| transaction.stage(context));
+    }
+
     /// Takes a leader's answer.
     pub fn handle_answer(&mut self, now: Time, Answer { subject, verdict, applied }: Answer) {
         let (Some(verdict), Context { commits, post, .. }) = (verdict, &mut self.context) else { return };

@@ -20,6 +20,8 @@ pub enum Output {
     Draft(DraftRequest),
     /// The draft for this connection is no longer needed. Its result must not be passed in.
     CancelDraft(u64),
+    /// Run this on another thread, then call [`Coordinator::handle_loaded`](crate::Coordinator::handle_loaded) with this name.
+    Load(u64, crate::staged::PortionLoad),
     /// Pass the result of a request to the gateway.
     Outcome(Outcome),
     /// Give a blocked client back to the range that it came from: the batch that would have served it has failed.

@@ -1,6 +1,6 @@
 //! [`Staging`]: sends the [`Staged`] records of a draft to their leaders, under its holds and before its Prepare.
 //!
-//! One portion is in flight at a time, and the next follows when it is committed.
+//! One portion is in flight at a time, and the next follows when it is committed. A portion that waits in a file is loaded first.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use dstore_raft::Time;
 use dstore_storage::RangeId;
 
 use super::holding::Holding;
-use super::post::Post;
+use super::post::{Output, Post};
 use crate::draft::{Draft, Staged};
 use crate::messages::{Action, Portion};
 
@@ -34,11 +34,19 @@ impl Staging {
         self.left.portions.front().map(|(range, _)| *range)
     }
 
+    /// Has the current portion loaded for the transaction with this name, if that is needed. False until it is in memory.
+    pub(super) fn load(&mut self, name: u64, post: &mut Post) -> bool {
+        let Some((_, portion)) = self.left.portions.front_mut() else { return true };
+        post.outputs.extend(portion.take_load().map(|load| Output::Load(name, load)));
+        portion.changes().is_some()
+    }
+
     /// Sends the current portion if it is due. Without an answer, it is due again after `timeout`.
     pub(super) fn send(&mut self, now: Time, timeout: Duration, draft: &Draft, holding: &Holding, post: &mut Post) {
-        let Some((range, changes)) = self.left.portions.front().filter(|_| self.sends_at <= now) else { return };
+        let Some((range, portion)) = self.left.portions.front().filter(|_| self.sends_at <= now) else { return };
+        let Some(changes) = portion.changes() else { return };
         let (_, part) = &draft.parts[range];
-        let (basis, changes) = (part.basis.clone(), changes.clone());
+        let (basis, changes) = (part.basis.clone(), changes.iter().cloned().map(Into::into).collect());
         let portion = Portion { basis, since: part.since, number: self.logged, has_begun: self.has_begun, changes };
         holding.send(*range, Action::Stage(portion.into()), post);
         self.sends_at = now + timeout;

@@ -3,6 +3,7 @@
 //! A [`Page`] shows the applied state of a leader. Like a local replica it may be stale, so it needs no lease.
 
 use bytes::Bytes;
+use dstore_storage::layout::key;
 
 use super::{Id, Subject};
 
@@ -39,6 +40,12 @@ pub struct Fetch {
     /// Whether the page may show the changes of parts that are committed, but not finished. One from a pinned state never does.
     #[prost(bool, tag = "12")]
     pub is_for_batch: bool,
+    /// For each key, whether a [`Stub`] is enough. An older leader ignores this, and sends whole records.
+    #[prost(bool, repeated, tag = "13")]
+    pub takes_stubs: Vec<bool>,
+    /// Whether the draft runs a script, which often reads a key after it has tested for it. Short values of single keys then come anyway.
+    #[prost(bool, tag = "14")]
+    pub is_for_script: bool,
 }
 
 /// Work that needs something else than plain records.
@@ -73,6 +80,9 @@ pub struct Scan {
     /// It ends with the record that reaches so many bytes.
     #[prost(uint64, tag = "5")]
     pub bytes: u64,
+    /// Whether [`Stub`]s are enough.
+    #[prost(bool, tag = "6")]
+    pub takes_stubs: bool,
 }
 
 /// The answer to a [`Fetch`], as far as it fits: first the keys, then the scans.
@@ -145,6 +155,37 @@ pub struct Value {
     /// Whether a prepared part writes its key.
     #[prost(bool, tag = "2")]
     pub is_locked: bool,
+}
+
+/// A head record without its value, in the place of that record in a [`Page`].
+///
+/// ```text
+/// 0x00, which is no kind of head | length of the value (u32) | head
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Stub<'a> {
+    /// The encoded head.
+    pub head: &'a [u8],
+    /// The length of the value; at most [`Stub::VALUE_BYTES_MAX`].
+    pub value_bytes: usize,
+}
+
+impl<'a> Stub<'a> {
+    /// Far more than this version stores behind a head. A draft may allocate so much on a peer's word.
+    pub const VALUE_BYTES_MAX: usize = 1 << 20;
+
+    /// None for a whole record.
+    pub fn decode(data_key: &[u8], record: &'a [u8]) -> Option<Stub<'a>> {
+        let (length, head) = record.strip_prefix(&[0])?.split_first_chunk()?;
+        let value_bytes = u32::from_be_bytes(*length) as usize;
+        (value_bytes <= Stub::VALUE_BYTES_MAX && key::is_head(data_key) == Ok(true))
+            .then_some(Stub { head, value_bytes })
+    }
+
+    /// Its form in a page.
+    pub fn encode(self) -> Bytes {
+        [&[0][..], &(self.value_bytes as u32).to_be_bytes(), self.head].concat().into()
+    }
 }
 
 /// Renews or releases a pinned state. No answer.

@@ -7,6 +7,7 @@ use dstore_storage::layout::Kind;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::stop::Stop;
+use crate::eval::value::WHOLE_BYTES_MAX;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Operation {
@@ -48,13 +49,16 @@ pub(crate) fn bitop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     }
     let result = combine(evaluation, operation, sources)?;
     let slot = evaluation.open(&command.args[2])?;
-    if !result.is_empty() {
-        // The result is no longer than the longest source, so its length needs no check.
+    // The result is no longer than the longest source, so its length needs no check.
+    let len = result.len();
+    if len > WHOLE_BYTES_MAX {
+        evaluation.put_long(&slot, &result.into(), None)?;
+    } else if len > 0 {
         evaluation.put_unbounded(&slot, &result, None)?;
     } else if slot.live().is_some() {
         evaluation.remove(&slot);
     }
-    Ok(Reply::Integer(result.len() as i64))
+    Ok(Reply::Integer(len as i64))
 }
 
 fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes]) -> Result<Vec<u8>, Stop> {
@@ -63,7 +67,7 @@ fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes])
         Ok(record.map_or(Ok(Bytes::new()), |record| record.into_value(evaluation.view))?)
     };
     // `others` has the bits of all sources but the first; for ONE, the bits that came twice.
-    let (mut result, mut others) = (read(&sources[0])?.to_vec(), Vec::new());
+    let (mut result, mut others) = (Vec::from(read(&sources[0])?), Vec::new());
     for key in &sources[1..] {
         let source = read(key)?;
         match operation {

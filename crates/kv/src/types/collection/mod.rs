@@ -117,8 +117,10 @@ impl<'a> Evaluation<'a> {
                     }
                     _ => copies.put_at(rest, Bytes::copy_from_slice(record)),
                 }
+                copies.maybe_spill(&[]);
                 ControlFlow::Continue(())
             })?;
+            copies.maybe_spill_rest();
             copies.store(&mut self.changes);
         }
         let value = record.value(self.view)?;

@@ -19,6 +19,7 @@ use smallvec::SmallVec;
 use crate::eval::change::{Change, Changes};
 use crate::eval::error::ViewError;
 use crate::eval::layer::{Bounds, Layer, scan_through};
+use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
 use crate::eval::view::{View, Visitor};
 
 /// Room for a key behind its prefix that is kept for the next lookup. A command may have thousands of collections open.
@@ -76,6 +77,9 @@ pub(crate) struct Records<'a> {
     prefix_len: usize,
     generation: u64,
     changed: Changed,
+    /// The memory of the records that were added to `changed` since the last spill.
+    added_bytes: usize,
+    has_spilled: bool,
 }
 
 /// Changed records by key; `None` if removed.
@@ -113,7 +117,15 @@ impl<'a> Records<'a> {
     pub(crate) fn new(view: &'a dyn View, data_key: &[u8], generation: u64) -> Records<'a> {
         let prefix = collection::generation(generation).prefix(data_key);
         let prefix_len = prefix.len();
-        Records { view, key: RefCell::new(prefix), prefix_len, generation, changed: Changed::default() }
+        Records {
+            view,
+            key: RefCell::new(prefix),
+            prefix_len,
+            generation,
+            changed: Changed::default(),
+            added_bytes: 0,
+            has_spilled: false,
+        }
     }
 
     /// The generation, which also keys the hash of members.
@@ -176,7 +188,48 @@ impl<'a> Records<'a> {
             // A meter that has run out also fails the next read.
             let _ran_out = meter.spend(((self.prefix_len - FREE_NAME_BYTES) * NAME_BYTE_COST) as u64);
         }
-        self.changed.0.insert(key, record);
+        let bytes = CHANGE_OVERHEAD_BYTES + key.len() + record.as_ref().map_or(0, Bytes::len);
+        if self.changed.0.insert(key, record).is_none() {
+            self.added_bytes += bytes;
+        }
+    }
+
+    fn overflow(&self) -> Option<&'a dyn Overflow> {
+        self.view.meter()?.overflow()
+    }
+
+    /// [Spills](crate::eval::overflow) the written records if they fill their buffer. The command must have begun the generation.
+    /// Reading between two spills is slow, so the tables that it still reads are `kept`.
+    pub(crate) fn maybe_spill(&mut self, kept: &[Table]) {
+        if let Some(overflow) = self.overflow().filter(|overflow| self.added_bytes >= overflow.buffer_bytes_max()) {
+            self.spill(overflow, kept);
+        }
+    }
+
+    /// The new collection is complete. Spills the rest of it, unless all of it may stay in memory.
+    pub(crate) fn maybe_spill_rest(&mut self) {
+        if let Some(overflow) =
+            self.overflow().filter(|overflow| self.has_spilled || !overflow.may_keep(self.added_bytes))
+        {
+            self.spill(overflow, &[]);
+        }
+    }
+
+    fn spill(&mut self, overflow: &dyn Overflow, kept: &[Table]) {
+        let is_kept = |key: &Bytes| kept.iter().any(|table| key[self.prefix_len] == *table as u8);
+        let written = self.changed.0.extract_if(.., |key, record| record.is_some() && !is_kept(key));
+        overflow.spill(&mut written.filter_map(|(key, record)| Some((key, record?))));
+        self.added_bytes = 0;
+        self.has_spilled = true;
+    }
+
+    pub(crate) fn has_spilled(&self) -> bool {
+        self.has_spilled
+    }
+
+    /// The number of spilled records; none if it has not spilled.
+    pub(crate) fn spilled_count(&self) -> Result<Option<u64>, ViewError> {
+        self.overflow().filter(|_| self.has_spilled).map(|overflow| overflow.count(&self.prefix())).transpose()
     }
 
     /// Writes a record.

@@ -59,7 +59,7 @@ pub(crate) fn sintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     };
     let limit = parse_limit(options)?;
     let mut found = 0;
-    combine(evaluation, keys, Operation::Intersection, &mut |_| {
+    combine(open_all(evaluation, keys)?, Operation::Intersection, &mut |_| {
         found += 1;
         Ok(if found == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
@@ -82,7 +82,7 @@ pub(crate) fn parse_limit(options: &[Bytes]) -> Result<u64, Stop> {
 fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -> Result<Reply, Stop> {
     let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
-    combine(evaluation, keys, operation, &mut |member| {
+    combine(open_all(evaluation, keys)?, operation, &mut |member| {
         room.take(member.len())?;
         found.push(Reply::Bulk(member));
         Ok(ControlFlow::Continue(()))
@@ -91,29 +91,30 @@ fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -
 }
 
 fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {
-    let mut found = Vec::new();
-    combine(evaluation, &command.args[2..], operation, &mut |member| {
-        found.push(member);
-        Ok(ControlFlow::Continue(()))
-    })?;
+    let sources = open_all(evaluation, &command.args[2..])?;
     let mut set = Set::new(evaluation.open(&command.args[1])?);
-    let len = found.len() as i64;
-    // Each member is freed as it enters the set, so the result is not in memory twice.
-    for member in found {
-        set.add(evaluation, &member)?;
+    let mut add = |member: Bytes| set.fill(evaluation, &member).map(ControlFlow::Continue);
+    match operation {
+        // The new set drops repeated members itself.
+        Operation::Union => sources.iter().try_for_each(|source| source.each(&mut add))?,
+        Operation::Intersection | Operation::Difference => combine(sources, operation, &mut add)?,
     }
+    set.end_fill()?;
+    let len = set.len() as i64;
     set.store(evaluation)?;
     Ok(Reply::Integer(len))
 }
 
+fn open_all<'a>(evaluation: &Evaluation<'a>, keys: &[Bytes]) -> Result<Vec<Set<'a>>, Stop> {
+    keys.iter().map(|key| Set::open(evaluation, key)).collect()
+}
+
 /// Visits each member of the result once, until `visit` breaks or fails.
 fn combine(
-    evaluation: &Evaluation<'_>,
-    keys: &[Bytes],
+    mut sets: Vec<Set<'_>>,
     operation: Operation,
     visit: &mut dyn FnMut(Bytes) -> Result<ControlFlow<()>, Stop>,
 ) -> Result<(), Stop> {
-    let mut sets = keys.iter().map(|key| Set::open(evaluation, key)).collect::<Result<Vec<_>, Stop>>()?;
     match operation {
         Operation::Union => {
             let mut seen = BTreeSet::new();

@@ -164,6 +164,29 @@ impl<'a> Set<'a> {
         Ok(true)
     }
 
+    /// Adds a member to a set that the command has created, and that may outgrow its memory. [`Set::end_fill`] must follow.
+    fn fill(&mut self, evaluation: &mut Evaluation<'a>, member: &[u8]) -> Result<(), Stop> {
+        match &mut self.members {
+            // A repeated member replaces itself, so no lookup is needed.
+            Members::Large(records) if records.has_spilled() => members::put(records, member, &[]),
+            _ => _ = self.add(evaluation, member)?,
+        }
+        // The other encodings depend on the number of members.
+        if let (Members::Large(records), Encoding::Hashtable) = (&mut self.members, self.encoding) {
+            records.maybe_spill(&[]);
+        }
+        Ok(())
+    }
+
+    /// Counts the members after the last [`Set::fill`].
+    fn end_fill(&mut self) -> Result<(), Stop> {
+        if let Members::Large(records) = &mut self.members {
+            records.maybe_spill_rest();
+            self.len = records.spilled_count()?.unwrap_or(self.len);
+        }
+        Ok(())
+    }
+
     /// Converts a small set that has become too large into records.
     fn enlarge(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         let is_too_large = match &self.members {

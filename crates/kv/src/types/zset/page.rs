@@ -236,9 +236,12 @@ impl<'a> Large<'a> {
             }
             page.extend_from_slice(&entry);
             (last, len) = (place, len + 1);
+            self.records.maybe_spill(&[Table::Counts, Table::Boundaries]);
         }
         self.put_page(&at, &[&page]);
-        Ok(self.counts.added(&mut self.records, &at, len)?)
+        self.counts.added(&mut self.records, &at, len)?;
+        self.records.maybe_spill_rest();
+        Ok(())
     }
 
     /// Adds a member that does not exist yet.

@@ -19,7 +19,7 @@ fn with_small_pages() -> Cluster {
 }
 
 /// Repeats a text, with a number in place of `#`.
-fn many(text: &str, count: usize) -> String {
+pub(super) fn many(text: &str, count: usize) -> String {
     Vec::from_iter((0..count).map(|number| text.replace('#', &number.to_string()))).join(" ")
 }
 
@@ -53,7 +53,7 @@ fn relay(cluster: &mut Cluster, lines: &str, mut between: impl FnMut(&mut Cluste
     panic!("no reply");
 }
 
-fn fill(cluster: &mut Cluster) {
+pub(super) fn fill(cluster: &mut Cluster) {
     let collections = [
         ("HSET ah", "f# #"),
         ("SADD as", "m#"),

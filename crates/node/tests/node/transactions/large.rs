@@ -17,7 +17,7 @@ fn with_a_large_set() -> Cluster {
 }
 
 /// The heads and sub-records at node 1.
-fn user_records(cluster: &Cluster) -> usize {
+pub(super) fn user_records(cluster: &Cluster) -> usize {
     let (machine, mut count) = (&cluster.machines[&1], 0);
     machine.node.write_back_all().unwrap();
     let mut cursor = machine.engine.scan(&[tag::USER][..]..&[tag::USER + 1], Direction::Forward).unwrap();
@@ -29,7 +29,7 @@ fn user_records(cluster: &Cluster) -> usize {
 }
 
 /// Delivers the steps of node 3 until one is wanted. Returns those that have not arrived, with that one.
-fn deliver_until(cluster: &mut Cluster, is_wanted: impl Fn(&Action) -> bool) -> Vec<Step> {
+pub(super) fn deliver_until(cluster: &mut Cluster, is_wanted: impl Fn(&Action) -> bool) -> Vec<Step> {
     for _ in 0..200 {
         let steps = take_steps(cluster);
         if steps.iter().flat_map(|step| &step.action).any(&is_wanted) {

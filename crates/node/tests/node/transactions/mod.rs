@@ -28,6 +28,7 @@ mod failures;
 mod fetches;
 mod homes;
 mod large;
+mod memory;
 mod outlasting;
 mod protocol;
 mod reads;

@@ -12,7 +12,7 @@ use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::{Page, State};
 use dstore_transaction::{KeyBag, KeySet};
 
-use super::layer::Layer;
+use super::layer::{Layer, is_stub};
 use super::spill::SpilledLayer;
 
 /// See the [module](self).
@@ -71,9 +71,9 @@ impl Excerpt {
     }
 
     /// Takes in the answer to a fetch of these keys.
-    pub(super) fn add(&mut self, state: State, keys: &[Bytes], page: &Page) {
+    pub(super) fn add(&mut self, state: State, keys: &[(Bytes, bool)], page: &Page) {
         let mut locked = KeySet::default();
-        for (key, value) in keys.iter().zip(&page.values) {
+        for ((key, _), value) in keys.iter().zip(&page.values) {
             if value.is_locked {
                 locked.add(key);
             }
@@ -96,10 +96,16 @@ impl Excerpt {
         self.spilled.push(layer);
     }
 
-    /// None if it is not known whether there is such a record.
+    /// None if it is not known whether there is such a record. A stub only if no layer has the whole record.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
-        let spilled = || self.spilled.iter().find_map(|layer| layer.get(key).transpose());
-        self.latest.get(key).map(Ok).or_else(spilled).transpose()
+        let mut known = self.latest.get(key);
+        for layer in &self.spilled {
+            if known.as_ref().is_some_and(|record| !is_stub(key, record.as_ref())) {
+                break;
+            }
+            known = layer.get(key)?.or(known);
+        }
+        Ok(known)
     }
 
     /// Scans as far as the records are known. Returns the rest of the span, if the visitor wants more.

@@ -34,7 +34,8 @@ pub(super) struct Fetcher {
     node: u64,
     /// The current fetch, without keys and scans.
     fetch: Fetch,
-    keys: Vec<Bytes>,
+    /// Each with whether a stub is enough.
+    keys: Vec<(Bytes, bool)>,
     scans: Vec<Scan>,
     phase: Phase,
     excerpt: Option<Arc<Excerpt>>,
@@ -108,9 +109,10 @@ impl Fetcher {
             used += bytes;
             used - bytes < page_bytes
         };
-        let keys = self.keys.iter().take_while(|key| fits(record_bytes(key, &[]))).cloned().collect();
+        let (keys, takes_stubs) =
+            self.keys.iter().take_while(|(key, _)| fits(record_bytes(key, &[]))).cloned().collect();
         let scans = self.scans.iter().take_while(|scan| fits(record_bytes(&scan.start, &scan.end))).cloned().collect();
-        Fetch { keys, scans, ..self.fetch.clone() }
+        Fetch { keys, takes_stubs, scans, ..self.fetch.clone() }
     }
 
     /// False if the page is not the awaited one.

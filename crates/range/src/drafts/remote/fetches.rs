@@ -69,11 +69,12 @@ struct Fetching {
     rounds: u32,
     is_waiting: bool,
     cost: u64,
-    /// The excerpts of a short draft count as replies.
+    /// The excerpts in memory and the index of the spilled ones count as replies.
     charge: Option<Charge>,
-    /// Those of a long one go to the disk when they exceed its memory.
+    /// The excerpts of a long draft go to the disk when they exceed its memory.
     spill: Option<Spill>,
     spilled_bytes: u64,
+    index_bytes: usize,
     /// While a job writes them, no fetch is sent and the round does not end.
     spilling: Option<SpillResult>,
 }
@@ -181,6 +182,7 @@ impl Fetches {
                     pins: is_long,
                     purpose: purpose_of(&request.batch),
                     is_for_batch: request.members.is_some(),
+                    is_for_script: request.batches().flat_map(|batch| &batch.items).any(|item| item.work.runs_script()),
                     ..Fetch::default()
                 };
                 Fetcher::new(coordinator.leader(range), fetch)
@@ -211,6 +213,7 @@ impl Fetches {
             return self.ended.push_back((connection, RoundEnd::TooMuch));
         };
         for (range, layer) in layers {
+            fetching.index_bytes += layer.index_bytes();
             if let Some(excerpt) = fetching.ranges.get_mut(range).and_then(Fetcher::excerpt_mut) {
                 excerpt.add_spilled(layer.clone());
             }
@@ -228,8 +231,8 @@ impl Fetches {
         let is_short = fetching.rounds <= SHORT_ROUNDS_MAX
             && fetching.cost <= SHORT_PAGES_MAX * page_bytes
             && self.replies.admits(|| bytes as usize);
-        let is_charged = !fetching.is_long && !self.replies.is_small(bytes as usize);
-        fetching.charge = is_charged.then(|| self.replies.charge(bytes as usize));
+        let memory_bytes = bytes as usize + fetching.index_bytes;
+        fetching.charge = (!self.replies.is_small(memory_bytes)).then(|| self.replies.charge(memory_bytes));
         let fits = fetching.is_long || is_short;
         if fetching.is_long && bytes > bytes_max {
             self.outputs.push_back(DraftOutput::Read(fetching.begin_spill(self.scratch.clone())));

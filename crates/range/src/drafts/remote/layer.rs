@@ -6,6 +6,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{Direction, Visitor};
+use dstore_transaction::messages::fetch::Stub;
 use prost::Message as _;
 
 use crate::eval::misses::record_bytes;
@@ -38,6 +39,10 @@ struct StoredRecord {
     value: Option<Bytes>,
 }
 
+pub(super) fn is_stub(key: &[u8], record: Option<&Bytes>) -> bool {
+    record.is_some_and(|record| Stub::decode(key, record).is_some())
+}
+
 impl Layer {
     /// An upper bound for its memory.
     pub(super) fn bytes(&self) -> u64 {
@@ -55,7 +60,9 @@ impl Layer {
 
     pub(super) fn insert(&mut self, key: &Bytes, value: Option<&Bytes>) {
         self.bytes += record_bytes(key, value.map_or(&[], |value| value));
-        self.records.insert(key.clone(), value.cloned());
+        if !is_stub(key, value) || !self.records.contains_key(key) {
+            self.records.insert(key.clone(), value.cloned());
+        }
     }
 
     pub(super) fn add_span(&mut self, mut start: Bytes, mut end: Bytes) {
@@ -107,13 +114,16 @@ impl Layer {
         let mut sizes = Vec::from_iter(self.sizes());
         sizes.sort_by_key(|(key, _)| *key);
         let (mut starts, mut used) = (Vec::<Bytes>::new(), block_bytes);
+        let mut last: &[u8] = &[];
         for (key, bytes) in sizes {
-            if used >= block_bytes && starts.last() != Some(key) {
-                // A clone would keep the memory of the whole page.
-                starts.push(Bytes::copy_from_slice(key));
+            if used >= block_bytes && (starts.is_empty() || key != last) {
+                // The index keeps no more of a key than tells it from the one before: a member's key may have megabytes.
+                let common = key.iter().zip(last).take_while(|(one, other)| one == other).count();
+                starts.push(Bytes::copy_from_slice(&key[..key.len().min(common + 1)]));
                 used = 0;
             }
             used += bytes;
+            last = &key[..];
         }
         starts.into_iter().rev().map(move |start| (start.clone(), self.split_off(start)))
     }

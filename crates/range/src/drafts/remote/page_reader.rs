@@ -5,11 +5,17 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_kv::{Direction, View, ViewError};
 use dstore_resp::glob_matches;
-use dstore_storage::layout::{Head, key};
-use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Value};
+use dstore_storage::layout::{Head, Kind, key};
+use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Stub, Value};
 
 use crate::eval::misses::record_bytes;
 use crate::eval::ownership::Barrier;
+
+/// A value up to this size is sent although a stub would do. It costs about as much as its key.
+const TINY_VALUE_BYTES_MAX: usize = 32;
+
+/// The same for a string that a script may read next, which would cost a round trip.
+const SCRIPT_STRING_BYTES_MAX: usize = 256;
 
 /// Answers a fetch until the page has cost `cost_max`.
 pub(super) fn read(
@@ -24,7 +30,10 @@ pub(super) fn read(
     let (mut keys, mut scans) = (fetch.keys.iter(), fetch.scans.iter());
     while reader.has_room() {
         if let Some(key) = keys.next() {
-            let record = view.get(key)?;
+            let mut record = view.get(key)?;
+            if fetch.takes_stubs.get(reader.page.values.len()) == Some(&true) {
+                record = record.map(|record| reader.stub_of(key, &record, fetch.is_for_script).unwrap_or(record));
+            }
             reader.cost += record_bytes(key, record.as_deref().unwrap_or_default());
             reader.page.values.push(Value { record, is_locked: locked.has(key) });
         } else if let Some(scan) = scans.next() {
@@ -66,7 +75,7 @@ impl PageReader<'_> {
         let mut edge = if is_backward { start.clone() } else { end.clone() };
         let mut landing = None;
         view.scan(&start..&end, direction, &mut |key, value| {
-            rest.bytes = rest.bytes.saturating_sub(self.take(key, value));
+            rest.bytes = rest.bytes.saturating_sub(self.take(key, value, rest.takes_stubs));
             landing = leaps.then(|| leap(key, value, direction)).flatten();
             if landing.is_none() && rest.bytes > 0 && self.has_room() {
                 return ControlFlow::Continue(());
@@ -90,8 +99,22 @@ impl PageReader<'_> {
         Ok(())
     }
 
+    /// The stub of a head record, if that saves enough.
+    fn stub_of(&mut self, key: &[u8], record: &[u8], is_for_script: bool) -> Option<Bytes> {
+        let decoded = Head::decode(record).ok().filter(|_| key::is_head(key) == Ok(true))?;
+        let (head, value) = record.split_at(decoded.encoded_len());
+        let is_long = match is_for_script {
+            true => decoded.kind == Kind::String && value.len() > SCRIPT_STRING_BYTES_MAX,
+            false => value.len() > TINY_VALUE_BYTES_MAX,
+        };
+        (is_long && value.len() <= Stub::VALUE_BYTES_MAX).then(|| {
+            self.cost += value.len() as u64 / 8;
+            Stub { head, value_bytes: value.len() }.encode()
+        })
+    }
+
     /// Adds a record, as far as the draft needs it. Returns the bytes added.
-    fn take(&mut self, key: &[u8], mut value: &[u8]) -> u64 {
+    fn take(&mut self, key: &[u8], mut value: &[u8], takes_stub: bool) -> u64 {
         if let Some(pattern) = self.pattern
             && let Ok(name) = key::decode(key)
         {
@@ -102,6 +125,8 @@ impl PageReader<'_> {
             }
             value = Head::decode(value).map_or(value, |head| &value[..head.encoded_len()]);
         }
+        let stub = takes_stub.then(|| self.stub_of(key, value, false)).flatten();
+        let value = stub.as_deref().unwrap_or(value);
         self.page.records.extend([key, value].map(Bytes::copy_from_slice));
         self.cost += record_bytes(key, value);
         record_bytes(key, value)

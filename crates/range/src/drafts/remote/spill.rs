@@ -49,6 +49,8 @@ pub(super) struct SpilledLayer {
     hull: Range<Vec<u8>>,
     /// Ascending.
     blocks: Vec<BlockHandle>,
+    /// The memory of `blocks`.
+    index_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -70,7 +72,7 @@ impl Spill {
             none => none.insert(scratch.create()?),
         };
         let hull = layer.hull().map(|hull| hull.start.to_vec()..hull.end.to_vec()).unwrap_or_default();
-        let mut blocks = Vec::new();
+        let (mut blocks, index_bytes_before) = (Vec::new(), spill.index_bytes);
         for (start, block) in layer.into_blocks(BLOCK_BYTES) {
             let fingerprints: Box<[u16]> = block.keys().map(|key| fingerprint(key)).collect();
             let (has_spans, stored, offset) = (block.hull().is_some(), block.encode(), spill.bytes);
@@ -91,7 +93,7 @@ impl Spill {
         }
         blocks.reverse();
         blocks.shrink_to_fit();
-        Ok(SpilledLayer { spill: self.clone(), hull, blocks })
+        Ok(SpilledLayer { spill: self.clone(), hull, blocks, index_bytes: spill.index_bytes - index_bytes_before })
     }
 
     fn read(&self, block: &BlockHandle) -> Result<Arc<Layer>, ViewError> {
@@ -122,6 +124,10 @@ impl fmt::Debug for Spill {
 }
 
 impl SpilledLayer {
+    pub(super) fn index_bytes(&self) -> usize {
+        self.index_bytes
+    }
+
     /// See [`Layer::get`].
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         match self.block_at(key, Direction::Forward) {

@@ -400,9 +400,13 @@ impl Transaction {
     }
 
     /// Sends the next portion if it is due, or the parts after the last.
-    fn stage(&mut self, context: &mut Context) {
-        let (Phase::Staging(staging), Some(draft)) = (&mut self.phase, self.draft.take()) else { return };
+    pub(super) fn stage(&mut self, context: &mut Context) {
+        let Phase::Staging(staging) = &mut self.phase else { return };
+        let Some(draft) = self.draft.take() else { return };
         let Some(range) = staging.range() else { return self.submit(draft, context) };
+        if !staging.load(self.name, &mut context.post) {
+            self.deadline = self.deadline.max(context.now + context.request_timeout);
+        }
         staging.send(context.now, context.election_timeout, &draft, &self.holding, &mut context.post);
         (self.draft, self.obstacle) = (Some(draft), Obstacle::Range(range.0));
     }
