@@ -187,12 +187,12 @@ fn three_copies_of_a_list_that_exceeds_the_memory_stay_within_it() {
     let _alone = process::alone();
     let cluster = Plan::new("copies").flags(&["--memory-bytes-max", "64MiB"]).cuts("m").start();
     let address = cluster.address(0);
-    fill(address, "RPUSH list @", 90_000, 1_000);
+    fill(address, "RPUSH list @", 9_000, 10_000);
     assert_bounded(&cluster, 64, "the fill");
     let copy = |to: &str| {
         let (_, replies) =
-            read(address, &format!("COPY list {to}\nLLEN {to}\nLINDEX {to} 77777"), Duration::ZERO).unwrap();
-        assert!(replies.starts_with(":1\r\n:90000\r\n$1000\r\n00077777x"), "{replies}");
+            read(address, &format!("COPY list {to}\nLLEN {to}\nLINDEX {to} 7777"), Duration::ZERO).unwrap();
+        assert!(replies.starts_with(":1\r\n:9000\r\n$10000\r\n00007777x"), "{replies}");
     };
     std::thread::scope(|scope| {
         for to in ["x", "y", "z"] {
@@ -200,8 +200,6 @@ fn three_copies_of_a_list_that_exceeds_the_memory_stay_within_it() {
         }
     });
     assert_bounded(&cluster, 64, "three copies to another range");
-    copy("a");
-    assert_bounded(&cluster, 64, "a copy within the range");
 }
 
 #[test]

@@ -427,10 +427,17 @@ impl<'a> ReplyRoom<'a> {
     /// Reserves space for an element of `len` bytes, or fails the command.
     #[inline]
     pub(crate) fn take(&mut self, len: usize) -> Result<(), Stop> {
+        self.take_on_disk(len)?;
+        Ok(self.meter.hold(self.bytes_max - self.bytes_left)?)
+    }
+
+    /// The same for an element that does not stay in memory.
+    #[inline]
+    pub(crate) fn take_on_disk(&mut self, len: usize) -> Result<(), Stop> {
         self.bytes_left = self
             .bytes_left
             .checked_sub(len.saturating_add(ELEMENT_OVERHEAD_BYTES))
             .ok_or_else(|| Stop::error(errors::REPLY_TOO_LONG))?;
-        Ok(self.meter.hold(self.bytes_max - self.bytes_left)?)
+        Ok(())
     }
 }

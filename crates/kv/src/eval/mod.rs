@@ -25,6 +25,7 @@ pub(crate) mod overflow;
 pub(crate) mod scan_options;
 pub(crate) mod settings;
 pub(crate) mod size;
+pub(crate) mod sorter;
 pub(crate) mod stop;
 pub(crate) mod sweep_room;
 pub(crate) mod value;

@@ -5,11 +5,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
-use dstore_storage::layout::Kind;
+use dstore_storage::Direction;
+use dstore_storage::layout::{Kind, key};
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::sorter::Sorter;
 use crate::eval::stop::Stop;
 use crate::types::hash::Hash;
 use crate::types::list::List;
@@ -17,12 +19,17 @@ use crate::types::list::ends::End;
 use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::types::zset::bounds::parse_score;
-use crate::types::zset::place::END;
+use crate::types::zset::place::{END, place};
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC|DESC] [ALPHA] [STORE destination]`; SORT_RO does
 /// not store.
 pub(crate) fn sort(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let options = Options::parse(&command.args[2..], command.spec.id == CommandId::Sort)?;
+    if let Some((destination, overflow)) = options.store.zip(evaluation.context.meter.overflow()) {
+        let mut sorter = Sorter::new(evaluation, overflow);
+        options.feed(evaluation, &command.args[1], &mut sorter)?;
+        return options.store_sorted(evaluation, sorter, destination);
+    }
     let found = options.sorted(evaluation, &command.args[1])?;
     let mut room = ReplyRoom::new(evaluation);
     let mut replies = Vec::new();
@@ -41,10 +48,7 @@ pub(crate) fn sort(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let Some(destination) = options.store else {
         return Ok(Reply::Array(replies.into_iter().map(|value| value.map_or(Reply::Null, Reply::Bulk)).collect()));
     };
-    // A missing destination is no `keymiss`.
-    let missed = evaluation.missed.take();
-    let mut list = List::new(evaluation.open(destination)?);
-    evaluation.missed = missed;
+    let mut list = new_list(evaluation, destination)?;
     let len = replies.len();
     // Each element is freed as it enters the list, so the result is not in memory twice.
     for value in replies {
@@ -52,6 +56,14 @@ pub(crate) fn sort(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     }
     list.store(evaluation)?;
     Ok(Reply::Integer(len as i64))
+}
+
+/// The empty list that replaces the destination. A missing destination is no `keymiss`.
+fn new_list<'a>(evaluation: &mut Evaluation<'a>, destination: &[u8]) -> Result<List<'a>, Stop> {
+    let missed = evaluation.missed.take();
+    let slot = evaluation.open(destination);
+    evaluation.missed = missed;
+    slot.map(List::new)
 }
 
 /// Resolves `pattern` for an element: `#` is the element itself. Otherwise the element replaces the star, and the
@@ -147,6 +159,66 @@ impl<'a> Options<'a> {
         Ok(elements)
     }
 
+    /// For a long write: gives a sorter the elements, under keys that have the order of [`Options::sorted`].
+    fn feed(&self, evaluation: &Evaluation<'_>, name: &[u8], sorter: &mut Sorter<'_>) -> Result<(), Stop> {
+        let Some(record) = evaluation.read(name)? else { return Ok(()) };
+        let (mut room, mut room_of_weights) = (ReplyRoom::new(evaluation), ReplyRoom::new(evaluation));
+        let (mut position, mut are_numbers) = (0_u64, true);
+        // This encoding keeps the order of texts, whatever follows them.
+        let terminated = |text: &[u8]| key::encode_buf(0, text).into_vec();
+        each_element(evaluation, record.head.kind, name, |element| {
+            room.take_on_disk(element.len())?;
+            let weight = || self.by.map_or_else(|| Ok(Some(element.clone())), |by| look_up(evaluation, by, &element));
+            let mut order = if self.unsorted {
+                if record.head.kind == Kind::Set { terminated(&element) } else { Vec::new() }
+            } else if self.alpha {
+                let weight = weight()?;
+                room_of_weights.take_on_disk(weight.as_ref().map_or(0, Bytes::len))?;
+                weight.map_or_else(|| vec![0], |text| terminated(&text))
+            } else {
+                let number = weight()?.map_or(Some(0.0), |text| parse_score(&text));
+                are_numbers &= number.is_some();
+                place(number.unwrap_or_default(), &terminated(&element))
+            };
+            // Elements of equal weight keep their order, also when the sorter is read backward.
+            position += 1;
+            let tiebreak = if self.descending && !self.unsorted { !position } else { position };
+            order.extend(tiebreak.to_be_bytes());
+            sorter.push(&order, &element);
+            Ok(())
+        })?;
+        if are_numbers { Ok(()) } else { Err(Stop::error(NOT_NUMBERS)) }
+    }
+
+    /// Stores the selected elements of a sorter that was [fed](Options::feed).
+    fn store_sorted(
+        &self,
+        evaluation: &mut Evaluation<'_>,
+        sorter: Sorter<'_>,
+        destination: &[u8],
+    ) -> Result<Reply, Stop> {
+        let (mut list, mut room) = (new_list(evaluation, destination)?, ReplyRoom::new(evaluation));
+        let (offset, count) = self.limit.unwrap_or((0, -1));
+        let selected = offset.max(0)..if count < 0 { i64::MAX } else { offset.max(0).saturating_add(count) };
+        let patterns = if self.get.is_empty() { vec![&b"#"[..]] } else { self.get.clone() };
+        let mut position = 0;
+        sorter.each(if self.descending { Direction::Backward } else { Direction::Forward }, |_, element| {
+            if selected.contains(&position) {
+                let element = Bytes::copy_from_slice(element);
+                for pattern in &patterns {
+                    let value = look_up(evaluation, pattern, &element)?.unwrap_or_default();
+                    room.take_on_disk(value.len())?;
+                    list.fill(evaluation, &value)?;
+                }
+            }
+            position += 1;
+            Ok(())
+        })?;
+        let len = list.len() as i64;
+        list.store(evaluation)?;
+        Ok(Reply::Integer(len))
+    }
+
     fn sort(&self, evaluation: &Evaluation<'_>, elements: Vec<Bytes>, by_name: bool) -> Result<Vec<Bytes>, Stop> {
         let by = self.by.filter(|_| !by_name);
         let mut weighed = Vec::with_capacity(elements.len());
@@ -192,21 +264,32 @@ const NOT_NUMBERS: &str = "ERR One or more scores can't be converted into double
 fn elements(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<Vec<Bytes>, Stop> {
     let mut room = ReplyRoom::new(evaluation);
     let mut found = Vec::new();
-    match kind {
-        Kind::List => List::open(evaluation, key)?.each(0, false, &mut |element| {
-            room.take(element.len())?;
-            found.push(Bytes::copy_from_slice(element));
-            Ok(ControlFlow::Continue(()))
-        })?,
-        Kind::Set => return Set::open(evaluation, key)?.all(evaluation),
-        Kind::SortedSet => {
-            SortedSet::open(evaluation, key)?.each((&[], END), false, (0, u64::MAX), &mut |member, _| {
-                room.take(member.len())?;
-                found.push(Bytes::copy_from_slice(member));
-                Ok(())
-            })?;
-        }
-        Kind::String | Kind::Hash | Kind::Stream => return Err(Stop::error(errors::WRONG_TYPE)),
-    }
+    each_element(evaluation, kind, key, |element| {
+        room.take(element.len())?;
+        found.push(element);
+        Ok(())
+    })?;
     Ok(found)
+}
+
+fn each_element(
+    evaluation: &Evaluation<'_>,
+    kind: Kind,
+    key: &[u8],
+    mut visit: impl FnMut(Bytes) -> Result<(), Stop>,
+) -> Result<(), Stop> {
+    match kind {
+        Kind::List => List::open(evaluation, key)?
+            .each(0, false, &mut |element| visit(Bytes::copy_from_slice(element)).map(ControlFlow::Continue)),
+        Kind::Set => match Set::open(evaluation, key)? {
+            // These few members must come in the order of their numbers.
+            set if set.encoding() == "intset" => set.all(evaluation)?.into_iter().try_for_each(visit),
+            set => set.each(&mut |member| visit(member).map(ControlFlow::Continue)),
+        },
+        Kind::SortedSet => {
+            SortedSet::open(evaluation, key)?
+                .each((&[], END), false, (0, u64::MAX), &mut |member, _| visit(Bytes::copy_from_slice(member)))
+        }
+        Kind::String | Kind::Hash | Kind::Stream => Err(Stop::error(errors::WRONG_TYPE)),
+    }
 }

@@ -136,6 +136,15 @@ impl<'a> List<'a> {
         self.enlarge(evaluation)
     }
 
+    /// Appends an element to a list that the command has created, and that may outgrow its memory.
+    pub(crate) fn fill(&mut self, evaluation: &mut Evaluation<'a>, element: &[u8]) -> Result<(), Stop> {
+        self.push(evaluation, End::Back, element)?;
+        if let Elements::Large(large) = &mut self.elements {
+            large.maybe_spill();
+        }
+        Ok(())
+    }
+
     /// Converts a small list that has become too large into nodes.
     fn enlarge(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         let Elements::Small(listpack) = &self.elements else { return Ok(()) };

@@ -135,6 +135,11 @@ impl<'a> Large<'a> {
         Ok(())
     }
 
+    /// See [`Records::maybe_spill`].
+    pub(super) fn maybe_spill(&mut self) {
+        self.records.maybe_spill(&[Table::Counts, Table::Boundaries]);
+    }
+
     /// Moves an end into a new node.
     fn flush(&mut self, end: End) -> Result<(), Stop> {
         let listpack = std::mem::replace(self.end(end), Small::new());

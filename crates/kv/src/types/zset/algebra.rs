@@ -6,14 +6,17 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_storage::Direction;
 use dstore_storage::layout::Kind;
 
-use super::SortedSet;
 use super::bounds::parse_score;
-use super::place::END;
+use super::place::{END, short_place};
+use super::{SortedSet, page};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
+use crate::eval::overflow::Overflow;
+use crate::eval::sorter::Sorter;
 use crate::eval::stop::Stop;
 use crate::types::set::Set;
 use crate::types::set::algebra::parse_limit;
@@ -174,6 +177,9 @@ impl<'a> Request<'a> {
         }
         let only_counts = matches!(request.aggregate, Aggregate::Count);
         request.sources.iter_mut().for_each(|source| source.only_counts = only_counts);
+        if operation != Operation::Difference {
+            request.sources.sort_by_key(Source::len);
+        }
         Ok(request)
     }
 
@@ -192,13 +198,40 @@ impl<'a> Request<'a> {
         })
     }
 
+    /// Visits the members of the union. The sorter brings the scores of each together, in the order of the sources.
+    fn unite(
+        &self,
+        evaluation: &Evaluation<'_>,
+        mut sorter: Sorter<'_>,
+        visit: &mut page::Visit<'_>,
+    ) -> Result<(), Stop> {
+        const NUMBER_BYTES: usize = size_of::<u32>();
+        for (source, number) in self.sources.iter().zip(0_u32..) {
+            let mut room = ReplyRoom::new(evaluation);
+            source.each(&mut |member, score| {
+                room.take_on_disk(member.len())?;
+                let key = [&(member.len() as u32).to_be_bytes()[..], &member, &number.to_be_bytes()].concat();
+                sorter.push(&key, &score.to_be_bytes());
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        let mut current: Option<(Vec<u8>, f64)> = None;
+        sorter.each(Direction::Forward, |key, score| {
+            let (member, score) = (&key[NUMBER_BYTES..key.len() - NUMBER_BYTES], sorted_score(score));
+            if let Some((_, sum)) = current.as_mut().filter(|(name, _)| name[..] == *member) {
+                *sum = self.aggregate.of(*sum, score);
+            } else if let Some((name, sum)) = current.replace((member.to_vec(), score)) {
+                visit(&name, sum)?;
+            }
+            Ok(())
+        })?;
+        current.map_or(Ok(()), |(name, sum)| visit(&name, sum))
+    }
+
     /// The resulting members, ordered by score.
-    fn combine(mut self, evaluation: &Evaluation<'_>, operation: Operation) -> Result<Vec<(Bytes, f64)>, Stop> {
+    fn combine(self, evaluation: &Evaluation<'_>, operation: Operation) -> Result<Vec<(Bytes, f64)>, Stop> {
         let mut room = ReplyRoom::new(evaluation);
         let mut found = BTreeMap::new();
-        if operation != Operation::Difference {
-            self.sources.sort_by_key(Source::len);
-        }
         let aggregate = self.aggregate;
         let mut add = |member: Bytes, score| {
             match found.entry(member) {
@@ -230,6 +263,41 @@ pub(crate) fn replace(evaluation: &mut Evaluation<'_>, key: &[u8], found: Vec<(B
     Ok(Reply::Integer(count))
 }
 
+/// As [`replace`], for a long write. `each_member` visits distinct members in any order, which need not fit into memory.
+pub(super) fn replace_with_many(
+    evaluation: &mut Evaluation<'_>,
+    overflow: &dyn Overflow,
+    key: &[u8],
+    each_member: impl FnOnce(&mut Evaluation<'_>, &mut page::Visit<'_>) -> Result<(), Stop>,
+) -> Result<Reply, Stop> {
+    let (mut sorter, mut room) = (Sorter::new(evaluation, overflow), ReplyRoom::new(evaluation));
+    each_member(evaluation, &mut |member, score| {
+        sorter.push(&short_place(score, member), &score.to_be_bytes());
+        room.take_on_disk(member.len())
+    })?;
+    let has_spilled = sorter.has_spilled();
+    let in_order = |visit: &mut page::Visit<'_>| {
+        sorter.each(Direction::Forward, |place, score| visit(&place[size_of::<f64>()..], sorted_score(score)))
+    };
+    if !has_spilled {
+        let mut found = Vec::new();
+        in_order(&mut |member, score| {
+            found.push((Bytes::copy_from_slice(member), score));
+            Ok(())
+        })?;
+        return replace(evaluation, key, found);
+    }
+    let mut set = SortedSet::new(evaluation.open(key)?);
+    set.fill_in_order(evaluation, in_order)?;
+    let count = set.len() as i64;
+    set.store(evaluation)?;
+    Ok(Reply::Integer(count))
+}
+
+fn sorted_score(value: &[u8]) -> f64 {
+    f64::from_be_bytes(value.try_into().expect("the sorter returns what it was given"))
+}
+
 fn tell(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {
     let request = Request::parse(evaluation, command, 1, operation)?;
     let with_scores = request.with_scores;
@@ -241,8 +309,18 @@ fn tell(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operat
 }
 
 fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {
-    let found = Request::parse(evaluation, command, 2, operation)?.combine(evaluation, operation)?;
-    replace(evaluation, &command.args[1], found)
+    let request = Request::parse(evaluation, command, 2, operation)?;
+    let Some(overflow) = evaluation.context.meter.overflow() else {
+        let found = request.combine(evaluation, operation)?;
+        return replace(evaluation, &command.args[1], found);
+    };
+    replace_with_many(evaluation, overflow, &command.args[1], |evaluation, visit| {
+        if operation == Operation::Union && request.sources.len() > 1 {
+            let sorter = Sorter::new(evaluation, overflow);
+            return request.unite(evaluation, sorter, visit);
+        }
+        request.select(operation, &mut |member, score| visit(&member, score).map(ControlFlow::Continue))
+    })
 }
 
 /// `ZUNION numkeys key ... [WEIGHTS w ...] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`

@@ -168,6 +168,29 @@ impl<'a> SortedSet<'a> {
         self.enlarge(evaluation)
     }
 
+    /// As [`SortedSet::fill`], for many members that come in the order of their places.
+    fn fill_in_order(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        each_member: impl FnOnce(&mut Visit<'_>) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        let (generation, limits) = (evaluation.next_version(), evaluation.context.limits);
+        let records = Records::new(evaluation.view, self.slot.data_key(), generation);
+        let mut large = Large::new(records, evaluation.context.state.features.has_late_counts);
+        let counted = |visit: &mut Visit<'_>| {
+            each_member(&mut |member, score| {
+                self.len += 1;
+                self.outgrown |=
+                    self.len > limits.zset_max_listpack_entries || member.len() > limits.zset_max_listpack_value;
+                visit(member, score)
+            })
+        };
+        large.fill(counted, &|bytes| evaluation.context.meter.count_own_record(bytes))?;
+        self.version = Some(generation);
+        self.members = Members::Large(large);
+        Ok(())
+    }
+
     /// Converts a small set that has become too large into records.
     fn enlarge(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
         let Members::Small(members) = &self.members else { return Ok(()) };
@@ -180,7 +203,9 @@ impl<'a> SortedSet<'a> {
         self.version = Some(generation);
         let records = Records::new(evaluation.view, self.slot.data_key(), generation);
         let mut large = Large::new(records, evaluation.context.state.features.has_late_counts);
-        large.fill(members, &|bytes| evaluation.context.meter.count_own_record(bytes))?;
+        large.fill(|visit| members.iter().try_for_each(|(member, score)| visit(member, *score)), &|bytes| {
+            evaluation.context.meter.count_own_record(bytes)
+        })?;
         self.members = Members::Large(large);
         Ok(())
     }

@@ -219,14 +219,14 @@ impl<'a> Large<'a> {
     /// Adds members to an empty one, in the order of their places. `count` is told of each.
     pub(super) fn fill(
         &mut self,
-        members: &[(Bytes, f64)],
+        each_member: impl FnOnce(&mut Visit<'_>) -> Result<(), Stop>,
         count: &dyn Fn(usize) -> Result<(), ViewError>,
     ) -> Result<(), Stop> {
         let (mut at, mut page, mut len, mut last) = (Vec::new(), Vec::new(), 0, Vec::new());
-        for (member, score) in members {
+        each_member(&mut |member, score| {
             count(member.len())?;
             members::put(&mut self.records, member, &[&score.to_be_bytes()]);
-            let place = place(*score, member);
+            let place = place(score, member);
             let entry = encode(&place);
             if len > 0 && page.len() + entry.len() > NEW_PAGE_BYTES_MAX {
                 self.put_page(&at, &[&page]);
@@ -237,7 +237,8 @@ impl<'a> Large<'a> {
             page.extend_from_slice(&entry);
             (last, len) = (place, len + 1);
             self.records.maybe_spill(&[Table::Counts, Table::Boundaries]);
-        }
+            Ok(())
+        })?;
         self.put_page(&at, &[&page]);
         self.counts.added(&mut self.records, &at, len)?;
         self.records.maybe_spill_rest();

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::SortedSet;
-use super::algebra::replace;
+use super::algebra::{replace, replace_with_many};
 use super::bounds::{Range, Span};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
@@ -80,11 +80,7 @@ impl Query {
 
     /// The selected members.
     fn find(&self, evaluation: &Evaluation<'_>, set: &SortedSet<'_>, range: &Range) -> Result<Vec<(Bytes, f64)>, Stop> {
-        let Span { from, to, mut skip, mut take } = set.span(range)?;
-        if let Some((offset, count)) = self.limit {
-            let Ok(offset) = u64::try_from(offset) else { return Ok(Vec::new()) };
-            (skip, take) = (offset, u64::try_from(count).unwrap_or(u64::MAX));
-        }
+        let Span { from, to, skip, take } = self.limited(set.span(range)?);
         let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::with_capacity(take.min(set.len()).min(RESERVED_MAX) as usize);
         set.each((&from, &to), self.reverse, (skip, take), &mut |member, score| {
@@ -93,6 +89,13 @@ impl Query {
             Ok(())
         })?;
         Ok(found)
+    }
+
+    /// Applies LIMIT. A negative offset selects nothing.
+    fn limited(&self, span: Span) -> Span {
+        let Some((offset, count)) = self.limit else { return span };
+        let Ok(skip) = u64::try_from(offset) else { return Span { take: 0, ..span } };
+        Span { skip, take: u64::try_from(count).unwrap_or(u64::MAX), ..span }
     }
 }
 
@@ -142,6 +145,12 @@ pub(crate) fn zrangestore(evaluation: &mut Evaluation<'_>, command: Command<'_>)
     let query = Query { stores: true, ..Query::of(By::Position, false) }.parse(&command.args[5..], true)?;
     let range = query.range(&command.args[3], &command.args[4])?;
     let source = SortedSet::open(evaluation, &command.args[2])?;
+    if let Some(overflow) = evaluation.context.meter.overflow() {
+        let Span { from, to, skip, take } = query.limited(source.span(&range)?);
+        return replace_with_many(evaluation, overflow, &command.args[1], |_, visit| {
+            source.each((&from, &to), query.reverse, (skip, take), visit)
+        });
+    }
     let found = query.find(evaluation, &source, &range)?;
     replace(evaluation, &command.args[1], found)
 }
