@@ -153,9 +153,7 @@ impl Controller {
     }
 
     pub(crate) fn handle_link_down(&mut self, now: Now, peer: NodeId, ranges: &mut Ranges<impl Engine>) {
-        if !self.connected.remove(&peer.0) {
-            self.rollback.handle_unreachable(peer);
-        }
+        self.connected.remove(&peer.0);
         ranges.atlas_mut().doubt(|sighting| sighting.leader == peer);
         ranges.touch_all().for_each(|replica| replica.peer_lost(now.mono, peer));
     }

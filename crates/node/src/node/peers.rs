@@ -188,6 +188,7 @@ impl<E: Engine> Node<E> {
                 if dstore_wire::planted!(self.ranges, TrustOldDisk) {
                     guard.witness.retain(|node| node != from.node.0);
                 }
+                guard.note_caller(now.mono, from.node);
                 guard.testify(from, &starts, registry, &mut self.outputs).encode_to_vec().into()
             }),
             _ if self.cluster.rollback.witness.has_refuted(from) => Err(Status::new(

@@ -492,3 +492,23 @@ fn a_new_leaders_check_ends_although_a_replica_still_sums_for_the_old_one() {
     cluster.pass(50);
     assert!(!cluster.administer(new, &check(id)).pending);
 }
+
+#[test]
+fn a_node_on_probation_waits_for_a_peer_that_has_left_its_known_address() {
+    let mut cluster = of_three();
+    cluster.flush();
+    for node in [1, 2] {
+        cluster.machine(node).away = true;
+    }
+    cluster.restart(3, "elsewhere:1", false);
+    cluster.machine(3).away = true;
+    cluster.back(2);
+    cluster.restart(1, "one:1", true);
+    let now = cluster.now;
+    cluster.machine(1).node.handle_link(now, dstore_rpc::NodeId(3), false);
+    cluster.pass(150);
+    assert!(cluster.machine(1).node.is_on_probation(), "only node 3 may know that the disk is old");
+    cluster.back(3);
+    cluster.settle();
+    assert!(!cluster.machine(1).node.is_on_probation());
+}

@@ -7,7 +7,7 @@
 //! 2. Each node stores the offset at which each of its starts began, like the timeline history of PostgreSQL.
 //! 3. On each new connection a node sends its starts, and the peer answers with the point that it has seen. Both check that the
 //!    starts [pass through](has_passed) that point. If they do not, the peer ignores the node, and the node stops.
-//! 4. After a start, a node takes no part in consensus until each peer has answered or has turned out to be down. Otherwise it could
+//! 4. After a start, a node takes no part in consensus until each peer has answered or was silent for two seconds. Otherwise it could
 //!    form a majority with a peer that knows nothing, just before it hears from the one that knows better.
 //!
 //! A node that was set back while every peer that knew better is down cannot be found out in time.
@@ -116,10 +116,10 @@ impl RollbackGuard {
         Output::Call { to, token, method: TESTIFY.number, body: TESTIFY.encode(&body), timeout }
     }
 
-    /// An attempt to connect to a peer has failed.
-    pub(crate) fn handle_unreachable(&mut self, peer: NodeId) {
+    /// A peer has called, so it is up.
+    pub(crate) fn note_caller(&mut self, now: Time, peer: NodeId) {
         if let Some(probation) = &mut self.probation {
-            probation.note_failure(peer);
+            probation.note_caller(now, peer);
         }
     }
 

@@ -7,7 +7,8 @@ use dstore_raft::Time;
 use dstore_rpc::NodeId;
 use dstore_storage::RangeId;
 
-/// A peer that neither accepts nor refuses a connection for so long counts as down.
+/// A peer that is not heard from for so long counts as down. A refused connection proves nothing, because the peer may have moved since
+/// the disk was copied. Such a peer dials this node within this time, which is the longest backoff.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A peer that takes this process for a copy is waited for so much longer. The next attempt to connect comes sooner.
@@ -16,10 +17,10 @@ const REFUSAL_WAIT: Duration = Duration::from_secs(5);
 /// See the [module](self).
 #[derive(Debug)]
 pub(super) struct Probation {
-    /// The peers that have neither answered nor turned out to be down.
+    /// The peers that have not answered.
     awaited: BTreeSet<NodeId>,
-    /// The peers that are up, but take this process for a copy. They may still be connected to the previous one.
-    refusing: BTreeSet<NodeId>,
+    /// The awaited peers that have called this node.
+    callers: BTreeSet<NodeId>,
     until: Time,
     /// The log writes that have become durable meanwhile. Without hearing of them, not even a sole voter commits anything.
     durable: Vec<(RangeId, u64)>,
@@ -27,7 +28,7 @@ pub(super) struct Probation {
 
 impl Probation {
     pub(super) fn new(now: Time, awaited: BTreeSet<NodeId>) -> Probation {
-        Probation { awaited, refusing: BTreeSet::new(), until: now + SILENCE_MAX, durable: Vec::new() }
+        Probation { awaited, callers: BTreeSet::new(), until: now + SILENCE_MAX, durable: Vec::new() }
     }
 
     /// Peers can be dialed only from now on.
@@ -40,14 +41,15 @@ impl Probation {
     }
 
     pub(super) fn note_refusal(&mut self, now: Time, peer: NodeId) {
-        self.refusing.insert(peer);
-        self.wait_until(now + REFUSAL_WAIT);
+        if self.awaited.contains(&peer) {
+            self.wait_until(now + REFUSAL_WAIT);
+        }
     }
 
-    /// A connection to a peer has failed. The peer counts as down, unless the failure was its refusal.
-    pub(super) fn note_failure(&mut self, peer: NodeId) {
-        if !self.refusing.remove(&peer) {
-            self.awaited.remove(&peer);
+    /// A peer has connected, and is about to tell its address. This node gets the time to dial that, once.
+    pub(super) fn note_caller(&mut self, now: Time, peer: NodeId) {
+        if self.awaited.contains(&peer) && self.callers.insert(peer) {
+            self.wait_until(now + SILENCE_MAX);
         }
     }
 
