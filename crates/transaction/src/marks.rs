@@ -20,5 +20,6 @@ dstore_raft::list_marks! {
     GuestServedInBatch => "a batch serves a client that waits at its home for keys of several ranges",
     WokenReturned => "a batch that has served a blocked client fails, and the client waits again",
     HoldQueued => "a hold waits for locks",
+    HoldGivenBack => "a transaction has asked ahead for a hold, and gives it back while it waits for an earlier one",
     HoldExpired => "a hold ends because its coordinator is silent",
 }

@@ -52,12 +52,14 @@ impl<E: Engine> Node<E> {
     /// The client has closed its sending side, behind requests that are not read yet.
     pub fn announce_end_of_input(&mut self, id: SessionId) {
         self.gateway.announce_end_of_input(id);
+        self.transactions.coordinator.note_end_of_input(id.client());
         self.drain_gateway(self.now);
     }
 
     /// The client has closed its sending side, and all its requests were read.
     pub fn end_of_input(&mut self, id: SessionId) {
         self.gateway.end_of_input(id);
+        self.transactions.coordinator.note_end_of_input(id.client());
         self.drain_gateway(self.now);
     }
 

@@ -39,6 +39,8 @@ struct Commit {
     /// Those that have not answered in this phase.
     pending: Vec<Party>,
     sent_at: Time,
+    /// When it began, or a pending party last answered.
+    advanced_at: Time,
     /// Whether the coordinator can no longer take a forgotten part for a refused one.
     may_forget: bool,
     /// Whether the client is answered only when all parts are finished: see [`Part::is_awaited`](crate::messages::Part::is_awaited).
@@ -57,6 +59,7 @@ impl Commit {
             parties,
             pending,
             sent_at: now,
+            advanced_at: now,
             may_forget,
             is_awaited: false,
             is_batch: false,
@@ -103,6 +106,10 @@ impl Commits {
 
     pub(super) fn has(&self, id: Id) -> bool {
         self.all.contains_key(&id)
+    }
+
+    pub(super) fn advanced_at(&self, id: Id) -> Option<Time> {
+        Some(self.all.get(&id)?.advanced_at)
     }
 
     /// A range whose answer is missing.
@@ -200,6 +207,7 @@ impl Commits {
             | (Phase::Finishing { .. }, Verdict::Finished(()))
             | (Phase::Forgetting, Verdict::Forgotten(())) => {
                 commit.pending.swap_remove(at);
+                commit.advanced_at = now;
             }
             _ => return None,
         }

@@ -1,6 +1,9 @@
 //! [`Holding`]: the holds and waits that one transaction has at leaders, and those that its next attempt needs.
+//!
+//! Holds are taken in the order of their ranges, so nobody waits in a circle. That costs a round trip for each range. Once it has taken
+//! until the first renewal, a transaction *asks ahead* for all remaining holds. It gives those back while it is queued for an earlier one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::Time;
 use dstore_storage::RangeId;
@@ -14,7 +17,7 @@ use crate::messages::{Action, Grant, Hold, Id, Party, Subject};
 /// A transaction that has failed on new keys so many times holds all keys.
 const GROWTHS_MAX: u32 = 4;
 
-/// So many holds must fit into the timeout of a request. Each takes a round trip, so further ones extend it.
+/// So many holds must fit into the timeout of a request. Each may take a round trip, so further ones extend it.
 const USUAL_GRANTS: usize = 2;
 
 /// What a transaction that takes holds waits for.
@@ -43,8 +46,12 @@ pub(super) struct Holding {
     /// Names the holds in `asked`.
     id: Id,
     asked: BTreeMap<RangeId, (Party, Option<(Grant, Time)>)>,
-    /// This one of them was congested, and is asked again.
-    busy: Option<RangeId>,
+    /// Whether it has taken so long that it asks ahead.
+    is_slow: bool,
+    /// The last range in which it was queued while it had all earlier holds.
+    queued_in: Option<RangeId>,
+    /// The asked ranges that were congested, and are asked again.
+    busy: BTreeSet<RangeId>,
     /// This range has offered a key for the next draft.
     offered: Option<RangeId>,
     /// It outlasts the attempts.
@@ -175,15 +182,19 @@ impl Holding {
         }
     }
 
-    /// Asks for the next hold once the one before it is granted. None if a draft may begin.
+    /// The lowest range whose hold is wanted and not granted.
+    fn first_missing(&self) -> Option<RangeId> {
+        self.wanted.keys().copied().find(|range| !matches!(self.asked.get(range), Some((_, Some(_)))))
+    }
+
+    /// Asks for the next holds. None if a draft may begin.
     pub(super) fn advance(&mut self, post: &mut Post) -> Option<Awaits> {
         if self.asked.is_empty()
             && let Err(range) = self.regroup(post)
         {
             return Some(Awaits::Replica(range));
         }
-        let is_granted = |range: &RangeId| matches!(self.asked.get(range), Some((_, Some(_))));
-        let Some((&range, locks)) = self.wanted.iter().find(|(range, _)| !is_granted(range)) else {
+        let Some(range) = self.first_missing() else {
             let after = self.batch.iter().flat_map(|batch| &batch.after).map(|(range, stamp)| (*range, *stamp));
             let mut needed = self.grants().map(|(range, grant, _)| (range, grant.changed_at)).chain(after);
             let lagging = needed.find(|(range, stamp)| post.applied(*range).is_some_and(|at| at < *stamp));
@@ -193,12 +204,28 @@ impl Holding {
         if let Some(range) = self.wanted.keys().find(|range| post.party(**range).is_none()) {
             return Some(Awaits::Leader(*range));
         }
-        if !self.asked.contains_key(&range)
-            && let Some(party) = post.party(range)
-        {
-            self.ask(party, self.hold(range, locks), post);
+        // Transactions on the same keys queue for their first hold, so only one of them asks ahead.
+        let asks_ahead = self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range);
+        let next = self.wanted.range(range..).take(if asks_ahead { usize::MAX } else { 1 });
+        let unasked = next.filter(|(range, _)| !self.has(**range));
+        let steps =
+            Vec::from_iter(unasked.filter_map(|(range, locks)| Some((post.party(*range)?, self.hold(*range, locks)))));
+        for (party, hold) in steps {
+            self.ask(party, hold, post);
         }
         Some(Awaits::Grant(range))
+    }
+
+    /// A hold waits in a range's queue. The owner of its keys may wait for a later range, so the holds there are given back.
+    pub(super) fn note_queued(&mut self, range: RangeId, post: &mut Post) {
+        if self.first_missing() != Some(range) {
+            return;
+        }
+        self.queued_in = Some(range);
+        for (_, (party, _)) in self.asked.extract_if(.., |later, _| *later > range) {
+            mark!(HoldGivenBack);
+            post.send(party, (self.id, self.connection), Action::Release(()));
+        }
     }
 
     /// Sends a Hold or a Wait.
@@ -219,7 +246,7 @@ impl Holding {
 
     /// A range has refused the hold for now.
     pub(super) fn note_busy(&mut self, range: RangeId) {
-        self.busy = Some(range);
+        self.busy.insert(range);
     }
 
     pub(super) fn note_grant(&mut self, now: Time, range: RangeId, grant: Grant) {
@@ -229,7 +256,7 @@ impl Holding {
     /// After a grant: whether it has got further than any attempt before. One that keeps failing at the same range must time out.
     pub(super) fn note_progress(&mut self) -> bool {
         let before = self.grants_max.max(USUAL_GRANTS);
-        self.grants_max = before.max(self.asked.len());
+        self.grants_max = before.max(self.grants().count());
         self.grants_max > before
     }
 
@@ -261,9 +288,10 @@ impl Holding {
 
     /// Keeps the holds alive. False if one has ended with its term.
     pub(super) fn renew(&mut self, post: &mut Post) -> bool {
-        let busy = self.busy.take();
+        self.is_slow |= self.first_missing().is_some();
+        let busy = std::mem::take(&mut self.busy);
         for range in self.asked.keys() {
-            let again = self.wanted.get(range).filter(|_| busy == Some(*range));
+            let again = self.wanted.get(range).filter(|_| busy.contains(range));
             self.send(*range, again.map_or(Action::Renew(()), |locks| self.hold(*range, locks)), post);
         }
         self.turn.iter().for_each(|(party, id)| post.send(*party, (*id, self.connection), Action::Renew(())));
@@ -299,7 +327,7 @@ impl Holding {
 
     /// Releases all holds, except in the ranges that get a step which ends theirs.
     pub(super) fn release(&mut self, except: &[Party], post: &mut Post) {
-        (self.busy, self.offered) = (None, None);
+        (self.busy, self.offered, self.queued_in) = Default::default();
         for (party, _) in std::mem::take(&mut self.asked).into_values().filter(|(party, _)| !except.contains(party)) {
             post.send(party, (self.id, self.connection), Action::Release(()));
         }

@@ -1,0 +1,59 @@
+//! The deadline of a transaction: what moves it, and the error when it has passed.
+
+use dstore_storage::RangeId;
+
+use super::{Obstacle, Phase, QUICK_CONFLICTS, Transaction};
+use crate::coordinator::Context;
+use crate::messages::InDoubt;
+
+impl Transaction {
+    pub(super) fn prolong(&mut self, context: &Context) {
+        if self.conflicts < QUICK_CONFLICTS {
+            self.deadline = self.deadline.max(context.now + context.request_timeout);
+        }
+    }
+
+    /// Its client has closed its sending side. It may still read the reply, but has probably given up.
+    pub(in crate::coordinator) fn note_end_of_input(&mut self) {
+        self.is_half_closed = true;
+    }
+
+    /// One of its holds waits in the queue of a range.
+    pub(super) fn handle_queued(&mut self, range: RangeId, context: &mut Context) {
+        self.holding.note_queued(range, &mut context.post);
+        // Changes of the library run one at a time. Clients that give up and try again would queue behind their own earlier requests.
+        if self.changes_library && self.is_half_closed {
+            self.obstacle = Obstacle::Queue;
+            self.deadline = self.item().arrived + context.request_timeout;
+        } else {
+            self.prolong(context);
+        }
+    }
+
+    /// A change of the library waits for two commits in every range. Each of them is progress.
+    pub(super) fn prolong_commit(&mut self, context: &Context) {
+        if let Phase::Voting(id) = self.phase
+            && self.changes_library
+            && let Some(at) = context.commits.advanced_at(id)
+        {
+            self.deadline = self.deadline.max(at + context.request_timeout);
+        }
+    }
+
+    pub(super) fn time_out(&mut self, context: &mut Context) {
+        let why = match &self.obstacle {
+            Obstacle::Range(range) => format!("no quorum of range {range} answered"),
+            Obstacle::Busy(range) => format!("the leader of range {range} did not catch up with its writes"),
+            Obstacle::Replicas => "this node's replicas did not catch up".to_owned(),
+            Obstacle::Prepared => "a transaction on watched keys did not end".to_owned(),
+            Obstacle::Queue => "earlier transactions did not end".to_owned(),
+            Obstacle::Conflicts => "no attempt found its keys unchanged".to_owned(),
+            Obstacle::InDoubt(InDoubt { id, parties }) => {
+                let silent = parties.iter().find(|party| context.post.party(RangeId(party.range)).is_none());
+                let range = silent.map_or("one of its ranges".to_owned(), |party| format!("range {}", party.range));
+                format!("transaction {id} has locked a key, and no quorum of {range} answered")
+            }
+        };
+        self.fail(&format!("NOQUORUM not executed: {why} within {} ms", context.request_timeout.as_millis()), context);
+    }
+}
