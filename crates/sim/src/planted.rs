@@ -6,7 +6,7 @@ use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
 /// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/` catch them instead.
-const SCRIPTED: [CoreBug; 18] = [
+const SCRIPTED: [CoreBug; 24] = [
     CoreBug::NotLeaderCountsAsNo,
     CoreBug::ForgetBeforeCoordinator,
     CoreBug::ValidatePastPrepared,
@@ -21,6 +21,12 @@ const SCRIPTED: [CoreBug; 18] = [
     CoreBug::HidePassingKeys,
     CoreBug::BatchPastFullDatabase,
     CoreBug::BatchPastLeaderless,
+    CoreBug::BatchWatched,
+    CoreBug::ShareErrors,
+    CoreBug::ReverseMessages,
+    CoreBug::DivideCondition,
+    CoreBug::ShowDraftedVersions,
+    CoreBug::FinishOnlyBatches,
     CoreBug::SilenceAllWriters,
     CoreBug::KeepLeftStamp,
     CoreBug::FetchPastSpan,

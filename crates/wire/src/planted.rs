@@ -222,6 +222,18 @@ planted_bugs! {
     BatchPastFullDatabase,
     /// A member stays in its batch although it needs a range without a leader.
     BatchPastLeaderless,
+    /// A MULTI with watched keys joins a batch, which does not compare their versions.
+    BatchWatched,
+    /// The error of one member of a batch also ends the next.
+    ShareErrors,
+    /// The messages of a batch are published last to first.
+    ReverseMessages,
+    /// MSETNX divides by its keys, like MSET.
+    DivideCondition,
+    /// A member of a batch may return a version that its leader then renumbers.
+    ShowDraftedVersions,
+    /// Finish drops the changes of a part that is no batch, such as one that an earlier release has prepared.
+    FinishOnlyBatches,
     /// A client with NOLOOP does not hear of a key that it and another member of its batch have changed.
     SilenceAllWriters,
     // The simulator splits and merges for the bugs from here on.

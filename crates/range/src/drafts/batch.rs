@@ -14,7 +14,7 @@ use dstore_storage::layout::{Stamp, key};
 use dstore_transaction::messages::batch::{Guest, Writer};
 use dstore_transaction::messages::{Basis, Part};
 use dstore_transaction::{Draft, Drafted, Locks, Member, MemberResult, Members, Waiter};
-use dstore_wire::{Done, Item, Origin, Outgoing, Tracks, planted};
+use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::AllData;
 use super::evaluate::{HAVE_ALL_KEYS, LibraryUse, Sources, guest_of, needs_library_version};
@@ -186,6 +186,12 @@ impl<'a, 'b> Run<'a, 'b> {
                 Err(Obstacle::Waits) if leaving.is_empty() => return Ok(ControlFlow::Break(Drafted::Fewer(at))),
                 Err(Obstacle::Waits) => break,
             }
+            if planted!(self.sources, ShareErrors)
+                && let [.., before, last] = &mut results[..]
+                && matches!(before.done[0], Done::Reply(Reply::Error(_)))
+            {
+                last.done[0] = before.done[0].clone();
+            }
             after_first.take().into_iter().for_each(|after_first| after_first());
             if self.bytes() >= BYTES_MAX || self.spent >= self.sources.limits().read_bytes_max {
                 break;
@@ -241,7 +247,8 @@ impl<'a, 'b> Run<'a, 'b> {
         let mut evaluator = Evaluator::new(stamp.ms(), &sources.settings, self.cursors, &meter);
         evaluator.finds_misses = true;
         let mode = Mode::Write { stamp, ordinal: self.versions };
-        let outcome = evaluator.unchecked(&item.work, &self.filled.over(&self.block), mode);
+        let divided = planted!(sources, DivideCondition).then(|| by_pairs(&item.work));
+        let outcome = evaluator.unchecked(divided.as_ref().unwrap_or(&item.work), &self.filled.over(&self.block), mode);
         self.spent += meter.spent();
         let is_lacking = self.data.take_lacking();
         let mut outcome = match outcome {
@@ -257,7 +264,7 @@ impl<'a, 'b> Run<'a, 'b> {
         };
         if is_lacking
             || meter.has_question()
-            || meter.shown_version() >= stamp.as_u64()
+            || (meter.shown_version() >= stamp.as_u64() && !planted!(sources, ShowDraftedVersions))
             || !outcome.changes.iter().all(is_plain)
             || !staged::are_few(&outcome.changes, stamp, sources.limits())
         {
@@ -277,6 +284,9 @@ impl<'a, 'b> Run<'a, 'b> {
             self.reply_bytes += outcome.messages.iter().map(|it| it.channel.len() + it.payload.len()).sum::<usize>();
             self.messages.extend(outcome.messages.drain(..).map(Outgoing::from));
             request.sign(at, &mut self.messages[first_message..]);
+            if planted!(self.sources, ReverseMessages) {
+                self.messages.rotate_left(first_message);
+            }
         }
         for change in &outcome.changes {
             let Change::Key { key, record, .. } = change else { continue };
@@ -343,6 +353,14 @@ impl<'a, 'b> Run<'a, 'b> {
         }
         Ok(!waiters.has_more || !self.filled.has(data_key))
     }
+}
+
+/// For a planted bug: one command for each key and its value.
+fn by_pairs(work: &Work) -> Work {
+    let whole = &work.commands()[0];
+    let pairs =
+        whole.args[1..].chunks(2).map(|pair| Command { args: [&whole.args[..1], pair].concat(), ..whole.clone() });
+    Work::Block { watched: Vec::new(), commands: pairs.collect() }
 }
 
 /// Adds a change for each key that one item has created and a later one has deleted. WATCH, feeds and caches must notice that.

@@ -12,6 +12,12 @@ scenarios! {
     noloop_hides_only_the_own_change: SilenceAllWriters;
     a_draft_over_the_last_batch_is_refused_after_any_other_change: IgnoreChangesAfterBatch;
     no_read_sees_a_batch_whose_outcome_is_open: ReadUndecided;
+    a_multi_fails_if_a_request_of_the_same_turn_has_changed_its_watched_key: BatchWatched;
+    each_member_keeps_its_database_protocol_rights_and_errors: ShareErrors;
+    the_messages_of_members_have_the_order_of_their_writes: ReverseMessages;
+    a_condition_holds_for_the_keys_of_all_ranges: DivideCondition;
+    a_version_that_a_script_returns_is_the_stored_one: ShowDraftedVersions;
+    a_new_leader_finishes_the_parts_of_a_release_without_batches: FinishOnlyBatches;
 }
 
 /// New clients of node 3 send these requests in one turn.
@@ -110,6 +116,60 @@ fn no_read_sees_a_batch_whose_outcome_is_open(cluster: &mut Cluster) {
     assert_eq!(run(cluster, 1, "GET a"), "$-1");
 }
 
+fn a_multi_fails_if_a_request_of_the_same_turn_has_changed_its_watched_key(cluster: &mut Cluster) {
+    let watcher = begin(cluster, 3, "WATCH z; MULTI; INCR a; INCR z");
+    replies(cluster, 3, 4);
+    send_together(cluster, &["MSET a 5 z 5"]);
+    cluster.send(3, watcher, "EXEC");
+    let mut all = replies(cluster, 3, 2);
+    all.sort();
+    // Either may run first.
+    assert!(["*-1", "*2 :1 :1"].contains(&&*all[0]), "{all:?}");
+}
+
+fn the_messages_of_members_have_the_order_of_their_writes(cluster: &mut Cluster) {
+    let script = "EVAL redis.call('incr','a')redis.call('publish','news',redis.call('incr','z')) 2 a z";
+    run(cluster, 3, script);
+    run(cluster, 2, "SUBSCRIBE news");
+    cluster.pass(10);
+    together(cluster, &[script; 3]);
+    assert_eq!(replies(cluster, 2, 3), [2, 3, 4].map(|count| format!("*3 $7 message $4 news $1 {count}")));
+}
+
+fn a_condition_holds_for_the_keys_of_all_ranges(cluster: &mut Cluster) {
+    run(cluster, 1, "SET z old");
+    for write in ["MSETNX a new z new", "MSETEX 2 a new z new NX", "MSETEX 2 a new z new XX"] {
+        let reply = run(cluster, 3, write);
+        assert_eq!([run(cluster, 1, "GET a"), run(cluster, 1, "GET z")], ["$-1", "$3 old"], "{write}");
+        assert_eq!(reply, ":0", "{write}");
+    }
+}
+
+fn a_version_that_a_script_returns_is_the_stored_one(cluster: &mut Cluster) {
+    withhold_steps(cluster);
+    begin(cluster, 3, "EVAL redis.call('mset','a',1,'z',1)return(redis.call('kv.version','a')) 2 a z");
+    let steps = take_steps(cluster);
+    run(cluster, 1, "SET b 1");
+    heal(cluster);
+    deliver(cluster, 1, &steps);
+    assert_eq!(replies(cluster, 3, 1), [run(cluster, 1, "KV.VERSION a")]);
+}
+
+fn a_new_leader_finishes_the_parts_of_a_release_without_batches(cluster: &mut Cluster) {
+    withhold_steps(cluster);
+    begin(cluster, 3, "MSET a 1 z 1");
+    let mut steps = take_steps(cluster);
+    for step in &mut steps {
+        if let Some(Action::Prepare(part)) = &mut step.action {
+            part.basis.is_batch = false;
+        }
+    }
+    cluster.machine(3).away = true;
+    deliver(cluster, 1, &steps);
+    lead_at(cluster, 2);
+    assert_eq!(run(cluster, 2, "MGET a z"), "*2 $1 1 $1 1");
+}
+
 #[test]
 fn the_requests_of_a_turn_share_their_entries() {
     let cluster = &mut cut_cluster();
@@ -123,9 +183,7 @@ fn the_requests_of_a_turn_share_their_entries() {
     assert_eq!(run(cluster, 2, "MGET a b c"), "*3 $2 21 $2 20 $2 60");
 }
 
-#[test]
-fn each_member_keeps_its_database_protocol_rights_and_errors() {
-    let cluster = &mut cut_cluster();
+fn each_member_keeps_its_database_protocol_rights_and_errors(cluster: &mut Cluster) {
     run(cluster, 1, "ACL SETUSER tenant on nopass +@all ~a* ~y*");
     let script = "EVAL redis.call('incr','a')return(redis.call('incr',ARGV[1])) 2 a y";
     let members = [
