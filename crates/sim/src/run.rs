@@ -253,6 +253,9 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     habits.trimmers = usize::from(options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 5 | 6));
     habits.contenders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 7 | 8) { 4 } else { 0 };
     habits.flooders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 12..=15) { 4 } else { 0 };
+    if has_producers(options) && habits.clear_permille == 0 {
+        (habits.workers, habits.producers) = (5, 2);
+    }
     #[cfg(feature = "planted")]
     options.planted.iter().for_each(|bug| bug.choose_others(&mut habits));
     habits.publishers = if temper.is_calm() { 3 } else { 0 };
@@ -261,6 +264,12 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
         habits.pollers.extend([Role::Admin, Role::Guest, Role::Guest].into_iter().filter(|_| temper.is_calm()));
     }
     habits
+}
+
+/// Whether workers wait on queues in several ranges, which other clients fill.
+fn has_producers(options: &Options) -> bool {
+    // No other choice depends on the remainder by 29.
+    options.seed >= CUTS_SEED_MIN && options.seed % 29 < 15 && (has_cuts(options) || has_churn(options))
 }
 
 /// The operator who moves replicas, and the first policy. Uses a separate generator.

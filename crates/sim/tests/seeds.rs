@@ -103,6 +103,22 @@ fn a_cache_keeps_its_limit_and_harms_no_other_database() {
     }
 }
 
+#[test]
+#[cfg(feature = "marks")]
+fn batches_serve_waiting_workers_and_each_job_is_delivered_once() {
+    let mut reached = std::collections::BTreeSet::new();
+    // These seeds have producers.
+    for seed in 2_900_000..2_900_008 {
+        let outcome =
+            run(Options { narrow: Narrow { cuts: Some(true), ..Narrow::default() }, ..options(seed, epoch()) });
+        assert_good(seed, "--cuts always", &outcome);
+        reached.extend(outcome.marks);
+    }
+    for mark in ["ClientServedInBatch", "GuestServedInBatch", "WokenReturned"] {
+        assert!(reached.contains(mark), "{mark} is not among {reached:?}");
+    }
+}
+
 fn churn() -> Narrow {
     Narrow { churn: Some(true), io_threads: Some(0), ..Narrow::default() }
 }

@@ -13,11 +13,12 @@ use crate::time::{MILLI, Moment, SECOND};
 
 /// Timeout for an answer, in addition to the requested waiting time.
 const TIMEOUT: Moment = 8 * SECOND;
-/// The mean pause between an answer and the next request.
-const THINK_MEAN: Moment = 60 * MILLI;
 
 /// The task of a caller.
 pub trait Errand {
+    /// The mean pause between an answer and the next request.
+    const THINK_MEAN: Moment = 60 * MILLI;
+
     /// The next encoded request, and how long it asks the store to wait.
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment);
 
@@ -174,7 +175,7 @@ impl<T: Errand> Visitor for Caller<T> {
                     let _ = connection.input.split_to(length);
                     self.take_in(now, &reply, recorder);
                     if self.connection.as_ref().is_some_and(|connection| !connection.is_asked) {
-                        self.due = now + self.random.exponential(THINK_MEAN);
+                        self.due = now + self.random.exponential(T::THINK_MEAN);
                     }
                 }
                 Ok(Decoded::Skip(length)) => drop(connection.input.split_to(length)),

@@ -23,6 +23,9 @@ pub fn draw_cuts(habits: &mut Habits, random: &mut Random) -> Vec<Bytes> {
     let wanted = *random.pick(&[1, 2, 3, 5, 7, 7, 8, 8]);
     let mut workloads = places(habits);
     let mut cuts = BTreeSet::new();
+    if habits.producers > 0 {
+        cuts.insert(encode_prefix(0, WAITING[1].as_bytes()).into());
+    }
     // The workloads take turns, so that each gets its share.
     let mut turn = random.below(workloads.len() as u64) as usize;
     while cuts.len() < wanted && workloads.iter().any(|places| !places.is_empty()) {

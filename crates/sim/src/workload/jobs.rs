@@ -113,6 +113,9 @@ impl Jobs {
         let mut jobs = self.pushed();
         let left: BTreeMap<&str, &Vec<Token>> = self.done.iter().filter_map(Done::saw).collect();
         let mut moved: BTreeSet<Token> = left.get(MOVED).into_iter().copied().flatten().copied().collect();
+        if left.get(MOVED).is_some_and(|all| all.len() > moved.len()) {
+            wrong.push("a job was moved twice".to_owned());
+        }
         for done in &self.done {
             let Outcome::Took(Some((queue, token))) = done.outcome else { continue };
             match jobs.get_mut(&token) {

@@ -14,7 +14,7 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment};
 
 /// Number of steps that must succeed after the faults.
-const RECOVERY_STEPS: u32 = 3;
+pub(super) const RECOVERY_STEPS: u32 = 3;
 
 /// The task of a worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub struct Work {
     task: Task,
     /// The index of the current request.
     asked: usize,
+    /// Whether it leaves the pushing to producers.
+    only_takes: bool,
 }
 
 /// See [`Work`].
@@ -41,12 +43,17 @@ pub type Worker = Caller<Work>;
 impl Work {
     /// Works until the end of the faults, and a little longer.
     pub fn busy() -> Work {
-        Work { task: Task::Work, asked: 0 }
+        Work { task: Task::Work, asked: 0, only_takes: false }
+    }
+
+    /// The same, but only waits for the jobs of producers.
+    pub fn taking() -> Work {
+        Work { only_takes: true, ..Work::busy() }
     }
 
     /// Reads the remaining jobs after all others are done.
     pub fn reading() -> Work {
-        Work { task: Task::Read(WAITING.into_iter().chain([SCORED, MOVED]).collect()), asked: 0 }
+        Work { task: Task::Read(WAITING.into_iter().chain([SCORED, MOVED]).collect()), ..Work::busy() }
     }
 
     fn step(&mut self, random: &mut Random, recorder: &mut Recorder) -> Step {
@@ -54,11 +61,11 @@ impl Work {
             return Step::Read(queues.front().copied().expect("it rests behind the last"));
         }
         let queue = if random.one_in(4) { SCORED } else { *random.pick(&WAITING) };
-        if random.permille(450) {
+        if !self.only_takes && random.permille(450) {
             let tokens = (0..random.between(1, 3)).map(|_| recorder.jobs.token()).collect();
             return Step::Push(queue, tokens);
         }
-        let wait_ms = *random.pick(&[0, 30, 300, 2000]);
+        let wait_ms = *random.pick(if self.only_takes { &[30, 300, 1000, 2000] } else { &[0, 30, 300, 2000] });
         let moves = random.one_in(4) && queue != SCORED;
         let from =
             if !moves && wait_ms > 0 && queue != SCORED && random.one_in(3) { WAITING.to_vec() } else { vec![queue] };
@@ -123,7 +130,7 @@ fn member(token: Token) -> String {
     format!("{token:0width$}")
 }
 
-fn encode(step: &Step) -> Vec<u8> {
+pub(super) fn encode(step: &Step) -> Vec<u8> {
     let seconds = |wait_ms: u64| format!("{}.{:03}", wait_ms / 1000, wait_ms % 1000);
     let args: Vec<String> = match step {
         Step::Push(SCORED, tokens) => {
@@ -157,7 +164,7 @@ fn encode(step: &Step) -> Vec<u8> {
 }
 
 /// The result of a step, from its reply.
-fn outcome(step: &Step, reply: &Reply) -> Result<Outcome, &'static str> {
+pub(super) fn outcome(step: &Step, reply: &Reply) -> Result<Outcome, &'static str> {
     let token = |reply: &Reply| match reply {
         Reply::Bulk(text) => std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()),
         _ => None,

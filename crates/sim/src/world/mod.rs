@@ -35,7 +35,8 @@ use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
     Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller,
-    Publish, Publisher, Recorder, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
+    Produce, Producer, Publish, Publisher, Recorder, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work,
+    Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -143,13 +144,14 @@ impl World {
 
 /// The clients whose results are checked separately.
 fn visitors(
-    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders]: [usize; 9],
+    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, producers]: [usize; 10],
     founders: &[MachineId],
     cache: fn() -> Cache,
     random: &mut Random,
 ) -> Vec<Connected> {
     let mut others = Vec::new();
-    let worker = |random: Random| Connected::new(Worker::new(random, founders.to_vec(), Work::busy()));
+    let work = if producers > 0 { Work::taking } else { Work::busy };
+    let worker = |random: Random| Connected::new(Worker::new(random, founders.to_vec(), work()));
     others.extend((0..workers).map(|_| worker(random.fork())));
     let watcher = |random: Random| Connected::new(Watcher::new(random, founders.to_vec(), Watch::blank()));
     others.extend((0..watchers).map(|_| watcher(random.fork())));
@@ -167,6 +169,8 @@ fn visitors(
     others.extend((0..wardens).map(|number| Connected::new(warden(random.fork(), number == 0))));
     let flooder = |random: Random| Connected::new(Flooder::new(random, founders.to_vec(), Flood::default()));
     others.extend((0..flooders).map(|_| flooder(random.fork())));
+    let producer = |random: Random| Connected::new(Producer::new(random, founders.to_vec(), Produce::default()));
+    others.extend((0..producers).map(|_| producer(random.fork())));
     others
 }
 
@@ -184,7 +188,18 @@ impl World {
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
         let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, .. } =
             *habits;
-        let others = [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders];
+        let others = [
+            workers,
+            watchers,
+            cachers,
+            publishers,
+            bankers,
+            trimmers,
+            contenders,
+            wardens,
+            flooders,
+            habits.producers,
+        ];
         let others = others.map(|some| some.min(narrow.clients_max));
         let readers = machines + 1;
         let mut network = Network::new(
