@@ -186,6 +186,7 @@ fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool
         Some(_) => audit(&world, &auditor, &expected, &mut verdict),
         None => verdict.blame(format!("no node or no client served within {LIVELY_WITHIN:?} after the last fault")),
     }
+    tell(&world.watch().describe_homes());
     world.end();
     nemesis.counts.extend(changes(&world));
     if let Some(other) = &options.other {

@@ -16,9 +16,13 @@ pub const LISTS: u32 = 12;
 /// Hexadecimal digits of a token.
 const TOKEN_BYTES: usize = 8;
 
-/// The name of a list.
+/// Takes pairs of a list and a token. Appends each token, and reads the list if the token is empty.
+const SCRIPT: &str = "local replies = {} for at = 1, #ARGV, 2 do local list, token = ARGV[at], ARGV[at + 1] \
+    replies[#replies + 1] = token ~= '' and redis.call('APPEND', list, token) or redis.call('GET', list) end return replies";
+
+/// The name of a list. The generation comes last, so that a split at any old list also divides the current ones.
 pub fn name(key: Key) -> String {
-    format!("list:{key}")
+    format!("list:{:02}:{}", key % LISTS, key / LISTS)
 }
 
 /// The tokens in a list's value; `None` if the value is invalid.
@@ -32,17 +36,48 @@ pub fn tokens(text: &[u8]) -> Option<Vec<Token>> {
 
 /// Makes one request to lists.
 pub(super) fn request(client: &mut Client, conversation: &mut Conversation, generation: &Generation) -> GoesOn {
-    let keys = [0; 3].map(|_| client.key(generation, LISTS));
+    // The first and the last list are hot. Every split among the lists lies between them.
+    let keys = [0; 3].map(|_| match client.random.choose(4) {
+        0 => generation.number * LISTS,
+        1 => generation.number * LISTS + LISTS - 1,
+        _ => client.key(generation, LISTS),
+    });
     let read = |key| MicroOp::Read { key, list: None };
     let append = |client: &Client, key| MicroOp::Append { key, token: client.shared.token(), length: None };
     let ops = match client.random.choose(10) {
-        0..4 => vec![append(client, keys[0])],
-        4..6 => vec![append(client, keys[0]), append(client, keys[1]), read(keys[2])],
+        0..3 => vec![append(client, keys[0])],
+        3..6 => vec![append(client, keys[0]), append(client, keys[1]), read(keys[2])],
         6 => vec![read(keys[0]), read(keys[1])],
         7 => return watched(client, conversation, generation, keys[0], keys[1]),
         _ => vec![read(keys[0])],
     };
+    if ops.len() > 1 && client.random.choose(3) == 0 {
+        return by_script(client, conversation, generation, ops);
+    }
     transact(client, conversation, generation, ops, None)
+}
+
+/// Makes a request with these operations as a script that declares only its first key, and records it.
+fn by_script(
+    client: &Client,
+    conversation: &mut Conversation,
+    generation: &Generation,
+    mut ops: Vec<MicroOp>,
+) -> GoesOn {
+    let pairs = Vec::from_iter(ops.iter().map(|op| match op {
+        MicroOp::Append { key, token, .. } => (name(*key), format!("{token:08x}")),
+        MicroOp::Read { key, .. } => (name(*key), String::new()),
+        other => panic!("no client of lists asks for {other}"),
+    }));
+    let answered = conversation.ask(redis::pipe().cmd("EVAL").arg(SCRIPT).arg(1).arg(&pairs[0].0).arg(&pairs), false);
+    let fits = match &answered.values[..] {
+        [Value::Array(values)] => fill(&mut ops, values),
+        values => values.is_empty(),
+    };
+    match answered.strange.or_else(|| (!fits).then(|| format!("{:?}", answered.values))) {
+        Some(strange) => client.strange(conversation, &format!("{ops:?}"), &strange),
+        None => client.record(conversation, generation, answered.asked, What::Lists(ops)),
+    }
 }
 
 /// Appends to one list on the condition that another has not changed since it was read.

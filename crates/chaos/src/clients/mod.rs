@@ -4,7 +4,7 @@
 //!
 //! | kind | commands | key |
 //! |---|---|---|
-//! | [`lists`] | APPEND, GET, MULTI blocks over several lists, WATCH and a block | `list:N` |
+//! | [`lists`] | APPEND, GET, MULTI blocks and scripts over several lists, WATCH and a block | `list:N:GENERATION` |
 //! | [`counters`] | INCR, GET | `count:N` |
 //! | [`registers`] | GET, `SET NX GET`, compare-and-set by WATCH, GET, MULTI, SET | `register:N` |
 //!

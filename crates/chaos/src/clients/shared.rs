@@ -10,7 +10,7 @@ use dstore_sim::checker::Token;
 use dstore_testkit::namespaces::Network;
 use redis::TlsCertificates;
 
-/// Number of requests in a generation. Lists then grow to about a hundred tokens, and judging a generation takes a fraction of a second.
+/// Number of requests in a generation. Hot lists then grow to some hundred tokens, and judging a generation takes a fraction of a second.
 const GENERATION_REQUESTS: u32 = 4_000;
 
 /// The keys in use at one time. A client holds a reference from making a request until the request is recorded, so when

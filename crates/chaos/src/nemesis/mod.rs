@@ -27,6 +27,8 @@ pub enum Who {
     Node(usize),
     /// The node that is the leader when the fault starts.
     Leader,
+    /// The node that is the busiest home of hot keys then, or else this node.
+    HomeOr(usize),
 }
 
 impl Who {
@@ -35,6 +37,7 @@ impl Who {
         match self {
             Who::Node(node) => node,
             Who::Leader => world.watch().leader().unwrap_or(0),
+            Who::HomeOr(node) => world.watch().home().unwrap_or(node),
         }
     }
 }

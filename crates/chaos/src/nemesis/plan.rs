@@ -204,9 +204,13 @@ fn weighted(random: &mut Seeded, kinds: &[(Kind, usize)]) -> Kind {
     unreachable!("the ticket is below the sum of all weights")
 }
 
-/// Draws a node or the leader.
+/// Draws a node, the leader or a home.
 fn who(random: &mut Seeded, nodes: usize) -> Who {
-    if random.choose(3) == 0 { Who::Leader } else { Who::Node(random.choose(nodes)) }
+    match random.choose(3) {
+        0 => Who::Leader,
+        1 => Who::HomeOr(random.choose(nodes)),
+        _ => Who::Node(random.choose(nodes)),
+    }
 }
 
 /// Draws some of the nodes: at least one, but not all.

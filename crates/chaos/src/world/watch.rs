@@ -25,6 +25,29 @@ struct Seen {
     is_fresh: bool,
     /// Number of nodes that used this address before, so that an answer of the previous node is not taken for one of the next.
     life: u64,
+    guests: Guests,
+}
+
+/// The requests that the processes at one address have taken as a home.
+#[derive(Clone, Copy, Debug, Default)]
+struct Guests {
+    /// The counter in the latest answer.
+    counter: u64,
+    /// Its rise since the answer before.
+    recent: u64,
+    total: u64,
+    /// The processes whose counter was still rising in their last answer.
+    deaths: u64,
+}
+
+impl Guests {
+    fn note(&mut self, counter: u64) {
+        let has_restarted = counter < self.counter;
+        self.deaths += u64::from(has_restarted && self.recent > 0);
+        self.recent = if has_restarted { counter } else { counter - self.counter };
+        self.total += self.recent;
+        self.counter = counter;
+    }
 }
 
 /// The thread, and the answers.
@@ -49,8 +72,9 @@ impl Watch {
                         let info = ask(*address, tls.as_ref());
                         let seen = &mut lock(&for_thread)[node];
                         seen.is_fresh = info.is_some() && seen.life == life;
-                        if seen.is_fresh {
-                            seen.info = info;
+                        if let Some((info, guests)) = info.filter(|_| seen.is_fresh) {
+                            seen.info = Some(info);
+                            seen.guests.note(guests);
                         }
                     }
                     std::thread::sleep(LOOK_AGAIN); // a process offers no event to wait for
@@ -79,10 +103,25 @@ impl Watch {
         leaders.max_by_key(|(_, info)| info.term).map(|(node, _)| node)
     }
 
+    /// The node that has taken the most requests as a home in the last round, if any has.
+    pub fn home(&self) -> Option<usize> {
+        let seen = lock(&self.seen);
+        let homes = seen.iter().enumerate().filter(|(_, seen)| seen.is_fresh && seen.guests.recent > 0);
+        homes.max_by_key(|(_, seen)| seen.guests.recent).map(|(node, _)| node)
+    }
+
+    /// A line that says how much homes were used, and how often they died.
+    pub fn describe_homes(&self) -> String {
+        let seen = lock(&self.seen);
+        let total: u64 = seen.iter().map(|seen| seen.guests.total).sum();
+        let deaths: u64 = seen.iter().map(|seen| seen.guests.deaths).sum();
+        format!("homes took {total} requests; {deaths} processes ended while they were a home")
+    }
+
     /// Forgets the answers of a node that was replaced by another.
     pub fn forget(&self, node: usize) {
         let seen = &mut lock(&self.seen)[node];
-        *seen = Seen { life: seen.life + 1, ..Seen::default() };
+        *seen = Seen { life: seen.life + 1, guests: seen.guests, ..Seen::default() };
     }
 }
 
@@ -95,8 +134,10 @@ impl Drop for Watch {
     }
 }
 
-fn ask(address: SocketAddr, tls: Option<&TlsCertificates>) -> Option<RaftInfo> {
+/// The status of a node, and its count of guests. An earlier release has none.
+fn ask(address: SocketAddr, tls: Option<&TlsCertificates>) -> Option<(RaftInfo, u64)> {
     let mut connection = connect(address, tls, TELL_WITHIN)?;
-    let text: String = redis::cmd("INFO").arg("raft").query(&mut connection).ok()?;
-    RaftInfo::parse(&text)
+    let text: String = redis::cmd("INFO").arg("raft").arg("transactions").query(&mut connection).ok()?;
+    let guests = text.lines().find_map(|line| line.strip_prefix("transaction_guests:")?.parse().ok());
+    Some((RaftInfo::parse(&text)?, guests.unwrap_or(0)))
 }

@@ -44,6 +44,7 @@ pub(super) fn lines(node: &NodeView<'_, impl Engine>, now: Time, status: Transac
         format!("transaction_reads:{}", status.counts.reads),
         format!("transaction_conflicts:{}", status.counts.conflicts),
         format!("transaction_recoveries:{}", status.counts.recoveries),
+        format!("transaction_guests:{}", status.counts.guests),
         format!("transactions_open:{}", status.open),
         format!("transactions_waiting:{}", status.waiting),
         format!("transactions_prepared:{}", status.prepared),

@@ -146,6 +146,7 @@ fn transactions(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.counter("transaction_reads", "Transactions across ranges that only read", None, status.counts.reads)?;
     page.counter("transaction_conflicts", "Attempts that met a conflict", None, status.counts.conflicts)?;
     page.counter("transaction_recoveries", "Transactions that the node took over", None, status.counts.recoveries)?;
+    page.counter("transaction_guests", "Requests that the node took as their home", None, status.counts.guests)?;
     page.gauge("transactions_open", "Transactions whose clients wait", None, status.open)?;
     page.gauge("transactions_waiting", "Transactions that wait for a hold", None, status.waiting)?;
     page.gauge("transactions_prepared", "Prepared parts in the ranges that the node leads", None, status.prepared)
