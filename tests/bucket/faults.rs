@@ -91,6 +91,20 @@ fn a_backup_counts_on_no_chunk_that_is_lost_or_in_cold_storage() {
 }
 
 #[test]
+fn a_backup_is_not_taken_again_if_only_reading_its_manifest_back_has_failed() {
+    let (scratch, service, place) = (Scratch::new("bucket-again"), Service::shared(), "s3://backups/again");
+    let (server, port, reads) = (node(&scratch, "node"), service.port(), AtomicUsize::new(0));
+    let proxy = serve(move |request| {
+        let fails = request.is("GET", "/again/backups/") && reads.fetch_add(1, SeqCst) < 2;
+        if fails { error(503, "SlowDown") } else { request.forward(port) }
+    });
+    let mut command = dstore(&proxy, &["backup", place]);
+    let said = Following::start(&scratch, command.env("AWS_MAX_ATTEMPTS", "2"), server.address()).stop().unwrap();
+    assert!(said.contains("trying again"), "{said}");
+    assert_eq!(run(&mut service.dstore(&["backup", "list", place]), b"").lines().count(), 1);
+}
+
+#[test]
 fn each_byte_of_the_log_is_uploaded_once() {
     let (scratch, service) = (Scratch::new("bucket-once"), Service::shared());
     let (server, port, uploads) = (node(&scratch, "node"), service.port(), Arc::new(Mutex::new(Vec::new())));

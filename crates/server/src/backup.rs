@@ -150,9 +150,9 @@ impl Taking {
             flag::register_conditional_default(signal, is_taken.clone())?;
             flag::register(signal, is_over.clone())?;
         }
-        let mut is_first = true;
+        let (mut is_first, mut unconfirmed) = (true, None);
         loop {
-            let (name, taken) = match back_up(&place, &cluster) {
+            let (name, taken) = match resume_or_back_up(&place, &cluster, &mut unconfirmed) {
                 Err(error) if self.follow && !is_over.load(Ordering::Relaxed) && may_pass(&error, &place, is_first) => {
                     say(&format!("{error:#}: trying again\n"));
                     std::thread::sleep(RETRY_INTERVAL);
@@ -219,12 +219,33 @@ pub fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
 ///
 /// The place cannot be written, or the cluster refuses or does not answer.
 pub fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<(String, Taken)> {
+    resume_or_back_up(place, cluster, &mut None)
+}
+
+/// `unconfirmed` is the backup of an attempt that failed at its last step. Its manifest may be stored, so it is completed if that is possible.
+fn resume_or_back_up(
+    place: &Place,
+    cluster: &Cluster<'_>,
+    unconfirmed: &mut Option<(String, Taken)>,
+) -> anyhow::Result<(String, Taken)> {
     let store = Arc::new(Store::open(place, Use::Adds)?);
+    if let Some((name, taken)) = unconfirmed
+        && store.names()?.contains(name)
+    {
+        match store.add(name, &taken.manifest) {
+            Ok(()) => return Ok(unconfirmed.take().expect("it was just stored")),
+            Err(error @ StoreError::Unavailable { .. }) => return Err(error.into()),
+            // A chunk may be missing, so a new backup follows.
+            Err(_) => {}
+        }
+    }
     let began_ms = clock::now().wall_ms();
     let name = name(began_ms);
     let mut line = Line::new();
     let taken = take(&store, cluster, began_ms, &mut |progress| show(&mut line, progress))?;
-    store.add(&name, &taken.manifest)?;
+    let added = store.add(&name, &taken.manifest);
+    *unconfirmed = added.is_err().then(|| (name.clone(), taken.clone()));
+    added?;
     Ok((name, taken))
 }
 
