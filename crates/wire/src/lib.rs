@@ -39,7 +39,8 @@ pub use now::Now;
 pub use planted::Planted;
 pub use reply_budget::{CLAIM_INTERVAL, Charge, Claim, ReplyBudget, Shortage};
 pub use request::{
-    AppliedChanges, COORDINATOR, Origin, Outcome, Outgoing, ReplyTo, Request, SessionId, Told, Touched, Way, client_of,
+    AppliedChanges, AppliedEntry, COORDINATOR, Origin, Outcome, Outgoing, ReplyTo, Request, SessionId, Told, Touched,
+    Way, client_of,
 };
 
 /// Whether a planted bug is active. Without the feature `planted` this is the constant `false`.

@@ -428,7 +428,7 @@ pub struct Invalidation {
 }
 
 /// A log entry in an [`Invalidation`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub struct ChangedEntry {
     /// Its index.
     #[prost(uint64, tag = "1")]
@@ -438,6 +438,26 @@ pub struct ChangedEntry {
     pub keys: u32,
     /// Whether it empties a database.
     #[prost(bool, tag = "3")]
+    pub is_flush: bool,
+    /// The transactions that it finishes. Their keys come first, in this order.
+    #[prost(message, repeated, tag = "4")]
+    pub finished: Vec<FinishedPart>,
+}
+
+/// One range's share in the changes of a committed transaction.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct FinishedPart {
+    /// The encoded id of the transaction.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub transaction: Bytes,
+    /// The number of ranges that report a share.
+    #[prost(uint32, tag = "2")]
+    pub parts: u32,
+    /// The number of keys in this share.
+    #[prost(uint32, tag = "3")]
+    pub keys: u32,
+    /// Whether this share empties a database.
+    #[prost(bool, tag = "4")]
     pub is_flush: bool,
 }
 

@@ -11,6 +11,7 @@ use dstore_storage::RangeId;
 use crate::batch::{Batch, Command, Done, publishes};
 use crate::channels::Cause;
 use crate::execute::{Hint, Refused};
+use crate::placement::FinishedPart;
 use crate::reply_budget::Charge;
 
 /// To a gateway, its node's coordinator of transactions is one more range, with this id. It takes the work that no single range can do.
@@ -208,12 +209,23 @@ impl Cause {
 /// What a replica has applied in a turn, for clients that cache keys.
 #[derive(Debug, Default)]
 pub struct AppliedChanges {
-    /// The entries that have changed keys.
-    pub entries: Vec<(dstore_storage::LogIndex, Touched)>,
+    /// The entries that have changed keys or finished transactions.
+    pub entries: Vec<AppliedEntry>,
     /// Whether it has skipped entries, as with a snapshot.
     pub has_gap: bool,
     /// Whether this node leads, or led when some of them were committed. Then it must tell the other nodes.
     pub are_led: bool,
+}
+
+/// The changes of one log entry.
+#[derive(Debug)]
+pub struct AppliedEntry {
+    /// Its index.
+    pub index: dstore_storage::LogIndex,
+    /// All its changes.
+    pub touched: Touched,
+    /// The transactions that it finishes. Their keys come first, in this order.
+    pub finished: Vec<FinishedPart>,
 }
 
 /// Keys changed by applied entries, for clients that cache keys.
@@ -223,4 +235,12 @@ pub struct Touched {
     pub keys: Vec<(Bytes, Option<Origin>)>,
     /// Whether any key may have changed.
     pub all: bool,
+}
+
+impl Touched {
+    /// Adds later changes.
+    pub fn append(&mut self, later: Touched) {
+        self.keys.extend(later.keys);
+        self.all |= later.all;
+    }
 }

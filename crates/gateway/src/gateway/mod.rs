@@ -261,6 +261,9 @@ impl Gateway {
             self.collect_from_threads();
             self.check_contact(env);
             self.hot_keys.handle_timeout(env);
+            for (id, keys) in self.tracking.moves.take_overdue() {
+                self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);
+            }
             for id in self.router.check_deadlines(env, &mut self.out) {
                 let finished = self.router.time_out(id, &mut self.out);
                 self.finish(env, finished);

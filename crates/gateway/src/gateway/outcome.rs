@@ -92,7 +92,8 @@ impl Gateway {
         }
         if self.tracking.is_on(id) {
             let outdated = self.tracking.scripts_ended(id, self.router.origin(id), &batch.items, &outcomes);
-            self.invalidate(outdated);
+            let moved = self.tracking.moves.take(id);
+            self.invalidate([outdated, moved].concat());
         }
         for (number, (item, outcome)) in (batch.first..).zip(batch.items.iter().zip(outcomes)) {
             self.finish_item(env, id, item, outcome, is_uncertain);
@@ -247,7 +248,11 @@ impl Gateway {
             if is_owed && blocking.is_none_or(|command| !command.spec.writes()) {
                 session.queue_invalidation(keys.clone());
             }
-            if !is_owed || blocking.is_some() {
+            let urgent = match blocking {
+                Some(command) => self.tracking.moves.keep(id, command, keys),
+                None => (!is_owed).then_some(keys),
+            };
+            if let Some(keys) = urgent {
                 self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);
             }
         }

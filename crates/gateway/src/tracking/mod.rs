@@ -11,6 +11,7 @@
 //! have missed changes, all caches are invalidated.
 
 mod keys;
+mod moves;
 mod options;
 mod redirects;
 mod scripts;
@@ -27,6 +28,7 @@ use dstore_wire::channels::Redirected;
 use dstore_wire::{Command, Done, Item, Origin, SessionId, Touched, Tracks, planted};
 
 use self::keys::TrackedKeys;
+use self::moves::BlockedMoves;
 use self::options::Options;
 pub(crate) use self::options::redirect_of;
 use self::redirects::{Delivery, Redirects};
@@ -51,6 +53,7 @@ pub(crate) struct Tracking {
     scripts: RunningScripts,
     prefixes: BTreeMap<Bytes, BTreeSet<SessionId>>,
     redirects: Redirects,
+    pub(crate) moves: BlockedMoves,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }

@@ -6,6 +6,7 @@
 //! Every entry is applied by a leader. So while all streams are whole, they have every change, however ranges split, merge and move, and
 //! whoever leads them. Otherwise the clients must drop all that they cache whenever the changes of a range begin to come another way.
 
+mod partial;
 mod streams;
 mod subscribers;
 

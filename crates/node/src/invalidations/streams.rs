@@ -8,12 +8,17 @@ use dstore_raft::Time;
 use dstore_rpc::{Identity, NodeId};
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::placement::{ChangedEntry, ChangedKey, Invalidation, SUBSCRIPTION, Subscription};
-use dstore_wire::{AppliedChanges, Origin, Touched, planted};
+use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched, planted};
 
+use super::partial::PartialTransactions;
 use crate::output::{Outbox, Output};
 
 /// A stream without a message for so long is broken.
 const SILENCE_MAX: Duration = Duration::from_millis(1500);
+
+/// The streams go on for so long after the last client has stopped caching. New streams take a round trip until they are whole, and a split
+/// in that time would cost a client that reconnects its new cache.
+const LINGER: Duration = Duration::from_secs(5);
 
 /// So many entries are remembered. Clients hear a second time of one whose copy comes later than that.
 const PASSED_MAX: usize = 8192;
@@ -26,8 +31,10 @@ type Entry = (RangeId, LogIndex);
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
-    /// Whether clients of this node cache keys.
+    /// Whether clients of this node cache keys, or did shortly before.
     is_wanted: bool,
+    /// In the second case, when the last one stopped.
+    unused_since: Option<Time>,
     /// When the subscriptions began, and the peers at their last renewal.
     subscribed: Option<(Time, Vec<NodeId>)>,
     all: BTreeMap<NodeId, Stream>,
@@ -39,6 +46,7 @@ pub(crate) struct Streams {
     depends_on_all: bool,
     /// The entries that the clients have heard of, also in their order. Both a leader and a local replica report each.
     passed: (BTreeSet<Entry>, VecDeque<Entry>),
+    partial: PartialTransactions,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -63,13 +71,19 @@ impl Streams {
         self.is_wanted
     }
 
-    pub(crate) fn set_wanted(&mut self, is_wanted: bool) {
-        self.is_wanted = is_wanted;
+    /// A client begins to cache keys, or the last one has stopped.
+    pub(crate) fn set_wanted(&mut self, now: Time, is_wanted: bool) {
+        self.is_wanted |= is_wanted;
+        if std::mem::replace(&mut self.unused_since, (!is_wanted).then_some(now)).is_some() {
+            // No client has a cache, so earlier gaps do not matter.
+            self.drop_caches(now);
+        }
     }
 
     /// Begins this node's subscriptions if they are needed now; and renews running ones, if that `is_due`.
     pub(crate) fn subscribe(&mut self, now: Time, peers: Vec<NodeId>, is_due: bool, out: &mut Outbox) {
         let began_at = self.subscribed.take().map(|(at, _)| at);
+        self.is_wanted &= self.unused_since.is_none_or(|since| now.since(since) < LINGER);
         if !self.is_wanted {
             return;
         } else if began_at.is_none() {
@@ -140,7 +154,7 @@ impl Streams {
             // What a leader has skipped is in no stream.
             self.is_in_doubt |= changes.has_gap && changes.are_led;
             touched.all = changes.has_gap && self.change_way(now);
-            changes.entries.into_iter().for_each(|(index, entry)| self.pass((range, index), entry, &mut touched));
+            changes.entries.into_iter().for_each(|entry| self.pass(now, range, entry, &mut touched));
         }
         touched
     }
@@ -150,9 +164,10 @@ impl Streams {
         let has_gap = self.follow(now, from, &message);
         let mut touched = Touched { all: message.is_flush, ..Touched::default() };
         let mut keys = message.keys.into_iter().map(|key| with_writer(me, key));
-        for ChangedEntry { index, keys: count, is_flush } in message.entries {
-            let entry = Touched { keys: keys.by_ref().take(count as usize).collect(), all: is_flush };
-            self.pass((RangeId(message.range), LogIndex(index)), entry, &mut touched);
+        for ChangedEntry { index, keys: count, is_flush, finished } in message.entries {
+            let changes = Touched { keys: keys.by_ref().take(count as usize).collect(), all: is_flush };
+            let entry = AppliedEntry { index: LogIndex(index), touched: changes, finished };
+            self.pass(now, RangeId(message.range), entry, &mut touched);
         }
         // A leader below feature level 10 names no entries.
         touched.keys.extend(keys);
@@ -183,14 +198,18 @@ impl Streams {
     }
 
     /// Adds the changes of an entry, unless the clients have heard of it.
-    fn pass(&mut self, entry: Entry, changes: Touched, touched: &mut Touched) {
+    fn pass(&mut self, now: Time, range: RangeId, entry: AppliedEntry, touched: &mut Touched) {
         let (known, order) = &mut self.passed;
-        if known.insert(entry) {
-            order.push_back(entry);
+        if known.insert((range, entry.index)) {
+            order.push_back((range, entry.index));
             order.drain(..order.len().saturating_sub(PASSED_MAX)).for_each(|oldest| _ = known.remove(&oldest));
-            touched.keys.extend(changes.keys);
-            touched.all |= changes.all;
+            self.partial.add(now, entry, touched);
         }
+    }
+
+    /// The changes of transactions that have waited too long for the reports of their other ranges.
+    pub(crate) fn take_overdue(&mut self, now: Time) -> Option<Touched> {
+        self.partial.take_overdue(now)
     }
 }
 

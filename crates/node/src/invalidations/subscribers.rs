@@ -9,7 +9,7 @@ use dstore_range::Range;
 use dstore_rpc::{Identity, NodeId};
 use dstore_storage::{Engine, Position, RangeId};
 use dstore_wire::placement::{ChangedEntry, ChangedKey, INVALIDATION, Invalidation, Subscription, Writers};
-use dstore_wire::{AppliedChanges, Origin, Touched, planted};
+use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched, planted};
 
 use crate::output::{Outbox, Output};
 
@@ -144,9 +144,9 @@ fn applies_entries(node: NodeId, leader: &Range<impl Engine>) -> bool {
 fn messages(to: NodeId, range: RangeId, changes: &AppliedChanges) -> Vec<Invalidation> {
     let empty = || Invalidation { range: range.0, ..Invalidation::default() };
     let (mut all, mut message, mut bytes, mut has_gap) = (Vec::new(), empty(), 0, changes.has_gap);
-    for (index, Touched { keys, all: is_flush }) in &changes.entries {
-        let keys = if *is_flush { &[] } else { &keys[..] };
-        let size: usize = keys.iter().map(|(key, _)| bytes_of(key)).sum();
+    for AppliedEntry { index, touched: Touched { keys, all: is_flush }, finished } in &changes.entries {
+        let ids = finished.iter().map(|part| &part.transaction);
+        let size: usize = keys.iter().map(|(key, _)| key).chain(ids).map(bytes_of).sum();
         if size > MESSAGE_BYTES_MAX {
             has_gap = true;
             continue;
@@ -156,7 +156,12 @@ fn messages(to: NodeId, range: RangeId, changes: &AppliedChanges) -> Vec<Invalid
         }
         (bytes, message.all) = (bytes + size, message.all || *is_flush);
         message.keys.extend(keys.iter().map(|(key, writer)| changed_key(to, key, *writer)));
-        message.entries.push(ChangedEntry { index: index.0, keys: keys.len() as u32, is_flush: *is_flush });
+        message.entries.push(ChangedEntry {
+            index: index.0,
+            keys: keys.len() as u32,
+            is_flush: *is_flush,
+            finished: finished.clone(),
+        });
     }
     all.extend((!message.entries.is_empty()).then_some(message));
     all.extend(has_gap.then(|| Invalidation { all: true, ..empty() }));

@@ -392,7 +392,7 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromGateway::ReportChanges(wanted) => {
-                    self.streams.set_wanted(wanted);
+                    self.streams.set_wanted(now.mono, wanted);
                     self.follow_changes(now, false);
                     continue;
                 }
@@ -462,6 +462,9 @@ impl<E: Engine> Node<E> {
         }
         self.transactions.coordinator.handle_timeout(now.mono);
         self.gateway.handle_timeout(at!(self, now));
+        if let Some(changes) = self.streams.take_overdue(now.mono) {
+            self.gateway.hear_changes(changes);
+        }
         self.cluster.handle_timeout(now, &mut self.ranges, &mut self.outputs)?;
         if now.mono >= self.next_tick {
             self.next_tick = now.mono + TICK_INTERVAL;

@@ -162,6 +162,11 @@ impl Ownership {
         &self.prepared
     }
 
+    /// The keys that a prepared part writes.
+    pub(crate) fn writes_of(&self, id: Id) -> Option<&KeySet> {
+        self.prepared.get(&id).map(|part| &part.keys)
+    }
+
     /// The lowest version that a prepared part has reserved in the feeds of these keys.
     pub(crate) fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
         let keys = KeySet::from(span);

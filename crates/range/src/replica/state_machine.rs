@@ -321,7 +321,7 @@ impl<E: Engine> StateMachine<E> {
             let divided = self.division.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
             let entries = self.logged.iter().take(if self.tracking.is_on() { run.entries } else { 0 });
             let touched: Vec<_> =
-                entries.map(|it| (it.position.index, self.tracking.of(it.position, &it.ops))).collect();
+                entries.map(|it| self.tracking.of(it.position, &it.ops, self.ownership().map(|it| &**it))).collect();
             match self.apply_run(&run, besides, overlay.as_deref_mut()) {
                 Ok(()) => {}
                 Err(EngineError::Busy(_)) => {
@@ -340,7 +340,7 @@ impl<E: Engine> StateMachine<E> {
                 self.take_shape(*shape)?;
             }
             self.has_new_settings |= run.changes_settings;
-            touched.into_iter().for_each(|(index, touched)| self.tracking.add(index, touched));
+            touched.into_iter().for_each(|entry| self.tracking.add(entry));
             self.tracking.applied(run.applied.position.index);
             if let Some(check) = run.check {
                 mark!(CheckOfReplicas);

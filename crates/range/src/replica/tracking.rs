@@ -8,7 +8,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_storage::layout::key;
 use dstore_storage::{LogIndex, Position, Term, WriteOp};
-use dstore_wire::{AppliedChanges, Origin, Touched};
+use dstore_transaction::KeySet;
+use dstore_wire::placement::FinishedPart;
+use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched};
+use prost::Message as _;
+
+use crate::eval::ownership::Ownership;
+use crate::format::spans::LIBRARY_RANGE;
+use crate::format::transaction_record;
 
 /// Maximum number of entries whose writers a follower keeps.
 const HEARD_MAX: usize = 64;
@@ -77,8 +84,15 @@ impl Tracking {
         }
     }
 
-    /// The user keys that an entry changes, and who has changed them.
-    pub(crate) fn of(&self, Position { index, term }: Position, ops: &[WriteOp]) -> Touched {
+    /// The user keys that an entry changes, and who has changed them. `ownership` is that before the entry.
+    pub(crate) fn of(
+        &self,
+        Position { index, term }: Position,
+        ops: &[WriteOp],
+        ownership: Option<&Ownership>,
+    ) -> AppliedEntry {
+        let mut entry = AppliedEntry { index, touched: Touched::default(), finished: Vec::new() };
+        // The changes so far that belong to no transaction.
         let mut touched = Touched::default();
         for op in ops {
             match op {
@@ -88,11 +102,18 @@ impl Tracking {
                         .keys
                         .push((key.clone(), writer.or_else(|| self.heard.get(&(index, term))?.get(key).copied())));
                 }
-                WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
+                WriteOp::Put { key, value } => {
+                    if let Some((part, changes)) = ownership.and_then(|it| take_part(key, value, it, &mut touched)) {
+                        entry.finished.push(part);
+                        entry.touched.append(changes);
+                    }
+                }
+                WriteOp::Delete { .. } => {}
                 WriteOp::DeleteRange { start, .. } => touched.all |= key::is_users(start),
             }
         }
-        touched
+        entry.touched.append(touched);
+        entry
     }
 
     /// Everything up to this entry is applied.
@@ -109,9 +130,10 @@ impl Tracking {
     }
 
     /// An entry that is applied has changed these keys.
-    pub(crate) fn add(&mut self, index: LogIndex, touched: Touched) {
-        if let Some(changes) = self.changes.as_mut().filter(|_| touched.all || !touched.keys.is_empty()) {
-            changes.entries.push((index, touched));
+    pub(crate) fn add(&mut self, entry: AppliedEntry) {
+        let is_news = entry.touched != Touched::default() || !entry.finished.is_empty();
+        if let Some(changes) = self.changes.as_mut().filter(|_| is_news) {
+            changes.entries.push(entry);
         }
     }
 
@@ -136,6 +158,25 @@ impl Tracking {
     }
 }
 
+/// If this record ends the Finish of a committed part, takes that part's changes out of those before the record.
+fn take_part(
+    key: &[u8],
+    record: &Bytes,
+    ownership: &Ownership,
+    before: &mut Touched,
+) -> Option<(FinishedPart, Touched)> {
+    let id = transaction_record::id_of(key).filter(|_| key::is_users(&ownership.span().start))?;
+    let record = transaction_record::decode(record.clone()).filter(|record| record.is_committed)?;
+    let parts = record.part.parties.iter().filter(|party| party.range != LIBRARY_RANGE.0).count() as u32;
+    // A replica that applies Prepare and Finish at once does not know the keys. They are reported without waiting for other ranges.
+    let unknown = KeySet::default();
+    let writes = ownership.writes_of(id).unwrap_or(&unknown);
+    let keys = Vec::from_iter(before.keys.extract_if(.., |(key, _)| writes.has(key)));
+    let all = std::mem::take(&mut before.all);
+    let part = FinishedPart { transaction: id.encode_to_vec().into(), parts, keys: keys.len() as u32, is_flush: all };
+    Some((part, Touched { keys, all }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -149,7 +190,11 @@ mod tests {
         let mut note = |connection, index| tracking.note(&op, LogIndex(index), &Some(origin(connection)));
         [(1, 1), (1, 1), (2, 2), (1, 3), (2, 3)].into_iter().for_each(|(connection, index)| note(connection, index));
         let writer = |tracking: &Tracking, index| {
-            tracking.of(Position { index: LogIndex(index), term: Term(1) }, std::slice::from_ref(&op)).keys[0].1
+            tracking
+                .of(Position { index: LogIndex(index), term: Term(1) }, std::slice::from_ref(&op), None)
+                .touched
+                .keys[0]
+                .1
         };
         assert_eq!([1, 2, 3, 4].map(|index| writer(&tracking, index)), [Some(origin(1)), Some(origin(2)), None, None]);
         tracking.applied(LogIndex(1));

@@ -55,7 +55,7 @@ fn a_tracking_client_hears_of_transactions_and_flushes() {
         told
     };
     assert_eq!(told(writer, "MSET k:a 1 k:m 1 k:z 1"), ["k:a", "k:z"]);
-    assert_eq!(told(writer, "FLUSHALL"), ["_"; 3], "one for each range with keys");
+    assert_eq!(told(writer, "FLUSHALL"), ["_"], "one for all ranges");
     assert_eq!(told(cacher, "FLUSHALL"), ["+OK", "_"]);
 }
 

@@ -34,6 +34,7 @@ mod protocol;
 mod reads;
 mod reshape;
 mod spread;
+mod tracking;
 
 use dstore_node::{Administer, HandOver, LIBRARY_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};
 use dstore_storage::layout::local;

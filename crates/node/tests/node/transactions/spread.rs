@@ -16,6 +16,8 @@ mod large;
 mod outlasting;
 #[path = "protocol.rs"]
 mod protocol;
+#[path = "tracking.rs"]
+mod tracking;
 
 use dstore_node::Policy;
 
