@@ -96,7 +96,11 @@ impl Holds {
 
     /// Whether a transaction may wait for an entry behind this stamp.
     pub fn need_more_than(&self, stamp: Stamp) -> bool {
-        self.all.values().any(|hold| !matches!(hold.state, HoldState::Granted(_)) || hold.needs > stamp)
+        self.all.values().any(|hold| match hold.state {
+            HoldState::Blocked(_) => false,
+            HoldState::Granted(_) => hold.needs > stamp,
+            HoldState::Queued(_) | HoldState::Turn => true,
+        })
     }
 
     /// The state of a hold.

@@ -115,6 +115,11 @@ impl Participant {
         self.woke_at = stamp;
     }
 
+    /// Whether a Finish behind this stamp has woken blocked clients.
+    pub(super) fn has_woken_behind(&self, stamp: Stamp) -> bool {
+        self.woke_at > stamp
+    }
+
     /// Puts a record back that could not be finished. It is in doubt.
     pub(super) fn put_back(&mut self, now: Time, id: Id, record: Record) {
         self.put(id, record, now);

@@ -212,6 +212,7 @@ impl Leader {
             let sealed = replica.state().last_stamp();
             let has_endings = self.participant.count(sealed, &mut load);
             let is_awaited = load.open_writers > 0
+                || self.participant.has_woken_behind(sealed)
                 || self.holds.need_more_than(sealed)
                 || !scheduler.waiting(Reason::Lock).is_empty();
             load.patient_entries = if has_endings && !is_awaited { load.open_entries } else { 0 };
@@ -457,7 +458,8 @@ impl Leader {
         self.proposals.make_room_for_cleanup(replica);
         self.proposals.set_finishing(record.part.basis.is_batch.then_some(id));
         let bytes_max = executor.settings().limits.entry_bytes_max;
-        let is_written = !commits || self.write_changes(now, &record.part, bytes_max, replica)?;
+        let drops_changes = !commits || (planted!(replica, FinishOnlyBatches) && !record.part.basis.is_batch);
+        let is_written = drops_changes || self.write_changes(now, &record.part, bytes_max, replica)?;
         self.proposals.set_finishing(None);
         if !is_written {
             tracing::warn!(

@@ -58,6 +58,8 @@ pub(super) struct Batches {
     lines: BTreeMap<RangeId, Line>,
     /// The lines that may be ready for their next batch.
     due: BTreeSet<RangeId>,
+    /// The lines that will be ready at some time, even if no request comes.
+    resting: BTreeMap<RangeId, Time>,
     /// Members that go on alone.
     alone: VecDeque<Seat>,
     count: u64,
@@ -146,7 +148,15 @@ impl Batches {
     ) -> Option<(Vec<Seat>, Option<RangeId>, BatchHolds)> {
         while let Some(range) = self.due.pop_first() {
             let Some(line) = self.lines.get_mut(&range).filter(|line| line.running.is_none()) else { continue };
-            let seats = take_batch(&mut line.waiting, MEMBERS_MAX);
+            if let Some(until) = line.rests_until(now) {
+                self.resting.insert(range, until);
+                continue;
+            }
+            self.resting.remove(&range);
+            let mut seats = take_batch(&mut line.waiting, MEMBERS_MAX);
+            // Blocking commands run last, and so find what the others push. Waking them afterwards would take further commits.
+            seats.sort_by_key(|seat| seat.yields_until.is_some());
+            seats.iter_mut().for_each(|seat| seat.yields_until = None);
             if !seats.is_empty() {
                 line.running = Some(number);
                 let holds = line.holds(now, range, &seats, post);
@@ -164,6 +174,15 @@ impl Batches {
             }
         }
         None
+    }
+
+    /// When the next line has rested long enough.
+    pub(super) fn deadline(&self) -> Time {
+        self.resting.values().copied().min().unwrap_or(Time::FAR_FUTURE)
+    }
+
+    pub(super) fn handle_timeout(&mut self, now: Time) {
+        self.due.extend(self.resting.extract_if(.., |_, until| *until <= now).map(|(range, _)| range));
     }
 
     /// Drops the lines that have nothing to do.

@@ -5,15 +5,20 @@
 //! serves the client too, and *borrows* its transaction until it knows its own outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_wire::Origin;
+use dstore_wire::{Command, Origin};
 
 use super::Coordinator;
-use super::transaction::{Attempt, Transaction};
+use super::transaction::{Attempt, Transaction, awaited_keys};
 use crate::draft::{Member, Waiter, Waiters};
+
+/// A blocking command behind so many waiting clients will get no element soon. So it waits for this time, to share a batch with others.
+const LONG_QUEUE: usize = 8;
+const PATIENCE: Duration = Duration::from_millis(20);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -55,6 +60,12 @@ impl BlockedGuests {
         }
     }
 
+    /// How long a new blocking command may wait for its first batch.
+    pub(super) fn patience(&self, home: RangeId, command: &Command) -> Duration {
+        let waiting = |key: &Bytes| self.by_key.get(&home).and_then(|keys| keys.get(key)).map_or(0, BTreeSet::len);
+        if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_QUEUE) { PATIENCE } else { Duration::ZERO }
+    }
+
     /// The transaction of a connection of any node.
     pub(super) fn name_of(&self, node: u64, connection: u64) -> Option<u64> {
         self.by_connection.get(&(node, connection)).copied()
@@ -69,9 +80,11 @@ impl Coordinator {
 
     /// Those that wait for a data key, if there are any.
     pub fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
-        Some(Waiters::of(
-            self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| self.waiter(home, *name)),
-        ))
+        // A guest that a leader has offered a key takes its element by itself. If it kept the batches from serving the guests behind it,
+        // their elements would have to be offered too, and so on.
+        let is_in_line = |name: &u64| !self.transactions.get(name).is_some_and(Transaction::was_offered);
+        let line = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_in_line);
+        Some(Waiters::of(line.map(|name| self.waiter(home, name))))
     }
 
     /// The guest of this home whose transaction has this name, if it waits and a batch may serve it.

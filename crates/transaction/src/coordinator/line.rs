@@ -46,6 +46,12 @@ impl Line {
         self.waiting.is_empty() && self.running.is_none() && self.contended.is_empty()
     }
 
+    /// The time until which all its requests wait for others to join them, if they do.
+    pub(super) fn rests_until(&self, now: Time) -> Option<Time> {
+        let until = |seat: &Seat| seat.yields_until.filter(|until| now < *until);
+        until(self.waiting.front()?).filter(|_| self.waiting.iter().all(|seat| until(seat).is_some()))
+    }
+
     /// A draft had parts in these ranges.
     pub(super) fn note_ranges(&mut self, ranges: Vec<RangeId>) {
         self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };

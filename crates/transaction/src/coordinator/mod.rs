@@ -49,6 +49,8 @@ pub struct TransactionCounts {
     pub conflicts: u64,
     /// Transactions that this node has taken over, as the leader of one of their parts.
     pub recoveries: u64,
+    /// Requests that this node has taken as their home.
+    pub guests: u64,
 }
 
 /// What all transactions of a node use.
@@ -151,7 +153,7 @@ impl Coordinator {
     pub fn handle_request(&mut self, now: Time, request: Request) {
         let (connection, deadline) = (request.origin.connection, now + self.context.request_timeout);
         self.with(now, connection, Transaction::end);
-        if request.batch.may_join() {
+        if request.batch.may_join() || dstore_wire::planted!(self.context.commits, BatchWatched) {
             self.batches.gather(Seat::new(Member { request, ticket: None }, deadline));
         } else {
             self.begin(now, connection, Transaction::new(deadline, request));
@@ -160,7 +162,10 @@ impl Coordinator {
 
     /// Takes a request that a range has handed over, because it is led here and is the request's home. The same for its result.
     pub fn handle_guest(&mut self, now: Time, home: RangeId, guest: Member) {
-        self.batches.line_up(home, Seat::new(guest, now + self.context.request_timeout), &mut self.context.post);
+        self.context.counts.guests += 1;
+        let yields_until = guest.request.batch.taker().map(|taker| now + self.blocked.patience(home, taker));
+        let seat = Seat { yields_until, ..Seat::new(guest, now + self.context.request_timeout) };
+        self.batches.line_up(home, seat, &mut self.context.post);
     }
 
     /// Begins the batches of the requests so far; false if there are none. The later in a turn, the more requests share one.
@@ -261,6 +266,11 @@ impl Coordinator {
         self.with(now, connection, Transaction::end);
     }
 
+    /// A client of this node has closed its sending side.
+    pub fn note_end_of_input(&mut self, connection: u64) {
+        self.transactions.entry(connection).and_modify(Transaction::note_end_of_input);
+    }
+
     /// Ends the wait of a client of any node early: CLIENT UNBLOCK.
     pub fn unblock(&mut self, now: Time, (node, connection): (u64, u64), with_error: bool) {
         let own = Some(connection).filter(|_| node == self.context.post.last_id.node);
@@ -285,6 +295,7 @@ impl Coordinator {
             self.context.commits.repeat(now, interval, &mut self.context.post);
             self.batches.tidy(now);
         }
+        self.batches.handle_timeout(now);
         while self.scatter_deadline() <= now
             && let Some((_, scatter)) = self.scatters.pop_first()
         {
@@ -305,7 +316,11 @@ impl Coordinator {
             return Time::default();
         }
         let repeat = if self.context.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
-        self.timers.first().map_or(repeat, |(at, _)| repeat.min(*at)).min(self.scatter_deadline())
+        self.timers
+            .first()
+            .map_or(repeat, |(at, _)| repeat.min(*at))
+            .min(self.scatter_deadline())
+            .min(self.batches.deadline())
     }
 
     /// The next output to carry out.

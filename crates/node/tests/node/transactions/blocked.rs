@@ -234,3 +234,33 @@ fn the_guest_of_one_home_does_not_overtake_that_of_another() {
     assert_eq!(run(cluster, 3, "RPUSH z 1"), ":1");
     assert_eq!(replies(cluster, 2, 1), ["*2 $1 z $1 1"]);
 }
+
+#[test]
+fn a_job_for_a_worker_of_two_ranges_takes_one_entry_in_each() {
+    let cluster = &mut cut_cluster();
+    (0..21).for_each(|_| _ = begin(cluster, 2, "BRPOP a z 0"));
+    let producer = begin(cluster, 3, "LPUSH z first");
+    cluster.pass(20);
+    let before = entries(cluster);
+    for _ in 0..20 {
+        cluster.send(3, producer, "LPUSH z job");
+        cluster.settle();
+    }
+    assert_eq!([2, 3].map(|node| cluster.take_replies(node).len()), [21, 21]);
+    assert_eq!(entries(cluster) - before, 2 * 20);
+}
+
+#[test]
+fn a_worker_that_arrives_with_its_job_takes_it_in_the_same_commit() {
+    let cluster = &mut cut_cluster();
+    (0..9).for_each(|_| _ = begin(cluster, 2, "BRPOP a z 0"));
+    let (producer, worker) = (begin(cluster, 3, "LPUSH z first"), cluster.connect(1));
+    cluster.pass(20);
+    let before = entries(cluster);
+    cluster.send(1, worker, "BRPOP a z 0");
+    cluster.settle();
+    cluster.send(3, producer, "LPUSH z 1 2 3 4 5 6 7 8 9");
+    cluster.settle();
+    assert_eq!(cluster.take_replies(1), ["*2 $1 z $1 9"]);
+    assert_eq!(entries(cluster) - before, 2);
+}

@@ -31,11 +31,22 @@ pub(crate) struct Seat {
     pub(crate) begins_batch: bool,
     /// Whether its client has left since its batch began. It joins no other.
     pub(crate) has_left: bool,
+    /// Set for a blocking command until its first batch. Until this time it begins none by itself, and waits for other members.
+    pub(crate) yields_until: Option<Time>,
 }
 
 impl Seat {
     pub(crate) fn new(member: Member, deadline: Time) -> Seat {
-        Seat { member, deadline, refusals: 0, rounds: 0, is_long: false, begins_batch: false, has_left: false }
+        Seat {
+            member,
+            deadline,
+            refusals: 0,
+            rounds: 0,
+            is_long: false,
+            begins_batch: false,
+            has_left: false,
+            yields_until: None,
+        }
     }
 }
 

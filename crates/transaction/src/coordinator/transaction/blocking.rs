@@ -1,6 +1,7 @@
 //! The transaction of a blocking command, such as BLPOP, while it finds no data.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
@@ -8,7 +9,7 @@ use dstore_resp::{CommandId, Group, Reply};
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Kind, key};
 use dstore_wire::messages::UNBLOCKED;
-use dstore_wire::{Done, Hint, Refused};
+use dstore_wire::{Command, Done, Hint, Refused};
 
 use super::{Phase, Transaction};
 use crate::coordinator::Context;
@@ -28,6 +29,8 @@ pub(super) struct Blocking {
     pub(super) was_offered: bool,
     /// Its result after a timeout, if a batch that was confirmed has found nothing for it. It needs no further draft for that.
     pub(super) nothing: Option<Done>,
+    /// It renews its waits at multiples of this time.
+    pub(super) renewal_step: Duration,
 }
 
 impl Transaction {
@@ -105,6 +108,7 @@ impl Transaction {
         let claim_interval_ms =
             dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
         let waited_us = context.now.since(self.item().arrived).as_micros() as u64;
+        self.blocking.renewal_step = context.interval() / 4;
         let home = self.guest.map(|(home, _)| home.0);
         (self.phase, self.blocking.has_found_nothing, self.blocking.was_offered) = (Phase::Blocked, true, false);
         (self.awaited_keys(), Wait { kind, waited_us, claim_interval_ms, home, ..Wait::default() })
@@ -112,9 +116,7 @@ impl Transaction {
 
     /// The data keys that its blocking command waits for.
     pub(in crate::coordinator) fn awaited_keys(&self) -> Vec<Bytes> {
-        let Some(command) = self.request.batch.waiting_command() else { return Vec::new() };
-        let names = dstore_kv::Wait::of(command.spec, &command.args).map_or(&[][..], |wait| wait.keys);
-        names.iter().map(|name| key::encode(command.db, name)).collect()
+        self.request.batch.waiting_command().map(awaited_keys).unwrap_or_default()
     }
 
     /// Its wait is over without data.
@@ -133,6 +135,17 @@ impl Transaction {
 
     pub(in crate::coordinator) fn is_blocked(&self) -> bool {
         matches!(self.phase, Phase::Blocked)
+    }
+
+    pub(in crate::coordinator) fn was_offered(&self) -> bool {
+        self.blocking.was_offered
+    }
+
+    /// When it renews its waits, or they end. All blocked clients renew at the same times, so that they share their messages.
+    pub(super) fn wait_timer(&self) -> Time {
+        let step = self.blocking.renewal_step.as_nanos() as u64;
+        let aligned = self.timer.as_nanos().checked_next_multiple_of(step).map_or(self.timer, Time::from_nanos);
+        aligned.min(self.blocking.until)
     }
 
     /// A guest's ticket has ended. Its gateway sends it again, if its client still waits.
@@ -155,4 +168,10 @@ impl Transaction {
         (self.blocking.until, self.blocking.fails) = (context.now, with_error);
         self.deadline = self.deadline.min(context.now + context.request_timeout);
     }
+}
+
+/// The data keys that a blocking command waits for.
+pub(crate) fn awaited_keys(command: &Command) -> Vec<Bytes> {
+    let names = dstore_kv::Wait::of(command.spec, &command.args).map_or(&[][..], |wait| wait.keys);
+    names.iter().map(|name| key::encode(command.db, name)).collect()
 }

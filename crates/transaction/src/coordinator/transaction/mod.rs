@@ -11,6 +11,7 @@
 
 mod batch;
 mod blocking;
+mod deadline;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use dstore_wire::{Done, Item, Refused, Request, Told, Work};
 
 pub(super) use self::batch::{Attempt, Seat, Setback};
 use self::blocking::Blocking;
+pub(super) use self::blocking::awaited_keys;
 use super::Context;
 use super::following::{Following, Next};
 use super::holding::{Awaits, Holding};
@@ -68,6 +70,7 @@ enum Obstacle {
     Replicas,
     Conflicts,
     Prepared,
+    Queue,
 }
 
 /// See the [module](self).
@@ -102,6 +105,8 @@ pub(super) struct Transaction {
     frozen_at: u64,
     /// Whether its last draft does.
     changes_library: bool,
+    /// Whether its client has closed its sending side.
+    is_half_closed: bool,
     timer: Time,
 }
 
@@ -130,13 +135,14 @@ impl Transaction {
             before_draft: Default::default(),
             frozen_at: 0,
             changes_library: false,
+            is_half_closed: false,
             timer: Time::default(),
         }
     }
 
     /// When [`Transaction::handle_timeout`] is due.
     pub(super) fn timer(&self) -> Time {
-        if matches!(self.phase, Phase::Blocked) { self.timer.min(self.blocking.until) } else { self.timer }
+        if matches!(self.phase, Phase::Blocked) { self.wait_timer() } else { self.timer }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -350,8 +356,9 @@ impl Transaction {
             return self.handle_refusal(Refusal { why: None, keys }, context);
         }
         self.holding.release(&parties, &mut context.post);
-        // Nodes read users and settings without looking at locks. A client that caches keys hears of its write when that is finished.
-        let is_awaited = locks_all || self.is_tracking();
+        // Nodes read users and settings without looking at locks. Clients that cache keys hear of a write or a flush when it is finished.
+        let flushes = draft.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
+        let is_awaited = locks_all || flushes || self.is_tracking();
         for (_, part) in draft.parts.values_mut() {
             (part.hold, part.is_awaited) = (hold, is_awaited);
         }
@@ -475,6 +482,7 @@ impl Transaction {
             (Verdict::No(_), _) if self.draft.as_ref().is_some_and(|draft| draft.feed.is_some()) => {
                 self.begin_attempt(context)
             }
+            (Verdict::Waiting(()), Phase::Holding(_)) => self.handle_queued(RangeId(subject.range), context),
             (Verdict::Waiting(()), _) => self.prolong(context),
             (Verdict::No(refusal), _) => self.handle_refusal(refusal, context),
             (Verdict::NotLeader(()), _) => self.back_off(Obstacle::Range(subject.range), context),
@@ -563,12 +571,6 @@ impl Transaction {
         (self.phase, self.obstacle, self.timer) = (Phase::Backoff, obstacle, context.now + BACKOFF);
     }
 
-    fn prolong(&mut self, context: &Context) {
-        if self.conflicts < QUICK_CONFLICTS {
-            self.deadline = self.deadline.max(context.now + context.request_timeout);
-        }
-    }
-
     pub(super) fn handle_timeout(&mut self, context: &mut Context) {
         if self.is_slow_batch(context) {
             return self.give_up(Setback::Apart, context);
@@ -577,6 +579,7 @@ impl Transaction {
         if self.awaits_draft() {
             self.prolong(context);
         }
+        self.prolong_commit(context);
         let is_late = context.now >= self.deadline;
         match &self.phase {
             // A Finish is late. The client hears of its write behind the reply then.
@@ -607,22 +610,6 @@ impl Transaction {
             Phase::Drafting => _ = self.holding.renew(&mut context.post),
             Phase::Validating { .. } | Phase::Voting(_) | Phase::Ended => {}
         }
-    }
-
-    fn time_out(&mut self, context: &mut Context) {
-        let why = match &self.obstacle {
-            Obstacle::Range(range) => format!("no quorum of range {range} answered"),
-            Obstacle::Busy(range) => format!("the leader of range {range} did not catch up with its writes"),
-            Obstacle::Replicas => "this node's replicas did not catch up".to_owned(),
-            Obstacle::Prepared => "a transaction on watched keys did not end".to_owned(),
-            Obstacle::Conflicts => "no attempt found its keys unchanged".to_owned(),
-            Obstacle::InDoubt(InDoubt { id, parties }) => {
-                let silent = parties.iter().find(|party| context.post.party(RangeId(party.range)).is_none());
-                let range = silent.map_or("one of its ranges".to_owned(), |party| format!("range {}", party.range));
-                format!("transaction {id} has locked a key, and no quorum of {range} answered")
-            }
-        };
-        self.fail(&format!("NOQUORUM not executed: {why} within {} ms", context.request_timeout.as_millis()), context);
     }
 
     fn fail(&mut self, error: &str, context: &mut Context) {
