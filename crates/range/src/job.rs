@@ -38,7 +38,7 @@ pub(crate) enum Read {
     /// Long work needs keys of another range, or locked ones: it must run as a transaction.
     Elsewhere,
     /// The draft of a transaction, and the cursors that it created.
-    Draft(Box<(Evaluated, Cursors)>),
+    Draft { result: Box<(Evaluated, Cursors)>, is_long: bool },
     /// The answer to a fetch.
     Page(Box<Page>),
     /// Fetched records were written to a scratch file, or that has failed.
@@ -147,7 +147,10 @@ impl Reading {
 impl ReadDone {
     /// Whether a command was evaluated that is too long for the loop.
     pub fn is_of_long_command(&self) -> bool {
-        matches!(self.result, Ok(Read::Answer(_) | Read::Stopped | Read::Written(_)))
+        matches!(
+            self.result,
+            Ok(Read::Answer(_) | Read::Stopped | Read::Written(_) | Read::Draft { is_long: true, .. })
+        )
     }
 
     /// The name of the transaction, if this is the result of [`Drafts::load`](crate::Drafts::load).

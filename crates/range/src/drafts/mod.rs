@@ -378,7 +378,7 @@ impl Drafts {
                 Evaluated::Drafted(drafted) if !may_hold(bytes_of(&drafted)) => Evaluated::TooMuch,
                 evaluated => evaluated,
             };
-            Ok(Read::Draft(Box::new((evaluated, cursors))))
+            Ok(Read::Draft { result: Box::new((evaluated, cursors)), is_long: claim.is_some() })
         })
     }
 
@@ -396,7 +396,7 @@ impl Drafts {
             self.fetches.handle_spilled(done.token);
             return Ok(None);
         }
-        let (Read::Draft(result), Some((task, _))) = (done.result?, self.jobs.remove(&done.token)) else {
+        let (Read::Draft { result, .. }, Some((task, _))) = (done.result?, self.jobs.remove(&done.token)) else {
             return Ok(None);
         };
         let (evaluated, cursors) = *result;
@@ -429,7 +429,8 @@ fn bytes_of(drafted: &Drafted) -> usize {
 fn draft_bytes(draft: &Draft) -> usize {
     let changes = draft.parts.values().flat_map(|(_, part)| &part.changes);
     let done = draft.done.iter().chain(draft.results.iter().flat_map(|result| &result.done));
+    // Publishing copies a payload.
     let messages =
-        draft.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + it.message.payload.len());
+        draft.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + 2 * it.message.payload.len());
     done.map(Done::bytes).chain(messages).chain(changes.map(prost::Message::encoded_len)).sum()
 }

@@ -316,7 +316,7 @@ impl<E: Engine> Range<E> {
                 long_reads.cancel(token, Refused::Elsewhere, scheduler)
             }
             Read::Cut(cut) => self.found_cut(now, token, cut),
-            Read::Draft(_) | Read::Page(_) | Read::Spilled | Read::Loaded(_) => {
+            Read::Draft { .. } | Read::Page(_) | Read::Spilled | Read::Loaded(_) => {
                 unreachable!("drafts belong to no range")
             }
             Read::Elsewhere
