@@ -35,7 +35,7 @@ impl Bug {
         if self.needs_odd_clock() {
             // Never lower the share. A seed with only registers may clear their database, which would delete other keys.
             habits.register_permille = habits.register_permille.max(400);
-            (habits.expiry_permille, habits.life_ms_max) = (700, 6000);
+            (habits.expiry_permille, habits.life_ms_max) = (700, 20_000);
         }
         if self == Bug::Core(CoreBug::SkipReadLocks) {
             // Write skew needs blocks that overlap in time, on few keys.
@@ -80,7 +80,8 @@ impl Bug {
     pub(crate) fn choose_clock(self, temper: &mut Temper, limits: &mut dstore_node::NodeLimits) {
         if self.needs_odd_clock() {
             (temper.odd_clock, temper.victim) = (Some((ODD_MACHINE, crate::run::ODD_CLOCK_US)), Some(ODD_MACHINE));
-            (temper.interval_mean, temper.duration_mean, temper.faults_until) = (SECOND, SECOND, 20 * SECOND);
+            // A partition must outlast the probation after a start.
+            (temper.interval_mean, temper.duration_mean, temper.faults_until) = (SECOND, 3 * SECOND, 20 * SECOND);
             limits.policy.replicas = 1;
         }
     }
