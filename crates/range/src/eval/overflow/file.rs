@@ -27,7 +27,7 @@ struct State {
     file: Option<Box<dyn ScratchFile>>,
     /// The length of the file. None after a failed write, which may have left a part of its block.
     end: Option<u64>,
-    /// The memory of its user's buffer, of the index, and of the blocks that are not in the file.
+    /// The memory of its user's buffer and of the index.
     memory_bytes: usize,
     /// Counts that memory from the first write on.
     charge: Option<Charge>,
@@ -59,10 +59,7 @@ impl BlockFile {
                 state.end = Some(offset + stored.len() as u64);
                 BlockPlace::File { offset, bytes: stored.len(), checksum: crc32c(&stored) }
             }
-            None => {
-                state.memory_bytes += stored.len();
-                BlockPlace::Memory(stored.into())
-            }
+            None => BlockPlace::Memory(state.pool.replies.charged(stored.into())),
         };
         state.memory_bytes += INDEX_ENTRY_BYTES;
         drop(state.charge.take());

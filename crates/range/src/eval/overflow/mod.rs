@@ -74,7 +74,8 @@ pub(super) fn portion_bytes_max(limits: &NodeLimits) -> usize {
 
 impl WorkMemory {
     pub(crate) fn new(claim: Claim, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
-        let buffer_bytes_max = limits.fetched_bytes_max / 2;
+        // In a MULTI, values that stay in the buffer count against the size of an entry.
+        let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
         let (records, bytes) = (limits.staged_records_max, portion_bytes_max(limits).min(SPILLED_PORTION_BYTES_MAX));
         WorkMemory {
             claim,
