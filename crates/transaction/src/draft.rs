@@ -7,7 +7,8 @@ use bytes::Bytes;
 use dstore_kv::ScriptCalls;
 use dstore_resp::CommandId;
 use dstore_storage::RangeId;
-use dstore_wire::{Batch, Charge, Done, Outgoing, Request, Work};
+use dstore_storage::layout::key;
+use dstore_wire::{Batch, Charge, Command, Done, Outgoing, Request, Work};
 
 use crate::locks::Locks;
 use crate::messages::batch::Ticket;
@@ -195,4 +196,10 @@ impl Draft {
     pub(crate) fn writes(&self) -> bool {
         self.parts.values().any(|(locks, part)| !locks.writes.is_empty() || !part.guests.is_empty())
     }
+}
+
+/// The data keys that a blocking command waits for.
+pub fn awaited_keys(command: &Command) -> Vec<Bytes> {
+    let names = dstore_kv::Wait::of(command.spec, &command.args).map_or(&[][..], |wait| wait.keys);
+    names.iter().map(|name| key::encode(command.db, name)).collect()
 }

@@ -1,7 +1,8 @@
 //! [`Holds`]: locks in a leader's memory, which let a transaction succeed after a conflict.
 //!
 //! A hold may end at any time: validation does not rely on it unless it still exists. Coordinators wait for holds in the order of
-//! the ranges, and each range grants them in the order of arrival. So nobody waits in a circle, and nobody starves.
+//! the ranges, and each range grants them in the order of arrival. So nobody starves. A coordinator that has asked ahead gives its later holds
+//! back while it is queued, so no circle of waits lasts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

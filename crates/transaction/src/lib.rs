@@ -34,6 +34,7 @@ pub use balance::balance_of;
 pub use coordinator::{Coordinator, Output, TransactionCounts};
 pub use draft::{
     Draft, DraftRequest, Drafted, FeedRead, Member, MemberResult, Members, Staged, Waiter, Waiters, asks_for_point,
+    awaited_keys,
 };
 pub use history::{ChangedKeys, History};
 pub use holds::{HoldState, Holds};

@@ -13,7 +13,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 use dstore_transaction::messages::batch::{Guest, Writer};
 use dstore_transaction::messages::{Basis, Part};
-use dstore_transaction::{Draft, Drafted, Locks, Member, MemberResult, Members, Waiter};
+use dstore_transaction::{Draft, Drafted, Locks, Member, MemberResult, Members, Waiter, awaited_keys};
 use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::AllData;
@@ -61,6 +61,10 @@ struct Run<'a, 'b> {
     messages: Vec<Outgoing>,
     guests: Vec<Guest>,
     woken: Vec<(Waiter, MemberResult)>,
+    /// The members that have found nothing so far, each with its place among the results.
+    blocked: Vec<(usize, Member)>,
+    /// The results of the members so far.
+    results: Vec<MemberResult>,
     /// The keys that some item has deleted.
     deleted: Vec<Bytes>,
     /// If a member has NOLOOP: the changed keys, each with its writer if that is the only one and has NOLOOP.
@@ -162,6 +166,8 @@ impl<'a, 'b> Run<'a, 'b> {
             messages,
             guests,
             woken,
+            blocked: Vec::new(),
+            results: Vec::with_capacity(members.all.len()),
             deleted,
             writers,
         }
@@ -177,17 +183,20 @@ impl<'a, 'b> Run<'a, 'b> {
         members: &[Member],
         after_first: impl FnOnce(),
     ) -> Result<ControlFlow<Drafted, Vec<MemberResult>>, ViewError> {
-        let (mut results, mut leaving) = (Vec::with_capacity(members.len()), Vec::new());
+        let mut leaving = Vec::new();
         let mut after_first = Some(after_first);
         for (at, member) in members.iter().enumerate() {
             match self.member(member)? {
-                Ok(result) => results.push(result),
+                Ok(result) => {
+                    self.blocked.extend(result.blocks.then(|| (self.results.len(), member.clone())));
+                    self.results.push(result);
+                }
                 Err(Obstacle::Leaves) => leaving.push(at),
                 Err(Obstacle::Waits) if leaving.is_empty() => return Ok(ControlFlow::Break(Drafted::Fewer(at))),
                 Err(Obstacle::Waits) => break,
             }
             if planted!(self.sources, ShareErrors)
-                && let [.., before, last] = &mut results[..]
+                && let [.., before, last] = &mut self.results[..]
                 && matches!(before.done[0], Done::Reply(Reply::Error(_)))
             {
                 last.done[0] = before.done[0].clone();
@@ -198,7 +207,7 @@ impl<'a, 'b> Run<'a, 'b> {
             }
         }
         Ok(if leaving.is_empty() {
-            ControlFlow::Continue(results)
+            ControlFlow::Continue(std::mem::take(&mut self.results))
         } else {
             ControlFlow::Break(Drafted::Leaving(leaving))
         })
@@ -227,6 +236,9 @@ impl<'a, 'b> Run<'a, 'b> {
                 None => return Ok(Err(Obstacle::Leaves)),
             }
             self.wake()?;
+            while self.serve_blocked_member()? {
+                self.wake()?;
+            }
             if self.spent - spent > self.sources.limits().read_bytes_max || self.bytes() > bytes + MEMBER_BYTES_MAX {
                 return Ok(Err(Obstacle::Leaves));
             }
@@ -326,6 +338,37 @@ impl<'a, 'b> Run<'a, 'b> {
         Ok(())
     }
 
+    /// Serves the first member that has found nothing and finds something now. False if there is none.
+    fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
+        for at in 0..self.blocked.len() {
+            let batch = self.blocked[at].1.request.batch.clone();
+            if batch.taker().into_iter().flat_map(awaited_keys).any(|key| self.filled.has(&key))
+                && let Some(evaluated) = self.evaluate_blocked(&batch.items[0])?
+                && !has_nothing(&batch.items[0], &evaluated.done)
+            {
+                let (place, member) = self.blocked.remove(at);
+                self.results[place] = self.add_served(&member, evaluated);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Evaluates a blocked command again. None if this batch cannot serve it.
+    fn evaluate_blocked(&mut self, item: &Item) -> Result<Option<Evaluated>, ViewError> {
+        let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
+        let evaluated = if has_room { self.evaluate(item)? } else { None };
+        let has_passed = self.filled.take_passed();
+        Ok(evaluated.filter(|it| !has_passed && !matches!(it.done, Done::Reply(Reply::Error(_)))))
+    }
+
+    fn add_served(&mut self, member: &Member, evaluated: Evaluated) -> MemberResult {
+        let mut result = MemberResult::default();
+        self.add(member, evaluated, &mut result);
+        self.add_guest(member, &result.done);
+        result
+    }
+
     /// Serves the clients that wait for a key. False if one may be left that should get something.
     fn serve(&mut self, data_key: &Bytes) -> Result<bool, ViewError> {
         let waiters = &self.sources.waiters[data_key];
@@ -336,17 +379,12 @@ impl<'a, 'b> Run<'a, 'b> {
                 continue;
             }
             let item = &waiter.member.request.batch.items[0];
-            let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
-            let evaluated = if has_room { self.evaluate(item)? } else { None };
-            let has_passed = self.filled.take_passed();
-            match evaluated.filter(|it| !has_passed && !matches!(it.done, Done::Reply(Reply::Error(_)))) {
+            match self.evaluate_blocked(item)? {
                 None => return Ok(false),
                 Some(Evaluated { done, .. }) if has_nothing(item, &done) && shares(&item.work) => {}
                 Some(Evaluated { done, .. }) if has_nothing(item, &done) => return Ok(true),
                 Some(evaluated) => {
-                    let mut result = MemberResult::default();
-                    self.add(&waiter.member, evaluated, &mut result);
-                    self.add_guest(&waiter.member, &result.done);
+                    let result = self.add_served(&waiter.member, evaluated);
                     self.woken.push((waiter.clone(), result));
                 }
             }

@@ -153,12 +153,9 @@ impl Batches {
                 continue;
             }
             self.resting.remove(&range);
-            let mut seats = take_batch(&mut line.waiting, MEMBERS_MAX);
-            // Blocking commands run last, and so find what the others push. Waking them afterwards would take further commits.
-            seats.sort_by_key(|seat| seat.yields_until.is_some());
-            seats.iter_mut().for_each(|seat| seat.yields_until = None);
+            let seats = take_batch(&mut line.waiting, MEMBERS_MAX);
             if !seats.is_empty() {
-                line.running = Some(number);
+                line.begin(now, number, &seats);
                 let holds = line.holds(now, range, &seats, post);
                 return Some((seats, Some(range), holds));
             }
@@ -218,7 +215,7 @@ impl Batches {
             attempt.setback = Some(Setback::Outdated);
         }
         match attempt.setback.take() {
-            None => attempt.line.into_iter().for_each(|range| self.line(range).has_conflicted = false),
+            None => attempt.line.into_iter().for_each(|range| self.line(range).note_success(now)),
             Some(Setback::Outdated) => {}
             Some(Setback::Apart) => seats.drain(..).for_each(|seat| self.set_apart(seat, post)),
             Some(Setback::TooLarge) => {

@@ -13,11 +13,13 @@ use dstore_storage::RangeId;
 use dstore_wire::{Command, Origin};
 
 use super::Coordinator;
-use super::transaction::{Attempt, Transaction, awaited_keys};
-use crate::draft::{Member, Waiter, Waiters};
+use super::transaction::{Attempt, Transaction};
+use crate::draft::{Member, Waiter, Waiters, awaited_keys};
 
-/// A blocking command behind so many waiting clients will get no element soon. So it waits for this time, to share a batch with others.
+/// A blocking command behind so many waiting clients will get no element soon.
 const LONG_QUEUE: usize = 8;
+
+/// Such a command waits so long for other requests that could share its batch.
 const PATIENCE: Duration = Duration::from_millis(20);
 
 /// See the [module](self).
@@ -80,16 +82,16 @@ impl Coordinator {
 
     /// Those that wait for a data key, if there are any.
     pub fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
-        // A guest that a leader has offered a key takes its element by itself. If it kept the batches from serving the guests behind it,
+        // A guest may be taking an element that a leader has offered it. If it kept the batches from serving the guests behind it,
         // their elements would have to be offered too, and so on.
-        let is_in_line = |name: &u64| !self.transactions.get(name).is_some_and(Transaction::was_offered);
+        let is_in_line = |name: &u64| !self.transactions.get(name).is_some_and(Transaction::is_taking);
         let line = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_in_line);
         Some(Waiters::of(line.map(|name| self.waiter(home, name))))
     }
 
     /// The guest of this home whose transaction has this name, if it waits and a batch may serve it.
     pub fn waiter(&self, home: RangeId, name: u64) -> Option<Waiter> {
-        let (own, member) = self.transactions.get(&name).filter(|it| it.is_blocked())?.guest()?;
+        let (own, member) = self.transactions.get(&name).filter(|it| it.may_be_served())?.guest()?;
         (own == home).then_some(Waiter { member, transaction: Some(name) })
     }
 

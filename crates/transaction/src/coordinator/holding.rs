@@ -245,8 +245,9 @@ impl Holding {
     }
 
     /// A range has refused the hold for now.
-    pub(super) fn note_busy(&mut self, range: RangeId) {
+    pub(super) fn note_busy(&mut self, range: RangeId, post: &mut Post) {
         self.busy.insert(range);
+        self.note_queued(range, post);
     }
 
     pub(super) fn note_grant(&mut self, now: Time, range: RangeId, grant: Grant) {

@@ -9,6 +9,7 @@ use dstore_storage::RangeId;
 
 use super::holding::BatchHolds;
 use super::post::Post;
+use super::regulars::{CLIENTS_MAX, Regulars};
 use super::transaction::Seat;
 use crate::locks::Locks;
 
@@ -37,6 +38,7 @@ pub(super) struct Line {
     ranges: Vec<RangeId>,
     /// How many batches in a row had only one.
     single_batches: u32,
+    regulars: Regulars,
 }
 
 impl Line {
@@ -48,8 +50,21 @@ impl Line {
 
     /// The time until which all its requests wait for others to join them, if they do.
     pub(super) fn rests_until(&self, now: Time) -> Option<Time> {
-        let until = |seat: &Seat| seat.yields_until.filter(|until| now < *until);
-        until(self.waiting.front()?).filter(|_| self.waiting.iter().all(|seat| until(seat).is_some()))
+        let first = self.waiting.front()?;
+        let of_blocking = self.waiting.iter().all(|seat| now < seat.rests_until).then_some(first.rests_until);
+        of_blocking.or_else(|| self.regulars.pause(now, writers(&self.waiting)))
+    }
+
+    /// The batch with this number begins.
+    pub(super) fn begin(&mut self, now: Time, number: u64, seats: &[Seat]) {
+        self.running = Some(number);
+        self.regulars.note_begun(now, writers(seats));
+    }
+
+    /// A batch has answered its members.
+    pub(super) fn note_success(&mut self, now: Time) {
+        self.has_conflicted = false;
+        self.regulars.note_answered(now, writers(&self.waiting));
     }
 
     /// A draft had parts in these ranges.
@@ -110,6 +125,11 @@ impl Line {
             after: std::mem::take(&mut self.ranges).iter().filter_map(heard).collect(),
         }
     }
+}
+
+/// The number of these requests that do not block, as far as it matters to [`Regulars`].
+fn writers<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> usize {
+    seats.into_iter().filter(|seat| seat.member.request.batch.taker().is_none()).take(CLIENTS_MAX + 1).count()
 }
 
 fn hold(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], post: &Post) {

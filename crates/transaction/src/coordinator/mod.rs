@@ -9,6 +9,7 @@ mod following;
 mod holding;
 mod line;
 mod post;
+mod regulars;
 mod replication;
 mod scatter;
 mod staging;
@@ -163,8 +164,8 @@ impl Coordinator {
     /// Takes a request that a range has handed over, because it is led here and is the request's home. The same for its result.
     pub fn handle_guest(&mut self, now: Time, home: RangeId, guest: Member) {
         self.context.counts.guests += 1;
-        let yields_until = guest.request.batch.taker().map(|taker| now + self.blocked.patience(home, taker));
-        let seat = Seat { yields_until, ..Seat::new(guest, now + self.context.request_timeout) };
+        let rests_until = guest.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
+        let seat = Seat { rests_until, ..Seat::new(guest, now + self.context.request_timeout) };
         self.batches.line_up(home, seat, &mut self.context.post);
     }
 

@@ -260,6 +260,7 @@ fn a_worker_that_arrives_with_its_job_takes_it_in_the_same_commit() {
     cluster.send(1, worker, "BRPOP a z 0");
     cluster.settle();
     cluster.send(3, producer, "LPUSH z 1 2 3 4 5 6 7 8 9");
+    cluster.send(3, producer, "DEL z");
     cluster.settle();
     assert_eq!(cluster.take_replies(1), ["*2 $1 z $1 9"]);
     assert_eq!(entries(cluster) - before, 2);

@@ -31,8 +31,8 @@ pub(crate) struct Seat {
     pub(crate) begins_batch: bool,
     /// Whether its client has left since its batch began. It joins no other.
     pub(crate) has_left: bool,
-    /// Set for a blocking command until its first batch. Until this time it begins none by itself, and waits for other members.
-    pub(crate) yields_until: Option<Time>,
+    /// Until this time it begins no batch by itself, and waits for other members.
+    pub(crate) rests_until: Time,
 }
 
 impl Seat {
@@ -45,7 +45,7 @@ impl Seat {
             is_long: false,
             begins_batch: false,
             has_left: false,
-            yields_until: None,
+            rests_until: Time::default(),
         }
     }
 }

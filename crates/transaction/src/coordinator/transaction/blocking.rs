@@ -7,13 +7,13 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Group, Reply};
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Kind, key};
+use dstore_storage::layout::Kind;
 use dstore_wire::messages::UNBLOCKED;
-use dstore_wire::{Command, Done, Hint, Refused};
+use dstore_wire::{Done, Hint, Refused};
 
 use super::{Phase, Transaction};
 use crate::coordinator::Context;
-use crate::draft::{Draft, Member};
+use crate::draft::{Draft, Member, awaited_keys};
 use crate::messages::{Action, Part, Party, Wait};
 
 /// The state of a blocking command.
@@ -133,12 +133,15 @@ impl Transaction {
         self.guest.map(|(home, ticket)| (home, Member { request: self.request.clone(), ticket: Some(ticket) }))
     }
 
-    pub(in crate::coordinator) fn is_blocked(&self) -> bool {
-        matches!(self.phase, Phase::Blocked)
+    /// Whether a batch may serve it: it waits for data, or for its next attempt to take an offered element.
+    pub(in crate::coordinator) fn may_be_served(&self) -> bool {
+        let is_between_attempts = matches!(self.phase, Phase::Backoff | Phase::Holding(_));
+        matches!(self.phase, Phase::Blocked) || (self.blocking.was_offered && is_between_attempts)
     }
 
-    pub(in crate::coordinator) fn was_offered(&self) -> bool {
-        self.blocking.was_offered
+    /// Whether it is amid an attempt to take an offered element.
+    pub(in crate::coordinator) fn is_taking(&self) -> bool {
+        self.blocking.was_offered && !self.may_be_served()
     }
 
     /// When it renews its waits, or they end. All blocked clients renew at the same times, so that they share their messages.
@@ -168,10 +171,4 @@ impl Transaction {
         (self.blocking.until, self.blocking.fails) = (context.now, with_error);
         self.deadline = self.deadline.min(context.now + context.request_timeout);
     }
-}
-
-/// The data keys that a blocking command waits for.
-pub(crate) fn awaited_keys(command: &Command) -> Vec<Bytes> {
-    let names = dstore_kv::Wait::of(command.spec, &command.args).map_or(&[][..], |wait| wait.keys);
-    names.iter().map(|name| key::encode(command.db, name)).collect()
 }

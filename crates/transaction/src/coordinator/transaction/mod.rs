@@ -25,7 +25,6 @@ use dstore_wire::{Done, Item, Refused, Request, Told, Work};
 
 pub(super) use self::batch::{Attempt, Seat, Setback};
 use self::blocking::Blocking;
-pub(super) use self::blocking::awaited_keys;
 use super::Context;
 use super::following::{Following, Next};
 use super::holding::{Awaits, Holding};
@@ -419,12 +418,12 @@ impl Transaction {
     }
 
     /// A congested leader has refused a Hold or a Stage. The attempt keeps what it has, and asks again soon.
-    fn put_off(&mut self, range: RangeId, context: &Context) {
+    fn put_off(&mut self, range: RangeId, context: &mut Context) {
         mark!(TransactionBusy);
         (self.obstacle, self.timer) = (Obstacle::Busy(range.0), self.timer.min(context.now + BACKOFF));
         match &mut self.phase {
             Phase::Staging(staging) => staging.put_off(self.timer),
-            _ => self.holding.note_busy(range),
+            _ => self.holding.note_busy(range, &mut context.post),
         }
     }
 

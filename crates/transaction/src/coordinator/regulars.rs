@@ -1,0 +1,84 @@
+//! [`Regulars`]: the group commit of a line with few clients.
+//!
+//! Clients that were just answered mostly write again at once. Without a pause, a few of them take turns: each has a batch of its own, and waits
+//! for another's too. So the next batch waits briefly until all are back. A single client never waits.
+
+use std::time::Duration;
+
+use dstore_raft::Time;
+
+/// More clients fill their batches without a pause.
+pub(super) const CLIENTS_MAX: usize = 8;
+
+/// The pause is at most this long, and at most as long as the last batch took.
+const PAUSE_MAX: Duration = Duration::from_millis(2);
+
+/// Each pause in vain doubles the number of batches without one, up to this.
+const BACKOFF_BATCHES_MAX: u32 = 32;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Regulars {
+    /// When the last batch began, and its writers.
+    last: (Time, usize),
+    /// The number of writers that the next batch waits for, and until when.
+    expected: Option<(usize, Time)>,
+    /// The batches without a pause after the next pause in vain, and those that are left after the last one.
+    backoff: u32,
+    skipped: u32,
+}
+
+impl Regulars {
+    /// A batch begins with so many writers.
+    pub(super) fn note_begun(&mut self, now: Time, writers: usize) {
+        match self.expected.take() {
+            Some((expected, _)) if writers < expected => {
+                self.skipped = self.backoff;
+                self.backoff = (self.backoff * 2).clamp(1, BACKOFF_BATCHES_MAX);
+            }
+            Some(_) => self.backoff = 0,
+            None => self.skipped = self.skipped.saturating_sub(1),
+        }
+        self.last = (now, writers);
+    }
+
+    /// That batch has answered its clients, while so many other writers wait.
+    pub(super) fn note_answered(&mut self, now: Time, waiting: usize) {
+        let (began, answered) = self.last;
+        let pauses = self.skipped == 0 && (2..=CLIENTS_MAX).contains(&(answered + waiting));
+        self.expected = pauses.then(|| (answered + waiting, now + now.since(began).min(PAUSE_MAX)));
+    }
+
+    /// The end of the pause, if the next batch should wait for more writers.
+    pub(super) fn pause(&self, now: Time, waiting: usize) -> Option<Time> {
+        self.expected.filter(|(expected, until)| waiting < *expected && now < *until).map(|(_, until)| until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_clients_wait_for_each_other_but_one_or_many_do_not() {
+        let at = Time::from_millis;
+        for (answered, waiting, pause) in [(1, 0, None), (1, 1, Some(at(12))), (2, 0, Some(at(12))), (5, 5, None)] {
+            let mut regulars = Regulars::default();
+            regulars.note_begun(at(10), answered);
+            regulars.note_answered(at(11), waiting);
+            assert_eq!(regulars.pause(at(11), waiting.max(1)), pause);
+            assert_eq!(regulars.pause(at(11), waiting + answered), None);
+        }
+    }
+
+    #[test]
+    fn clients_that_do_not_come_back_cause_few_pauses() {
+        let (mut regulars, mut pauses, at) = (Regulars::default(), 0, Time::from_millis);
+        for ms in (0..5000).step_by(5) {
+            regulars.note_begun(at(ms), 1);
+            regulars.note_answered(at(ms + 2), 1);
+            pauses += usize::from(regulars.pause(at(ms + 2), 1).is_some());
+        }
+        assert!((30..40).contains(&pauses), "{pauses} of 1000");
+    }
+}
