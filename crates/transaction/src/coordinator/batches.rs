@@ -153,7 +153,7 @@ impl Batches {
                 continue;
             }
             self.resting.remove(&range);
-            let seats = take_batch(&mut line.waiting, MEMBERS_MAX);
+            let seats = take_batch(&mut line.waiting, MEMBERS_MAX - line.shrinkage);
             if !seats.is_empty() {
                 line.begin(now, number, &seats);
                 let holds = line.holds(now, range, &seats, post);
@@ -234,11 +234,18 @@ impl Batches {
         self.retry(attempt.line, seats);
     }
 
-    /// Halves the batches of gathered requests after a failure, and lets them grow slowly.
+    /// Halves the batches after a failure, and lets them grow slowly.
     fn resize(&mut self, attempt: &Attempt) {
         let half = attempt.seats.len().div_ceil(2);
+        if let Some(Line { shrinkage, .. }) = attempt.line.map(|range| self.line(range)) {
+            if matches!(attempt.setback, Some(Setback::Apart | Setback::TooLarge)) && half >= MEMBERS_MIN {
+                *shrinkage = (*shrinkage).max(MEMBERS_MAX - half);
+            } else if attempt.setback.is_none() {
+                *shrinkage = shrinkage.saturating_sub(1);
+            }
+            return;
+        }
         match attempt.setback {
-            _ if attempt.line.is_some() => {}
             None => self.shrinkage = self.shrinkage.saturating_sub(1),
             Some(Setback::Apart | Setback::TooLarge) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half),
             Some(Setback::Refused(_)) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half.max(MEMBERS_MIN)),

@@ -30,6 +30,8 @@ pub(super) struct Line {
     pub(super) running: Option<u64>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
+    /// By how many members its batches are smaller than they could be. On a saturated node, a large batch is too slow and falls apart.
+    pub(super) shrinkage: usize,
     /// The next batch holds these keys too.
     wanted: BTreeMap<RangeId, Locks>,
     /// The keys of recent conflicts, each with the time at which it is forgotten, and whether it had several.
