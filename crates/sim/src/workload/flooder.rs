@@ -58,6 +58,11 @@ fn value(name: &str) -> String {
 }
 
 impl Flood {
+    /// Only deletes all keys. A write that its flooder gave up may take effect after the others have done that.
+    pub fn removing() -> Flood {
+        Flood { has_quota: true, is_recovering: true, has_shrunk: true, ..Flood::default() }
+    }
+
     fn draw(&self, random: &mut Random) -> (Asked, Vec<Vec<u8>>) {
         let names = GROUPS.map(|group| format!("{group}{}", random.below(KEYS_IN_GROUP)));
         match random.below(64) {

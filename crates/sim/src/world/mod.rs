@@ -340,6 +340,11 @@ impl World {
             self.clients.push(Connected::new(Worker::at_once(random, self.now, machine, Work::reading())));
             self.wake_client(self.clients.len() - 1);
         }
+        if habits.flooders > 0 {
+            let (random, machine) = (self.timing.fork(), self.members()[0]);
+            self.clients.push(Connected::new(Flooder::at_once(random, self.now, machine, Flood::removing())));
+            self.wake_client(self.clients.len() - 1);
+        }
     }
 
     /// Whether all clients are done.
