@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use dstore_e2e::dataset::Dataset;
 use dstore_e2e::recorder::Recorder;
@@ -30,6 +32,10 @@ const ADD: &str = "local n, name = ARGV[1], 'member number ' .. ARGV[1]
     redis.call('hset', 'hash', name, n) redis.call('rpush', 'list', n) redis.call('sadd', 'set', name)
     redis.call('zadd', 'zset', n, n) redis.call('xadd', 'stream', n .. '-1', 'name', name)
     redis.call('set', 'key:' .. redis.sha1hex(n), n, 'ex', 86400)";
+
+fn old_program() -> PathBuf {
+    std::env::var_os("DSTORE_OLD_BIN").expect("DSTORE_OLD_BIN names the release's program").into()
+}
 
 /// A connection to a database that the loads do not use.
 fn connect_apart(address: SocketAddr) -> Connection {
@@ -149,8 +155,7 @@ fn finish_loads(cluster: &Cluster, recorder: Recorder, retriers: Retriers) {
 #[test]
 #[ignore = "needs the last release: `make test-upgrade`"]
 fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
-    let old = PathBuf::from(std::env::var_os("DSTORE_OLD_BIN").expect("DSTORE_OLD_BIN names the release's program"));
-    let new = dstore_program();
+    let (old, new) = (old_program(), dstore_program());
     let mut cluster = Plan::new("upgrade").flags(&SMALL).program(&old).start();
     let (nodes, addresses) = (cluster.living(), cluster.addresses(cluster.nodes()));
     let mut old_keys = Dataset::new(seed());
@@ -208,4 +213,92 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     collections.assert_whole(&addresses);
     addresses.iter().for_each(|address| old_keys.verify(&mut connect_to_old_keys(*address)));
     print!("{}", cluster.check());
+}
+
+/// Clients that move money between two hot keys, and list each payment in a third range.
+#[derive(Default)]
+struct Payments {
+    begun: AtomicU64,
+    acknowledged: Mutex<BTreeSet<u64>>,
+    has_ended: AtomicBool,
+}
+
+impl Payments {
+    /// Pays through one node until the end, and connects again after each error.
+    fn pay(&self, address: SocketAddr) {
+        let client = redis::Client::open(format!("redis://{address}/1")).unwrap();
+        while !self.has_ended.load(Relaxed) {
+            if client.get_connection().and_then(|connection| self.pay_on(connection)).is_err() {
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+        }
+    }
+
+    fn pay_on(&self, mut connection: Connection) -> redis::RedisResult<()> {
+        while !self.has_ended.load(Relaxed) {
+            let (number, mut payment) = (self.begun.fetch_add(1, Relaxed), redis::pipe());
+            payment.atomic().decr("account", 1).rpush("payments", number).incr("wallet", 1);
+            let (account, payments, wallet): (i64, i64, i64) = payment.query(&mut connection)?;
+            assert_eq!([-account, wallet], [payments; 2]);
+            self.acknowledged.lock().unwrap().insert(number);
+        }
+        Ok(())
+    }
+
+    fn wait_for_more(&self) {
+        let count = || self.acknowledged.lock().unwrap().len();
+        let before = count();
+        until("the payments go on", || (count() >= before + 500).then_some(()));
+    }
+}
+
+/// Kills a node at a moment at which the others have prepared transactions that it leaves unfinished.
+fn kill_amid_transactions(cluster: &mut Cluster, node: usize, payments: &Payments) {
+    until("a transaction stays prepared", || {
+        payments.wait_for_more();
+        cluster.pause(node);
+        let has_prepared =
+            |other| cluster.info(other, "transactions", "transactions_prepared").is_some_and(|it| it != "0");
+        let stays = (0..20).all(|_| cluster.others(node).into_iter().any(has_prepared));
+        if stays {
+            cluster.kill(node)
+        } else {
+            cluster.resume(node)
+        }
+        stays.then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs the last release: `make test-upgrade`"]
+fn nodes_of_the_last_release_are_killed_amid_transactions_on_hot_keys_and_upgraded() {
+    let mut cluster = Plan::new("upgrade-prepared").flags(&SMALL).program(&old_program()).start();
+    let (addresses, payments) = (cluster.addresses(cluster.nodes()), std::sync::Arc::new(Payments::default()));
+    ["p", "w"].into_iter().for_each(|key| split_collections(addresses[0], &old_program(), key));
+    let clients = Vec::from_iter(addresses.repeat(4).into_iter().map(|address| {
+        let payments = payments.clone();
+        std::thread::spawn(move || payments.pay(address))
+    }));
+    for node in cluster.nodes() {
+        spread::wait_for_leaders(&cluster);
+        kill_amid_transactions(&mut cluster, node, &payments);
+        cluster.use_program(node, &dstore_program());
+        cluster.restart(node);
+        cluster.wait_caught_up(node);
+    }
+    // This setting needs the feature level that brings homes.
+    let mut set = cmd("CONFIG");
+    set.arg(&["SET", "order-by-key", "nobody"]);
+    until("the feature level has risen", || set.exec(&mut connect(addresses[0])).ok());
+    payments.wait_for_more();
+    payments.has_ended.store(true, Relaxed);
+    clients.into_iter().for_each(|client| client.join().unwrap());
+
+    let mut read = redis::pipe();
+    read.atomic().get("account").lrange("payments", 0, -1).get("wallet");
+    let (account, listed, wallet): (i64, Vec<u64>, i64) = read.query(&mut connect_apart(addresses[0])).unwrap();
+    let distinct = BTreeSet::from_iter(listed.iter().copied());
+    assert_eq!([-account, wallet, distinct.len() as i64], [listed.len() as i64; 3]);
+    assert!(distinct.is_superset(&payments.acknowledged.lock().unwrap()), "a payment is lost");
+    print!("{} payments, each once\n{}", listed.len(), cluster.check());
 }
