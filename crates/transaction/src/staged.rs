@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use dstore_kv::{Changes, ViewError};
 
-/// See the [module](self).
+/// The records of a large new value for one log entry, in memory or in a scratch file.
 #[derive(Debug)]
 pub struct StagedPortion {
     changes: Arc<OnceLock<Changes>>,

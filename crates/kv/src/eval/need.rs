@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec};
 
-/// See the [module](self).
+/// How much of its keys' head records a command looks at.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Need {
     /// Only the head: type, version and expiry. The view may leave out the value behind it.

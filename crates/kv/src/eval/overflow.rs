@@ -15,7 +15,7 @@ use crate::eval::view::{View, Visitor};
 /// The memory of a changed record besides its bytes.
 pub const CHANGE_OVERHEAD_BYTES: usize = 160;
 
-/// See the [module](self). A generation is named by the common prefix of its records' keys.
+/// Keeps the records of large new values outside memory. A generation is named by the common prefix of its records' keys.
 pub trait Overflow {
     /// A command spills whenever its new records take so much memory.
     fn buffer_bytes_max(&self) -> usize;
