@@ -143,16 +143,7 @@ fn changes(world: &World) -> impl Iterator<Item = (&'static str, u64)> + use<> {
 fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool) -> Result<Report> {
     let network = network(options.nodes, options.loopback);
     let means = Means { has_network: network.is_some(), has_mounts: !options.loopback && may_mount(directory) };
-    let Plan { mut setting, mut steps } = draw(options.seed, options.length, options.nodes, means);
-    if options.other.is_none() {
-        add_rollbacks(options.seed, options.length, &setting, &mut steps);
-    }
-    if options.lie {
-        steps = lies(options.length, options.nodes, options.seed);
-    } else if options.churn && options.other.is_none() {
-        setting.has_churn = true;
-        add_churn(options.seed, options.length, &mut steps);
-    }
+    let Plan { setting, steps } = plan_of(options, means);
     let tls = if options.tls { ", TLS" } else { "" };
     tell(&format!("seed {}: {} faults in {:?}{tls}; {setting:?}", options.seed, steps.len(), options.length));
     let mut programs = vec![dstore_program()];
@@ -210,6 +201,21 @@ fn run_in(directory: &mut Directory, options: &Options, interrupted: &AtomicBool
         report.evidence = Some(directory.path().to_owned());
     }
     Ok(report)
+}
+
+/// The cluster and the faults of a run.
+fn plan_of(options: &Options, means: Means) -> Plan {
+    let Plan { mut setting, mut steps } = draw(options.seed, options.length, options.nodes, means);
+    if options.other.is_none() {
+        add_rollbacks(options.seed, options.length, &setting, &mut steps);
+    }
+    if options.lie {
+        steps = lies(options.length, options.nodes, options.seed);
+    } else if options.churn && options.other.is_none() {
+        setting.has_churn = true;
+        add_churn(options.seed, options.length, &mut steps);
+    }
+    Plan { setting, steps }
 }
 
 fn stop_if(interrupted: &AtomicBool) -> Result<()> {

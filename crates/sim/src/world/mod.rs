@@ -142,6 +142,12 @@ impl World {
     }
 }
 
+/// The number of each kind of [`visitors`].
+fn visitor_counts(habits: &Habits) -> [usize; 10] {
+    let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
+    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, habits.flooders, habits.producers]
+}
+
 /// The clients whose results are checked separately.
 fn visitors(
     [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, producers]: [usize; 10],
@@ -186,21 +192,7 @@ impl World {
         // The last machines belong to the operator, to a non-member, to an operator who splits and merges, and to one who moves.
         let machines = settings.machines + 2 + usize::from(settings.has_churn) + usize::from(settings.has_moves);
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
-        let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, .. } =
-            *habits;
-        let others = [
-            workers,
-            watchers,
-            cachers,
-            publishers,
-            bankers,
-            trimmers,
-            contenders,
-            wardens,
-            flooders,
-            habits.producers,
-        ];
-        let others = others.map(|some| some.min(narrow.clients_max));
+        let others = visitor_counts(habits).map(|some| some.min(narrow.clients_max));
         let readers = machines + 1;
         let mut network = Network::new(
             random.fork(),
