@@ -13,6 +13,7 @@ use dstore_range::{LIBRARY_RANGE, NodeError, SYSTEM_RANGE};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Engine, RangeId, WriteOp};
 
+use crate::libraries;
 use crate::metadata::{self, USER_RANGE};
 use crate::ranges::Ranges;
 
@@ -55,8 +56,9 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
 pub(crate) fn vouch(now: Time, ranges: &Ranges<impl Engine>, range: RangeId) -> Option<u64> {
     let (library, replica) = (ranges.library()?, ranges.get(range)?);
     let has_lease = replica.leads_until().is_some_and(|until| now < until);
-    (has_lease && (range == library.id() || replica.agrees_with_library(library)))
-        .then(|| library.shared().user_changes)
+    (has_lease
+        && (range == library.id() || (replica.agrees_with_library(library) && libraries::is_latest(now, ranges))))
+    .then(|| library.shared().user_changes)
 }
 
 /// The users and settings as of the end of this node's log. After a crash the data may be much older than that.

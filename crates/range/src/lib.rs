@@ -56,7 +56,9 @@ pub use eval::ownership::{stored_shape, stored_span};
 pub use executor::lease_reader::{LeaseReader, is_simple_read};
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
-pub use format::level::{HOMES, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8, decode_level, encode_level};
+pub use format::level::{
+    HOMES, ISOLATION, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8, decode_level, encode_level,
+};
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
 pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, library_span, spans_of};
 pub use format::transaction_record::is_prepared;

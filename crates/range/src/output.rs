@@ -4,8 +4,8 @@ use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_storage::LogOp;
 use dstore_storage::snapshot::{Checksum, Install};
-use dstore_transaction::Member;
-use dstore_transaction::messages::{Answer, Id, Party};
+use dstore_transaction::messages::Answer;
+use dstore_transaction::{Member, Overdue};
 use dstore_wire::{Outcome, Told};
 
 use crate::job::Reading;
@@ -43,14 +43,7 @@ pub enum Output {
     /// Pass a request to this node's coordinator, for the line of this range. Its outcome comes from there.
     Guest(Box<Member>),
     /// The coordinator of a transaction has not ended it in time.
-    Overdue {
-        /// The transaction.
-        id: Id,
-        /// Its parts.
-        parties: Vec<Party>,
-        /// Whether only its record is left here.
-        is_committed: bool,
-    },
+    Overdue(Overdue),
     /// Tell the gateway.
     Tell(Told),
     /// An event for the node.

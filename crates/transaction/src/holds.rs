@@ -3,6 +3,8 @@
 //! A hold may end at any time: validation does not rely on it unless it still exists. Coordinators wait for holds in the order of
 //! the ranges, and each range grants them in the order of arrival. So nobody starves. A coordinator that has asked ahead gives its later holds
 //! back while it is queued, so no circle of waits lasts.
+//!
+//! A hold that waits behind long work is *parked*: it keeps its place, but others may pass it until that work ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,6 +17,9 @@ use crate::messages::{Id, Subject};
 
 /// More holds and waits than the clients of a cluster can ask for. Further ones are refused.
 const HOLDS_MAX: usize = 1 << 20;
+
+/// A hold is parked at most so often. Otherwise long transactions that overlap would starve it.
+const PARKINGS_MAX: u32 = 4;
 
 /// How far a hold is.
 #[derive(Debug)]
@@ -41,13 +46,16 @@ struct Hold {
     is_for_batch: bool,
     /// Its draft waits for the entries up to this stamp.
     needs: Stamp,
+    /// The long work that it is parked behind.
+    parked_behind: Option<LockOwner>,
+    parkings: u32,
 }
 
 /// The holds of one leader.
 #[derive(Debug, Default)]
 pub struct Holds {
     all: BTreeMap<Id, Hold>,
-    /// The queued holds in the order of arrival, and their locks.
+    /// The queued holds in the order of arrival, and the locks of those that are not parked.
     queue: VecDeque<Id>,
     queued: LockBag,
 }
@@ -77,6 +85,8 @@ impl Holds {
             portions: 0,
             is_for_batch: false,
             needs: Stamp::ZERO,
+            parked_behind: None,
+            parkings: 0,
         })
     }
 
@@ -141,24 +151,62 @@ impl Holds {
         self.queued.forbids(data_key, locks)
     }
 
+    /// The long write or long transaction that these locks would wait for.
+    pub fn long_owner(&self, locks: &Locks, table: &LockTable) -> Option<LockOwner> {
+        let is_long = |owner: &LockOwner| match owner {
+            LockOwner::LongWrite(_) => true,
+            LockOwner::Hold(id) => self.all.get(id).is_some_and(|hold| hold.is_lasting && !hold.is_for_batch),
+            LockOwner::Prepared(_) | LockOwner::Turn(_) => false,
+        };
+        table.owners().find(|(owner, held)| is_long(owner) && held.conflict_with(locks)).map(|(owner, _)| *owner)
+    }
+
+    /// Parks a queued hold, if it waits for long work.
+    pub fn maybe_park(&mut self, id: Id, table: &mut LockTable) {
+        if let Some(Hold { state: HoldState::Queued(locks), parked_behind: None, parkings: ..PARKINGS_MAX, .. }) =
+            self.all.get(&id)
+            && let owner @ Some(_) = self.long_owner(locks, table)
+        {
+            self.queued.remove(locks);
+            self.all.entry(id).and_modify(|hold| (hold.parked_behind, hold.parkings) = (owner, hold.parkings + 1));
+            table.wake();
+        }
+    }
+
+    /// Nobody may pass the holds any more whose long work has ended.
+    fn unpark(&mut self, table: &LockTable) {
+        for id in &self.queue {
+            if let Some(Hold { state: HoldState::Queued(locks), parked_behind, .. }) = self.all.get_mut(id)
+                && parked_behind.take_if(|owner| table.of(*owner).is_none()).is_some()
+            {
+                self.queued.add(locks);
+            }
+        }
+    }
+
     /// Ends a hold and releases its locks.
     pub fn end(&mut self, id: Id, table: &mut LockTable) -> Option<HoldState> {
-        let state = self.all.remove(&id)?.state;
+        let Hold { state, parked_behind, is_lasting, .. } = self.all.remove(&id)?;
         table.release(if matches!(state, HoldState::Turn) { LockOwner::Turn(id) } else { LockOwner::Hold(id) });
         if let HoldState::Queued(locks) = &state {
-            self.queued.remove(locks);
+            if parked_behind.is_none() {
+                self.queued.remove(locks);
+            }
             self.queue.retain(|queued| *queued != id);
             table.wake();
+        } else if is_lasting {
+            self.unpark(table);
         }
         Some(state)
     }
 
     /// Takes the holds out of the queue whose turn it is. The caller grants them all.
     pub fn dequeue(&mut self, table: &LockTable) -> Vec<(Subject, Locks)> {
+        self.unpark(table);
         let (mut ahead, mut ready) = (LockBag::default(), Vec::new());
         self.queue.retain(|id| {
-            let Hold { subject, state: HoldState::Queued(locks), .. } = &self.all[id] else {
-                unreachable!("it is queued")
+            let Hold { subject, state: HoldState::Queued(locks), parked_behind: None, .. } = &self.all[id] else {
+                return true;
             };
             let waits = ahead.conflicts_with(locks) || table.conflicts_with(locks);
             ahead.add(locks);

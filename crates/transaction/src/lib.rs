@@ -31,7 +31,7 @@ mod staged;
 mod status;
 
 pub use balance::balance_of;
-pub use coordinator::{Coordinator, Output, TransactionCounts};
+pub use coordinator::{Coordinator, Output, Overdue, TransactionCounts};
 pub use draft::{
     Draft, DraftRequest, Drafted, FeedRead, Member, MemberResult, Members, Staged, Waiter, Waiters, asks_for_point,
     awaited_keys,

@@ -131,6 +131,10 @@ impl LockTable {
         self.owners.get(&owner)
     }
 
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (&LockOwner, &Locks)> {
+        self.owners.iter()
+    }
+
     /// Adds to an owner's locks, without looking for conflicts.
     pub fn lock(&mut self, owner: LockOwner, mut locks: Locks) {
         if let Some(before) = self.owners.remove(&owner) {

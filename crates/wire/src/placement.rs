@@ -284,6 +284,26 @@ pub struct News {
     /// The free space on its disk above `free_bytes_floor`, if measured.
     #[prost(uint64, optional, tag = "4")]
     pub free_bytes: Option<u64>,
+    /// Its replica of the library. A node below feature level 11 tells none.
+    #[prost(message, optional, tag = "5")]
+    pub library: Option<LibraryNews>,
+}
+
+/// The applied state of a node's replica of the library.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct LibraryNews {
+    /// The term of its last entry.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// The index of that entry.
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    /// Its version.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    /// The highest version in the node's ranges, or in its log of the library.
+    #[prost(uint64, tag = "4")]
+    pub latest_version: u64,
 }
 
 /// The applied state of a range, as its leader tells it.

@@ -236,6 +236,16 @@ planted_bugs! {
     FinishOnlyBatches,
     /// A client with NOLOOP does not hear of a key that it and another member of its batch have changed.
     SilenceAllWriters,
+    /// A transaction keeps its holds while it waits behind long work.
+    KeepHoldsWhileQueued,
+    /// A coordinator never revokes a transaction, so a silent range keeps the keys of the others locked.
+    NeverRevoke,
+    /// Recovery commits a transaction without confirming its parts.
+    CommitUnconfirmed,
+    /// A leader lets a part be revoked that recovery has confirmed.
+    RevokeConfirmed,
+    /// A node goes on believing in the last leader of a range.
+    NeverForgetLeader,
     // The simulator splits and merges for the bugs from here on.
     /// A child gets no copies of the expiry index, the request records and the feeds.
     CopyNothing,

@@ -230,7 +230,7 @@ impl Gateway {
         self.publish_deferred();
         self.router.note_listeners(env, &self.pubsub);
         self.router.begin_turn(&mut self.out);
-        self.finish_in_doubt(env);
+        self.finish_failed(env);
     }
 
     /// Finishes one round of a turn. True if there is more work in this turn.
@@ -249,7 +249,7 @@ impl Gateway {
         self.pubsub.end_turn(now, &mut self.out).into_iter().for_each(|id| self.wake(env, id));
         self.router.open_fences(now, &self.pubsub, &mut self.sessions, &mut self.out);
         self.auth.confirmed().into_iter().for_each(|id| self.wake(env, id));
-        self.finish_in_doubt(env);
+        self.finish_failed(env);
         !self.sessions.ready().is_empty() || self.router.has_retries()
     }
 
@@ -265,7 +265,7 @@ impl Gateway {
                 self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);
             }
             for id in self.router.check_deadlines(env, &mut self.out) {
-                let finished = self.router.time_out(id, &mut self.out);
+                let finished = self.router.time_out(env.now.mono, id, &mut self.out);
                 self.finish(env, finished);
             }
             self.publish_topology(env);

@@ -132,8 +132,8 @@ impl Gateway {
         self.fulfil(env, id, &item.work, outcome);
     }
 
-    pub(super) fn finish_in_doubt(&mut self, env: Env<'_>) {
-        while let finished @ Some(_) = self.router.pop_in_doubt(&mut self.out) {
+    pub(super) fn finish_failed(&mut self, env: Env<'_>) {
+        while let finished @ Some(_) = self.router.pop_failed(env.now.mono, &mut self.out) {
             self.finish(env, finished);
         }
     }

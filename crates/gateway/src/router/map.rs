@@ -22,6 +22,8 @@ pub struct Route {
     pub is_served_here: bool,
     /// Whether this node lacks a replica that it could read from.
     pub is_remote: bool,
+    /// Whether it has had no leader for so long that no request waits for one.
+    pub is_down: bool,
     /// The highest known generation of the range; 0 if the key space is not cut.
     pub generation: u64,
 }
@@ -88,6 +90,11 @@ impl RangeMap {
             (count, last) = (count + 1, place);
         }
         if runs >= JOINING_RUNS_MIN { count } else { 0 }
+    }
+
+    /// Whether it is a MULTI that watches a key outside of this range.
+    pub(super) fn watches_elsewhere(&self, work: &Work, range: RangeId) -> bool {
+        matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.range_at(&key::encode_buf(it.db, &it.key)) != range))
     }
 
     /// The range that has a data key.

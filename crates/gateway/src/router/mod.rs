@@ -10,9 +10,10 @@
 //! waits for the log to decide. A part sent to another node does leave a record, so it can safely be resent with the same numbers to
 //! any later leader, including this node.
 //!
-//! A part fails `request_timeout` after the last sign of progress. The router names its slow parts to their leader, which names those
+//! A part fails `request_timeout` after the last sign of progress, and at once if its range is down. The router names its slow parts to their leader, which names those
 //! that it works on. Each side gives a part up when the other falls silent.
 
+mod closed;
 mod fences;
 mod fetches;
 mod homes;
@@ -31,13 +32,14 @@ use dstore_resp::Reply;
 use dstore_rpc::{Cause, Code, Execution, Identity, Status};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::DISCARD;
-use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, FORGET, FORGET_MAX, Forget, UNBLOCK, Unblock};
+use dstore_wire::messages::{AWAITED, Awaited, EXECUTE, UNBLOCK, Unblock};
 use dstore_wire::{
     Batch, CLAIM_INTERVAL, COORDINATOR, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, Refused,
     ReplyTo, Request, SessionId, Way, Work, planted,
 };
 use prost::Message as _;
 
+use self::closed::Closed;
 use self::fences::Fences;
 pub(crate) use self::fences::leader_publishes_for;
 use self::fetches::Fetches;
@@ -76,6 +78,8 @@ struct Retries {
     due: VecDeque<SessionId>,
     /// Its outcome can no longer be known, and a retry is not safe.
     in_doubt: VecDeque<SessionId>,
+    /// Its range is down.
+    hopeless: VecDeque<SessionId>,
 }
 
 impl Retries {
@@ -107,10 +111,7 @@ pub(crate) struct Router {
     fences: Fences,
     /// What the scripts in the last answer of another node have called.
     called: Option<(SessionId, Box<ScriptCalls>)>,
-    /// Closed connections that a leader may still have request records of.
-    closed: Vec<u64>,
-    /// Whether one of them was blocked: leaders must learn quickly that it takes no more data.
-    closed_is_urgent: bool,
+    closed: Closed,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -121,10 +122,9 @@ impl Router {
         let mut router =
             Router { node, incarnation, timeout, follower_reads: limits.follower_reads, ..Router::default() };
         router.map.set_spans(spans);
-        router.map.set_route(
-            COORDINATOR,
-            Route { leader: Some((node, Term(0))), is_served_here: true, is_remote: false, generation: 0 },
-        );
+        router
+            .map
+            .set_route(COORDINATOR, Route { leader: Some((node, Term(0))), is_served_here: true, ..Route::default() });
         router
     }
 
@@ -154,7 +154,7 @@ impl Router {
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
         let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
-        let Route { leader, is_served_here, is_remote, generation } = self.map.route(part.range);
+        let Route { leader, is_served_here, is_remote, is_down, generation } = self.map.route(part.range);
         let may_follow =
             self.follower_reads && !is_remote && !part.needs_leader && part.way != Way::ToHome && leader.is_some();
         if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
@@ -167,6 +167,10 @@ impl Router {
         let leader = leader.filter(|(leader, term)| *leader != self.node && !is_earlier(*term));
         let Some((leader, term)) = leader.filter(|_| part.deadline > now) else {
             self.retries.hold(id, part);
+            if is_down && !part.maybe_executed && part.batch.waiting_command().is_none() {
+                part.deadline = Time::default();
+                self.retries.hopeless.push_back(id);
+            }
             return None;
         };
         let mut execute = Execute {
@@ -425,7 +429,12 @@ impl Router {
         }
     }
 
-    pub(crate) fn time_out(&mut self, id: SessionId, out: &mut Outbox) -> Option<Finished> {
+    pub(crate) fn time_out(&mut self, now: Time, id: SessionId, out: &mut Outbox) -> Option<Finished> {
+        // The requests behind it may be for a healthy range. They get a timeout of their own.
+        let range = self.part(id)?.range;
+        if self.map.leaders().any(|(other, _)| other != range) {
+            self.queues.get_mut(id)?.answered = now;
+        }
         let (part, timeout_ms) = (self.part(id)?, self.timeout.as_millis());
         let under_way = part.place != Place::Held && part.batch.writes();
         if (under_way || part.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
@@ -443,8 +452,13 @@ impl Router {
         }
     }
 
-    /// Gives up the next part whose outcome can never be known.
-    pub(crate) fn pop_in_doubt(&mut self, out: &mut Outbox) -> Option<Finished> {
+    /// Gives up the next part whose range is down, or whose outcome can never be known.
+    pub(crate) fn pop_failed(&mut self, now: Time, out: &mut Outbox) -> Option<Finished> {
+        while let Some(id) = self.retries.hopeless.pop_front() {
+            if self.part(id).is_some_and(|part| part.deadline == Time::default()) {
+                return self.time_out(now, id, out);
+            }
+        }
         loop {
             let id = self.retries.in_doubt.pop_front()?;
             mark!(BatchInDoubtAtOnce);
@@ -483,9 +497,9 @@ impl Router {
         self.leave(id, &part, out);
         if part.batch.waiting_command().is_some() {
             // Its wait at another node must end before it takes an element.
-            self.closed_is_urgent = true;
+            self.closed.is_urgent = true;
             if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {
-                self.closed.push(id.client());
+                self.closed.new.push(id.client());
             }
         }
     }
@@ -493,34 +507,12 @@ impl Router {
     /// A session is gone.
     pub(crate) fn remove(&mut self, id: SessionId, out: &mut Outbox) {
         self.cancel(id, out);
-        self.closed.extend(self.queues.remove(id));
+        self.closed.new.extend(self.queues.remove(id));
     }
 
     pub(crate) fn begin_turn(&mut self, out: &mut Outbox) {
-        if self.closed_is_urgent {
+        if self.closed.is_urgent {
             self.send_forgets(out);
-        }
-    }
-
-    /// Tells the leaders which connections are closed. While a range lacks a leader, only blocked ones are a reason, and all are told again later.
-    pub(crate) fn send_forgets(&mut self, out: &mut Outbox) {
-        let has_all_leaders = self.map.leaders().count() >= self.map.ranges().len();
-        if !std::mem::take(&mut self.closed_is_urgent) && !has_all_leaders {
-            return;
-        }
-        let (epoch, incarnation) = (self.epoch, self.incarnation);
-        for closed in self.closed.chunks(FORGET_MAX) {
-            for (range, (leader, term)) in self.map.leaders() {
-                let forget = Forget { range: range.0, term: term.0, epoch, incarnation, connections: closed.to_vec() };
-                if leader == self.node {
-                    out.push(Output::Notice(range, Notice::Forget(forget)));
-                } else {
-                    out.send(leader, FORGET.number, &forget);
-                }
-            }
-        }
-        if has_all_leaders {
-            self.closed = Vec::new();
         }
     }
 
@@ -648,7 +640,7 @@ mod tests {
         {
             let (mut router, id, mut out) = routed(line, has_leader);
             assert_eq!(
-                (router.time_out(id, &mut out).unwrap().is_uncertain, router.waiting_bytes()),
+                (router.time_out(NOW, id, &mut out).unwrap().is_uncertain, router.waiting_bytes()),
                 (is_uncertain, 0)
             );
         }

@@ -171,7 +171,7 @@ impl Queue {
     pub(super) fn cut(&mut self, map: &RangeMap, timeout: Duration, watches: &mut Transaction) -> bool {
         let (None, Some((first, _))) = (&self.part, self.unsent.front()) else { return false };
         let (start, joined) = (first.arrived.max(self.answered), self.joined_items(map, watches));
-        let range = if joined > 0 { COORDINATOR } else { map.range_of(&first.work) };
+        let mut range = if joined > 0 { COORDINATOR } else { map.range_of(&first.work) };
         let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
         let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
         while let Some((Item { work, .. }, transaction)) = self.unsent.front() {
@@ -189,6 +189,9 @@ impl Queue {
             has_watch |= matches!(item.work, Work::Watch { .. });
             if let (Work::Block { watched, .. }, Some(number)) = (&mut item.work, transaction) {
                 *watched = watches.take_watched(number);
+                if items.is_empty() && map.watches_elsewhere(&item.work, range) {
+                    range = COORDINATOR;
+                }
             }
             items.push(item);
             if let Some(wait) = wait {

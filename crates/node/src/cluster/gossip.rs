@@ -15,7 +15,7 @@ use prost::Message as _;
 
 use crate::output::{Outbox, Output};
 use crate::ranges::Ranges;
-use crate::{NodeError, metadata};
+use crate::{NodeError, libraries, metadata};
 
 /// Interval between two rounds, unless the election timeout is shorter. The planner takes a silence of a few seconds for a failure.
 const ROUND_INTERVAL: Duration = Duration::from_millis(700);
@@ -98,7 +98,13 @@ impl Gossip {
                 .iter()
                 .for_each(|peer| _ = self.heard.entry(*peer).or_insert(Heard { at: now.mono, ..Heard::default() }));
         }
-        let mut news = News { ranges: Vec::new(), is_complete, system_index: system_index(ranges), free_bytes };
+        let mut news = News {
+            ranges: Vec::new(),
+            is_complete,
+            system_index: system_index(ranges),
+            free_bytes,
+            library: libraries::own_news(ranges),
+        };
         for replica in ids.into_iter().filter_map(|id| ranges.get(id)) {
             news.ranges.extend(news_of(now, replica, ranges)?);
         }
@@ -112,6 +118,7 @@ impl Gossip {
     /// Takes in a node's news.
     pub(super) fn hear(&mut self, now: Time, from: NodeId, news: News, ranges: &mut Ranges<impl Engine>) {
         self.heard.insert(from, Heard { at: now, free_bytes: news.free_bytes, system_index: news.system_index });
+        libraries::hear(now, from, news.library.unwrap_or_default(), ranges);
         if news.is_complete {
             let led = BTreeSet::from_iter(news.ranges.iter().map(|range| range.range));
             ranges.atlas_mut().doubt(|sighting| sighting.leader == from && !led.contains(&sighting.news.range));

@@ -31,7 +31,7 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, Notice, ServerInfo};
 use dstore_raft::Time;
 use dstore_range::{Event, HOMES, LEVEL, NodePool, SYSTEM_RANGE};
-use dstore_rpc::{Identity, PublicKey};
+use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
 use dstore_wire::messages::NodeRecord;
@@ -51,6 +51,7 @@ use crate::host::{Host, Process};
 use crate::invalidations::{Streams, Subscribers};
 use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
+use crate::outages::Outages;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources};
 use crate::status::view::NodeView;
@@ -107,6 +108,7 @@ pub struct Node<E> {
     transactions: Transactions,
     cluster: Controller,
     directory: Directory,
+    outages: Outages,
     subscribers: Subscribers,
     streams: Streams,
     backups: Backups,
@@ -142,6 +144,7 @@ impl<E: Engine> Node<E> {
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
         let mut ranges = Ranges::open(now, resources, &voters, &parts.cuts)?;
+        crate::libraries::open(&mut ranges)?;
         let own = NodeRecord {
             node: identity.node.0,
             incarnation: identity.incarnation.0,
@@ -166,6 +169,7 @@ impl<E: Engine> Node<E> {
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,
             directory: Directory::default(),
+            outages: Outages::default(),
             subscribers: Subscribers::default(),
             streams: Streams::default(),
             backups: Backups::default(),
@@ -296,13 +300,15 @@ impl<E: Engine> Node<E> {
                     );
                     continue;
                 }
-                FromRange::Overdue { id, parties, is_committed } => {
-                    let is_orphan =
-                        self.cluster.is_orphan(id, &parties, &self.ranges, &mut self.outputs).unwrap_or_else(|error| {
+                FromRange::Overdue(overdue) => {
+                    let is_orphan = self
+                        .cluster
+                        .is_orphan(overdue.id, &overdue.parties, &self.ranges, &mut self.outputs)
+                        .unwrap_or_else(|error| {
                             self.process.fail(error);
                             false
                         });
-                    self.transactions.coordinator.recover(now.mono, id, parties, is_committed, is_orphan);
+                    self.transactions.coordinator.recover(now.mono, overdue, is_orphan);
                     continue;
                 }
                 FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
@@ -343,11 +349,15 @@ impl<E: Engine> Node<E> {
     }
 
     /// Passes an outcome to this node's gateway or to another's.
-    #[inline]
+    #[inline(always)]
     fn pass_outcome(&mut self, now: Now, outcome: Outcome, notes: &mut Notes) {
-        let ReplyTo::Peer { request, fetches } = outcome.reply_to else {
-            return self.deliver_outcome(now, outcome.reply_to, outcome.batch.first, outcome.result);
-        };
+        match outcome.reply_to {
+            ReplyTo::Peer { request, fetches } => self.answer_peer(now, (request, fetches), outcome, notes),
+            reply_to => self.deliver_outcome(now, reply_to, outcome.batch.first, outcome.result),
+        }
+    }
+
+    fn answer_peer(&mut self, now: Now, (request, fetches): (RequestId, bool), outcome: Outcome, notes: &mut Notes) {
         let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches);
         self.outputs
             .push_back(Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) });
@@ -481,6 +491,7 @@ impl<E: Engine> Node<E> {
             let crossings = self.transactions.coordinator.take_crossings();
             self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);
             self.tick_invalidations(now);
+            self.tick_outages(now);
             self.answers.expire(now.mono);
         }
         self.drain_gateway(now);

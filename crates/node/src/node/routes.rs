@@ -1,7 +1,7 @@
 //! Keeps gateway and coordinator informed: which range has which keys, who leads it, and where its changed keys come from.
 
 use dstore_gateway::Route;
-use dstore_range::{LIBRARY_RANGE, SYSTEM_RANGE, Shape};
+use dstore_range::{ISOLATION, LIBRARY_RANGE, SYSTEM_RANGE, Shape};
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
 use dstore_wire::messages::Descriptor;
@@ -9,8 +9,8 @@ use dstore_wire::placement::{Invalidation, Writers};
 use dstore_wire::{AppliedChanges, Now, Told, Touched};
 
 use super::Node;
-use crate::NodeError;
 use crate::invalidations::with_writer;
+use crate::{NodeError, libraries};
 
 impl<E: Engine> Node<E> {
     /// Takes in the state of a range after its turn, or its news.
@@ -31,9 +31,18 @@ impl<E: Engine> Node<E> {
         }
         let generation = self.directory.generation(range);
         let remote = if local.is_none() { self.directory.span(range) } else { None };
-        if local.is_some() || remote.is_some() {
+        if dstore_wire::planted!(self.streams, NeverForgetLeader)
+            && leader.is_none()
+            && self.transactions.coordinator.leader(range).is_some()
+        {
+            return;
+        }
+        let is_known = local.is_some() || remote.is_some();
+        let is_down = self.outages.note(now.mono, range, is_known && leader.is_none());
+        self.transactions.coordinator.set_down(range, is_down);
+        if is_known {
             let is_served_here = is_served_here && local.is_some_and(|replica| replica.generation() >= generation);
-            let route = Route { leader, is_served_here, is_remote: local.is_none(), generation };
+            let route = Route { leader, is_served_here, is_remote: local.is_none(), is_down, generation };
             self.set_route(now, range, route);
         }
         match (self.ranges.local(range), &remote) {
@@ -46,6 +55,18 @@ impl<E: Engine> Node<E> {
         }
         let all = range != LIBRARY_RANGE && self.streams.set_source(now.mono, range, remote.map(|_| leader));
         self.drop_caches_if(all);
+    }
+
+    /// Once a second: finds the ranges that are down, and those that this node cannot serve.
+    pub(super) fn tick_outages(&mut self, now: Now) {
+        let hears_majority = libraries::hears_majority(now.mono, &self.ranges);
+        self.transactions.coordinator.set_cluster(self.cluster.level() >= ISOLATION, hears_majority);
+        let has_any_leader = self.ranges.known().any(|range| self.transactions.coordinator.leader(*range).is_some());
+        let limits = &self.ranges.resources().limits;
+        // By then, a node that is cut off with such a range no longer trusts its users.
+        let grace = limits.request_timeout.max(5 * limits.election_timeout);
+        self.outages.tick(now.mono, grace, has_any_leader).into_iter().for_each(|range| self.update_route(now, range));
+        libraries::tick(now, &mut self.ranges);
     }
 
     fn set_route(&mut self, now: Now, range: RangeId, route: Route) {

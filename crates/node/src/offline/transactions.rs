@@ -45,7 +45,7 @@ impl Ledger {
         for ((id, _), record) in self.records.iter().filter(|((_, of), _)| *of == range) {
             let part = Part { parties: record.part.parties.clone(), ..Part::default() };
             account.ids.extend(id);
-            account.records.push(Record { part, is_committed: record.is_committed });
+            account.records.push(Record { part, is_committed: record.is_committed, is_confirmed: false });
         }
         account
     }

@@ -209,12 +209,11 @@ fn other_ranges_confirm_the_users_while_the_library_has_no_quorum() {
     for node in 1..=3 {
         assert_eq!(visit(&mut cluster, node, &["AUTH ann new", "SET a 1"]), ["+OK"; 2], "at node {node}");
     }
-    // After a crash, node 3 has the older users, and no leader of the library tells it that the change is committed.
+    // After a crash, node 3 has the older users, and the library has no leader. Its peers tell it that the change is committed.
     restart_alone(&mut cluster, data);
     reconnect(&mut cluster);
     cluster.until("the first range serves", |cluster| cluster.leader(USER_RANGE).is_some());
-    let reply = visit(&mut cluster, 3, &["AUTH ann old"]).remove(0);
-    assert!(is_unchecked(&reply), "{reply}");
+    assert_eq!(visit(&mut cluster, 3, &["AUTH ann old", "AUTH ann new"]), [WRONG, "+OK"]);
     cluster.withholds = |_, _, _, _| false;
     cluster.pass(500);
     assert_eq!(visit(&mut cluster, 3, &["AUTH ann old", "AUTH ann new"]), [WRONG, "+OK"]);

@@ -35,7 +35,12 @@ impl<S: LogStorage> Raft<S> {
             self.become_pre_candidate();
         } else {
             self.left_to_others = self.left_to_others.saturating_add(1);
-            self.reset_election_deadline();
+            // Like a node that stands, it no longer believes in its leader.
+            if self.leader.is_some() {
+                self.become_follower(self.hard.term, None);
+            } else {
+                self.reset_election_deadline();
+            }
         }
     }
 

@@ -27,7 +27,7 @@ use super::remote::fetches::Fetches;
 use super::source::{Source, tile};
 use crate::eval::misses::Misses;
 use crate::eval::overflow::WorkMemory;
-use crate::eval::ownership::is_of_script;
+use crate::eval::ownership::{is_of_code, is_of_script};
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
 use crate::eval::staged::NewRecords;
@@ -59,6 +59,8 @@ pub(super) struct Sources {
     pub(super) settings: Arc<Settings>,
     basis: Basis,
     pub(super) has_holds: bool,
+    /// The ranges that a change of the library may leave out.
+    skipped: Vec<RangeId>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
 }
@@ -99,6 +101,7 @@ impl Sources {
         if members.is_some() && !planted!(replica, BatchPastLeaderless) {
             all.iter_mut().filter(is_leaderless).for_each(Source::set_unreachable);
         }
+        all.iter_mut().filter(|it| !it.is_local() && coordinator.is_down(it.range())).for_each(Source::set_unreachable);
 
         let date_ms = request.date_ms.unwrap_or_else(|| replica.date_ms(now)).min(Stamp::MS_MAX);
         let stamp = Stamp::next(latest, date_ms).as_u64();
@@ -120,6 +123,7 @@ impl Sources {
             settings,
             basis,
             has_holds: request.date_ms.is_some(),
+            skipped: coordinator.skipped_ranges().collect(),
             #[cfg(feature = "planted")]
             planted: replica.planted,
         };
@@ -231,7 +235,14 @@ impl Sources {
         let mut reads = read.into_keys();
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
+        let skipped =
+            if self.skipped.is_empty() || removes_code(&changes, all_data)? { &[][..] } else { &self.skipped };
         let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
+        for (source, (locks, _)) in self.all.iter().zip(&mut shares).filter(|_| changes_library) {
+            if !skipped.contains(&source.range()) || *locks != Locks::default() {
+                locks.writes = KeySet::everything();
+            }
+        }
         if let Some((home, member)) = guest {
             let Some(home) = self.place_of(*home) else { return Ok(Drafted::Unavailable) };
             shares[home].1.guests.extend(guest_of(member, &draft.done));
@@ -257,9 +268,9 @@ impl Sources {
                 let writes = !part.changes.is_empty();
                 locks =
                     Locks { reads: whole(writes || needs_library || draft.parts.is_empty()), writes: whole(writes) };
-            }
-            if basis.changes_library {
-                locks.writes = KeySet::everything();
+                if basis.changes_library {
+                    locks.writes = KeySet::everything();
+                }
             }
             if locks != Locks::default() || !part.guests.is_empty() {
                 data.need_state(source);
@@ -392,6 +403,19 @@ pub(super) fn needs_library_version(change: &Change) -> bool {
     key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
 }
 
+/// Whether changes flush the scripts, or remove or replace a function. A range that missed this would go on running the old code.
+fn removes_code(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
+    for change in changes.iter().filter(|change| needs_library_version(change)) {
+        if let Change::Sub { key, record } = change
+            && is_of_code(key)
+            && (record.is_none() || view.get(key)?.is_some())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// A view that watches the reads of the library.
 pub(super) struct LibraryUse<'a> {
     data: &'a dyn View,
@@ -417,12 +441,12 @@ impl View for LibraryUse<'_> {
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let found = self.data.get(key)?;
-        self.needs_library.update(|needs| needs || (found.is_none() && is_of_script(key)));
+        self.needs_library.update(|needs| needs || (found.is_none() && is_of_code(key)));
         Ok(found)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        self.needs_library.update(|needs| needs || is_of_script(span.start));
+        self.needs_library.update(|needs| needs || is_of_code(span.start));
         self.data.scan(span, direction, visit)
     }
 

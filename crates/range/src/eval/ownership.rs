@@ -1,7 +1,8 @@
 //! [`Ownership`]: which data a range may read by itself, when the key space is cut. The node's engine also has that of other ranges.
 //!
 //! Every range reads scripts, functions and users from the node's replica of the *library*. That is safe because a change of the library is a
-//! transaction over all ranges, which stores its new version in each. Only new scripts come without one: a missing script proves nothing.
+//! transaction over all ranges, which stores its new version in each. New scripts come without one, and new functions skip a range that is
+//! down. So a missing script or function proves nothing.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -9,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{Change, View, ViewError, Visitor};
-use dstore_storage::layout::library::Table;
+use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{key, local, tag};
 use dstore_storage::{Direction, RangeId, Reader, WriteOp};
 use dstore_transaction::messages::{Id, Record, WireChange};
@@ -127,6 +128,11 @@ pub(crate) fn is_of_script(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
+/// Whether a record of the library may exist although the version of a range does not have it.
+pub(crate) fn is_of_code(key: &[u8]) -> bool {
+    matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
+}
+
 impl Ownership {
     /// That of the applied state; none if the key space is not cut.
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
@@ -151,6 +157,11 @@ impl Ownership {
 
     pub(crate) fn library_version(&self) -> u64 {
         self.library_version
+    }
+
+    /// Whether a change of the library is prepared.
+    pub(crate) fn is_library_locked(&self) -> bool {
+        self.locked.has(&library::key(Table::UserChanges, b""))
     }
 
     /// The keys that nobody may read.
@@ -236,7 +247,7 @@ impl Ownership {
             [tag::LIBRARY, ..] => {
                 let found = all.get(data_key)?;
                 let version = library_version(all.get(&local::library_version_key(LIBRARY_RANGE))?.as_deref());
-                let is_certain = version == self.library_version && (found.is_some() || !is_of_script(data_key));
+                let is_certain = version == self.library_version && (found.is_some() || !is_of_code(data_key));
                 is_certain.then_some(found).ok_or(ViewError::NotHere)
             }
             _ => Err(ViewError::NotHere),

@@ -11,6 +11,7 @@
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
 //! level 10   homes: parts of transactions that hold request records; reads that travel as commands; prefixes that stay together; order-by-key
+//! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
 //! ```
 
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 10;
+pub const LEVEL: u32 = 11;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -53,6 +54,9 @@ pub const QUOTAS: u32 = 9;
 
 /// The level that adds homes for contended work across ranges, and reads that travel as commands.
 pub const HOMES: u32 = 10;
+
+/// The level that adds the ways to go on without a range that has lost its quorum.
+pub const ISOLATION: u32 = 11;
 
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {

@@ -88,7 +88,7 @@ impl Leader {
             }
             Ok(record)
                 if self.may_have_home(&task)
-                    && let Some(ran) = self.send_home(&task, record.as_ref(), replica, executor) =>
+                    && let Some(ran) = self.send_home(&task, record.as_ref(), replica, executor, scheduler) =>
             {
                 ran
             }
@@ -149,13 +149,14 @@ impl Leader {
         record: Option<&Record>,
         replica: &Replica<impl Engine>,
         executor: &Executor,
+        scheduler: &Scheduler,
     ) -> Option<Ran> {
         if record.is_some_and(|record| record.has(task.batch().first)) {
             return None;
         } else if self.is_invited(&task.request, executor.has_homes()) {
             return Some(Ran::Joins);
         }
-        let (key, home) = self.awaited_at_home(task.batch())?;
+        let (key, home) = self.awaited_at_home(task.batch(), replica.id(), scheduler)?;
         let hint = Hint { contended: Some(key), home: Some(home.0), has_waited: false };
         Some(if home == replica.id() { Ran::Joins } else { Ran::HasHome(hint) })
     }

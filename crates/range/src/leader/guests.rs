@@ -14,6 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
+use dstore_resp::CommandId;
+use dstore_storage::layout::key::KeyBuf;
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::messages::batch::{Guest, Ticket, Tickets};
 use dstore_transaction::messages::{Id, Part, Subject};
@@ -68,6 +70,15 @@ impl Guests {
     }
 }
 
+/// The data key that a blocked BLMOVE fills.
+pub(crate) fn destination(batch: &Batch) -> Option<KeyBuf> {
+    batch
+        .commands()
+        .find(|command| matches!(command.spec.id, CommandId::BLMove | CommandId::BRPopLPush))?
+        .data_keys()
+        .last()
+}
+
 impl Leader {
     /// Whether a batch should join the next batch of this home, instead of running here or waiting for locks.
     pub(super) fn is_invited(&self, request: &Request, has_homes: bool) -> bool {
@@ -79,11 +90,23 @@ impl Leader {
     }
 
     /// A key that a batch may write, and the home of the clients that wait for it. That serves them in the transaction of the write.
-    pub(super) fn awaited_at_home(&self, batch: &Batch) -> Option<(Bytes, RangeId)> {
+    pub(super) fn awaited_at_home(
+        &self,
+        batch: &Batch,
+        own: RangeId,
+        scheduler: &Scheduler,
+    ) -> Option<(Bytes, RangeId)> {
         if !self.blocked.has_guests() || !batch.writes() || !batch.may_join() {
             return None;
         }
-        batch.data_keys().find_map(|key| self.blocked.home_of(&key).map(|home| (Bytes::copy_from_slice(&key), home)))
+        // The first client that waits here may move the element to such a key.
+        let home_behind = |data_key: &[u8]| {
+            let first = scheduler.waiting(Reason::Key).get(&self.blocked.line(data_key).next()?)?;
+            self.blocked.home_of(&destination(first.task.batch())?).filter(|home| *home == own)
+        };
+        batch.data_keys().find_map(|key| {
+            self.blocked.home_of(&key).or_else(|| home_behind(&key)).map(|home| (Bytes::copy_from_slice(&key), home))
+        })
     }
 
     /// Whether a batch begins with a script that belongs here by the keys that it names, though it needs others.

@@ -7,6 +7,7 @@ use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
 use dstore_storage::layout::{Head, Kind};
 use dstore_storage::{Engine, RangeId};
+use dstore_transaction::messages::batch::Reserved;
 use dstore_transaction::messages::{Grant, Hold, Id, Subject, Verdict, Wait, Why, WireKeys};
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
 use dstore_wire::Now;
@@ -31,10 +32,21 @@ impl Leader {
         scheduler: &Scheduler,
     ) -> Response {
         let locks = Locks::from(hold);
+        if hold.is_reservation {
+            return Response::Now(self.reserve(now, subject, locks, replica));
+        }
+        let keys_of = |owner| {
+            let held = self.locks.of(owner);
+            locks.reads.keys().filter(move |key| held.is_some_and(|it| it.reads.has(key))).cloned()
+        };
         if let Some(in_doubt) = self.participant.in_doubt(&locks, &self.locks) {
-            let owner = self.locks.of(LockOwner::Prepared(in_doubt.id));
-            let locked = locks.reads.keys().filter(|key| owner.is_some_and(|owner| owner.reads.has(key)));
-            return refusal(Some(Why::InDoubt(in_doubt)), locked.cloned());
+            let keys = keys_of(LockOwner::Prepared(in_doubt.id));
+            return refusal(Some(Why::InDoubt(in_doubt)), keys);
+        }
+        let conflicts = self.locks.conflicts_with(&locks);
+        let long_owner = conflicts.then(|| self.holds.long_owner(&locks, &self.locks)).flatten();
+        if let Some(owner) = long_owner.filter(|_| hold.is_for_batch) {
+            return refusal(Some(Why::Stalled(subject.range)), keys_of(owner));
         }
         if hold.is_for_batch {
             self.holds.begin_for_batch(now.mono, subject);
@@ -44,15 +56,35 @@ impl Leader {
         }
         // The writes that have waited for the last batch go before the next one. They would starve otherwise.
         let writes_wait = || scheduler.waiting(Reason::Lock).values().any(|it| matches!(it.resume, Resume::Write(_)));
-        if self.locks.conflicts_with(&locks)
+        if conflicts
             || self.holds.are_awaited(&locks)
             || (hold.is_for_batch && self.locks.has_released() && writes_wait())
         {
             self.holds.set(now.mono, subject, HoldState::Queued(locks));
-            Response::Nothing
+            long_owner.map_or(Response::Nothing, |_| Response::Now(self.renew(now, subject.id, replica)))
         } else {
-            Response::Now(self.grant(now, subject, locks, replica))
+            Response::Now(Verdict::Granted(self.grant(now, subject, locks, replica)))
         }
+    }
+
+    /// Holds the keys that are free, and names the others.
+    fn reserve(&mut self, now: Now, subject: Subject, wanted: Locks, replica: &Replica<impl Engine>) -> Verdict {
+        self.holds.begin_for_batch(now.mono, subject);
+        if !self.locks.conflicts_with(&wanted) && !self.holds.are_awaited(&wanted) && !self.locks.takes_turn(&wanted) {
+            return Verdict::Granted(self.grant(now, subject, wanted, replica));
+        }
+        let (mut free, mut taken) = (Locks::default(), Vec::new());
+        for key in wanted.reads.keys() {
+            if self.locks.conflicts_on(key, &wanted) || self.holds.await_key(key, &wanted) {
+                taken.push(key.clone());
+                continue;
+            }
+            free.reads.add_record(key);
+            if wanted.writes.has(key) {
+                free.writes.add_record(key);
+            }
+        }
+        Verdict::Reserved(Reserved { grant: self.grant(now, subject, free, replica), taken })
     }
 
     pub(super) fn keep_turn(&mut self, now: Now, subject: Subject, keys: &WireKeys) -> Response {
@@ -63,7 +95,7 @@ impl Leader {
         Response::Nothing
     }
 
-    fn grant(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Verdict {
+    fn grant(&mut self, now: Now, subject: Subject, locks: Locks, replica: &Replica<impl Engine>) -> Grant {
         let (history, applied) = (&self.proposals.shard().1, replica.state().applied().stamp);
         let mut changed_at = history.changed_at(&locks.reads, applied, |_| false);
         // Its node knows the outcomes of its own batches.
@@ -80,19 +112,24 @@ impl Leader {
         self.locks.lock(LockOwner::Hold(subject.id), locks);
         self.holds.set(now.mono, subject, HoldState::Granted(changed_at));
         self.holds.set_needs(subject.id, needs);
-        Verdict::Granted(Grant { changed_at: needs.as_u64(), date_ms: replica.next_stamp(now).ms() })
+        Grant { changed_at: needs.as_u64(), date_ms: replica.next_stamp(now).ms() }
     }
 
     /// Grants the holds whose turn it is, after locks were released.
     pub(crate) fn grant_holds(&mut self, now: Now, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
         for (subject, locks) in self.holds.dequeue(&self.locks) {
-            scheduler.push(answer(subject.id.node, subject, self.grant(now, subject, locks, replica)));
+            scheduler.push(answer(
+                subject.id.node,
+                subject,
+                Verdict::Granted(self.grant(now, subject, locks, replica)),
+            ));
         }
     }
 
     /// Keeps a hold alive, and tells its state.
     pub(super) fn renew(&mut self, now: Now, id: Id, replica: &Replica<impl Engine>) -> Verdict {
         self.holds.renew(now.mono, id);
+        self.holds.maybe_park(id, &mut self.locks);
         match self.holds.get(id) {
             None => Verdict::CONFLICT,
             Some(HoldState::Granted(at)) => {
@@ -185,7 +222,7 @@ impl Leader {
             return Ok(Served::Locked);
         }
         self.blocked.remove_remote(token);
-        scheduler.push(answer(subject.id.node, subject, self.grant(now, subject, locks, replica)));
+        scheduler.push(answer(subject.id.node, subject, Verdict::Granted(self.grant(now, subject, locks, replica))));
         Ok(Served::Done)
     }
 }

@@ -7,6 +7,7 @@
 pub(crate) mod blocked;
 mod briefing;
 mod census;
+mod chains;
 pub(crate) mod check;
 pub(crate) mod eviction;
 mod execute;
@@ -14,6 +15,7 @@ mod feeds;
 pub(crate) mod gateways;
 pub(crate) mod guests;
 mod holding;
+mod library;
 pub(crate) mod long_writes;
 mod participant;
 #[cfg(feature = "planted")]
@@ -40,6 +42,7 @@ use dstore_wire::{Done, Now, Refused, Work, planted};
 
 use self::blocked::{BlockedClients, has_nothing};
 use self::briefing::Briefing;
+use self::chains::ChainLink;
 use self::check::CheckStatus;
 use self::eviction::Eviction;
 use self::gateways::Gateways;
@@ -73,6 +76,7 @@ pub(crate) struct Leader {
     long_writes: LongWrites,
     gateways: Gateways,
     guests: Guests,
+    chains: Vec<ChainLink>,
     sweeper: Sweeper,
     eviction: Eviction,
     briefing: Briefing,
@@ -119,6 +123,7 @@ impl Leader {
             long_writes: LongWrites::default(),
             gateways: Gateways::default(),
             guests: Guests::default(),
+            chains: Vec::new(),
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
             briefing: Briefing::default(),
@@ -309,6 +314,7 @@ impl Leader {
         replica.raft_mut().set_log_cache_bytes_max(executor.pool().log_cache.share_bytes());
         self.end_overdue(now.mono, executor.settings().limits.election_timeout, scheduler);
         self.guests.expire(now.mono, executor.settings().limits.request_timeout);
+        self.follow_library(now, replica, executor)?;
         self.eviction.hold(holds_sweeps);
         let is_held_up = holds_sweeps || replica.state().is_behind() || self.locks.has_long_write();
         if !replica.is_system()

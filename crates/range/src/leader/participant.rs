@@ -8,7 +8,7 @@ use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::batch::Guest;
 use dstore_transaction::messages::{Answer, Id, InDoubt, Record};
-use dstore_transaction::{LockOwner, LockTable, Locks, PreparedPart};
+use dstore_transaction::{LockOwner, LockTable, Locks, Overdue, PreparedPart};
 use dstore_wire::{Origin, planted};
 
 use crate::error::NodeError;
@@ -73,6 +73,10 @@ impl Participant {
 
     pub(super) fn has(&self, id: Id) -> bool {
         self.records.contains_key(&id)
+    }
+
+    pub(super) fn get(&self, id: Id) -> Option<&Record> {
+        self.records.get(&id).map(|(record, _)| record)
     }
 
     pub(super) fn insert(&mut self, now: Time, id: Id, record: Record) {
@@ -153,9 +157,10 @@ impl Participant {
     /// Asks the node to recover the transactions that are overdue.
     pub(super) fn report_overdue(&mut self, now: Time, scheduler: &mut Scheduler) {
         self.in_doubt.clear();
-        for (&id, (Record { part, is_committed }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {
+        for (&id, (Record { part, is_committed, .. }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {
             self.in_doubt.extend((!is_committed).then_some(id));
-            scheduler.push(Output::Overdue { id, parties: part.parties.clone(), is_committed: *is_committed });
+            let (parties, is_revocable) = (part.parties.clone(), part.is_revocable);
+            scheduler.push(Output::Overdue(Overdue { id, parties, is_committed: *is_committed, is_revocable }));
         }
     }
 

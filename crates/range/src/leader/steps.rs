@@ -2,9 +2,9 @@
 //!
 //! Invariants:
 //!
-//! 1. A Yes, and an answer to Probe, Finish or Forget, is sent only after an entry that was proposed later is committed. For a Validate,
+//! 1. A Yes, and an answer to a step that follows a Prepare, is sent only after an entry that was proposed later is committed. For a Validate,
 //!    the lease will do.
-//! 2. Prepare never waits. Finish, Probe and Forget are never refused for load.
+//! 2. Prepare never waits. The steps that follow it are never refused for load.
 //! 3. Nothing changes a key that a hold or a prepared part has locked, except that part's Finish.
 
 use std::ops::RangeInclusive;
@@ -91,29 +91,24 @@ impl Leader {
         let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
         let send = match action {
             _ if term > self.proposals.term().0 => Response::Now(Verdict::NotLeader(())),
-            Action::Probe(()) | Action::Prepare(_) if self.may_be_forgotten(from, id, &action, replica)? => {
+            Action::Probe(()) | Action::Revoke(()) | Action::Prepare(_)
+                if self.may_be_forgotten(from, id, &action, replica)? =>
+            {
                 Response::Nothing
             }
-            Action::Probe(()) => {
-                if !planted!(replica, PrepareBehindFence) {
-                    self.participant.raise_fence(id);
-                }
-                Response::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
-            }
+            Action::Probe(()) => self.probe(id, replica),
+            Action::Revoke(()) => self.revoke(now, id, replica, executor)?,
+            Action::Confirm(()) => self.confirm(now, id, replica, executor),
             Action::Finish(commits) => {
+                let chained = self.participant.get(id).map_or(Vec::new(), |record| self.chained_keys(&record.part));
                 self.proposals.set_writer(Some(writer));
                 let response = self.finish(now, id, commits, replica, executor)?;
                 self.proposals.set_writer(None);
                 self.wake_blocked(now, replica, executor, scheduler)?;
-                response
+                let is_chained = !chained.is_empty() && !matches!(response, Response::Nothing);
+                if is_chained { self.await_chain(now, (from, subject), chained) } else { response }
             }
-            Action::Forget(()) => {
-                if self.participant.take(id, true).is_some() {
-                    self.proposals.make_room_for_cleanup(replica);
-                    self.store(now, id, None, replica);
-                }
-                Response::Receipt(Verdict::Forgotten(()))
-            }
+            Action::Forget(()) => self.forget_record(now, id, replica),
             _ if term < self.proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
             Action::Validate(part) => self.validate(now, id, &part, replica)?,
             Action::Prepare(part) => {
@@ -145,6 +140,7 @@ impl Leader {
             }
         };
         self.respond(now, (from, subject), send, replica, scheduler);
+        self.end_chains(now, replica);
         Ok(())
     }
 
@@ -191,7 +187,7 @@ impl Leader {
         }
     }
 
-    fn answer_after_commit(
+    pub(super) fn answer_after_commit(
         &mut self,
         now: Now,
         (to, subject): (u64, Subject),
@@ -301,7 +297,7 @@ impl Leader {
                 return Ok(Err(Response::AfterCommit(Why::WatchedKeyChanged(()).into())));
             }
         }
-        Ok(Ok(Versions { keys }))
+        Ok(Ok(Versions { keys, ..Versions::default() }))
     }
 
     fn validate(
@@ -338,10 +334,12 @@ impl Leader {
         replica: &mut Replica<impl Engine>,
         executor: &Executor,
     ) -> Result<Response, ViewError> {
-        if self.participant.has(id) {
-            return Ok(Response::AfterCommit(Verdict::YES));
+        if self.participant.has(id) || !self.participant.raise_fence(id) {
+            // Its part may be revoked in an entry that is not committed yet.
+            self.end_hold(Id { number: part.hold, ..id });
+            return Ok(self.probe(id, replica));
         }
-        let (is_first, mut locks) = (self.participant.raise_fence(id), Locks::of(&part));
+        let mut locks = Locks::of(&part);
         let has_its_portions = part.portions == self.holds.portions(Id { number: part.hold, ..id });
         let checked = self.check_reads(now, id, &part, &locks.reads, replica).filter(|_| has_its_portions);
         if let Err(refusal) = self.check_watched(now, &part, replica)? {
@@ -350,8 +348,7 @@ impl Leader {
         let is_its_turn = checked
             .is_some_and(|was_held| was_held || !(self.holds.are_awaited(&locks) || self.locks.takes_turn(&locks)));
         let own = Party { range: replica.id().0, term: self.proposals.term().0 };
-        if !is_first
-            || !part.parties.contains(&own)
+        if !part.parties.contains(&own)
             || !is_its_turn
             || self.locks.conflicts_with(&locks)
             || self.reshaper.refuses(&locks)
@@ -377,7 +374,8 @@ impl Leader {
         if part.basis.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(Why::Observed(()).into()));
         }
-        let mut record = record_of(part);
+        let continues_chain = !self.chained_keys(&part).is_empty();
+        let mut record = record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(Why::TooLarge(()).into()));
@@ -392,11 +390,60 @@ impl Leader {
         self.guests.note_prepared(Id { number: record.part.hold, ..id }, id);
         versions::assign(now, &mut record.part, feed_records, &mut self.proposals, replica);
         self.store(now, id, Some(record), replica);
-        Ok(if planted!(replica, VoteBeforeCommit) {
-            Response::Now(Verdict::YES)
-        } else {
-            Response::AfterCommit(Verdict::YES)
-        })
+        let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });
+        Ok(if planted!(replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
+    }
+
+    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
+    fn probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
+        if !planted!(replica, PrepareBehindFence) {
+            self.participant.raise_fence(id);
+        }
+        Response::AfterCommit(if self.participant.has(id) { Verdict::YES } else { Verdict::CONFLICT })
+    }
+
+    /// Aborts a part, unless recovery may have decided to commit it.
+    fn revoke(
+        &mut self,
+        now: Now,
+        id: Id,
+        replica: &mut Replica<impl Engine>,
+        executor: &Executor,
+    ) -> Result<Response, ViewError> {
+        let is_final = |record: &Record| {
+            record.is_committed
+                || !record.part.is_revocable
+                || (record.is_confirmed && !planted!(replica, RevokeConfirmed))
+        };
+        if self.participant.get(id).is_some_and(is_final) {
+            return Ok(Response::AfterCommit(Verdict::Confirmed(())));
+        }
+        self.finish(now, id, false, replica, executor)?;
+        Ok(Response::AfterCommit(Verdict::CONFLICT))
+    }
+
+    /// Logs that a part can no longer be revoked.
+    fn confirm(&mut self, now: Now, id: Id, replica: &mut Replica<impl Engine>, executor: &Executor) -> Response {
+        let Some(record) = self.participant.get(id) else { return self.probe(id, replica) };
+        if !record.is_confirmed
+            && let Some(record) = self.participant.take(id, false)
+        {
+            if self.proposals.open_bytes() + record.encoded_len()
+                > SHARED_BYTES_MAX.min(executor.settings().limits.entry_bytes_max)
+            {
+                self.proposals.seal(replica);
+            }
+            self.store(now, id, Some(Record { is_confirmed: true, ..record }), replica);
+        }
+        Response::AfterCommit(Verdict::Confirmed(()))
+    }
+
+    fn forget_record(&mut self, now: Now, id: Id, replica: &mut Replica<impl Engine>) -> Response {
+        if self.participant.take(id, true).is_some() {
+            self.proposals.make_room_for_cleanup(replica);
+            self.store(now, id, None, replica);
+        }
+        Response::Receipt(Verdict::Forgotten(()))
     }
 
     /// The refusal of a batch that has a guest without a ticket, or has passed a blocked client.
@@ -481,7 +528,12 @@ impl Leader {
         }
         let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(replica, ForgetAtFinish);
-        self.store(now, id, keeps_record.then_some(Record { part: left, is_committed: true }), replica);
+        self.store(
+            now,
+            id,
+            keeps_record.then_some(Record { part: left, is_committed: true, is_confirmed: false }),
+            replica,
+        );
         if self.blocked.has_ready_keys() {
             self.participant.note_woken(self.proposals.stamp(now, replica));
         }
@@ -502,8 +554,10 @@ impl Leader {
 }
 
 /// The record of a part that is prepared. It lacks what only the vote has needed.
-fn record_of(part: Part) -> Record {
+fn record_of(part: Part, continues_chain: bool) -> Record {
     let (watched, after, reused, served, home) = Default::default();
     let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
-    Record { part: Part { watched, after, reused, served, home, timeout_ms, ..part }, is_committed: false }
+    let (has_woken, is_awaited) = (continues_chain, part.is_awaited || continues_chain);
+    let part = Part { watched, after, reused, served, home, timeout_ms, has_woken, is_awaited, ..part };
+    Record { part, is_committed: false, is_confirmed: false }
 }

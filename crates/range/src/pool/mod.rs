@@ -36,6 +36,7 @@ pub struct NodePool {
     /// When and how often keys were used. The node lets it grow.
     pub uses: Arc<UseTable>,
     removals: Arc<Mutex<Removals>>,
+    latest_library: Arc<AtomicU64>,
     pub(crate) scratch: Arc<dyn Scratch>,
     pub(crate) turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
@@ -54,6 +55,7 @@ impl NodePool {
             log_cache: log_cache.into(),
             uses: Arc::default(),
             removals: Arc::default(),
+            latest_library: Arc::default(),
             scratch: Arc::new(MemoryScratch { file_bytes_max: 0 }),
             key_turnover: Arc::default(),
         }
@@ -68,6 +70,16 @@ impl NodePool {
     /// How many keys the leaders on this node have evicted and swept.
     pub fn removals(&self) -> MutexGuard<'_, Removals> {
         self.removals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The highest version of the library that any node has lately told of. No command runs with an older one.
+    pub fn latest_library(&self) -> u64 {
+        self.latest_library.load(Relaxed)
+    }
+
+    /// Sets that version.
+    pub fn set_latest_library(&self, version: u64) {
+        self.latest_library.store(version, Relaxed);
     }
 
     /// Renews the budget for client work. Call it once in each turn, before [`Range::begin_turn`](crate::Range::begin_turn).

@@ -1,7 +1,6 @@
 //! What a replica can tell about how current its state is. The node judges by it whether its users may be stale.
 
-use dstore_raft::Time;
-use dstore_storage::layout::library::{self, Table};
+use dstore_raft::{EntryId, Time};
 use dstore_storage::{Engine, LogIndex};
 
 use super::Range;
@@ -27,13 +26,22 @@ impl<E: Engine> Range<E> {
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
+    /// The version of the library in its applied state; 0 if the key space is not cut.
+    pub fn applied_library_version(&self) -> u64 {
+        self.replica.state().ownership().map_or(0, |ownership| ownership.library_version())
+    }
+
+    /// Another replica has applied this entry. So it is committed, and so are the earlier ones of its term. True if that is news.
+    pub fn learn_applied(&mut self, entry: EntryId) -> bool {
+        self.learn_commit(EntryId::new(entry.term, entry.index.min(self.replica.raft().last_index())))
+    }
+
     /// Whether a replica of the library has every change of users that this range has taken part in. Such a change is a
-    /// transaction over all ranges, so each of them knows the latest one, unless it is sealed or has one in doubt.
+    /// transaction over all ranges, so each of them knows the latest one, unless it is sealed, has one in doubt, or was down.
     pub fn agrees_with_library(&self, library: &Range<E>) -> bool {
         let both = self.replica.state().ownership().zip(library.replica.state().ownership());
         both.is_some_and(|(own, library)| {
-            let is_in_doubt = own.locked().has(&library::key(Table::UserChanges, b""));
-            !is_in_doubt && !own.shape().is_sealed() && own.library_version() <= library.library_version()
+            !own.is_library_locked() && !own.shape().is_sealed() && own.library_version() <= library.library_version()
         })
     }
 }

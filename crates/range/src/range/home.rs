@@ -12,6 +12,7 @@ use super::{Range, serving};
 use crate::error::NodeError;
 use crate::eval::decided::Decided;
 use crate::leader::Leader;
+use crate::leader::guests::destination;
 use crate::scheduler::Task;
 
 impl<E: Engine> Range<E> {
@@ -29,7 +30,8 @@ impl<E: Engine> Range<E> {
         let Some((leader, ownership)) = leader.zip(self.replica.state().ownership()) else { return all };
         let guest = |subject: Subject| coordinator.waiter(home, subject.connection).filter(|_| subject.id.node == me);
         let writing = members.iter().flat_map(|member| member.request.batch.commands()).filter(|it| it.spec.writes());
-        for key in writing.flat_map(Command::data_keys) {
+        let mut keys = Vec::from_iter(writing.flat_map(Command::data_keys));
+        while let Some(key) = keys.pop() {
             if all.contains_key(&key[..]) {
                 continue;
             }
@@ -37,6 +39,7 @@ impl<E: Engine> Range<E> {
                 true => leader.waiters(&key, guest, &self.scheduler),
                 false => coordinator.waiters(home, &key),
             };
+            keys.extend(waiters.iter().flat_map(|it| &it.first).filter_map(|it| destination(&it.member.request.batch)));
             all.extend(waiters.map(|waiters| (Bytes::copy_from_slice(&key), waiters)));
         }
         all

@@ -107,7 +107,8 @@ impl<E: Engine> Range<E> {
     pub(super) fn may_run(&mut self) -> Result<bool, NodeError> {
         let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
         let latest = self.leader.as_ref().and_then(|leader| leader.proposals().ownership()).unwrap_or(applied);
-        Ok(!applied.shape().is_sealed() && self.executor.load_library(latest.library_version(), &self.replica)?)
+        let version = latest.library_version().max(self.executor.pool().latest_library());
+        Ok(!applied.shape().is_sealed() && self.executor.load_library(version, &self.replica)?)
     }
 
     fn admit(&mut self, term: u64, node: u64, life: Life) -> Result<(), Refused> {

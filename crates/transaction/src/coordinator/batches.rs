@@ -7,6 +7,8 @@
 //! ```
 //!
 //! Gathered requests wait for nothing, and any number of their batches are in flight. A [`Line`] has one.
+//!
+//! One conflict fails a whole batch. When that wastes too much, the node's own writes wait in the line [`RESERVING`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,7 +18,7 @@ use dstore_storage::RangeId;
 use dstore_wire::{Hint, Refused, Request, Way};
 
 use super::holding::BatchHolds;
-use super::line::Line;
+use super::line::{Line, RESERVING};
 use super::post::{Output, Post};
 use super::scatter::Scatter;
 use super::transaction::{Attempt, Seat, Setback, Transaction};
@@ -34,6 +36,16 @@ const WAITING_MAX: usize = 16_384;
 
 /// A member that was in so many refused batches runs alone. Then it holds all its keys, so it cannot starve.
 const REFUSALS_MAX: u32 = 5;
+
+/// A member whose batch meets another member's conflict adds so much waste, and each new write takes 1 away.
+const WASTE_PER_MEMBER: usize = 4;
+
+/// Batches reserve their keys from this much waste on.
+const WASTE_MIN: usize = 48;
+const WASTE_MAX: usize = 512;
+
+/// If more than one in so many members find a key taken, they are better off at a home.
+const TAKEN_ONE_IN: usize = 4;
 
 /// Batches are numbered from here on. Their numbers stand where other transactions have a connection, and no connection has such an id.
 const FIRST_NUMBER: u64 = 0x1ff << 55;
@@ -55,6 +67,8 @@ pub(super) struct Batches {
     gathered: BTreeMap<Kind, VecDeque<Seat>>,
     /// By how many members the batches of gathered requests are smaller than they could be. A large batch meets more conflicts.
     shrinkage: usize,
+    /// The work that conflicts have lately cost other members, or would have without reservations.
+    waste: usize,
     lines: BTreeMap<RangeId, Line>,
     /// The lines that may be ready for their next batch.
     due: BTreeSet<RangeId>,
@@ -80,6 +94,12 @@ impl Batches {
             batch if batch.is_tracking() => Kind::TrackedWrites,
             _ => Kind::Writes,
         };
+        if kind == Kind::Writes {
+            self.waste = self.waste.saturating_sub(1);
+            if self.waste >= WASTE_MIN {
+                return self.line(RESERVING).waiting.push_back(seat);
+            }
+        }
         self.gathered.entry(kind).or_default().push_back(seat);
     }
 
@@ -105,8 +125,10 @@ impl Batches {
     }
 
     /// The requests that wait in lines.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (RangeId, &Seat)> {
-        self.lines.iter().flat_map(|(range, line)| line.waiting.iter().map(|seat| (*range, seat)))
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &Seat)> {
+        self.lines.iter().flat_map(|(range, line)| {
+            line.waiting.iter().map(|seat| (Some(*range).filter(|it| *it != RESERVING), seat))
+        })
     }
 
     /// Takes gathered reads that should travel as commands, as many as one batch has.
@@ -210,6 +232,7 @@ impl Batches {
         self.resize(&attempt);
         let mut seats = std::mem::take(&mut attempt.seats);
         attempt.postponed.retain(|seat| !seat.has_left);
+        self.handle_taken(now, &mut attempt, post);
         if seats.extract_if(.., |seat| seat.has_left).count() > 0 {
             // The setback may be theirs, and its places count them.
             attempt.setback = Some(Setback::Outdated);
@@ -232,6 +255,27 @@ impl Batches {
         }
         seats.append(&mut attempt.postponed);
         self.retry(attempt.line, seats);
+    }
+
+    fn add_waste(&mut self, members: usize) {
+        self.waste = (self.waste + members * WASTE_PER_MEMBER).min(WASTE_MAX);
+    }
+
+    /// The members whose keys were taken join the next batch. If that is no rare accident, they go home.
+    fn handle_taken(&mut self, now: Time, attempt: &mut Attempt, post: &mut Post) {
+        let count = attempt.postponed.iter().filter(|seat| seat.taken.is_some()).count();
+        if count == 0 {
+            return;
+        }
+        self.add_waste(attempt.size - count);
+        let are_many = count * TAKEN_ONE_IN > attempt.size.max(MEMBERS_MIN);
+        for mut seat in std::mem::take(&mut attempt.postponed) {
+            seat.refusals += u32::from(seat.taken.is_some());
+            match seat.taken.take() {
+                Some(cause) if are_many || seat.refusals > 2 => self.send_home(now, seat, cause, post),
+                _ => attempt.postponed.push(seat),
+            }
+        }
     }
 
     /// Halves the batches after a failure, and lets them grow slowly.
@@ -282,6 +326,14 @@ impl Batches {
     ) -> Vec<Seat> {
         let is_repeated = attempt.line.is_none_or(|range| self.note_refusal(now, range, attempt, (&why, &keys), post));
         let (causes, mut staying) = (causes(&seats, &keys, post), Vec::new());
+        let is_gathered_write = |seat: &Seat| {
+            attempt.line.is_none() && seat.member.request.batch.writes() && !seat.member.request.batch.is_tracking()
+        };
+        let could_reserve = post.has_isolation && why.is_none() && seats.first().is_some_and(is_gathered_write);
+        if could_reserve {
+            self.add_waste(causes.iter().filter(|cause| cause.is_none()).count());
+        }
+        let reserves = could_reserve && self.waste >= WASTE_MIN;
         for (mut seat, cause) in seats.into_iter().zip(causes) {
             seat.refusals += 1;
             let is_dismissed = |all: &[_]| seat.member.ticket.is_some_and(|ticket| all.contains(&ticket));
@@ -297,8 +349,8 @@ impl Batches {
                 (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => {
                     self.send_home(now, seat, cause, post)
                 }
-                (None, None) if attempt.line.is_none() && keys.is_empty() => {
-                    let range = attempt.locks.keys().next().copied().unwrap_or(dstore_wire::COORDINATOR);
+                (None, None) if attempt.line.is_none() && keys.is_empty() && !reserves => {
+                    let range = attempt.locks.keys().next().copied().unwrap_or(RESERVING);
                     self.line(range).want(&attempt.locks);
                     self.line_up(range, seat, post);
                 }

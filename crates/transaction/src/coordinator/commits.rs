@@ -1,32 +1,51 @@
 //! [`Commits`]: atomic commit, from Prepare to Forget. It goes on when the client has its answer, or is gone.
 //!
 //! ```text
-//!  Voting ── all say Yes ──> Finishing(commit) ──> Forgetting
-//!        └── one says No ──> Finishing(abort)
+//!  Voting ── all say Yes to the coordinator ──────────────────────────┬─> Finishing(commit) ──> Forgetting
+//!     ├───── all say Yes to recovery ──> Confirming ─┬─ all confirmed ─┘
+//!     └───── a range is silent ────────> Revoking ───┘
+//!
+//!  in each of these three: one says No ──> Finishing(abort)
 //! ```
 //!
-//! Nobody decides: a transaction is committed exactly if all its parts are prepared. So any number of nodes may run this at once.
-//! A leader that recovers a transaction begins with Probes instead of Prepares.
+//! A transaction is committed once its coordinator has all votes, or all its parts are confirmed. Until then the coordinator can revoke
+//! any part that is not confirmed. So any number of nodes may run this at once. A leader that recovers a transaction begins with Probes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
+use dstore_storage::RangeId;
 use dstore_wire::{Outgoing, Told, planted};
 use prost::Message as _;
 
 use super::post::{Output, Post};
 use crate::draft::Draft;
 use crate::locks::{LockBag, Locks};
-use crate::messages::{Action, Id, Party, Refusal, Subject, Verdict};
+use crate::messages::{Action, Id, Party, Refusal, Subject, Verdict, Why};
 
 /// Recovery gives a large transaction time to reach its ranges at this rate.
 const BYTES_PER_MS: u64 = 5_000;
 
+/// The record of a transaction that its coordinator has not ended in time.
+#[derive(Debug)]
+pub struct Overdue {
+    /// The transaction.
+    pub id: Id,
+    /// Its parts.
+    pub parties: Vec<Party>,
+    /// Whether only its record is left.
+    pub is_committed: bool,
+    /// Whether its coordinator may revoke it.
+    pub is_revocable: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Voting,
+    Confirming,
+    Revoking { silent: u64 },
     Finishing { commits: bool },
     Forgetting,
 }
@@ -46,6 +65,10 @@ struct Commit {
     /// Whether the client is answered only when all parts are finished: see [`Part::is_awaited`](crate::messages::Part::is_awaited).
     is_awaited: bool,
     is_batch: bool,
+    /// Set if this node may revoke it: the time in which a healthy range votes.
+    vote_time: Option<Duration>,
+    /// Whether another node may revoke it.
+    must_confirm: bool,
     locks: Vec<Locks>,
     messages: Vec<Outgoing>,
 }
@@ -63,9 +86,24 @@ impl Commit {
             may_forget,
             is_awaited: false,
             is_batch: false,
+            vote_time: None,
+            must_confirm: false,
             locks,
             messages,
         }
+    }
+
+    /// The range for whose sake it should be revoked: its vote is late and it has no leader, or no client waits any more.
+    fn silent_range(&self, now: Time, request_timeout: Duration, post: &Post) -> Option<u64> {
+        let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
+        self.pending
+            .iter()
+            .map(|party| party.range)
+            .find(|range| late >= request_timeout || post.party(RangeId(*range)).is_none())
+    }
+
+    fn is_undecided(&self) -> bool {
+        matches!(self.phase, Phase::Voting | Phase::Confirming | Phase::Revoking { .. })
     }
 
     fn enter(&mut self, now: Time, id: Id, phase: Phase, post: &mut Post) {
@@ -80,6 +118,8 @@ impl Commit {
                 mark!(TransactionProbed);
                 Action::Probe(())
             }
+            Phase::Confirming => Action::Confirm(()),
+            Phase::Revoking { .. } => Action::Revoke(()),
             Phase::Finishing { commits } => Action::Finish(commits),
             Phase::Forgetting => Action::Forget(()),
         };
@@ -152,6 +192,8 @@ impl Commits {
         for (party, (locks, part)) in commit.parties.iter().zip(draft.parts.values_mut()) {
             (part.parties, part.timeout_ms) =
                 (commit.parties.clone(), timeout.as_millis() as u64 + bytes / BYTES_PER_MS);
+            part.is_revocable = post.has_isolation && commit.parties.len() > 1;
+            commit.vote_time = part.is_revocable.then(|| Duration::from_millis(part.timeout_ms));
             (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.basis.is_batch);
             post.send(*party, (id, connection), Action::Prepare(std::mem::take(part).into()));
             self.locked.add(locks);
@@ -165,9 +207,7 @@ impl Commits {
     pub(super) fn recover(
         &mut self,
         now: Time,
-        id: Id,
-        parties: Vec<Party>,
-        is_committed: bool,
+        Overdue { id, parties, is_committed, is_revocable }: Overdue,
         may_forget: bool,
         post: &mut Post,
     ) {
@@ -177,7 +217,8 @@ impl Commits {
             false if planted!(self, RecoveryAborts) => Phase::Finishing { commits: false },
             false => Phase::Voting,
         };
-        let commit = Commit::new(now, parties, may_forget || planted!(self, ForgetBeforeCoordinator));
+        let mut commit = Commit::new(now, parties, may_forget || planted!(self, ForgetBeforeCoordinator));
+        commit.must_confirm = is_revocable && !planted!(self, CommitUnconfirmed);
         self.all.entry(id).or_insert(commit).enter(now, id, phase, post);
     }
 
@@ -192,9 +233,14 @@ impl Commits {
         let commit = self.all.get_mut(&id)?;
         let at = commit.pending.iter().position(|party| party.range == range)?;
         let is_no = planted!(self, NotLeaderCountsAsNo) && verdict == Verdict::NotLeader(());
+        commit.is_awaited |=
+            commit.phase == Phase::Voting && matches!(&verdict, Verdict::Yes(yes) if yes.continues_chain);
         match (commit.phase, if is_no { Verdict::CONFLICT } else { verdict }) {
-            (Phase::Voting, Verdict::No(refusal)) => {
+            (phase, Verdict::No(mut refusal)) if commit.is_undecided() => {
                 mark!(TransactionAborted);
+                if let Phase::Revoking { silent } = phase {
+                    refusal = Refusal { why: Some(Why::Stalled(silent)), keys: Vec::new() };
+                }
                 if commit.parties.len() > 1 {
                     commit.parties.retain(|party| party.range != range);
                 }
@@ -204,6 +250,7 @@ impl Commits {
                 return Some((commit.connection, Err(refusal)));
             }
             (Phase::Voting, Verdict::Yes(_))
+            | (Phase::Confirming | Phase::Revoking { .. }, Verdict::Confirmed(()))
             | (Phase::Finishing { .. }, Verdict::Finished(()))
             | (Phase::Forgetting, Verdict::Forgotten(())) => {
                 commit.pending.swap_remove(at);
@@ -215,7 +262,10 @@ impl Commits {
         if !commit.pending.is_empty() && !is_hasty {
             return None;
         }
-        if commit.phase == Phase::Voting {
+        if commit.phase == Phase::Voting && commit.must_confirm {
+            commit.enter(now, id, Phase::Confirming, post);
+            return None;
+        } else if commit.is_undecided() {
             mark!(TransactionCommitted);
             commit.enter(now, id, Phase::Finishing { commits: true }, post);
             self.finishing.insert(id, true);
@@ -237,10 +287,13 @@ impl Commits {
         None
     }
 
-    /// Repeats the steps that have had no answer for `interval`.
-    pub(super) fn repeat(&mut self, now: Time, interval: Duration, post: &mut Post) {
+    /// Repeats the steps that have had no answer for `interval`, and revokes the transactions that wait for a silent range.
+    pub(super) fn repeat(&mut self, now: Time, interval: Duration, request_timeout: Duration, post: &mut Post) {
         for (id, commit) in self.all.iter_mut().filter(|(_, commit)| now.since(commit.sent_at) >= interval) {
-            commit.send(now, *id, post);
+            match commit.silent_range(now, request_timeout, post).filter(|_| !planted!(self, NeverRevoke)) {
+                Some(silent) => commit.enter(now, *id, Phase::Revoking { silent }, post),
+                None => commit.send(now, *id, post),
+            }
         }
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Holds are taken in the order of their ranges, so nobody waits in a circle. That costs a round trip for each range. Once it has taken
 //! until the first renewal, a transaction *asks ahead* for all remaining holds. It gives those back while it is queued for an earlier one.
+//!
+//! A transaction that waits long for one range *stands back*: it gives up its other holds, and begins again when its turn there has come.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +21,12 @@ const GROWTHS_MAX: u32 = 4;
 
 /// So many holds must fit into the timeout of a request. Each may take a round trip, so further ones extend it.
 const USUAL_GRANTS: usize = 2;
+
+/// A transaction stands back at once so many times. Then it bears twice as many stalls each time, so that it cannot starve.
+const QUICK_RETREATS: u32 = 4;
+
+/// A leader that has not answered at so many renewals counts as stalled.
+const SILENT_RENEWALS: u32 = 3;
 
 /// What a transaction that takes holds waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +58,13 @@ pub(super) struct Holding {
     is_slow: bool,
     /// The last range in which it was queued while it had all earlier holds.
     queued_in: Option<RangeId>,
+    /// The range that it waits for while it stands back.
+    stands_behind: Option<RangeId>,
+    /// How often it has stood back.
+    retreats: u32,
+    /// The renewals since the last grant, and the signs that the next one will take long.
+    renewals: u32,
+    stalls: u32,
     /// The asked ranges that were congested, and are asked again.
     busy: BTreeSet<RangeId>,
     /// This range has offered a key for the next draft.
@@ -67,6 +82,8 @@ pub(super) struct BatchHolds {
     pub(super) wanted: BTreeMap<RangeId, Locks>,
     /// This range should send the writes of those keys to the next batch.
     pub(super) inviting: Option<RangeId>,
+    /// Whether it takes only the keys that are free. It waits in no queue then, so it asks all ranges at once.
+    pub(super) is_reservation: bool,
     /// This node's replicas must reach these stamps: there the batch before it is prepared.
     pub(super) after: BTreeMap<RangeId, u64>,
 }
@@ -88,7 +105,17 @@ impl Holding {
     fn hold(&self, range: RangeId, locks: &Locks) -> Action {
         let (reads, writes) = ((&locks.reads).into(), (&locks.writes).into());
         let invites = self.batch.as_ref().is_some_and(|batch| batch.inviting == Some(range));
-        Action::Hold(Box::new(Hold { reads, writes, is_for_batch: self.batch.is_some(), invites }))
+        Action::Hold(Box::new(Hold {
+            reads,
+            writes,
+            is_for_batch: self.batch.is_some(),
+            invites,
+            is_reservation: self.is_reservation(),
+        }))
+    }
+
+    fn is_reservation(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.is_reservation)
     }
 
     /// The number of the holds; 0 if there are none.
@@ -113,9 +140,9 @@ impl Holding {
     /// of these would never run under its holds. Fails with a range whose keys may have no replica here yet.
     fn regroup(&mut self, post: &Post) -> Result<(), RangeId> {
         self.batch.iter_mut().for_each(|batch| batch.after.retain(|range, _| post.replicas.contains_key(range)));
-        // A change of the library needs the same hold in every range. Its next draft names them.
+        // A change of the library needs the same hold in every range that is not down. Its next draft names them.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
-            if !self.wanted.keys().eq(post.replicas.keys()) {
+            if !self.wanted.keys().eq(post.replicas.keys().filter(|range| !post.down.contains(range))) {
                 (self.wanted, self.growths) = Default::default();
             }
             return Ok(());
@@ -182,13 +209,18 @@ impl Holding {
         }
     }
 
-    /// The lowest range whose hold is wanted and not granted.
+    /// The range that it waits for: the lowest whose hold is wanted and not granted, unless it stands back.
     fn first_missing(&self) -> Option<RangeId> {
-        self.wanted.keys().copied().find(|range| !matches!(self.asked.get(range), Some((_, Some(_)))))
+        self.stands_behind
+            .or_else(|| self.wanted.keys().copied().find(|range| !matches!(self.asked.get(range), Some((_, Some(_))))))
     }
 
     /// Asks for the next holds. None if a draft may begin.
     pub(super) fn advance(&mut self, post: &mut Post) -> Option<Awaits> {
+        if self.stands_behind.is_some() {
+            // Its turn has come. Asking for the earlier holds with this one could close a circle of waits.
+            self.release(&[], post);
+        }
         if self.asked.is_empty()
             && let Err(range) = self.regroup(post)
         {
@@ -206,7 +238,7 @@ impl Holding {
         }
         // Transactions on the same keys queue for their first hold, so only one of them asks ahead.
         let asks_ahead = self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range);
-        let next = self.wanted.range(range..).take(if asks_ahead { usize::MAX } else { 1 });
+        let next = self.wanted.range(range..).take(if asks_ahead || self.is_reservation() { usize::MAX } else { 1 });
         let unasked = next.filter(|(range, _)| !self.has(**range));
         let steps =
             Vec::from_iter(unasked.filter_map(|(range, locks)| Some((post.party(*range)?, self.hold(*range, locks)))));
@@ -225,6 +257,20 @@ impl Holding {
         for (_, (party, _)) in self.asked.extract_if(.., |later, _| *later > range) {
             mark!(HoldGivenBack);
             post.send(party, (self.id, self.connection), Action::Release(()));
+        }
+    }
+
+    /// The hold in this range will take long. Others must not wait for that, so it stands back.
+    pub(super) fn note_stalled(&mut self, range: RangeId, post: &mut Post) {
+        if self.first_missing() != Some(range) || self.asked.len() < 2 || self.batch.is_some() {
+            return;
+        }
+        self.stalls += 1;
+        if self.stalls >= 2u32.saturating_pow(self.retreats.saturating_sub(QUICK_RETREATS)) {
+            (self.stands_behind, self.retreats) = (Some(range), self.retreats + 1);
+            for (_, (party, _)) in self.asked.extract_if(.., |other, _| *other != range) {
+                post.send(party, (self.id, self.connection), Action::Release(()));
+            }
         }
     }
 
@@ -248,9 +294,13 @@ impl Holding {
     pub(super) fn note_busy(&mut self, range: RangeId, post: &mut Post) {
         self.busy.insert(range);
         self.note_queued(range, post);
+        self.note_stalled(range, post);
     }
 
     pub(super) fn note_grant(&mut self, now: Time, range: RangeId, grant: Grant) {
+        if self.first_missing() == Some(range) {
+            (self.renewals, self.stalls) = (0, 0);
+        }
         self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
     }
 
@@ -289,7 +339,12 @@ impl Holding {
 
     /// Keeps the holds alive. False if one has ended with its term.
     pub(super) fn renew(&mut self, post: &mut Post) -> bool {
-        self.is_slow |= self.first_missing().is_some();
+        if let Some(range) = self.first_missing() {
+            (self.is_slow, self.renewals) = (true, self.renewals + 1);
+            if self.renewals >= SILENT_RENEWALS && self.queued_in != Some(range) && self.grants().next().is_some() {
+                self.note_stalled(range, post);
+            }
+        }
         let busy = std::mem::take(&mut self.busy);
         for range in self.asked.keys() {
             let again = self.wanted.get(range).filter(|_| busy.contains(range));
@@ -328,7 +383,7 @@ impl Holding {
 
     /// Releases all holds, except in the ranges that get a step which ends theirs.
     pub(super) fn release(&mut self, except: &[Party], post: &mut Post) {
-        (self.busy, self.offered, self.queued_in) = Default::default();
+        (self.busy, self.offered, self.queued_in, self.stands_behind, self.renewals, self.stalls) = Default::default();
         for (party, _) in std::mem::take(&mut self.asked).into_values().filter(|(party, _)| !except.contains(party)) {
             post.send(party, (self.id, self.connection), Action::Release(()));
         }

@@ -13,6 +13,9 @@ use super::regulars::{CLIENTS_MAX, Regulars};
 use super::transaction::Seat;
 use crate::locks::Locks;
 
+/// The line for this node's own writes while they meet many conflicts. Its batches reserve their keys in all ranges.
+pub(super) const RESERVING: RangeId = dstore_wire::COORDINATOR;
+
 /// A key of another range that has caused two conflicts within this time is held by all batches, for as long again.
 const CONTENDED_FOR: Duration = Duration::from_secs(1);
 
@@ -105,24 +108,25 @@ impl Line {
             .iter()
             .filter(|(_, (_, is_repeated))| *is_repeated)
             .for_each(|(key, _)| hold(&mut wanted, key, post));
-        let (span, mut own) = (post.replicas.get(&range).map(|replica| &replica.span), Locks::default());
-        for batch in seats.iter().map(|seat| &seat.member.request.batch) {
-            let writes = batch.writes();
-            for key in
-                batch.data_keys().filter(|key| span.is_some_and(|it| it.start[..] <= key[..] && key[..] < it.end[..]))
-            {
-                own.reads.add_record(&key);
-                if writes {
-                    own.writes.add_record(&key);
+        let is_reservation = range == RESERVING && post.has_isolation;
+        let held = post.replicas.iter().filter(|(id, it)| **id == range || (is_reservation && it.leader.is_some()));
+        let mut spans = Vec::from_iter(held.map(|(id, replica)| (&replica.span, *id)));
+        spans.sort_by_key(|(span, _)| &span.start);
+        for command in seats.iter().flat_map(|seat| seat.member.request.batch.commands()) {
+            for key in command.data_keys() {
+                let before = &spans[..spans.partition_point(|(span, _)| span.start[..] <= key[..])];
+                let Some((_, owner)) = before.last().filter(|(span, _)| key[..] < span.end[..]) else { continue };
+                let locks = wanted.entry(*owner).or_default();
+                locks.reads.add_record(&key);
+                if command.spec.writes() {
+                    locks.writes.add_record(&key);
                 }
             }
-        }
-        if own != Locks::default() {
-            wanted.entry(range).or_default().join(&own);
         }
         let heard = |range: &RangeId| Some((*range, post.replicas.get(range)?.heard));
         BatchHolds {
             wanted,
+            is_reservation,
             inviting: Some(range).filter(|_| self.single_batches < SINGLE_BATCHES_MAX),
             after: std::mem::take(&mut self.ranges).iter().filter_map(heard).collect(),
         }

@@ -30,13 +30,14 @@ use dstore_wire::{NodeLimits, Request, client_of};
 use self::batches::Batches;
 use self::blocked::BlockedGuests;
 use self::commits::Commits;
+pub use self::commits::Overdue;
 use self::crossings::Crossings;
 pub use self::post::Output;
 use self::post::Post;
 use self::scatter::{Scatter, Scattered};
 use self::transaction::{Seat, Transaction};
 use crate::draft::{Drafted, Member};
-use crate::messages::{Answer, Id, Party, Verdict};
+use crate::messages::{Answer, Id, Verdict};
 use crate::status::OpenTransaction;
 
 /// Counters since the start.
@@ -90,6 +91,8 @@ pub struct Coordinator {
     repeats_at: Time,
     /// The earliest time for the next question about followers.
     asks_from: Time,
+    /// Whether a change of the library may leave out the ranges that are down.
+    may_skip: bool,
 }
 
 impl Coordinator {
@@ -135,6 +138,30 @@ impl Coordinator {
     /// The node that is known to lead a range.
     pub fn leader(&self, range: RangeId) -> Option<u64> {
         Some(self.context.post.replicas.get(&range)?.leader?.0)
+    }
+
+    /// Sets whether a range is *down*: it has had no leader for so long that no request waits for one.
+    pub fn set_down(&mut self, range: RangeId, is_down: bool) {
+        if is_down {
+            self.context.post.down.insert(range);
+        } else {
+            self.context.post.down.remove(&range);
+        }
+    }
+
+    /// Whether a range is [down](Coordinator::set_down).
+    pub fn is_down(&self, range: RangeId) -> bool {
+        self.context.post.down.contains(&range)
+    }
+
+    /// Sets whether all nodes have feature level 11, and whether this node hears from more than half of them.
+    pub fn set_cluster(&mut self, has_isolation: bool, hears_majority: bool) {
+        (self.context.post.has_isolation, self.may_skip) = (has_isolation, has_isolation && hears_majority);
+    }
+
+    /// The ranges that a change of the library may leave out.
+    pub fn skipped_ranges(&self) -> impl Iterator<Item = RangeId> {
+        self.context.post.down.iter().copied().filter(|_| self.may_skip)
     }
 
     /// This node knows nothing of a range any more.
@@ -280,11 +307,11 @@ impl Coordinator {
     }
 
     /// A range that is led here has an overdue record. `is_orphan` if the process that began the transaction is gone for good.
-    pub fn recover(&mut self, now: Time, id: Id, parties: Vec<Party>, is_committed: bool, is_orphan: bool) {
+    pub fn recover(&mut self, now: Time, overdue: Overdue, is_orphan: bool) {
         let Context { commits, post, counts, .. } = &mut self.context;
-        if !commits.has(id) && (is_orphan || !is_committed) {
+        if !commits.has(overdue.id) && (is_orphan || !overdue.is_committed) {
             counts.recoveries += 1;
-            commits.recover(now, id, parties, is_committed, is_orphan, post);
+            commits.recover(now, overdue, is_orphan, post);
         }
     }
 
@@ -293,7 +320,7 @@ impl Coordinator {
         if now >= self.repeats_at {
             let interval = self.context.interval() / 2;
             self.repeats_at = now + interval;
-            self.context.commits.repeat(now, interval, &mut self.context.post);
+            self.context.commits.repeat(now, interval, self.context.request_timeout, &mut self.context.post);
             self.batches.tidy(now);
         }
         self.batches.handle_timeout(now);
@@ -304,7 +331,9 @@ impl Coordinator {
         }
         let due: Vec<u64> = self.timers.range(..=(now, u64::MAX)).map(|(_, connection)| *connection).collect();
         for connection in due {
-            if let Some(attempt) = self.transactions.get(&connection).and_then(Transaction::attempt) {
+            if let Some(attempt) = self.transactions.get(&connection).and_then(Transaction::attempt)
+                && attempt.is_slow(now, self.context.interval())
+            {
                 self.batches.pass(connection, attempt);
             }
             self.with(now, connection, Transaction::handle_timeout);
@@ -357,8 +386,7 @@ impl Coordinator {
                 .into_iter()
                 .chain(seats.filter_map(move |seat| of_own(seat, status)))
         });
-        let queued =
-            self.batches.waiting().map(|(range, seat)| (seat, OpenTransaction::waiting("queued", Some(range))));
+        let queued = self.batches.waiting().map(|(range, seat)| (seat, OpenTransaction::waiting("queued", range)));
         let reading = self.scatters.values().flat_map(Scatter::waiting);
         let reading = reading.map(|(range, seat)| (seat, OpenTransaction::waiting("validating", range)));
         running.chain(queued.chain(reading).filter_map(move |(seat, status)| of_own(seat, status)))

@@ -1,6 +1,6 @@
 //! [`Post`]: where the leaders are, and everything that leaves the coordinator.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -48,6 +48,10 @@ pub(super) struct Post {
     pub(super) last_id: Id,
     pub(super) replicas: BTreeMap<RangeId, Replica>,
     pub(super) outputs: VecDeque<Output>,
+    /// The ranges that have had no leader for longer than an election takes.
+    pub(super) down: BTreeSet<RangeId>,
+    /// Whether all nodes know reservations and revocation.
+    pub(super) has_isolation: bool,
 }
 
 impl Post {

@@ -3,6 +3,19 @@
 use bytes::Bytes;
 use dstore_wire::Origin;
 
+use super::Grant;
+
+/// The answer to a reservation that has not got all its keys.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Reserved {
+    /// For the keys that it has got.
+    #[prost(message, required, tag = "1")]
+    pub grant: Grant,
+    /// The data keys that others have locked.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub taken: Vec<Bytes>,
+}
+
 /// A leader's permission to run a request that it has handed to its node's coordinator. It ends with the term, and when the request comes again.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Ticket {

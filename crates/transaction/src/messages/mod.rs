@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dstore_kv::{Change, DatabaseSet, Growth, RangeState};
 use dstore_storage::layout::{Head, key};
 
-use self::batch::{Guest, Tickets, Writer};
+use self::batch::{Guest, Reserved, Tickets, Writer};
 use self::fetch::{Fetch, Page, Pin};
 use self::read::{Reads, Replies};
 use crate::key_set::KeySet;
@@ -72,11 +72,11 @@ pub struct Step {
     /// What it is about.
     #[prost(message, required, tag = "1")]
     pub subject: Subject,
-    /// The leader's term. For Probe, Finish and Forget: that of the Prepare, and a later leader answers too.
+    /// The leader's term. For the steps that follow a Prepare: that of the Prepare, and a later leader answers too.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// What to do; none if this version does not know it.
-    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 34, 35")]
+    #[prost(oneof = "Action", tags = "8, 9, 10, 11, 12, 13, 14, 15, 16, 24, 25, 26, 32, 33, 34, 35, 36, 37")]
     pub action: Option<Action>,
 }
 
@@ -131,6 +131,12 @@ pub enum Action {
     /// Evaluate commands that only read, and confirm that their keys are unchanged. Answer: Replies.
     #[prost(message, tag = "35")]
     Read(Reads),
+    /// From the coordinator: abort the part, unless it is confirmed. Answer: Confirmed or No.
+    #[prost(message, tag = "36")]
+    Revoke(()),
+    /// From recovery: log that the part can no longer be revoked. Answer: Confirmed or No.
+    #[prost(message, tag = "37")]
+    Confirm(()),
 }
 
 /// The answer to a step.
@@ -140,7 +146,7 @@ pub struct Answer {
     #[prost(message, required, tag = "1")]
     pub subject: Subject,
     /// None if this version does not know it.
-    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 33, 34")]
+    #[prost(oneof = "Verdict", tags = "8, 9, 10, 11, 12, 13, 14, 32, 33, 34, 35, 36")]
     pub verdict: Option<Verdict>,
     /// The leader has applied the entries up to this stamp.
     #[prost(uint64, tag = "2")]
@@ -180,6 +186,12 @@ pub enum Verdict {
     /// What became of each command.
     #[prost(message, tag = "34")]
     Replies(Replies),
+    /// The part is prepared and cannot be revoked, or it is committed.
+    #[prost(message, tag = "35")]
+    Confirmed(()),
+    /// A reservation is granted, except for some keys.
+    #[prost(message, tag = "36")]
+    Reserved(Reserved),
 }
 
 /// The share of one range in a draft.
@@ -239,6 +251,12 @@ pub struct Part {
     /// With `served`: that home.
     #[prost(uint64, optional, tag = "22")]
     pub home: Option<u64>,
+    /// From feature level 11 on: whether its coordinator may revoke it.
+    #[prost(bool, tag = "23")]
+    pub is_revocable: bool,
+    /// Whether its draft has served a blocked client.
+    #[prost(bool, tag = "24")]
+    pub has_woken: bool,
 }
 
 /// Asks for a hold. To a node below feature level 10 it looks like [`WireLocks`].
@@ -256,6 +274,9 @@ pub struct Hold {
     /// Whether this range is the home of the batch, and writes of these keys should join the next one.
     #[prost(bool, tag = "4")]
     pub invites: bool,
+    /// From feature level 11 on: whether it takes the single keys that are free, and waits for no others.
+    #[prost(bool, tag = "5")]
+    pub is_reservation: bool,
 }
 
 /// Records of a large collection or string that a draft creates. Nobody sees them until its Finish writes the head.
@@ -350,6 +371,9 @@ pub struct Record {
     /// Whether its changes were written. Until then it is *prepared*, and its keys are locked.
     #[prost(bool, tag = "2")]
     pub is_committed: bool,
+    /// Whether recovery has confirmed the prepared part.
+    #[prost(bool, tag = "3")]
+    pub is_confirmed: bool,
 }
 
 /// A blocked client.
@@ -400,12 +424,15 @@ pub struct Grant {
     pub date_ms: u64,
 }
 
-/// The result of a WATCH.
+/// What comes with a Yes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Versions {
-    /// The keys that came without a version.
+    /// The result of a WATCH: the keys that came without a version.
     #[prost(message, repeated, tag = "1")]
     pub keys: Vec<WatchedKey>,
+    /// Whether the clients must wait for the Finish, because that wakes the next client in a chain of blocked moves.
+    #[prost(bool, tag = "2")]
+    pub continues_chain: bool,
 }
 
 /// A watched key.
@@ -426,7 +453,7 @@ pub struct WatchedKey {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Refusal {
     /// None for a conflict: a key has changed or is locked, or a hold has ended.
-    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 16, 17, 32")]
+    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 16, 17, 18, 32")]
     pub why: Option<Why>,
     /// For a batch: the data keys that are the cause, as far as they are known.
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -457,6 +484,9 @@ pub enum Why {
     /// These guests may not run any more: their clients have left, or their gateways have sent them again.
     #[prost(message, tag = "17")]
     Dismissed(Tickets),
+    /// This range has not voted, or long work has locked the named keys there.
+    #[prost(uint64, tag = "18")]
+    Stalled(u64),
     /// The node that leads this range has too many bytes in flight. A Hold or a Stage may be sent again.
     #[prost(uint64, tag = "32")]
     Busy(u64),
@@ -536,7 +566,7 @@ impl Step {
     /// What a range would answer that was merged away. It had no record of any transaction then.
     pub fn answer_of_gone_range(&self) -> Answer {
         let verdict = match self.action {
-            Some(Action::Probe(())) => Verdict::CONFLICT,
+            Some(Action::Probe(()) | Action::Revoke(()) | Action::Confirm(())) => Verdict::CONFLICT,
             Some(Action::Finish(_)) => Verdict::Finished(()),
             Some(Action::Forget(())) => Verdict::Forgotten(()),
             _ => Verdict::NotLeader(()),
@@ -561,7 +591,7 @@ impl Basis {
 
 impl Verdict {
     /// A Yes without versions.
-    pub const YES: Verdict = Verdict::Yes(Versions { keys: Vec::new() });
+    pub const YES: Verdict = Verdict::Yes(Versions { keys: Vec::new(), continues_chain: false });
     /// The No after a conflict.
     pub const CONFLICT: Verdict = Verdict::No(Refusal { why: None, keys: Vec::new() });
 }

@@ -18,8 +18,10 @@ use dstore_kv::Growth;
 use dstore_raft::{EntryKind, NodeId, PeerStatus, Status, Time};
 use dstore_range::Entry;
 use dstore_storage::WriteOp;
-use dstore_storage::layout::key;
+use dstore_storage::layout::{key, local};
+use dstore_transaction::messages::Record;
 use dstore_wire::messages::Report;
+use prost::Message as _;
 
 /// Older reports are ignored: several reports were lost since.
 const REPORT_COUNTS_FOR: Duration = Duration::from_secs(10);
@@ -33,6 +35,17 @@ const SEARCH_CRITICAL: Duration = Duration::from_millis(500);
 const AWAY_AFTER: Duration = Duration::from_secs(10);
 /// A successor may lack this many entries when a non-urgent handover begins.
 const LACKING_MAX: u64 = 1000;
+
+/// Whether an entry adds user data. A transaction does so with its Prepare: refusing its Finish would block all deletes behind it.
+fn is_growth(ops: &[WriteOp]) -> bool {
+    let puts =
+        || ops.iter().filter_map(|op| if let WriteOp::Put { key, value } = op { Some((key, value)) } else { None });
+    let stored = puts().filter(|(key, _)| local::decode_transaction(key).is_some());
+    let records = Vec::from_iter(stored.filter_map(|(_, value)| Record::decode(value.clone()).ok()));
+    let mut prepared = records.iter().filter(|record| !record.is_confirmed).flat_map(|record| &record.part.changes);
+    prepared.any(|change| change.record.is_some() && key::is_users(&change.key))
+        || (puts().any(|(key, _)| key::is_users(key)) && !records.iter().any(|record| record.is_committed))
+}
 
 /// Free space on a node's disk, as its driver measures it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -222,9 +235,8 @@ impl Disks {
     /// Whether a follower has room for these entries: rule 3. Only user data counts as growth. Records that ranges keep for
     /// themselves, such as key counts, are small and accompany deletes.
     pub(crate) fn has_room_for(&self, entries: &[dstore_raft::Entry]) -> bool {
-        let is_growth = |op: &WriteOp| matches!(op, WriteOp::Put { key, .. } if key::is_users(key));
         let grows = |entry: &dstore_raft::Entry| match entry.kind {
-            EntryKind::Normal => Entry::decode(&entry.data).is_ok_and(|entry| entry.ops.iter().any(is_growth)),
+            EntryKind::Normal => Entry::decode(&entry.data).is_ok_and(|entry| is_growth(&entry.ops)),
             EntryKind::Blank | EntryKind::Config => false,
         };
         let full = self.space == Space::Critical && entries.iter().any(grows);

@@ -167,8 +167,8 @@ impl Health {
             replica.commit_index().0.saturating_sub(replica.applied().position.index.0) > BALANCE_LAG_MAX
         };
         let is_healthy = !strays && !self.disks.is_stalled() && self.disks.space() == Space::Ample;
-        self.balance
-            .set_fit(now, is_healthy && ranges.library().is_some_and(Range::has_data) && !ranges.locals().any(lags));
+        let has_library = ranges.library().is_some_and(Range::has_data) && !crate::libraries::lags(now, ranges);
+        self.balance.set_fit(now, is_healthy && has_library && !ranges.locals().any(lags));
     }
 
     /// Hands over a range as the planner says, if the successor can take it now.

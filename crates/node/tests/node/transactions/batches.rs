@@ -262,3 +262,26 @@ fn the_write_of_a_client_that_has_left_is_not_tried_again() {
     assert_nothing_is_left(cluster);
     assert_eq!(run(cluster, 1, "MGET a z"), "*2 $1 5 $-1");
 }
+
+#[test]
+fn after_a_wasted_batch_a_locked_key_costs_the_other_members_no_attempt() {
+    let cluster = &mut cut_cluster();
+    let clients = Vec::from_iter((0..40).map(|_| cluster.connect(2)));
+    let mut conflicts = Vec::new();
+    for round in 0..3 {
+        cluster.delay(2, 1);
+        clients.iter().zip(0..).for_each(|(client, at)| cluster.send(2, *client, &format!("MSET a{at} 1 z{at} 1")));
+        cluster.settle();
+        withhold_steps(cluster);
+        begin(cluster, 3, &format!("MSET a{round} 2 k 2"));
+        let prepares = take_steps(cluster);
+        deliver(cluster, 1, &prepares);
+        cluster.end_delay();
+        assert_eq!(replies(cluster, 2, 39).len(), 39);
+        heal(cluster);
+        assert_eq!(replies(cluster, 2, 1), ["+OK"]);
+        let info = run(cluster, 2, "INFO transactions");
+        conflicts.push(info.split(' ').find(|line| line.starts_with("transaction_conflicts")).unwrap().to_owned());
+    }
+    assert_eq!(conflicts, ["transaction_conflicts:1"; 3]);
+}

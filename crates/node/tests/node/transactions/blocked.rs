@@ -265,3 +265,16 @@ fn a_worker_that_arrives_with_its_job_takes_it_in_the_same_commit() {
     assert_eq!(cluster.take_replies(1), ["*2 $1 z $1 9"]);
     assert_eq!(entries(cluster) - before, 2);
 }
+
+#[test]
+fn a_chain_of_moves_has_ended_when_its_push_is_answered() {
+    for [first, second, third] in [["a", "z", "a"], ["z", "a", "z"], ["a", "k", "z"], ["a", "b", "z"], ["a", "y", "z"]]
+    {
+        let cluster = &mut cut_cluster();
+        begin(cluster, 3, &format!("BRPOPLPUSH {first} {second} 0"));
+        begin(cluster, 3, &format!("BRPOPLPUSH {second} {third} 0"));
+        // KV.VERSION joins no batch, so the read follows right behind the reply.
+        begin(cluster, 1, &format!("RPUSH {first} job; KV.VERSION l; LLEN {third}"));
+        assert_eq!(replies(cluster, 1, 3)[2], ":1", "{first} {second} {third}");
+    }
+}

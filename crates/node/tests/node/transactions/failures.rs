@@ -40,14 +40,19 @@ fn a_coordinator_that_dies_with_1000_open_transactions_leaves_no_lock_and_no_hal
 fn a_range_without_a_quorum_is_named_and_other_keys_are_served() {
     let cluster = &mut cut_cluster();
     silence_range_4(cluster);
-    let in_doubt = run(cluster, 3, "MSET a 1 z 1");
+    // The coordinator cannot revoke it.
+    begin(cluster, 3, "MSET a 1 z 1");
+    cluster.withholds =
+        |from, _, method, body| (from, method) == (3, TRANSACT) || (method == RAFT_METHOD && body.starts_with(&[8, 4]));
+    let in_doubt = replies(cluster, 3, 1).remove(0);
     assert!(in_doubt.starts_with("-UNCERTAIN"), "{in_doubt}");
     for line in ["GET z", "MSET b 1 y 1", "MGET b y", "GET a", "MSET a 2 k 2"] {
         let reply = run(cluster, 2, line);
         assert!(reply.starts_with("-NOQUORUM not executed") && reply.contains("range 4"), "{line}: {reply}");
     }
-    assert_eq!(run(cluster, 3, "INCR b; RENAME b k; GET k"), "$1 1");
+    assert_eq!(run(cluster, 2, "INCR b; RENAME b k; GET k"), "$1 1");
     heal(cluster);
+    cluster.until("it has a leader", |cluster| cluster.leader(RangeId(4)).is_some());
     assert_nothing_is_left(cluster);
     assert_eq!(run(cluster, 2, "GET a"), run(cluster, 2, "GET z"));
 }

@@ -27,6 +27,7 @@ mod crosswise;
 mod failures;
 mod fetches;
 mod homes;
+mod isolation;
 mod large;
 mod memory;
 mod outlasting;

@@ -15,6 +15,7 @@ scenarios! {
     a_new_leader_refuses_a_draft_from_before_its_history: HistoryFromZero;
     a_draft_is_not_trusted_after_its_hold_has_ended: TrustEndedHold;
     the_time_of_a_key_does_not_go_back_in_a_merge: KeepLeftStamp;
+    a_transaction_that_recovery_commits_cannot_be_revoked: CommitUnconfirmed, RevokeConfirmed;
 }
 
 /// Begins to increment `a` and `z`. Returns the two Prepares, which have not arrived.
@@ -39,6 +40,30 @@ fn a_prepare_is_refused_after_a_probe_has_said_no(cluster: &mut Cluster) {
     cluster.until("recovery aborts the first part", |cluster| records(cluster, 1) == (0, 0));
     deliver(cluster, 1, &prepares[1..]);
     assert_ends_with(cluster, 1, 1);
+}
+
+fn a_transaction_that_recovery_commits_cannot_be_revoked(cluster: &mut Cluster) {
+    cluster.flush();
+    let prepares = increment(cluster);
+    let revoke = Step { action: Some(Action::Revoke(())), ..prepares[0].clone() };
+    cluster.machine(3).away = true;
+    deliver(cluster, 1, &prepares);
+    // Only a leader of range 4 will know the outcome.
+
+    cluster.restart(3, "three:1", false);
+    cluster.back(3);
+    cluster.withholds = |from, to, method, body| {
+        let envelope = || Envelope::decode(body).unwrap();
+        let finishes = || envelope().steps.iter().any(|step| matches!(step.action, Some(Action::Finish(_))));
+        match method {
+            TRANSACT => (from == 1 && !envelope().steps.is_empty()) || (to == 1 && finishes()),
+            _ => from == 1 && method == RAFT_METHOD && body.starts_with(&[8, 4]),
+        }
+    };
+    cluster.until("range 4 has committed", |cluster| records(cluster, 2).1 == 1);
+    deliver(cluster, 1, &[revoke]);
+    heal(cluster);
+    assert_eq!(run(cluster, 2, "MGET a z"), "*2 $1 1 $1 1");
 }
 
 fn a_range_votes_only_when_its_part_is_durable(cluster: &mut Cluster) {

@@ -10,6 +10,8 @@ mod commands;
 mod contention;
 #[path = "failures.rs"]
 mod failures;
+#[path = "isolation.rs"]
+mod isolation;
 #[path = "large.rs"]
 mod large;
 #[path = "outlasting.rs"]

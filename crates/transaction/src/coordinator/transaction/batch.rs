@@ -1,7 +1,9 @@
 //! [`Attempt`]: what the transaction of a batch has besides. It makes one attempt; after a [`Setback`], its members are batched anew.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_wire::{Done, Refused, Told};
@@ -13,7 +15,12 @@ use crate::coordinator::holding::{BatchHolds, Holding};
 use crate::coordinator::post::{Output, Post};
 use crate::draft::{Draft, Member, MemberResult, Members, Waiter};
 use crate::locks::Locks;
-use crate::messages::{Refusal, Why};
+use crate::messages::batch::Reserved;
+use crate::messages::{Refusal, Subject, Verdict, Why};
+
+/// A batch may take one interval, and another for every so many commands. On a saturated node, a large one is slow without any fault.
+const COMMANDS_PER_INTERVAL: usize = 64;
+const INTERVALS_MAX: usize = 4;
 
 /// A member at the coordinator.
 #[derive(Debug)]
@@ -33,6 +40,8 @@ pub(crate) struct Seat {
     pub(crate) has_left: bool,
     /// Until this time it begins no batch by itself, and waits for other members.
     pub(crate) rests_until: Time,
+    /// One of its keys that its batch could not reserve, with its range.
+    pub(crate) taken: Option<(RangeId, Bytes)>,
 }
 
 impl Seat {
@@ -46,6 +55,7 @@ impl Seat {
             begins_batch: false,
             has_left: false,
             rests_until: Time::default(),
+            taken: None,
         }
     }
 }
@@ -72,7 +82,7 @@ pub(crate) enum Setback {
 pub(crate) struct Attempt {
     /// The members that have no outcome yet.
     pub(crate) seats: Vec<Seat>,
-    /// Those that its draft had no room for.
+    /// Those that its draft had no room for, and those whose keys were taken.
     pub(crate) postponed: Vec<Seat>,
     /// The blocked clients that its draft has served, while they have no outcome.
     pub(crate) woken: Vec<Waiter>,
@@ -85,10 +95,18 @@ pub(crate) struct Attempt {
     /// The keys of its draft, after a setback.
     pub(crate) locks: BTreeMap<RangeId, Locks>,
     pub(crate) setback: Option<Setback>,
+    /// The number of members that it began with.
+    pub(crate) size: usize,
     began: Time,
 }
 
 impl Attempt {
+    /// Whether it takes longer than its size explains.
+    pub(crate) fn is_slow(&self, now: Time, interval: Duration) -> bool {
+        let commands: usize = self.seats.iter().map(|seat| seat.member.request.batch.commands().count()).sum();
+        now.since(self.began) >= interval * (1 + commands / COMMANDS_PER_INTERVAL).min(INTERVALS_MAX) as u32
+    }
+
     pub(super) fn members(&self, commits: &Commits) -> Members {
         let all = self.seats.iter().map(|seat| seat.member.clone()).collect();
         Members { all, home: self.line, outcomes: commits.outcomes() }
@@ -112,7 +130,7 @@ impl Attempt {
 
     pub(super) fn note_draft(&mut self, draft: &mut Draft) {
         self.woken = std::mem::take(&mut draft.woken);
-        self.postponed = self.seats.split_off(draft.results.len() - self.woken.len());
+        self.postponed.extend(self.seats.drain(draft.results.len() - self.woken.len()..));
         self.ranges = draft.parts.keys().copied().collect();
     }
 
@@ -152,7 +170,7 @@ impl Transaction {
     ) -> Transaction {
         let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
         let first = Transaction::new(deadline, seats[0].member.request.clone());
-        let attempt = Some(Attempt { seats, line, began: now, ..Attempt::default() });
+        let attempt = Some(Attempt { size: seats.len(), seats, line, began: now, ..Attempt::default() });
         Transaction { name: number, attempt, deadline, holding: Holding::for_batch(number, holds), ..first }
     }
 
@@ -186,7 +204,25 @@ impl Transaction {
     /// Whether it is a batch that takes long and can still be given up. Its members may wait for a range that only one of them needs.
     pub(super) fn is_slow_batch(&self, context: &Context) -> bool {
         !matches!(self.phase, Phase::Voting(_))
-            && self.attempt.as_ref().is_some_and(|attempt| context.now.since(attempt.began) >= context.interval())
+            && self.attempt.as_ref().is_some_and(|attempt| attempt.is_slow(context.now, context.interval()))
+    }
+
+    /// A reservation lacks some keys. The batch goes on without the members that name them.
+    pub(super) fn handle_reserved(
+        &mut self,
+        subject: Subject,
+        Reserved { grant, taken }: Reserved,
+        context: &mut Context,
+    ) {
+        let (Some(attempt), taken) = (&mut self.attempt, BTreeSet::from_iter(taken)) else { return };
+        attempt.postponed.extend(attempt.seats.extract_if(.., |seat| {
+            let key = seat.member.request.batch.data_keys().find_map(|key| taken.get(&key[..]));
+            seat.taken = key.map(|key| (RangeId(subject.range), key.clone()));
+            seat.taken.is_some()
+        }));
+        let Some(first) = attempt.seats.first() else { return self.give_up(Setback::Outdated, context) };
+        self.request = first.member.request.clone();
+        self.handle_answer(subject, Verdict::Granted(grant), context);
     }
 
     /// Ends the attempt of a batch, which has changed nothing.

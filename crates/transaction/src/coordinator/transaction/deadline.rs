@@ -21,6 +21,9 @@ impl Transaction {
     /// One of its holds waits in the queue of a range.
     pub(super) fn handle_queued(&mut self, range: RangeId, context: &mut Context) {
         self.holding.note_queued(range, &mut context.post);
+        if !dstore_wire::planted!(context.commits, KeepHoldsWhileQueued) {
+            self.holding.note_stalled(range, &mut context.post);
+        }
         // Changes of the library run one at a time. Clients that give up and try again would queue behind their own earlier requests.
         if self.changes_library && self.is_half_closed {
             self.obstacle = Obstacle::Queue;
@@ -38,6 +41,17 @@ impl Transaction {
         {
             self.deadline = self.deadline.max(at + context.request_timeout);
         }
+    }
+
+    /// Whether it waits for a range that is down. A blocking command waits all the same.
+    pub(super) fn is_hopeless(&self, context: &Context) -> bool {
+        let is_down = |range: u64| context.post.down.contains(&RangeId(range));
+        self.request.batch.waiting_command().is_none()
+            && match &self.obstacle {
+                Obstacle::Range(range) => is_down(*range),
+                Obstacle::InDoubt(InDoubt { parties, .. }) => parties.iter().any(|party| is_down(party.range)),
+                _ => false,
+            }
     }
 
     pub(super) fn time_out(&mut self, context: &mut Context) {

@@ -12,6 +12,7 @@
 mod batch;
 mod blocking;
 mod deadline;
+mod status;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +35,6 @@ use crate::draft::{Draft, DraftRequest, Drafted, asks_for_point};
 use crate::locks::Locks;
 use crate::messages::batch::Ticket;
 use crate::messages::{Action, Basis, FeedWait, Id, InDoubt, Part, Party, Refusal, Room, Subject, Verdict, Why};
-use crate::status::OpenTransaction;
 
 /// The delay of the next attempt while a range or a key is unavailable.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -173,33 +173,6 @@ impl Transaction {
         } else if begins_anew {
             self.conflicts = 0;
             self.begin_attempt(context);
-        }
-    }
-
-    pub(super) fn status(&self, context: &Context) -> OpenTransaction {
-        let (phase, range) = match (&self.phase, &self.obstacle) {
-            (Phase::Backoff, Obstacle::Range(range) | Obstacle::Busy(range)) => ("backoff", Some(*range)),
-            (Phase::Backoff, Obstacle::InDoubt(InDoubt { parties, .. })) => (
-                "backoff",
-                parties.iter().map(|party| party.range).find(|range| context.post.party(RangeId(*range)).is_none()),
-            ),
-            (Phase::Backoff | Phase::Ended, _) => ("backoff", None),
-            (Phase::Holding(Awaits::Leader(range) | Awaits::Grant(range)), _) => ("holding", Some(range.0)),
-            (Phase::Holding(Awaits::Replica(range)), _) => ("catching-up", Some(range.0)),
-            (Phase::Drafting, _) => ("drafting", None),
-            (Phase::Validating { pending, .. }, _) => ("validating", pending.first().map(|party| party.range)),
-            (Phase::Staging(staging), _) => ("preparing", staging.range().map(|range| range.0)),
-            (Phase::Voting(id), _) => ("preparing", context.commits.awaited(*id)),
-            (Phase::Blocked, _) => ("blocked", None),
-            (Phase::Following, _) => ("catching-up", None),
-        };
-        OpenTransaction {
-            client: dstore_wire::client_of(self.request.origin.connection),
-            arrived: self.item().arrived,
-            phase,
-            range: range.map(RangeId),
-            awaits_hold: matches!(self.phase, Phase::Holding(Awaits::Grant(_))),
-            conflicts: self.conflicts,
         }
     }
 
@@ -358,8 +331,9 @@ impl Transaction {
         // Nodes read users and settings without looking at locks. Clients that cache keys hear of a write or a flush when it is finished.
         let flushes = draft.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
         let is_awaited = locks_all || flushes || self.is_tracking();
+        let has_woken = self.blocking.was_offered || self.attempt.as_ref().is_some_and(|it| !it.woken.is_empty());
         for (_, part) in draft.parts.values_mut() {
-            (part.hold, part.is_awaited) = (hold, is_awaited);
+            (part.hold, part.is_awaited, part.has_woken) = (hold, is_awaited, has_woken);
         }
         let waits = self.goes_on_waiting(&draft, context);
         if !waits && self.attempt.is_none() {
@@ -465,6 +439,7 @@ impl Transaction {
                 }
                 self.advance_holds(context);
             }
+            (Verdict::Reserved(reserved), Phase::Holding(_)) => self.handle_reserved(subject, reserved, context),
             (Verdict::Granted(end), Phase::Following) => {
                 self.following.note_end(RangeId(subject.range), end.changed_at);
                 self.follow(context);
@@ -487,6 +462,7 @@ impl Transaction {
             (Verdict::NotLeader(()), _) => self.back_off(Obstacle::Range(subject.range), context),
             (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
             (Verdict::Staged(_) | Verdict::Followers(_) | Verdict::Replies(_), _) => {}
+            (Verdict::Confirmed(()) | Verdict::Reserved(_), _) => {}
         }
     }
 
@@ -521,7 +497,12 @@ impl Transaction {
     fn handle_refusal(&mut self, refusal: Refusal, context: &mut Context) {
         context.counts.conflicts += u64::from(refusal.why.is_none());
         match refusal.why {
+            // The next draft finds the members that need this range.
+            Some(Why::Stalled(range)) if self.attempt.is_some() && context.post.party(RangeId(range)).is_none() => {
+                self.give_up(Setback::Outdated, context)
+            }
             _ if self.attempt.is_some() => self.give_up(Setback::Refused(refusal), context),
+            Some(Why::Stalled(range)) => self.back_off(Obstacle::Range(range), context),
             Some(Why::WatchedKeyChanged(())) => self.answer(Ok(vec![Done::Block(None)]), context),
             Some(Why::TooLarge(())) => {
                 self.fail("ERR the changes are too large for one log entry; nothing was done", context)
@@ -568,6 +549,9 @@ impl Transaction {
         }
         self.end(context);
         (self.phase, self.obstacle, self.timer) = (Phase::Backoff, obstacle, context.now + BACKOFF);
+        if self.is_hopeless(context) {
+            self.time_out(context);
+        }
     }
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context) {

@@ -1,0 +1,130 @@
+//! [`Libraries`]: what the nodes tell each other about their replicas of the library. This matters while some range has no quorum.
+//!
+//! A change of the library may skip a range that is down, if its coordinator hears more than half of the nodes. Without the library's
+//! leader, a node trusts its users only if it hears at least half, and none has a later version. So both cannot happen apart.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_raft::{EntryId, NodeId, Time};
+use dstore_range::{LIBRARY_RANGE, NodeError, Range};
+use dstore_storage::layout::local;
+use dstore_storage::{Engine, LogIndex, Term, WriteOp};
+use dstore_wire::Now;
+use dstore_wire::placement::LibraryNews;
+
+use crate::metadata;
+use crate::ranges::Ranges;
+
+/// A node counts as heard for so many election timeouts.
+const HEARD_TIMEOUTS: u32 = 3;
+
+/// A node that has lacked a version for so long hands its ranges over.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Libraries {
+    /// The latest news of each node, this one included, and when it came.
+    told: BTreeMap<NodeId, (Time, LibraryNews)>,
+    /// The highest version in this node's log at its start. A crash may have taken it from the data.
+    logged: u64,
+    /// A version that this node lacks, and since when.
+    lacked: Option<(u64, Time)>,
+}
+
+/// Reads the log of the library at a start. A version in it is committed as a transaction, even if its entry is not.
+pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+    let (applied, mut logged) = (metadata::applied(ranges.engine(), LIBRARY_RANGE)?.position.index, 0);
+    metadata::visit_logged(&*ranges.resources().log, LIBRARY_RANGE, applied, |_, entry| {
+        for op in entry.ops {
+            if let WriteOp::Put { key, value } = op
+                && local::is_library_version(&key)
+            {
+                logged = local::decode_count(&value).unwrap_or(logged);
+            }
+        }
+    })?;
+    ranges.atlas_mut().libraries.logged = logged;
+    Ok(())
+}
+
+fn own_version(ranges: &Ranges<impl Engine>) -> u64 {
+    ranges.get(LIBRARY_RANGE).map_or(0, Range::applied_library_version)
+}
+
+/// What this node tells.
+pub(crate) fn own_news(ranges: &Ranges<impl Engine>) -> Option<LibraryNews> {
+    let at = ranges.get(LIBRARY_RANGE)?.applied().position;
+    let latest_version =
+        ranges.user_ranges().map(Range::applied_library_version).fold(ranges.atlas().libraries.logged, u64::max);
+    Some(LibraryNews { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version })
+}
+
+/// Takes in what a node has told. A replica without a leader learns from it how much of its log is committed.
+pub(crate) fn hear(now: Time, from: NodeId, news: LibraryNews, ranges: &mut Ranges<impl Engine>) {
+    ranges.atlas_mut().libraries.told.insert(from, (now, news));
+    let latest = heard(now, ranges).map(|(_, news)| news.latest_version).max();
+    ranges.resources().pool.set_latest_library(latest.unwrap_or(0));
+    let entry = EntryId::new(Term(news.term), LogIndex(news.index));
+    if ranges
+        .get(LIBRARY_RANGE)
+        .is_some_and(|it| it.leader().is_none() && it.has_data() && it.commit_index() < entry.index)
+        && let Some(library) = ranges.get_mut(LIBRARY_RANGE)
+    {
+        library.learn_applied(entry);
+    }
+}
+
+/// The members of the library that were heard lately.
+fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, LibraryNews)> {
+    let age_max = HEARD_TIMEOUTS * ranges.resources().limits.election_timeout;
+    let recent = ranges.atlas().libraries.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
+    recent.filter(|(node, _)| ranges.has_member(LIBRARY_RANGE, node.0)).map(|(node, (_, news))| (*node, *news))
+}
+
+fn member_count(ranges: &Ranges<impl Engine>) -> usize {
+    ranges.get(LIBRARY_RANGE).map_or(0, |library| library.members().members().len())
+}
+
+/// Whether this node hears more than half of the nodes.
+pub(crate) fn hears_majority(now: Time, ranges: &Ranges<impl Engine>) -> bool {
+    2 * heard(now, ranges).count() > member_count(ranges)
+}
+
+/// Whether no change of the library can have skipped this node's ranges unnoticed.
+pub(crate) fn is_latest(now: Time, ranges: &Ranges<impl Engine>) -> bool {
+    2 * heard(now, ranges).count() >= member_count(ranges)
+        && own_version(ranges) >= ranges.resources().pool.latest_library()
+}
+
+/// Whether this node has lacked a version for a while. It cannot run commands then.
+pub(crate) fn lags(now: Time, ranges: &Ranges<impl Engine>) -> bool {
+    ranges
+        .atlas()
+        .libraries
+        .lacked
+        .is_some_and(|(version, since)| own_version(ranges) < version && now.since(since) >= LAG_MAX)
+}
+
+/// Once a second: a node that lags hands its ranges to voters that do not.
+pub(crate) fn tick(now: Now, ranges: &mut Ranges<impl Engine>) {
+    let (own, latest) = (own_version(ranges), ranges.resources().pool.latest_library());
+    let lacked = &mut ranges.atlas_mut().libraries.lacked;
+    *lacked = (own < latest).then(|| lacked.filter(|(version, _)| own < *version).unwrap_or((latest, now.mono)));
+    if !lags(now.mono, ranges) {
+        return;
+    }
+    let current =
+        Vec::from_iter(heard(now.mono, ranges).filter(|(_, news)| news.version >= latest).map(|(node, _)| node));
+    for range in ranges.served() {
+        let votes = |node: &NodeId| ranges.get(range).is_some_and(|it| it.members().is_settled_voter(*node));
+        if let to @ Some(_) = current.iter().copied().find(votes).filter(|_| !ranges.is_everywhere(range))
+            && let Ok(to) = ranges.hand_over(now, range, to)
+        {
+            tracing::warn!(
+                "range {range}: transferring leadership to node {to:016x}, because this node lacks the latest users and settings"
+            );
+        }
+    }
+}
