@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what the tools say is printed
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -12,7 +13,7 @@ use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, Server, Signal, run, run_to_end, send, until};
 use dstore_testkit::{ranges, spread};
 
-use crate::backup::{FILES, dstore, follow};
+use crate::backup::{FILES, dstore, follow, next_millisecond};
 use crate::backup_ranges::{
     ACCOUNTS, Bank, CLIENTS, Following, PATIENT, audit, back_up, evict_by_index, next_point, path, query, restore,
 };
@@ -99,6 +100,117 @@ fn money_adds_up_in_backups_and_the_archive_has_no_gap_while_replicas_move() {
         assert!(expected.contains(&transfers), "{flag} {state}: {transfers} transfers, not {expected:?}");
     }
     assert_eq!(audit(restore(&cluster, &[]).address()), all);
+}
+
+/// Waits until `--follow` is connected to all nodes. Returns the one that it reads from.
+fn wait_for_spares(cluster: &Cluster) -> usize {
+    until("the program has spare connections", || {
+        let clients: String = query(cluster.address(0), &["CLIENT", "LIST"]);
+        let has = |node, command| {
+            let address = format!("laddr={} ", cluster.address(node));
+            clients.lines().any(|line| line.contains(command) && line.contains(&address))
+        };
+        let relay = cluster.nodes().find(|node| has(*node, "cmd=kv.backup"))?;
+        cluster.nodes().all(|node| node == relay || has(node, "cmd=ping")).then_some(relay)
+    })
+}
+
+#[test]
+fn a_torn_transaction_needs_consent_and_a_recovery_begins_a_new_backup() {
+    let mut cluster = spread::start(Plan::new("backup-torn").flags(&FILES), "m");
+    (0..2).for_each(|_| _ = spread::join_empty(&mut cluster));
+    let (ids, lost) = (spread::ids(&cluster), spread::list(&cluster, 0)[1].id);
+    (0..2).for_each(|node| spread::move_replica(&cluster, 0, lost, &ids[node], &ids[node + 3]));
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    query::<()>(address, &["MSET", "a", "1", "z", "1"]);
+    let mut following = Following(follow(&backups, &address.to_string()));
+    wait_for_spares(&cluster);
+    send(Signal::STOP, following.0.id());
+    query::<()>(address, &["MSET", "a", "2", "z", "2"]);
+    query::<()>(address, &["INCR", "a"]);
+    (2..5).for_each(|node| cluster.kill(node));
+    send(Signal::CONT, following.0.id());
+    let mut lines = BufReader::new(following.0.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("behind since") && !line.contains("ranges 1,")));
+
+    let refusal = run_to_end(&mut dstore(&["restore", &backups, "--data-dir", &path(&cluster, "torn")]), b"");
+    refused(&refusal, &format!("lacks its part in range {lost}, and wrote db0 \"a\""));
+    let values = |flags: &[&str]| query::<(u64, Option<u64>)>(restore(&cluster, flags).address(), &["MGET", "a", "z"]);
+    assert_eq!(values(&["--i-know-that-transactions-are-torn"]), (3, Some(1)));
+
+    spread::administer(&cluster, 0, &["recover", &ids[2], &ids[3], &ids[4], "--give-up", &lost.to_string(), "--yes"]);
+    assert!(
+        lines.any(|line| line.contains("a range was recovered")) && lines.any(|line| line.starts_with("archiving"))
+    );
+    query::<()>(address, &["INCR", "a"]);
+    following.stop();
+    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    assert_eq!(values(&[]), (4, None));
+    assert_eq!(values(&["--to", String::from_utf8_lossy(&refusal.stderr).split('\'').nth(1).unwrap()]), (1, Some(1)));
+}
+
+#[test]
+fn the_archive_goes_on_without_its_node_the_library_and_a_range() {
+    let mut cluster = spread::start(Plan::new("backup-behind").nodes(4).flags(&FILES), "h,p");
+    spread::administer(&cluster, 0, &["placement", "--pause"]);
+    let backups = path(&cluster, "backups");
+    query::<()>(cluster.address(0), &["MSET", "a", "0", "i", "0", "q", "7", "a-ttl", ""]);
+    let mut following = Following(follow(&backups, &cluster.address(0).to_string()));
+    next_point(&cluster);
+    let relay = wait_for_spares(&cluster);
+    // All four nodes vote in the library and the system range. Only the last range is on both nodes that die.
+    let (other, survivor) = ((relay + 1) % 4, (relay + 2) % 4);
+    [relay, other, survivor].into_iter().enumerate().for_each(|(at, node)| keep_away(&cluster, at, node));
+    let (lost, mut client) = (spread::list(&cluster, 0)[2].id, connect(cluster.address(survivor)));
+    redis::cmd("GET").arg("a").exec(&mut client).unwrap();
+    next_point(&cluster);
+    cluster.kill(relay);
+    cluster.kill(other);
+    let mut lines = BufReader::new(following.0.stdout.as_mut().unwrap())
+        .lines()
+        .map(Result::unwrap)
+        .inspect(|line| println!("{line}"));
+    let behind = format!("ranges 2, {lost} are behind");
+
+    // Transactions between the healthy ranges go on while the partial points are taken.
+    let mut count = 0;
+    let mut write = |client: &mut redis::Connection| {
+        count += 1;
+        redis::cmd("MSET").arg(("a", count, "i", count)).exec(client).is_ok().then_some(count)
+    };
+    let acknowledged = until("the healthy ranges serve", || write(&mut client));
+    until("that write is finished", || write(&mut client));
+    let now = next_millisecond(&mut client);
+    let partial = until("a later partial point", || {
+        (0..20).for_each(|_| _ = write(&mut client));
+        let note = String::from_utf8(run_to_end(&mut dstore(&["backup", "list", &backups]), b"").stderr).unwrap();
+        let time = note.split_once("until ")?.1.split_once(" UTC")?.0;
+        (note.contains(&behind) && *time > *now).then(|| time.to_owned())
+    });
+    assert!(lines.any(|line| line.contains(&behind)));
+    let values = |node: Server| query::<(u64, u64, u64)>(node.address(), &["MGET", "a", "i", "q"]);
+    let data = path(&cluster, "newest");
+    let said = run(&mut dstore(&["restore", &backups, "--data-dir", &data]), b"");
+    assert!(said.contains(&format!("range {lost} (from db0 \"p\" to the end) ends earlier")), "{said}");
+    for node in [node(&cluster, &data, &[]).start(cluster.scratch()).unwrap(), restore(&cluster, &["--to", &partial])] {
+        let (a, i, q) = values(node);
+        assert!(a >= acknowledged && a == i && q == 7, "{a} {i} {q}");
+    }
+    assert_eq!(values(restore(&cluster, &["--to", said.split('\'').nth(1).unwrap()])), (0, 0, 7));
+
+    cluster.restart(relay);
+    cluster.restart(other);
+    until("all ranges serve", || redis::cmd("MSET").arg(("a", 1, "i", 2, "q", 3)).exec(&mut client).ok());
+    assert!(lines.any(|line| line.contains("all ranges have caught up")));
+    assert!(!following.stop().contains("a new backup follows"));
+    // An archive with more entries of the first term than the log has.
+    for word in ["TIP", "ENTRIES"] {
+        let error = redis::cmd("KV.BACKUP").arg((word, lost, 1_000_000, 1)).exec(&mut client).unwrap_err();
+        assert_eq!(error.code(), Some("DIVERGED"));
+    }
+    cluster.kill_all();
+    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    assert_eq!(values(restore(&cluster, &[])), (1, 2, 3));
 }
 
 #[test]

@@ -7,27 +7,28 @@
 //!
 //! While a bucket fails, entries wait in memory. When that is full, they wait in the cluster's log.
 
+mod points;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
 use dstore_import::Client;
 use dstore_resp::Reply;
 use dstore_storage::snapshot::Records;
 
+use self::points::Points;
 use crate::archive::{Archive, Sequence};
+use crate::files::lock;
 use crate::follow_ranges::Logs;
+use crate::log_source::{DIVERGED, GONE, entries, is_answer};
 use crate::manifest::Manifest;
 use crate::place::Place;
-use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, SHARDED, Taker, has_code, number, point};
+use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, SHARDED, Taker, has_code, number};
 
 /// Pause between two looks at the log. So much may be lost if the whole cluster is.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
-/// Writers may wait while a point is taken. The pause behind it is at least so many times as long, up to a limit.
-const POINT_PAUSE_FACTOR: u32 = 10;
-const POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// After the request to stop, new attempts begin for so long. That is enough for an election.
 const LAST_ATTEMPTS_FOR: Duration = Duration::from_secs(5);
 /// While nothing is written, the archive notes this once in such a time.
@@ -53,17 +54,21 @@ pub enum Followed {
     },
     /// The cluster does not have the next entries any more: another backup is needed.
     Lost,
+    /// A range was recovered, and may lack what the archive has: another backup is needed.
+    Diverged,
     /// The cluster's only range was split: another backup is needed.
     Sharded,
 }
-
-/// The code with which a node says that its log begins later.
-const GONE: &str = "GONE";
 
 /// The program is stopped while the backlog is full and the bucket fails.
 #[derive(Debug, thiserror::Error)]
 #[error("the log cannot be stored")]
 struct Stuck;
+
+/// The node is not of the backup's cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("it belongs to another cluster")]
+struct Stranger;
 
 /// Archives what is written after a backup, until `is_over` is set.
 ///
@@ -81,7 +86,7 @@ pub fn follow(
 ) -> anyhow::Result<Followed> {
     let files = place.open(false)?;
     let tail = if backup.has_points() {
-        Tail::Ranges(Logs::new(Sequence::begin(files, backup)?, backup.point()))
+        Tail::Ranges(Box::new(Points::new(Logs::new(Sequence::begin(files, backup)?, backup.point()))))
     } else {
         let range = backup.ranges.first().context("the backup has no range")?;
         let archive = Archive::new(files, &backup.cluster, range.range, range.index);
@@ -106,20 +111,15 @@ fn follow_from(
         {
             return Ok(None);
         }
-        let (node, id, mut client) = taker.connect()?;
-        if id != backup.cluster {
-            return Ok(Some(Followed::Lost));
-        }
-        let followed = match &mut tail {
-            Tail::Range(log) => taker.follow_at(&mut client, log, &mut watch),
-            Tail::Ranges(logs) => taker.follow_points_at(&mut client, logs, &mut watch),
-        };
+        let (node, followed) = taker.attempt(&mut tail, &backup.cluster, &mut watch)?;
         let end = tail.archive().last();
         lacking.retain(|(_, behind)| *behind == end);
         match followed {
             Ok(covered_ms) => Ok(Some(Followed::Stopped { covered_ms })),
             Err(error) if error.is::<Stuck>() => Ok(None),
             Err(error) if has_code(&error, SHARDED) => Ok(Some(Followed::Sharded)),
+            Err(error) if error.is::<Stranger>() => Ok(Some(Followed::Lost)),
+            Err(error) if has_code(&error, DIVERGED) => Ok(Some(Followed::Diverged)),
             // A node that got a snapshot lacks entries that the others have.
             Err(error) if has_code(&error, GONE) && !lacking.insert((node.clone(), end)) => Ok(Some(Followed::Lost)),
             Err(error) => taker.blame(&node, Err(error)),
@@ -136,14 +136,14 @@ fn follow_from(
 /// The end of the archive.
 enum Tail {
     Range(Log),
-    Ranges(Logs),
+    Ranges(Box<Points>),
 }
 
 impl Tail {
     fn archive(&mut self) -> &mut Archive {
         match self {
             Tail::Range(log) => &mut log.archive,
-            Tail::Ranges(logs) => &mut logs.sequence.archive,
+            Tail::Ranges(points) => &mut points.logs.sequence.archive,
         }
     }
 }
@@ -164,6 +164,33 @@ struct Watch<'a> {
 }
 
 impl Taker<'_> {
+    /// Archives from the best node, over a spare connection if there is one. Returns the node, and how that has ended.
+    fn attempt(
+        &mut self,
+        tail: &mut Tail,
+        cluster: &str,
+        watch: &mut Watch<'_>,
+    ) -> anyhow::Result<(String, anyhow::Result<u64>)> {
+        if let Tail::Ranges(points) = tail
+            && let Some((node, slot)) = points.standby.best(&self.failures)
+            && let spare = &mut *lock(&slot)
+            && let Some(client) = spare
+        {
+            let followed = self.follow_points_at((client, cluster), points, watch);
+            if followed.as_ref().is_err_and(|error| !is_answer(error)) {
+                *spare = None;
+            }
+            return Ok((node, followed));
+        }
+        let (node, id, mut client) = self.connect()?;
+        let followed = match tail {
+            _ if id != cluster => Err(Stranger.into()),
+            Tail::Range(log) => self.follow_at(&mut client, log, watch),
+            Tail::Ranges(points) => self.follow_points_at((&mut client, cluster), points, watch),
+        };
+        Ok((node, followed))
+    }
+
     /// Archives the log from one node, until the program is stopped. Returns the time that is covered.
     fn follow_at(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
         loop {
@@ -177,7 +204,10 @@ impl Taker<'_> {
                 if log.stamp >= stamp {
                     break;
                 }
-                log.add(&entries(client, "LOG", (log.range, log.archive.last()))?, (stamp, now_ms))?;
+                log.add(
+                    &entries(client, "LOG", &[log.range, log.archive.last()], CATCH_UP_WITHIN)?.1,
+                    (stamp, now_ms),
+                )?;
             }
             let archive = &mut log.archive;
             let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
@@ -193,39 +223,6 @@ impl Taker<'_> {
                 return Ok(now_ms);
             }
             std::thread::sleep(FOLLOW_INTERVAL);
-        }
-    }
-
-    /// The same for several ranges.
-    fn follow_points_at(&mut self, client: &mut Client, logs: &mut Logs, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
-        let mut is_first = true;
-        loop {
-            let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
-            let (point, _) = point(client)?;
-            let pause = (asked.elapsed() * POINT_PAUSE_FACTOR).clamp(FOLLOW_INTERVAL, POINT_PAUSE_MAX);
-            logs.reach(&point, &mut |sequence, after| {
-                self.wait_for_uploads(&sequence.archive, BACKLOG_BYTES_MAX, watch)?;
-                entries(client, "ENTRIES", after)
-            })?;
-            let (is_due, covered_ms) = (logs.sequence.archive.is_due(), logs.sequence.archive.covered_ms());
-            if std::mem::take(&mut is_first)
-                || ends
-                || is_due
-                || logs.has_grown()
-                || point.at_ms >= covered_ms + IDLE_FRAME_MS
-            {
-                logs.add_point(point.at_ms)?;
-            }
-            let archive = &mut logs.sequence.archive;
-            if is_due {
-                archive.flush();
-            }
-            self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?;
-            self.progressed = Instant::now();
-            if ends {
-                return Ok(archive.covered_ms());
-            }
-            std::thread::sleep(pause);
         }
     }
 
@@ -251,19 +248,6 @@ impl Taker<'_> {
                 return Err(Stuck);
             }
             std::thread::sleep(RETRY_INTERVAL);
-        }
-    }
-}
-
-/// The entries of a range that follow an index.
-fn entries(client: &mut Client, subcommand: &str, (range, after): (u64, u64)) -> anyhow::Result<Bytes> {
-    let until = Instant::now() + CATCH_UP_WITHIN;
-    loop {
-        match client.call(&["KV.BACKUP", subcommand, &range.to_string(), &after.to_string()])? {
-            Reply::Bulk(entries) => return Ok(entries),
-            Reply::Null if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
-            Reply::Null => bail!("it does not have all data yet"),
-            other => bail!("log entries are described by {other:?}"),
         }
     }
 }

@@ -2,19 +2,25 @@
 //!
 //! A point names only the ranges that exist at its moment. The logs name the others: an entry that splits names the child, and one that merges
 //! names the absorbed range and its last entry that matters.
+//!
+//! While the cluster confirms no point, each log is archived up to its tip. Then the [`Ledger`] tells which logs must be read on, so that
+//! they have their parts of all finished transactions. The result is a partial point.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{anyhow, ensure};
-use bytes::Bytes;
 use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
 use crate::archive::Sequence;
-use crate::point::{Indexes, Point, absorbed_by, advance};
+use crate::ledger::Ledger;
+use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYet};
+use crate::point::{Indexes, LastTerm, Point, absorbed_by, advance};
+use crate::take::has_code;
 
-/// Gives the entries of a range that follow an index, as `KV.BACKUP ENTRIES` does.
-pub(crate) type Fetch<'a> = dyn FnMut(&mut Sequence, (u64, u64)) -> anyhow::Result<Bytes> + 'a;
+/// A recovered range skips so many terms behind the last one that a survivor knows.
+/// Its log may continue the archive, and still not tell that it has lost keys.
+const RECOVERY_TERM_LEAP: u64 = 1 << 20;
 
 /// See the [module](self). After a failure it goes on with any later point.
 #[derive(Debug)]
@@ -22,47 +28,161 @@ pub(crate) struct Logs {
     pub(crate) sequence: Sequence,
     /// The ranges that exist at the end of the sequence, and their last entries in it.
     reached: Indexes,
-    /// The same at its last point.
-    pointed: Indexes,
+    terms: BTreeMap<u64, LastTerm>,
+    /// The time of the latest stamp in the sequence.
+    written_ms: u64,
+    /// The last point of the sequence.
+    pointed: Point,
+    /// The transactions since the last complete point.
+    ledger: Ledger,
+}
+
+/// The ranges that could not be archived up to the tip of a leader.
+#[derive(Debug, Default)]
+pub(crate) struct Lag {
+    leaderless: BTreeSet<u64>,
+    /// These serve, but their logs do not continue the archive. Only a new backup helps, and that needs all ranges.
+    broken: BTreeSet<u64>,
+}
+
+impl Lag {
+    /// Whether asking for a complete point makes sense.
+    pub(crate) fn has_all_leaders(&self) -> bool {
+        self.leaderless.is_empty()
+    }
+
+    fn has(&self, range: u64) -> bool {
+        self.leaderless.contains(&range) || self.broken.contains(&range)
+    }
+}
+
+/// How far to read a log, at most up to a given index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    All,
+    /// Only while the ledger awaits the range. Later entries would finish further transactions, without end.
+    Awaited,
 }
 
 impl Logs {
     pub(crate) fn new(sequence: Sequence, backup: Point) -> Logs {
-        Logs { sequence, pointed: backup.indexes.clone(), reached: backup.indexes }
+        let (reached, terms) = (backup.indexes.clone(), backup.terms.clone());
+        Logs { sequence, reached, terms, written_ms: 0, pointed: backup, ledger: Ledger::default() }
     }
 
-    /// Archives all entries up to a point.
-    pub(crate) fn reach(&mut self, point: &Point, fetch: &mut Fetch<'_>) -> anyhow::Result<()> {
+    fn end_of(&self, range: u64) -> Option<LogEnd> {
+        Some(LogEnd {
+            range,
+            index: *self.reached.get(&range)?,
+            term: self.terms.get(&range).map_or(0, |last| last.term),
+        })
+    }
+
+    /// Archives all entries up to a complete point.
+    ///
+    /// Asking for entries checks that a log continues the archive. A log that a recovery has shortened may have none to ask for, and may
+    /// even end at the archived index. So idle logs are checked too, `after_pause`.
+    pub(crate) fn reach(&mut self, point: &Point, after_pause: bool, source: &mut dyn LogSource) -> anyhow::Result<()> {
+        for (&range, &index) in &point.indexes {
+            if let Some(end) = self.end_of(range).filter(|end| index < end.index || (after_pause && index == end.index))
+            {
+                source.tip(end)?;
+            }
+        }
         let next = |reached: &Indexes| {
             point.indexes.iter().find(|(range, index)| reached.get(range).is_some_and(|last| last < index))
         };
         while let Some((&range, &index)) = next(&self.reached) {
-            self.reach_in((range, index), &mut BTreeSet::new(), fetch)?;
+            self.reach_in((range, index), Extent::All, &mut BTreeSet::new(), source)?;
         }
         ensure!(self.reached.keys().eq(point.indexes.keys()), "its logs do not lead to the ranges that it has");
         Ok(())
+    }
+
+    /// Archives what can be read of each log. None if no range has a leader.
+    pub(crate) fn reach_tips(&mut self, source: &mut dyn LogSource) -> anyhow::Result<Option<Lag>> {
+        let mut lag = self.sweep(source)?;
+        // A range was split after it was read, and the child has a part of a finished transaction.
+        if self.ledger.awaited().any(|range| !self.reached.contains_key(&range)) {
+            lag = self.sweep(source)?;
+        }
+        for range in &lag.broken {
+            self.ledger.give_up(*range);
+        }
+        lag.leaderless.retain(|range| self.reached.contains_key(range));
+        Ok((lag.leaderless.len() < self.reached.len()).then_some(lag))
+    }
+
+    fn sweep(&mut self, source: &mut dyn LogSource) -> anyhow::Result<Lag> {
+        let (mut lag, mut visited) = (Lag::default(), 0);
+        // A child has a higher id than its parent.
+        while let Some((&range, _)) = self.reached.range(visited + 1..).next() {
+            self.reach_tip(range, Extent::All, &mut lag, source)?;
+            visited = range;
+        }
+        let mut exhausted = BTreeSet::new();
+        loop {
+            let is_readable = |range: &u64| self.reached.contains_key(range) && !exhausted.contains(range);
+            let Some(range) = self.ledger.awaited().find(is_readable) else { return Ok(lag) };
+            self.reach_tip(range, Extent::Awaited, &mut lag, source)?;
+            exhausted.extend(self.ledger.awaits(range).then_some(range));
+        }
+    }
+
+    fn reach_tip(
+        &mut self,
+        range: u64,
+        extent: Extent,
+        lag: &mut Lag,
+        source: &mut dyn LogSource,
+    ) -> anyhow::Result<()> {
+        let Some(end) = self.end_of(range) else { return Ok(()) };
+        let read = source.tip(end).and_then(|tip| {
+            lag.leaderless.extend((!tip.is_led).then_some(range));
+            self.reach_in((range, tip.index), extent, &mut BTreeSet::new(), source)
+        });
+        match read {
+            Err(error) if has_code(&error, DIVERGED) || has_code(&error, GONE) || error.is::<NotYet>() => {
+                lag.broken.extend((!lag.has(range)).then_some(range));
+                Ok(())
+            }
+            read => read,
+        }
     }
 
     /// Archives a range up to an index. The ranges in `waiting` absorb it, one through the other.
     fn reach_in(
         &mut self,
         (range, goal): (u64, u64),
+        extent: Extent,
         waiting: &mut BTreeSet<u64>,
-        fetch: &mut Fetch<'_>,
+        source: &mut dyn LogSource,
     ) -> anyhow::Result<()> {
         ensure!(waiting.insert(range), "its logs say that range {range} absorbs itself");
-        while let Some(&after) = self.reached.get(&range).filter(|last| **last < goal) {
-            let entries = fetch(&mut self.sequence, (range, after))?;
+        'log: while let Some(end) = self.end_of(range).filter(|end| end.index < goal) {
+            let (term, entries) = source.entries(&self.sequence.archive, end)?;
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
-            let wanted = usize::try_from(goal - after).unwrap_or(usize::MAX);
+            ensure!(term.saturating_sub(end.term) < RECOVERY_TERM_LEAP / 2, "{DIVERGED} range {range} was recovered");
+            let wanted = usize::try_from(goal - end.index).unwrap_or(usize::MAX);
             for (index, payload) in Records::parse(&entries).map_err(anyhow::Error::msg)?.take(wanted) {
                 let at = (range, u64::from_be_bytes(index.try_into()?));
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&entries.slice_ref(payload))).transpose()?;
                 if let Some(right) = entry.as_ref().and_then(absorbed_by) {
-                    self.reach_in(right, waiting, fetch)?;
+                    self.reach_in(right, Extent::All, waiting, source)?;
+                    self.terms.remove(&right.0);
                 }
                 advance(&mut self.reached, at, entry.as_ref()).map_err(|why| anyhow!("in its logs, {why}"))?;
                 self.sequence.add_entry(at, payload)?;
+                if term != end.term {
+                    self.terms.insert(range, LastTerm { term, since: end.index + 1 });
+                }
+                if let Some(entry) = entry {
+                    self.written_ms = self.written_ms.max(entry.last_stamp.ms());
+                    self.ledger.note(range, &entry).map_err(|why| anyhow!("in its logs, {why}"))?;
+                }
+                if extent == Extent::Awaited && !self.ledger.awaits(range) {
+                    break 'log;
+                }
             }
         }
         waiting.remove(&range);
@@ -71,14 +191,41 @@ impl Logs {
 
     /// Whether entries were added since the last point.
     pub(crate) fn has_grown(&self) -> bool {
-        self.reached != self.pointed
+        self.reached != self.pointed.indexes
     }
 
-    /// Archives the point that was reached. It may get more entries than its node has applied: those change no data.
+    /// The ranges that are behind at the last point; none if that is complete.
+    pub(crate) fn behind(&self) -> Option<&BTreeMap<u64, u64>> {
+        self.pointed.behind.as_ref()
+    }
+
+    /// Whether other ranges are behind than at the last point.
+    pub(crate) fn is_news(&self, lag: &Lag) -> bool {
+        self.behind().is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.has(**range))))
+    }
+
+    /// Archives the complete point that was reached. It may get more entries than its node has applied: those change no data.
     pub(crate) fn add_point(&mut self, at_ms: u64) -> anyhow::Result<()> {
+        self.ledger = Ledger::default();
+        self.add(at_ms, None)
+    }
+
+    /// Archives the tips that were reached, as a partial point.
+    pub(crate) fn add_partial_point(&mut self, at_ms: u64, lag: &Lag) -> anyhow::Result<()> {
+        let end_ms = |range: &u64| match self.behind().and_then(|behind| behind.get(range)) {
+            Some(end_ms) => *end_ms,
+            None if self.pointed.indexes.contains_key(range) => self.pointed.at_ms,
+            // The parent of a new range may have been behind.
+            None => self.sequence.archive.complete_ms(),
+        };
+        let behind = self.reached.keys().filter(|range| lag.has(**range)).map(|range| (*range, end_ms(range)));
+        self.add(at_ms.max(self.written_ms), Some(behind.collect()))
+    }
+
+    fn add(&mut self, at_ms: u64, behind: Option<BTreeMap<u64, u64>>) -> anyhow::Result<()> {
         // The clocks of nodes differ.
         let at_ms = at_ms.max(self.sequence.archive.covered_ms() + 1);
-        self.pointed = self.reached.clone();
-        Ok(self.sequence.add_point(&Point { at_ms, indexes: self.reached.clone() })?)
+        self.pointed = Point { at_ms, indexes: self.reached.clone(), behind, terms: self.terms.clone() };
+        Ok(self.sequence.add_point(&self.pointed)?)
     }
 }

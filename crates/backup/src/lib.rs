@@ -23,6 +23,9 @@
 //! | `parallel` | works on several ranges at the same time |
 //! | `follow` | [`follow()`]: archives the log of a running cluster |
 //! | `follow_ranges` | the same for several ranges, through splits and merges |
+//! | `log_source` | asks a node for the logs of several ranges |
+//! | `standby` | spare connections to all nodes |
+//! | `ledger` | the transactions that are open where the archived logs end, and their [`Settlement`] |
 //! | `archive` | the files of the archived log |
 //! | `read` | reads the records of a backup, and checks them |
 //! | `remove` | removes backups, and what only they need |
@@ -43,12 +46,15 @@ mod files;
 mod follow;
 mod follow_ranges;
 mod hash;
+mod ledger;
+mod log_source;
 mod manifest;
 mod parallel;
 mod place;
 mod point;
 mod read;
 mod remove;
+mod standby;
 mod store;
 mod take;
 
@@ -58,6 +64,7 @@ pub use self::error::StoreError;
 pub use self::files::Use;
 pub use self::follow::{Followed, follow};
 pub use self::hash::hash;
+pub use self::ledger::{OpenTransaction, Settlement};
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
 pub use self::parallel::in_parallel;
 pub use self::place::Place;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
 use crate::hash::{digits, hash, undigits};
-use crate::point::Point;
+use crate::point::{LastTerm, Point};
 
 /// The format of manifests and chunks.
 pub(crate) const FORMAT: u32 = 1;
@@ -116,6 +116,12 @@ impl Manifest {
         Point {
             at_ms: self.last_write_ms(),
             indexes: self.ranges.iter().map(|range| (range.range, range.index)).collect(),
+            terms: self
+                .ranges
+                .iter()
+                .map(|range| (range.range, LastTerm { term: range.term, since: range.index }))
+                .collect(),
+            behind: None,
         }
     }
 

@@ -10,13 +10,27 @@ const FOUNDING_INDEX: u64 = 1;
 /// The last log entry of each range, by the range's id.
 pub(crate) type Indexes = BTreeMap<u64, u64>;
 
-/// Log positions at which all ranges together have each transaction as a whole or not at all.
+/// The term of a range's last entry.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LastTerm {
+    /// 0 if it is unknown.
+    pub(crate) term: u64,
+    /// The first index that is known to have this term.
+    pub(crate) since: u64,
+}
+
+/// Log positions of all ranges. At a *complete* point they have each transaction as a whole or not at all. A *partial* point is taken while
+/// the cluster cannot confirm such a moment, and needs a [`Settlement`](crate::Settlement).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Point {
     /// Its time, in milliseconds since the Unix epoch. It has no write with a later stamp.
     pub at_ms: u64,
     /// The last log entry of each range, by the range's id.
     pub indexes: BTreeMap<u64, u64>,
+    /// None at a complete point. Otherwise the ranges whose logs end earlier, each with the time until which it is archived.
+    pub behind: Option<BTreeMap<u64, u64>>,
+    /// Empty in the archives of older releases.
+    pub(crate) terms: BTreeMap<u64, LastTerm>,
 }
 
 impl Point {
@@ -28,7 +42,51 @@ impl Point {
     pub(crate) fn decode(at_ms: u64, stored: &[u8]) -> Option<Point> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
         let (pairs @ [_, ..], []) = numbers.as_chunks::<2>() else { return None };
-        Some(Point { at_ms, indexes: pairs.iter().map(|pair| pair.map(u64::from_le_bytes).into()).collect() })
+        Some(Point {
+            at_ms,
+            indexes: pairs.iter().map(|pair| pair.map(u64::from_le_bytes).into()).collect(),
+            ..Point::default()
+        })
+    }
+
+    /// For each range: id, index, term, the first index of the term, and the time at which its log ends or 0 (u64, little-endian).
+    pub(crate) fn encode_details(&self) -> Vec<u8> {
+        let row = |(range, index): (&u64, &u64)| {
+            let LastTerm { term, since } = self.terms.get(range).copied().unwrap_or_default();
+            let end_ms = self.behind.as_ref().and_then(|behind| behind.get(range));
+            [*range, *index, term, since, end_ms.map_or(0, |ms| (*ms).max(1))]
+        };
+        self.indexes.iter().flat_map(row).flat_map(u64::to_le_bytes).collect()
+    }
+
+    /// The result is a partial point.
+    pub(crate) fn decode_details(at_ms: u64, stored: &[u8]) -> Option<Point> {
+        let (numbers, []) = stored.as_chunks::<8>() else { return None };
+        let (rows @ [_, ..], []) = numbers.as_chunks::<5>() else { return None };
+        let mut point = Point { at_ms, ..Point::default() };
+        for [range, index, term, since, end_ms] in rows.iter().map(|row| row.map(u64::from_le_bytes)) {
+            point.indexes.insert(range, index);
+            point.terms.insert(range, LastTerm { term, since });
+            point.behind.get_or_insert_default().extend((end_ms > 0).then_some((range, end_ms)));
+        }
+        Some(point)
+    }
+
+    pub(crate) fn is_complete(&self) -> bool {
+        self.behind.is_none()
+    }
+
+    /// Whether no log leads through both points, because a range was recovered between them and has lost entries. Terms never fall along a log.
+    pub(crate) fn contradicts(&self, other: &Point) -> bool {
+        self.replaces(other) || other.replaces(self)
+    }
+
+    /// The same, if this point is the one behind the recovery.
+    pub(crate) fn replaces(&self, old: &Point) -> bool {
+        self.terms.iter().any(|(range, new)| {
+            let old = old.terms.get(range).zip(old.indexes.get(range));
+            old.is_some_and(|(old, index)| (1..new.term).contains(&old.term) && new.since <= *index)
+        })
     }
 
     /// Whether it has no entry that `later` lacks. Ranges that only one of them has need no look: each split or merge between the two is

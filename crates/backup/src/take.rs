@@ -74,6 +74,10 @@ pub enum Progress<'a> {
     },
     /// The log is archived. Everything that was acknowledged until this time is stored, in milliseconds since the Unix epoch.
     Following(u64),
+    /// The logs of other ranges than before cannot be read: these, each with the time until which it is archived. All others go on.
+    Behind(&'a BTreeMap<u64, u64>),
+    /// All ranges are archived again.
+    CaughtUp,
     /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
 }
@@ -158,17 +162,17 @@ pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
 }
 
 /// Whether another attempt, or another node, will not help.
-fn is_final(error: &anyhow::Error) -> bool {
+pub(crate) fn is_final(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];
     error.downcast_ref::<StoreError>().is_some() || refusals.iter().any(|code| text.contains(code))
 }
 
 pub(crate) struct Taker<'a> {
-    cluster: &'a Cluster<'a>,
+    pub(crate) cluster: &'a Cluster<'a>,
     pub(crate) show: &'a mut dyn FnMut(&Progress<'_>),
     /// How often each node has failed.
-    failures: BTreeMap<String, usize>,
+    pub(crate) failures: BTreeMap<String, usize>,
     /// When something was last stored.
     pub(crate) progressed: Instant,
     written_bytes: u64,
@@ -312,7 +316,7 @@ impl<'a> Taker<'a> {
     }
 }
 
-fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
+pub(crate) fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
     let mut client = (target.dial)(address, REPLY_TIMEOUT)?;
     client.log_in(&target.login)?;
     client.call(&["PING"])?;
@@ -334,7 +338,7 @@ fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     }
 }
 
-fn numbers<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> {
+pub(crate) fn numbers<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> {
     let Reply::Array(parts) = reply else { bail!("{reply:?} is no list of numbers") };
     let numbers = parts.iter().map(number).collect::<anyhow::Result<Vec<u64>>>()?;
     numbers.try_into().map_err(|other| anyhow::anyhow!("{other:?} are not {N} numbers"))

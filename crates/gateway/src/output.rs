@@ -8,7 +8,7 @@ use dstore_kv::Limits;
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::Stamp;
-use dstore_storage::{LogIndex, RangeId};
+use dstore_storage::{LogIndex, Position, RangeId};
 use dstore_wire::messages::{Administer, Forget, Unblock};
 use dstore_wire::plan::Reshape;
 use dstore_wire::{Origin, ReplyBudget, SessionId};
@@ -109,6 +109,10 @@ pub enum BackupStep {
     Log(RangeId, LogIndex),
     /// The same with several ranges.
     Entries(RangeId, LogIndex),
+    /// The same, from a log that has this entry. The reply names the term of the entries too.
+    EntriesAfter(RangeId, Position),
+    /// Find the last committed entry of a log that has this entry.
+    Tip(RangeId, Position),
     /// Release the data.
     End,
 }

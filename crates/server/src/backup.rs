@@ -1,5 +1,6 @@
 //! `dstore backup`: the command line of [`dstore_backup`], and its progress.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,7 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use dstore_backup::{Cluster, Followed, Look, Manifest, Place, Progress, Store, StoreError, Taken, Use, follow, take};
+use dstore_backup::{
+    Cluster, Followed, Look, Manifest, Place, Point, Progress, Store, StoreError, Taken, Use, follow, take,
+};
 use dstore_import::Target;
 use dstore_storage::date::time;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
@@ -19,6 +22,7 @@ use crate::cluster::access::ConnectArgs;
 use crate::cluster::info::{NodeInfo, VOTER};
 use crate::config::ByteSize;
 use crate::console::say;
+use crate::exit::complain;
 use crate::progress::Line;
 
 /// By how much the program lowers its priority.
@@ -120,7 +124,23 @@ fn list(store: &Store) -> anyhow::Result<()> {
         };
         say(&format!("{name}  {} keys, {}; {times}\n", HumanCount(manifest.keys()), HumanBytes(manifest.bytes())));
     }
+    if let Some(route) =
+        manifests.last().and_then(|newest| newest.has_points().then(|| store.route(newest, u64::MAX).ok())?)
+        && let Some(Point { at_ms, behind: Some(behind), .. }) = route.end()
+    {
+        complain(&format!("note: the archive goes on until {} UTC, but {}", time(*at_ms), lag(behind)));
+    }
     Ok(read?)
+}
+
+/// What a partial point lacks.
+fn lag(behind: &BTreeMap<u64, u64>) -> String {
+    let ranges = Vec::from_iter(behind.keys().map(u64::to_string)).join(", ");
+    match behind.values().min() {
+        None => "the cluster confirms no common moment of its ranges".to_owned(),
+        Some(ms) if behind.len() == 1 => format!("range {ranges} is behind since {} UTC", time(*ms)),
+        Some(ms) => format!("ranges {ranges} are behind since {} UTC", time(*ms)),
+    }
 }
 
 fn verify(store: &Store) -> anyhow::Result<()> {
@@ -187,6 +207,10 @@ impl Taking {
                 Followed::Lost => {
                     is_taken.store(true, Ordering::Relaxed);
                     say("the cluster does not have the next part of its log any more: a new backup follows\n")
+                }
+                Followed::Diverged => {
+                    is_taken.store(true, Ordering::Relaxed);
+                    say("a range was recovered, and its log may not continue the archive: a new backup follows\n")
                 }
                 Followed::Sharded => {
                     is_taken.store(true, Ordering::Relaxed);
@@ -280,6 +304,8 @@ fn show(line: &mut Line, progress: &Progress<'_>) {
         Progress::Following(covered_ms) => {
             line.show(|_| format!("everything until {} UTC is archived", time(covered_ms)))
         }
+        Progress::Behind(behind) => line.note(&format!("the archive goes on, but {}", lag(behind))),
+        Progress::CaughtUp => line.note("all ranges have caught up"),
         Progress::Failed(why) => line.note(&format!("{why}: trying again")),
     }
 }

@@ -1,14 +1,17 @@
 //! The archive of a cluster with several ranges: the entries of all ranges in one sequence, with [points](Point) between them.
 //!
 //! A range's entries are in order. Those of a child follow the entry that splits its parent, and those of a range that is merged away precede
-//! the entry that absorbs it. So each key's changes are in order, and the entries up to a point are one moment.
+//! the entry that absorbs it. So each key's changes are in order, and the entries up to a complete point are one moment.
 //!
 //! Files are named and framed as those of a log. A frame has these records:
 //!
 //! ```text
 //! range (u64, big endian) | index (u64, big endian)     the payload of that entry; empty if it has no effects
-//! "point"                                               last, if at all: a point. Its time is that of the frame
+//! 16 bytes 0xff                                         the details of a point. Unless "point" follows, the point is partial
+//! "point"                                               last, if at all: a complete point. Its time is that of the frame
 //! ```
+//!
+//! Older releases take the details for an entry of an unknown range, and skip them. So they still restore the complete points.
 //!
 //! In place of an index, a frame has a *number*: its time as a stamp, or the number before it plus one if that is higher. A writer begins
 //! with the point of its backup.
@@ -29,11 +32,13 @@ use super::{Archive, frame};
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::Files;
+use crate::ledger::{Ledger, Settlement};
 use crate::manifest::Manifest;
 use crate::point::{Indexes, Point, advance};
 use crate::store::Store;
 
 const POINT_KEY: &[u8] = b"point";
+const DETAILS_KEY: &[u8] = &[u8::MAX; 16];
 
 /// Entries are written when they have this size, or with the next point.
 const FRAME_BYTES: usize = 1 << 20;
@@ -72,7 +77,11 @@ impl Sequence {
 
     /// Its time must not be before that of the last one.
     pub(crate) fn add_point(&mut self, point: &Point) -> Result<(), StoreError> {
-        Records::push(&mut self.records, POINT_KEY, &point.encode());
+        Records::push(&mut self.records, DETAILS_KEY, &point.encode_details());
+        if point.is_complete() {
+            Records::push(&mut self.records, POINT_KEY, &point.encode());
+            self.archive.expect_complete(point.at_ms);
+        }
         self.write(point.at_ms)
     }
 
@@ -92,6 +101,7 @@ struct Frame {
 /// The files that lead from a backup to a point.
 #[derive(Debug, Default)]
 pub struct Route {
+    /// Only the last one may end at a partial point.
     legs: Vec<Leg>,
     /// A file with later points until the time that was asked for, which does not continue the last leg.
     gap: Option<String>,
@@ -121,7 +131,12 @@ impl Route {
         self.end().map(|end| end.at_ms)
     }
 
-    /// That point.
+    /// The time of its last complete point; none if that is the backup.
+    pub fn complete_ms(&self) -> Option<u64> {
+        self.legs.iter().rfind(|leg| leg.end.is_complete()).map(|leg| leg.end.at_ms)
+    }
+
+    /// The point at which it ends.
     pub fn end(&self) -> Option<&Point> {
         self.legs.last().map(|leg| &leg.end)
     }
@@ -136,7 +151,7 @@ fn runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
 }
 
 impl Store {
-    /// The way from a backup to the last point until a time.
+    /// The way from a backup to the last point until a time. That may be a partial point.
     ///
     /// # Errors
     ///
@@ -153,49 +168,84 @@ impl Store {
         Err(StoreError::Interrupted { end_ms, path: self.files().shown(next) })
     }
 
-    pub(super) fn route_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
+    /// As [`Store::route`], but a gap only ends the route.
+    ///
+    /// # Errors
+    ///
+    /// The archive cannot be read.
+    pub fn route_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
         let mut files = LogFile::list(self.files(), &points_directory(&backup.cluster))?;
         files.retain(|file| earliest_ms(file) <= until_ms);
         let (mut route, mut reached, mut runs) = (Route::default(), backup.point(), runs(&files));
+        let mut partial_ends = Vec::new();
         loop {
             let (mut legs, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
             route.gap = None;
             for (at, run) in runs.iter().enumerate() {
-                match self.leg(run, (&reached, now_ms), until_ms)? {
+                match self.leg(run, (&reached, now_ms), until_ms, &mut partial_ends)? {
                     Adds::Nothing => {}
                     Adds::Leg(leg) => legs.push((at, leg)),
                     Adds::BehindGap => route.gap = Some(run[0].listed.name.clone()),
                 }
             }
-            let Some((at, leg)) = legs.into_iter().max_by_key(|(_, leg)| leg.end.at_ms) else { return Ok(route) };
+            let Some((at, leg)) = legs.into_iter().max_by_key(|(_, leg)| leg.end.at_ms) else { break };
             runs.swap_remove(at);
             reached = leg.end.clone();
             route.legs.push(leg);
         }
+        let now_ms = reached.at_ms.max(backup.state_ms());
+        partial_ends.sort_by_key(|last| last.end.at_ms);
+        while let Some(last) = partial_ends.pop().filter(|last| last.end.at_ms > now_ms) {
+            if let Adds::Leg(leg) = self.connect(last, (&reached, now_ms))? {
+                route.legs.push(leg);
+                break;
+            }
+        }
+        Ok(route)
     }
 
-    /// What a run adds to a state of the time `now_ms`.
-    fn leg(&self, run: &[LogFile], (state, now_ms): (&Point, u64), until_ms: u64) -> Result<Adds, StoreError> {
+    /// What the complete points of a run add to a state of the time `now_ms`. If a partial point follows them, that goes to `partial_ends`.
+    fn leg(
+        &self,
+        run: &[LogFile],
+        (state, now_ms): (&Point, u64),
+        until_ms: u64,
+        partial_ends: &mut Vec<Leg>,
+    ) -> Result<Adds, StoreError> {
         if run.last().and_then(|file| file.end).is_some_and(|end| end.covered_ms <= state.at_ms) {
             return Ok(Adds::Nothing);
         } else if earliest_ms(&run[0]) > now_ms {
             return Ok(Adds::BehindGap);
         }
-        let last = self.last_point_in(run, |point| point.at_ms <= until_ms)?;
-        let Some((last, to, end)) = last.filter(|(_, _, end)| end.at_ms > state.at_ms) else {
-            return Ok(Adds::Nothing);
-        };
-        Ok(match self.start_in(&run[..=last], (&state.indexes, now_ms.min(end.at_ms)))? {
-            Some((first, from)) => Adds::Leg(Leg { files: run[first..=last].to_vec(), from, to, end }),
+        let up_to = |(last, to, end): (usize, u64, Point)| Leg { files: run[..=last].to_vec(), from: 0, to, end };
+        let mut last = self.last_point_in(run, |point| point.at_ms <= until_ms)?.map(up_to);
+        if let Some(partial) = last.take_if(|last| !last.end.is_complete() && last.end.at_ms > state.at_ms) {
+            last =
+                self.last_point_in(&partial.files, |point| point.is_complete() && point.at_ms <= until_ms)?.map(up_to);
+            partial_ends.push(partial);
+        }
+        last.filter(|last| last.end.at_ms > state.at_ms)
+            .map_or(Ok(Adds::Nothing), |last| self.connect(last, (state, now_ms)))
+    }
+
+    /// Makes a leg that begins with its run begin at a state of the time `now_ms`.
+    fn connect(&self, Leg { files, to, end, .. }: Leg, (state, now_ms): (&Point, u64)) -> Result<Adds, StoreError> {
+        if end.contradicts(state) {
+            return Ok(if end.replaces(state) && end.at_ms > now_ms { Adds::BehindGap } else { Adds::Nothing });
+        }
+        Ok(match self.start_in(&files, (state, now_ms.min(end.at_ms)))? {
+            Some((first, from)) => Adds::Leg(Leg { files: files[first..].to_vec(), from, to, end }),
             None if end.at_ms > now_ms => Adds::BehindGap,
             None => Adds::Nothing,
         })
     }
 
     /// File and number of the last frame that a state of the time `now_ms` does not need.
-    fn start_in(&self, run: &[LogFile], (state, now_ms): (&Indexes, u64)) -> Result<Option<(usize, u64)>, StoreError> {
+    fn start_in(&self, run: &[LogFile], (state, now_ms): (&Point, u64)) -> Result<Option<(usize, u64)>, StoreError> {
         let earlier = &run[..run.partition_point(|file| earliest_ms(file) <= now_ms)];
-        let start = self.last_point_in(earlier, |point| point.at_ms <= now_ms && point.is_within(state))?;
+        let start = self.last_point_in(earlier, |point| {
+            point.is_complete() && point.at_ms <= now_ms && point.is_within(&state.indexes) && !point.contradicts(state)
+        })?;
         Ok(start.map(|(file, number, _)| (file, number)))
     }
 
@@ -226,13 +276,46 @@ impl Store {
     pub fn replay<E: From<StoreError>>(
         &self,
         (backup, route): (&Manifest, &Route),
-        mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
+        take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut reached = backup.point().indexes;
-        for Leg { files, from, to, end } in &route.legs {
+        self.replay_legs(&backup.point(), &route.legs, take).map(drop)
+    }
+
+    /// What a restore must do and say behind [`Store::replay`]; none unless the route ends at a partial point.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read, or entries are missing.
+    pub fn settlement(&self, (backup, route): (&Manifest, &Route)) -> Result<Option<Settlement>, StoreError> {
+        let Some((last, earlier)) = route.legs.split_last() else { return Ok(None) };
+        let Some(behind) = &last.end.behind else { return Ok(None) };
+        let complete = earlier.last().map_or_else(|| backup.point(), |leg| leg.end.clone());
+        let mut ledger = Ledger::default();
+        let reached = self.replay_legs(&complete, std::slice::from_ref(last), |range, entry| {
+            ledger.note(range.0, &entry).map_err(|why| self.damaged(&points_directory(&backup.cluster), why))
+        })?;
+        let complete_ms = complete.at_ms.max(backup.state_ms());
+        // The backup may have a range that the writer has never seen.
+        let unseen = reached.into_keys().filter(|range| !last.end.indexes.contains_key(range));
+        let behind = behind.iter().map(|(range, end_ms)| (*range, complete_ms.max(*end_ms)));
+        Ok(Some(ledger.settle(complete_ms, behind.chain(unseen.map(|range| (range, complete_ms))).collect())))
+    }
+
+    fn replay_legs<E: From<StoreError>>(
+        &self,
+        start: &Point,
+        legs: &[Leg],
+        mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
+    ) -> Result<Indexes, E> {
+        let mut reached = start.indexes.clone();
+        let starts = std::iter::once(start).chain(legs.iter().map(|leg| &leg.end));
+        for (Leg { files, from, to, end }, start) in legs.iter().zip(starts) {
             self.each_file(files, |file, content| {
                 let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
                 self.frames_in(file, &content, |frame| {
+                    if frame.point.is_some_and(|point| point.contradicts(start)) {
+                        return Err(damaged("a recovered range has another log in it than in the backup".to_owned()));
+                    }
                     for ((range, index), payload) in frame.entries.into_iter().filter(|_| frame.number > *from) {
                         // The backup has it; or has absorbed its range.
                         if reached.get(&range).is_none_or(|last| index <= *last) {
@@ -253,7 +336,7 @@ impl Store {
                 return Err(self.damaged(name, "entries before its point are missing".to_owned()).into());
             }
         }
-        Ok(())
+        Ok(reached)
     }
 
     /// Reads all files with points, and checks that no entry is missing behind these backups. Returns the number of files.
@@ -318,15 +401,15 @@ impl Store {
 
     /// The number of files at the beginning of a run that a backup does not need.
     fn first_needed(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
-        let Point { at_ms, indexes } = backup.point();
+        let state @ Point { at_ms, .. } = &backup.point();
         let Some(last) = run.last() else { return Ok(0) };
         // A bucket shows only by the time that no more files will come.
         let is_over = is_abandoned(&LogFile { end: None, ..last.clone() });
-        if is_over && self.last_point_in(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < at_ms) {
+        if is_over && self.last_point_in(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms) {
             return Ok(run.len());
         }
         // A route that ends before the time of the backup's state starts earlier too.
-        Ok(self.start_in(run, (&indexes, at_ms))?.map_or(0, |(first, _)| first))
+        Ok(self.start_in(run, (state, *at_ms))?.map_or(0, |(first, _)| first))
     }
 
     /// Checks the frames of a file, and passes them to `take` until it breaks.
@@ -359,13 +442,19 @@ impl Frame {
         let mut frame = Frame { number, entries: Vec::new(), point: None };
         for (key, value) in Records::parse(records)? {
             match key.as_chunks::<8>() {
-                _ if frame.point.is_some() => return Err("a frame goes on behind its point".to_owned()),
+                _ if frame.point.as_ref().is_some_and(|point| point.is_complete() || key != POINT_KEY) => {
+                    return Err("a frame goes on behind its point".to_owned());
+                }
+                _ if key == DETAILS_KEY => {
+                    frame.point = Some(Point::decode_details(covered_ms, value).ok_or("a point is malformed")?)
+                }
                 (&[range, index], []) => {
                     frame.entries.push(([range, index].map(u64::from_be_bytes).into(), records.slice_ref(value)))
                 }
                 _ => {
                     let point = Point::decode(covered_ms, value).filter(|_| key == POINT_KEY);
-                    frame.point = Some(point.ok_or("a record is neither an entry nor a point")?);
+                    let terms = frame.point.take().unwrap_or_default().terms;
+                    frame.point = Some(Point { terms, ..point.ok_or("a record is neither an entry nor a point")? });
                 }
             }
         }

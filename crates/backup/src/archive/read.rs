@@ -90,7 +90,7 @@ impl Store {
         Ok(end.covered_ms)
     }
 
-    /// For each backup, the time until which the log behind it is archived, in milliseconds; 0 if none is. It trusts the names of files, and
+    /// For each backup, the time until which all logs behind it are archived, in milliseconds; 0 if none is. It trusts the names of files, and
     /// reads at most the last one of each writer.
     ///
     /// # Errors
@@ -107,7 +107,7 @@ impl Store {
         }
         let of = |backup: &Manifest| {
             if backup.has_points() {
-                return Ok(self.route_until_gap(backup, u64::MAX)?.end_ms().unwrap_or(0));
+                return Ok(self.route_until_gap(backup, u64::MAX)?.complete_ms().unwrap_or(0));
             }
             let found = |range: &RangeBackup| until[&(directory(&backup.cluster, range.range), range.index)];
             Ok(backup.ranges.iter().map(found).min().unwrap_or(0))

@@ -24,6 +24,8 @@ pub(crate) struct Archive {
     after: u64,
     bytes: usize,
     end: End,
+    /// With several ranges: the time of the last complete point. Later frames lack the writes of some ranges.
+    complete_ms: Option<u64>,
     /// None in a directory, where each frame is written at once.
     batch: Option<Batch>,
 }
@@ -50,7 +52,7 @@ impl Archive {
     fn in_directory(files: Arc<dyn Files>, directory: String, after: u64) -> Archive {
         let batch = || Batch { frames: Vec::new(), due: Instant::now(), uploads: Uploads::start(files.clone()) };
         let (batch, end) = ((!files.can_grow()).then(batch), End { last: after, covered_ms: 0 });
-        Archive { files, directory, writer: unique(), after, bytes: 0, end, batch }
+        Archive { files, directory, writer: unique(), after, bytes: 0, end, complete_ms: None, batch }
     }
 
     /// The last entry that was added.
@@ -61,6 +63,16 @@ impl Archive {
     /// The latest time that was added.
     pub(crate) fn covered_ms(&self) -> u64 {
         self.end.covered_ms
+    }
+
+    /// The time until which all writes were added.
+    pub(crate) fn complete_ms(&self) -> u64 {
+        self.complete_ms.unwrap_or(u64::MAX).min(self.end.covered_ms)
+    }
+
+    /// The next frame has a complete point of this time.
+    pub(super) fn expect_complete(&mut self, at_ms: u64) {
+        self.complete_ms = Some(at_ms);
     }
 
     /// Adds the next entries, up to `last`. With them, everything is archived that was acknowledged until `covered_ms`.
@@ -87,9 +99,10 @@ impl Archive {
 
     /// Begins to upload what was added.
     pub(crate) fn flush(&mut self) {
+        let complete_ms = self.complete_ms();
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.frames.is_empty()) else { return };
         let name = name(&self.directory, self.after, self.writer, Some(self.end));
-        batch.uploads.push(name, std::mem::take(&mut batch.frames), self.end.covered_ms);
+        batch.uploads.push(name, std::mem::take(&mut batch.frames), complete_ms);
         batch.due = Instant::now() + UPLOAD_INTERVAL;
         (self.after, self.bytes) = (self.end.last, 0);
     }
@@ -97,7 +110,7 @@ impl Archive {
     pub(crate) fn stored(&self) -> Stored {
         match &self.batch {
             Some(batch) => batch.uploads.stored(),
-            None => Stored { covered_ms: self.end.covered_ms, ..Stored::default() },
+            None => Stored { covered_ms: self.complete_ms(), ..Stored::default() },
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_resp::{Reply, parse_i64, wrong_subcommand};
 use dstore_storage::layout::Stamp;
-use dstore_storage::{LogIndex, RangeId};
+use dstore_storage::{LogIndex, Position, RangeId};
 use dstore_wire::{Command, Now};
 
 use crate::auth::{audit, text_of};
@@ -75,7 +75,11 @@ const SEVERAL_RANGES: &str =
 ///  KV.BACKUP OPEN                   a POINT of this connection also freezes the data: node, id. Repeated to keep the data
 ///  KV.BACKUP READ node id range index   on any connection: NEXT hands out this one of the frozen ranges: index, term, stamp
 ///  KV.BACKUP ENTRIES range index    as LOG, from any node that has them; also of a range that was merged away, up to its seal
+///  KV.BACKUP ENTRIES range index term   the same, but all of one term: that term, and the entries
+///  KV.BACKUP TIP range index term   the last index that is known to be committed; and 1 if a leader says so, else 0
 /// ```
+///
+/// The last two fail with `DIVERGED` if the log has replaced the entry with this index and term. Term 0 stands for an unknown term.
 pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out: &mut Outbox) -> OrError<BackupAnswer> {
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
@@ -94,6 +98,12 @@ pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out:
         },
         (b"ENTRIES", [range, index]) if is_cut => {
             BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?))
+        }
+        (b"ENTRIES", [range, index, term]) if is_cut => {
+            BackupStep::EntriesAfter(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
+        }
+        (b"TIP", [range, index, term]) if is_cut => {
+            BackupStep::Tip(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
         }
         (b"RANGES", []) => {
             let pairs = map.spans().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));

@@ -32,6 +32,9 @@ pub(crate) struct Wanted {
     /// The connection that opened it.
     #[prost(uint64, tag = "5")]
     pub(crate) connection: u64,
+    /// The term of the entry at `index`, or 0 if the client does not know it. None if the client does not ask for terms.
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) term: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -43,6 +46,8 @@ pub(crate) enum Kind {
     Chunk = 1,
     /// Committed entries of its log.
     Entries = 2,
+    /// From feature level 11 on: how far its log is committed. Only its leader finds this piece.
+    Tip = 3,
 }
 
 /// The answer. The default says that the node lacks the piece.
@@ -59,4 +64,13 @@ pub(crate) struct Piece {
     /// A chunk, or entries. None behind the last chunk.
     #[prost(bytes = "bytes", optional, tag = "4")]
     pub(crate) content: Option<Bytes>,
+    /// The term of the entries, if terms were asked for; 0 from a node of an older release.
+    #[prost(uint64, tag = "5")]
+    pub(crate) term: u64,
+    /// In every answer to [`Kind::Tip`]: the last entry that the node knows to be committed, or 0.
+    #[prost(uint64, optional, tag = "6")]
+    pub(crate) committed: Option<u64>,
+    /// The range's log has gone on without the client's last entry.
+    #[prost(bool, tag = "7")]
+    pub(crate) has_diverged: bool,
 }

@@ -5,14 +5,13 @@ pub(crate) mod messages;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dstore_raft::EntryKind;
 use dstore_rpc::RequestId;
 use dstore_storage::snapshot::{Export, Records};
 use dstore_storage::{Log, LogError, LogIndex, RangeId};
 use dstore_wire::{SessionId, kind_number};
 
-use self::messages::Wanted;
+use self::messages::{Piece, Wanted};
 use crate::NodeError;
 
 /// Bytes of log entries that are handed out together; a single larger one is allowed.
@@ -57,8 +56,7 @@ pub struct BackupDone {
     pub(crate) asker: Asker,
     /// The source of the next chunk.
     pub(crate) export: Option<Export>,
-    /// None at the end.
-    pub(crate) piece: Result<Option<Bytes>, NodeError>,
+    pub(crate) piece: Result<Piece, NodeError>,
 }
 
 impl BackupRead {
@@ -68,11 +66,16 @@ impl BackupRead {
         let asker = *self.asker;
         match self.source {
             PieceSource::Data(mut export) => {
-                let piece = export.next_chunk().map_err(NodeError::from);
+                let piece = export
+                    .next_chunk()
+                    .map(|content| Piece { is_found: true, content, ..Piece::default() })
+                    .map_err(NodeError::from);
                 BackupDone { asker, export: Some(export), piece }
             }
             PieceSource::Log(log, range, entries) => {
-                let piece = read_log(&*log, range, entries).map(Some).map_err(NodeError::Log);
+                let has_term =
+                    matches!(asker, Asker::Search(_, wanted) | Asker::Peer(_, wanted) if wanted.term.is_some());
+                let piece = read_log(&*log, range, entries, has_term).map_err(NodeError::Log);
                 BackupDone { asker, export: None, piece }
             }
         }
@@ -80,13 +83,15 @@ impl BackupRead {
 }
 
 /// Entries as records: the key is the index (u64, big endian), the value the payload. Only the effects of commands have one here: the members
-/// of the range do not belong to its data.
-fn read_log(log: &dyn Log, range: RangeId, entries: Range<LogIndex>) -> Result<Bytes, LogError> {
+/// of the range do not belong to its data. With `has_term`, the piece ends where the term changes.
+fn read_log(log: &dyn Log, range: RangeId, entries: Range<LogIndex>, has_term: bool) -> Result<Piece, LogError> {
     let mut records = Vec::new();
-    for entry in log.entries(range, entries.start.next(), entries.end.next(), LOG_BYTES)? {
+    let entries = log.entries(range, entries.start.next(), entries.end.next(), LOG_BYTES)?;
+    let term = entries.first().filter(|_| has_term).map(|first| first.term.0);
+    for entry in entries.iter().take_while(|entry| term.is_none_or(|term| entry.term.0 == term)) {
         let has_effects = entry.kind == kind_number(EntryKind::Normal);
         let payload = if has_effects { &entry.payload[..] } else { &[] };
         Records::push(&mut records, &entry.index.0.to_be_bytes(), payload);
     }
-    Ok(records.into())
+    Ok(Piece { is_found: true, content: Some(records.into()), term: term.unwrap_or(0), ..Piece::default() })
 }

@@ -3,6 +3,7 @@
 //! A cluster's only range is read from this node. Several ranges are frozen wherever a point was drafted, and this node relays them.
 
 mod frozen;
+mod logs;
 mod open;
 mod searches;
 
@@ -12,12 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_gateway::BackupStep;
 use dstore_raft::Time;
-use dstore_range::{Applied, SYSTEM_RANGE, backup_spans_of, departed_at, position};
+use dstore_range::{Applied, ISOLATION, LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, decode_level};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Export;
-use dstore_storage::{Engine, LogError, LogIndex, RangeId};
+use dstore_storage::{Engine, LogError, Position, RangeId, Reader};
 use dstore_wire::SessionId;
 use prost::Message as _;
 
@@ -37,7 +38,10 @@ const ARCHIVE_SILENCE_MAX: Duration = Duration::from_secs(10);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for a chunk, which no other peer has.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(18);
+/// The same for a tip, which needs no disk. The archive of all other ranges waits meanwhile.
+const TIP_TIMEOUT: Duration = Duration::from_secs(1);
 
+const NO_TIPS: &str = "ERR not all nodes of the cluster are upgraded yet";
 const NO_ROOM: &str = "ERR this node hands out other backups already";
 const NOT_BEGUN: &str = "ERR no backup is begun here, or it was idle for too long";
 
@@ -78,7 +82,14 @@ impl Backups {
                 numbers(&[ranges.me().0, session.client()])
             }
             BackupStep::Read { node, connection, range, index } => {
-                let wanted = Wanted { kind: Kind::Position.into(), range: range.0, index: index.0, node, connection };
+                let wanted = Wanted {
+                    kind: Kind::Position.into(),
+                    range: range.0,
+                    index: index.0,
+                    node,
+                    connection,
+                    term: None,
+                };
                 return Ok(self.search(session, wanted, ranges, out));
             }
             BackupStep::Next if self.searches.begin_chunk(session) => {
@@ -101,11 +112,15 @@ impl Backups {
                 }
             },
             BackupStep::Entries(range, after) => {
-                if std::mem::replace(&mut self.interested_until, now + ARCHIVE_SILENCE_MAX) <= now {
-                    self.tell_interest(now, ranges, out);
-                }
                 let wanted = Wanted { kind: Kind::Entries.into(), range: range.0, index: after.0, ..Wanted::default() };
-                return Ok(self.search(session, wanted, ranges, out));
+                return Ok(self.search_logs(now, session, wanted, ranges, out));
+            }
+            BackupStep::EntriesAfter(range, last) => {
+                return Ok(self.search_logs(now, session, behind(Kind::Entries, range, last), ranges, out));
+            }
+            BackupStep::Tip(..) if level(ranges)? < ISOLATION => Reply::error(NO_TIPS),
+            BackupStep::Tip(range, last) => {
+                return Ok(self.search_logs(now, session, behind(Kind::Tip, range, last), ranges, out));
             }
             BackupStep::End => {
                 self.end(session);
@@ -139,6 +154,21 @@ impl Backups {
         Ok(numbers(&announce(range, applied)))
     }
 
+    /// Searches for a client that archives the logs, and has all nodes keep these.
+    fn search_logs<E: Engine>(
+        &mut self,
+        now: Time,
+        session: SessionId,
+        wanted: Wanted,
+        ranges: &Ranges<E>,
+        out: &mut Outbox,
+    ) -> Replied {
+        if std::mem::replace(&mut self.interested_until, now + ARCHIVE_SILENCE_MAX) <= now {
+            self.tell_interest(now, ranges, out);
+        }
+        self.search(session, wanted, ranges, out)
+    }
+
     fn search<E: Engine>(
         &mut self,
         session: SessionId,
@@ -148,7 +178,12 @@ impl Backups {
     ) -> Replied {
         let (me, leader) = (ranges.me().0, ranges.leader(RangeId(wanted.range)).map(|leader| leader.0));
         let mut peers = Vec::from_iter(ranges.nodes().into_iter().filter(|node| *node != me));
-        peers.sort_by_key(|node| Some(*node) != leader);
+        if wanted.kind() == Kind::Tip {
+            let sighting = ranges.atlas().get(RangeId(wanted.range));
+            let may_know = |node| !self.searches.is_silent(node) && sighting.is_none_or(|it| it.news.has(node));
+            peers.retain(|node| Some(*node) == leader || may_know(*node));
+        }
+        peers.sort_by_key(|node| (Some(*node) != leader, self.searches.is_silent(*node)));
         self.searches.begin(session, wanted, VecDeque::from_iter([me].into_iter().chain(peers)));
         self.ask(session.client(), ranges, out)
     }
@@ -159,7 +194,11 @@ impl Backups {
         if node == ranges.me().0 {
             return self.serve(Asker::Search(client, wanted), wanted, ranges, out);
         }
-        let timeout = if wanted.kind() == Kind::Chunk { CHUNK_TIMEOUT } else { SEARCH_TIMEOUT };
+        let timeout = match wanted.kind() {
+            Kind::Chunk => CHUNK_TIMEOUT,
+            Kind::Tip => TIP_TIMEOUT,
+            Kind::Position | Kind::Entries => SEARCH_TIMEOUT,
+        };
         let (token, body) = (Caller::Backup(client).token(), wanted.encode_to_vec().into());
         out.push_back(Output::Call { to: NodeId(node), token, method: PIECE.number, body, timeout });
         None
@@ -189,7 +228,7 @@ impl Backups {
 
     /// Looks for a piece on this node.
     fn serve<E: Engine>(&mut self, asker: Asker, wanted: Wanted, ranges: &Ranges<E>, out: &mut Outbox) -> Replied {
-        let (range, after, mut piece) = (RangeId(wanted.range), LogIndex(wanted.index), Piece::default());
+        let (range, mut piece) = (RangeId(wanted.range), Piece::default());
         let source = match wanted.kind() {
             Kind::Position => {
                 if let Some(applied) = self.frozen.applied(&wanted) {
@@ -198,12 +237,7 @@ impl Backups {
                 None
             }
             Kind::Chunk => self.frozen.take(&wanted).map(PieceSource::Data),
-            Kind::Entries if range == SYSTEM_RANGE => None,
-            Kind::Entries => {
-                piece.is_behind = ranges.local(range).is_some_and(|replica| replica.has_data());
-                let last = committed_in_log(range, ranges).filter(|last| after < *last);
-                last.map(|last| PieceSource::Log(ranges.resources().log.clone(), range, after..last))
-            }
+            Kind::Entries | Kind::Tip => logs::look_up(&wanted, ranges, &mut piece),
         };
         let Some(source) = source else { return self.deliver(asker, piece, ranges, out) };
         out.push_back(Output::BackUp(BackupRead { asker: Box::new(asker), source }));
@@ -225,7 +259,7 @@ impl Backups {
         let piece = match piece {
             // It was cut, deleted, or replaced by a snapshot.
             Err(NodeError::Log(LogError::Compacted { .. } | LogError::Unavailable { .. })) => Piece::default(),
-            content => Piece { is_found: true, content: content?, ..Piece::default() },
+            piece => piece?,
         };
         let has_more = piece.content.is_some();
         match (asker, export) {
@@ -302,9 +336,19 @@ impl Backups {
     /// Once a second: releases the data of silent clients and nodes, and renews the rest.
     pub(crate) fn tick<E: Engine>(&mut self, now: Time, ranges: &Ranges<E>, out: &mut Outbox) {
         self.open.end_silent(now);
+        self.searches.tick();
         self.tell_interest(now, ranges, out);
         self.frozen.end_silent(now);
     }
+}
+
+fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wanted {
+    Wanted { kind: kind.into(), range: range.0, index: index.0, term: Some(term.0), ..Wanted::default() }
+}
+
+/// The cluster's feature level. Every node has the library, which stores it.
+fn level<E: Engine>(ranges: &Ranges<E>) -> Result<u32, NodeError> {
+    Ok(ranges.engine().get(&local::level_key(LIBRARY_RANGE))?.map_or(0, |stored| decode_level(&stored)))
 }
 
 fn missing(range: RangeId) -> Reply {
@@ -315,20 +359,4 @@ fn missing(range: RangeId) -> Reply {
 fn announce(range: RangeId, Applied { position, stamp }: Applied) -> [u64; 3] {
     tracing::info!("range {range}: a client takes a backup at entry {position}");
     [position.index.0, position.term.0, stamp.as_u64()]
-}
-
-/// The last entry of this node's log that is known to be committed, also if the replica is removed.
-fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<LogIndex> {
-    let log = &ranges.resources().log;
-    let known = match ranges.get(range).filter(|replica| replica.has_data()) {
-        Some(replica) => replica.applied().position,
-        None => match departed_at(ranges.engine(), range).ok()? {
-            Some(news) => position(news),
-            None => return ranges.retired_log_end(range),
-        },
-    };
-    // A log that a snapshot or a move has left behind may end with entries that were never committed. Those are of another term.
-    let status = log.status(range)?;
-    let last = known.index.min(status.last.index);
-    Some(if log.term(range, last) == Some(known.term) { last } else { last.min(status.hard_state.commit) })
 }

@@ -12,6 +12,9 @@ use crate::backup_pieces::messages::{Kind, Piece, Wanted};
 
 pub(super) const GONE: &str = "GONE the log does not have these entries any more";
 
+/// For so long, a node that has not answered is not asked for the tips of ranges that it does not lead.
+const SILENT_SECONDS: u8 = 10;
+
 /// See the [module](self). A client has one at a time.
 #[derive(Debug, Default)]
 pub(super) struct Searches {
@@ -19,6 +22,8 @@ pub(super) struct Searches {
     running: BTreeMap<u64, Search>,
     /// The frozen range that each client reads, and its node.
     sources: BTreeMap<SessionId, (Wanted, u64)>,
+    /// The nodes that have not answered a question for a tip, and the seconds until they are asked again.
+    silent: BTreeMap<u64, u8>,
 }
 
 #[derive(Debug)]
@@ -28,12 +33,14 @@ struct Search {
     /// The first one is being asked.
     nodes: VecDeque<u64>,
     is_any_behind: bool,
+    /// The highest tip so far.
+    committed: u64,
 }
 
 impl Searches {
     /// `nodes` is not empty.
     pub(super) fn begin(&mut self, session: SessionId, wanted: Wanted, nodes: VecDeque<u64>) {
-        self.running.insert(session.client(), Search { session, wanted, nodes, is_any_behind: false });
+        self.running.insert(session.client(), Search { session, wanted, nodes, is_any_behind: false, committed: 0 });
     }
 
     /// Begins to get the next chunk of the range that a client reads. False if there is none.
@@ -54,11 +61,22 @@ impl Searches {
         let search = self.running.get_mut(&client)?;
         let node = search.nodes.pop_front()?;
         search.is_any_behind |= piece.is_behind;
-        if !piece.is_found && !search.nodes.is_empty() {
+        search.committed = search.committed.max(piece.committed.unwrap_or(0));
+        if search.wanted.kind() == Kind::Tip && piece.committed.is_none() {
+            self.silent.insert(node, SILENT_SECONDS);
+        }
+        if !piece.is_found && !piece.has_diverged && !search.nodes.is_empty() {
             return None;
         }
-        let Search { session, wanted, is_any_behind, .. } = self.running.remove(&client)?;
+        let Search { session, wanted, is_any_behind, committed, .. } = self.running.remove(&client)?;
         let reply = match (wanted.kind(), piece.is_found) {
+            _ if piece.has_diverged => {
+                Reply::error(format!("DIVERGED range {} has gone on without entry {}", wanted.range, wanted.index))
+            }
+            (Kind::Tip, is_led) => numbers(&[committed, is_led.into()]),
+            (Kind::Entries, true) if wanted.term.is_some() => {
+                Reply::Array([piece.term.to_string().into(), piece.content.unwrap_or_default()].map(Reply::Bulk).into())
+            }
             (Kind::Position, true) => {
                 self.sources.insert(session, (wanted, node));
                 numbers(&piece.position)
@@ -72,6 +90,18 @@ impl Searches {
             }
         };
         Some((session, reply))
+    }
+
+    pub(super) fn is_silent(&self, node: u64) -> bool {
+        self.silent.contains_key(&node)
+    }
+
+    /// Runs once a second.
+    pub(super) fn tick(&mut self) {
+        self.silent.retain(|_, seconds| {
+            *seconds -= 1;
+            *seconds > 0
+        });
     }
 
     pub(super) fn end(&mut self, session: SessionId) {

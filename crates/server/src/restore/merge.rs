@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use dstore_backup::{Manifest, RangeBackup, Store, in_parallel};
+use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_node::offline::NewRange;
 use dstore_node::{Entry, LEVEL, Phase, Shape, USER_RANGE, decode_level};
-use dstore_storage::layout::{Stamp, local, tag};
+use dstore_storage::layout::{Head, Stamp, key, local, tag};
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
@@ -61,6 +62,22 @@ struct Owner {
     span: Range<Bytes>,
     /// The number of its keys in each database.
     keys: BTreeMap<u8, u64>,
+}
+
+/// Shows the key counts and nothing else. The change of one record needs no more.
+impl View for Owner {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let db = local::range_of(key).and_then(|range| counted_by(range, key));
+        Ok(db.and_then(|db| self.keys.get(&db)).map(|keys| local::encode_count(*keys)))
+    }
+
+    fn scan(&self, _: Range<&[u8]>, _: Direction, _: &mut Visitor<'_>) -> Result<(), ViewError> {
+        Ok(())
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        Ok(self.keys.get(&db).copied().unwrap_or(0))
+    }
 }
 
 impl<'a> Merged<'a> {
@@ -167,6 +184,43 @@ impl<'a> Merged<'a> {
         Ok(write(self.engine, &batch)?)
     }
 
+    /// Writes a change of a prepared part, as the range's leader would at Finish. The log may have written it already.
+    /// `staged_at` is the stamp of the part's draft, if it has staged records.
+    pub(super) fn write_change(
+        &mut self,
+        range: RangeId,
+        mut change: Change,
+        staged_at: Option<Stamp>,
+    ) -> Result<(), Failure> {
+        let (stamp, span, mut ops) = (self.last, self.owner(range)?.span.clone(), Vec::new());
+        match &mut change {
+            Change::Emptied { db } => {
+                let emptied = db.map_or_else(key::user_span, key::db_span);
+                let (start, end) = (span.start.max(emptied.start.into()), span.end.min(emptied.end.into()));
+                self.owner(range)?.keys.retain(|counted, _| db.is_some_and(|db| db != *counted));
+                ops.extend((start < end).then_some(WriteOp::DeleteRange { start, end }));
+                return self.apply(range, Entry { stamp, last_stamp: stamp, ops });
+            }
+            Change::Key { key, record, was } => {
+                *was = self.engine.get(key)?.and_then(|stored| Head::decode(&stored).ok());
+                let generation = record.as_ref().and_then(|record| Head::decode(record).ok()?.sub_records());
+                // Staged records are filed as orphans, which the new cluster would sweep.
+                if let Some((generation, at)) = generation.zip(staged_at) {
+                    ops.push(WriteOp::Delete { key: local::expiry_key(range, at.ms(), &generation.prefix(key)) });
+                }
+            }
+            Change::Sub { .. } => {}
+        }
+        dstore_kv::settle([change], &dstore_kv::Owner { range, span }, stamp, &*self.owner(range)?, &mut ops)
+            .map_err(|error| Failure::Damaged(error.to_string()))?;
+        self.apply(range, Entry { stamp, last_stamp: stamp, ops })
+    }
+
+    /// The keys of a range of the old cluster.
+    pub(super) fn span_of(&self, range: RangeId) -> Option<Range<Bytes>> {
+        self.ranges.get(&range).map(|owner| owner.span.clone())
+    }
+
     /// Removes the keys of one range from the new expiry index.
     fn empty_index(&mut self, range: RangeId) -> Result<(), Failure> {
         let (owned, mut batch) = (self.owner(range)?.span.clone(), Vec::new());
@@ -252,7 +306,6 @@ fn counted_by(range: RangeId, key: &[u8]) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use dstore_node::{Absorbed, Divided, Seal};
-    use dstore_storage::layout::key;
     use dstore_storage_rocksdb::RocksOptions;
 
     use super::*;
@@ -317,5 +370,35 @@ mod tests {
         merged.last().unwrap();
         merged.finish().unwrap();
         assert_eq!(key_count(&engine, USER_RANGE, 0).unwrap(), 4);
+    }
+
+    #[test]
+    fn a_prepared_change_keeps_counts_and_index_right_even_if_it_was_written_before() {
+        let scratch = tempfile::tempdir().unwrap();
+        let engine = RocksEngine::open(&scratch.path().join("data"), &RocksOptions::default()).unwrap();
+        let [start, cut, end] = [vec![tag::USER], key::encode_prefix(0, b"h"), vec![tag::USER + 1]].map(Bytes::from);
+        let mut merged = Merged::new(&engine);
+        for (range, span) in [(USER_RANGE, start..cut.clone()), (CHILD, cut..end)] {
+            merged.ranges.insert(range, Owner { span, keys: BTreeMap::new() });
+        }
+        let name = |name: &str| Bytes::copy_from_slice(&key::encode(0, name.as_bytes()));
+        let set = |key, head: Head| Change::Key { key: name(key), record: Some(head.encode(b"")), was: None };
+        let staged = Head { generation: Some(7), ..Head::of(dstore_storage::layout::Kind::Set, 7, None) };
+        let orphan = local::expiry_key(CHILD, 3, &staged.sub_records().unwrap().prefix(&name("s")));
+        assert_eq!(after(&mut merged, CHILD, vec![WriteOp::Put { key: orphan, value: Bytes::new() }]), "s");
+        for (range, change, indexed) in [
+            (CHILD, set("s", staged), ""),
+            (CHILD, set("i", Head::string(1, Some(5))), "i"),
+            (CHILD, set("i", Head::string(1, Some(5))), "i"),
+            (CHILD, set("i", Head::string(2, None)), ""),
+            (USER_RANGE, set("a", Head::string(1, None)), ""),
+            (USER_RANGE, Change::Emptied { db: Some(0) }, ""),
+        ] {
+            merged.write_change(range, change, Some(Stamp::from_ms(3))).unwrap();
+            assert_eq!(after(&mut merged, range, Vec::new()), indexed);
+        }
+        merged.finish().unwrap();
+        assert_eq!(["a", "i", "s"].map(|key| engine.get(&name(key)).unwrap().is_some()), [false, true, true]);
+        assert_eq!(key_count(&engine, USER_RANGE, 0).unwrap(), 2);
     }
 }

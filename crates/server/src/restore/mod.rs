@@ -9,6 +9,7 @@
 mod merge;
 mod moment;
 mod part;
+mod partial;
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
-use dstore_backup::{Manifest, Place, Point, RangeBackup, Route, Store, StoreError, Use, in_parallel};
+use dstore_backup::{Manifest, Place, Point, RangeBackup, Route, Settlement, Store, StoreError, Use, in_parallel};
 use dstore_node::offline::{NewRange, begin_restored, begin_system};
 use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level, ranges_in};
 use dstore_storage::date::time;
@@ -70,6 +71,10 @@ pub struct Source {
     /// Restore what was written until this time, in UTC unless it has an offset. It must be archived: see `dstore backup --follow`
     #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", value_parser = moment::parse)]
     to: Option<u64>,
+
+    /// Go on even if some ranges end earlier in the archive, and lack their parts of transactions
+    #[arg(long)]
+    i_know_that_transactions_are_torn: bool,
 }
 
 /// Why records could not be restored.
@@ -96,6 +101,8 @@ pub struct Choice {
     /// The backup.
     pub manifest: Manifest,
     replay: Replay,
+    /// Only if the log is replayed up to a partial point.
+    settlement: Option<Settlement>,
 }
 
 /// The log entries that follow the backup.
@@ -122,7 +129,9 @@ impl Choice {
             Some(ms) => Replay::ToTime(ms),
             None => Replay::Nothing,
         };
-        Ok(Choice { name, manifest, replay })
+        let settlement =
+            if let Replay::ToPoint(route) = &replay { store.settlement((&manifest, route))? } else { None };
+        Ok(Choice { name, manifest, replay, settlement })
     }
 
     /// Writes the data into an empty engine, as that of one range.
@@ -153,6 +162,10 @@ impl Choice {
                 show_replayed(line, entry.stamp);
                 merged.apply(range, entry)
             })?;
+        }
+        if let Some(settlement) = &self.settlement {
+            partial::finish(settlement, merged)?;
+            line.note(&partial::report(settlement, |range| merged.span_of(range)));
         }
         Ok(Restored { last: merged.last()?, state_ms: self.point_state_ms(), entries })
     }
@@ -233,6 +246,9 @@ impl Restore {
         ));
         for part in parts {
             say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
+        }
+        if let Some(settlement) = &choice.settlement {
+            complain(&format!("note: {}", partial::report(settlement, |_| None)));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
         Ok(())
@@ -327,10 +343,13 @@ impl Source {
     ///
     /// # Errors
     ///
-    /// There is none, or its manifest is damaged.
+    /// There is none, its manifest is damaged, or the state has torn transactions that the user has not accepted.
     pub fn open(&self, place: &Place) -> anyhow::Result<(Store, Choice)> {
         let store = Store::open(place, Use::Reads)?;
         let choice = self.choose(&store, place)?;
+        if let Some(settlement) = &choice.settlement {
+            partial::check(settlement, self.i_know_that_transactions_are_torn)?;
+        }
         Ok((store, choice))
     }
 
@@ -366,7 +385,7 @@ impl Source {
 fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64, resumes_ms: Option<u64>) -> anyhow::Result<()> {
     let resumes = resumes_ms.map(|ms| format!("; the archive resumes at {} UTC", time(ms))).unwrap_or_default();
     if manifest.has_points() {
-        let end_ms = store.archived_until(std::slice::from_ref(manifest))?[0].max(manifest.state_ms());
+        let end_ms = store.route_until_gap(manifest, u64::MAX)?.end_ms().unwrap_or(0).max(manifest.state_ms());
         ensure!(
             end_ms >= until_ms,
             "{} UTC is not archived: the log ends at {} UTC{resumes}",

@@ -1,5 +1,7 @@
 //! Tests of the archive of points: routes through runs, gaps and damage.
 
+mod partial;
+
 use std::fs;
 use std::time::{Duration, SystemTime};
 
@@ -11,6 +13,7 @@ use super::*;
 use crate::files::Use;
 use crate::follow_ranges::Logs;
 use crate::hash::hash;
+use crate::log_source::{LogEnd, LogSource, Tip};
 use crate::manifest::{FORMAT_WITH_POINTS, RangeBackup};
 use crate::place::Place;
 
@@ -94,13 +97,8 @@ impl Model {
     }
 
     /// Archives up to now, three entries at a time. The node fails after so many answers.
-    fn reach(&self, logs: &mut Logs, mut answers: usize) -> anyhow::Result<()> {
-        logs.reach(&self.backup().point(), &mut |_, (range, after)| {
-            answers = answers.checked_sub(1).ok_or_else(|| anyhow::anyhow!("the node has failed"))?;
-            let (mut records, entries) = (Vec::new(), (2_u64..).zip(&self.logs[&range]).skip(after as usize - 1));
-            entries.take(3).for_each(|(index, payload)| Records::push(&mut records, &index.to_be_bytes(), payload));
-            Ok(records.into())
-        })
+    fn reach(&self, logs: &mut Logs, answers: usize) -> anyhow::Result<()> {
+        logs.reach(&self.backup().point(), false, &mut Node(self, answers))
     }
 
     fn archive(&self, logs: &mut Logs) -> u64 {
@@ -115,6 +113,22 @@ impl Model {
             history.entry(key.clone()).or_default().push(*ms);
         }
         history
+    }
+}
+
+/// A node of the model, and the number of answers until it fails.
+struct Node<'a>(&'a Model, usize);
+
+impl LogSource for Node<'_> {
+    fn entries(&mut self, _: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+        self.1 = self.1.checked_sub(1).ok_or_else(|| anyhow::anyhow!("the node has failed"))?;
+        let (mut records, entries) = (Vec::new(), (2_u64..).zip(&self.0.logs[&end.range]).skip(end.index as usize - 1));
+        entries.take(3).for_each(|(index, payload)| Records::push(&mut records, &index.to_be_bytes(), payload));
+        Ok((0, records.into()))
+    }
+
+    fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip> {
+        Ok(Tip { index: self.0.logs[&end.range].len() as u64 + 1, is_led: true })
     }
 }
 
@@ -172,6 +186,19 @@ fn each_key_gets_its_writes_in_order_from_any_backup_to_any_point() {
     }
     assert_eq!(kept.store.archived_until(&backups).unwrap(), [model.now_ms; 13]);
     assert_eq!(kept.store.verify_logs(&backups).unwrap(), 1);
+}
+
+#[test]
+fn partial_points_follow_splits_and_merges_too() {
+    let (kept, mut model) = (Kept::new(), Model::new());
+    let backup = model.backup();
+    let mut logs = kept.follow(&backup);
+    for round in 0..8 {
+        model.run(1 + 9 * round);
+        let lag = logs.reach_tips(&mut Node(&model, usize::MAX)).unwrap().unwrap();
+        logs.add_partial_point(model.now_ms, &lag).unwrap();
+        assert_eq!(kept.restore(&backup, u64::MAX).unwrap(), (Some(model.now_ms), model.history(&backup, u64::MAX)));
+    }
 }
 
 #[test]

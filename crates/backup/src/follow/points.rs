@@ -1,0 +1,156 @@
+//! [`Points`]: when the archive of several ranges gets a complete point, and when a partial one.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use dstore_import::Client;
+
+use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, Stranger, Watch, time};
+use crate::archive::Archive;
+use crate::follow_ranges::Logs;
+use crate::log_source::{NodeLogs, is_answer};
+use crate::point::Point;
+use crate::standby::Standby;
+use crate::take::{CATCH_UP_WITHIN, Progress, Taker, is_final, point};
+
+/// Writers may wait while a point is taken. The pause behind it is at least so many times as long, up to a limit.
+const POINT_PAUSE_FACTOR: u32 = 10;
+const POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Complete points fail for so long before partial ones begin. That is enough for an election, or for a change to another node.
+const GRACE: Duration = Duration::from_secs(2);
+/// While a range has no leader, a complete point is tried once in such a time. If that fails, another node goes on: it may reach more.
+const POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// No range is lost and recovered between two complete points that are so close.
+const RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
+/// Interval at which the program looks for new nodes.
+const LOOK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// See the [module](self). It outlasts the connections.
+pub(super) struct Points {
+    pub(super) logs: Logs,
+    pub(super) standby: Standby,
+    /// When the first of the complete points was asked for that have failed since.
+    failing_since: Option<Instant>,
+    /// No complete point is asked for until then.
+    retry_at: Instant,
+}
+
+impl Points {
+    pub(super) fn new(logs: Logs) -> Points {
+        Points { logs, standby: Standby::default(), failing_since: None, retry_at: Instant::now() }
+    }
+
+    /// A complete point has failed. True if partial ones take its place.
+    fn fail(&mut self, asked: Instant) -> bool {
+        let is_lasting = self.failing_since.get_or_insert(asked).elapsed() >= GRACE;
+        if is_lasting {
+            self.retry_at = Instant::now() + POINT_RETRY_INTERVAL;
+        }
+        is_lasting
+    }
+
+    /// Whether a point of this time is worth its space.
+    fn is_due(&self, at_ms: u64) -> bool {
+        let archive = &self.logs.sequence.archive;
+        archive.is_due() || self.logs.has_grown() || at_ms >= archive.covered_ms() + IDLE_FRAME_MS
+    }
+}
+
+impl Taker<'_> {
+    /// Archives all logs from one node of a cluster, until the program is stopped. Returns the time that is covered.
+    pub(super) fn follow_points_at(
+        &mut self,
+        (client, cluster): (&mut Client, &str),
+        points: &mut Points,
+        watch: &mut Watch<'_>,
+    ) -> anyhow::Result<u64> {
+        let (mut look_at, mut confirmed_at) = (Instant::now(), None::<Instant>);
+        loop {
+            if Instant::now() >= look_at {
+                let look = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
+                ensure!(look.cluster == cluster, Stranger);
+                points.standby.keep(&self.cluster.target, look.nodes);
+                look_at = Instant::now() + LOOK_INTERVAL;
+            }
+            let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
+            if asked < points.retry_at {
+                let is_led = self.archive_tips(client, points, watch)?;
+                ensure!(is_led, "it reaches the leader of no range");
+                std::thread::sleep(FOLLOW_INTERVAL);
+                ensure!(!ends || Instant::now() >= points.retry_at, "some ranges have no leader");
+                continue;
+            }
+            let point = match point(client) {
+                Ok((point, _)) => point,
+                Err(error) => {
+                    if points.fail(asked) && is_answer(&error) && !is_final(&error) {
+                        self.archive_tips(client, points, watch)?;
+                    }
+                    return Err(error);
+                }
+            };
+            points.failing_since = None;
+            let pause = (asked.elapsed() * POINT_PAUSE_FACTOR).clamp(FOLLOW_INTERVAL, POINT_PAUSE_MAX);
+            let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RECOVERY_TIME_MIN);
+            self.archive_point(client, (&point, after_pause || ends), points, watch)?;
+            if ends {
+                return Ok(points.logs.sequence.archive.covered_ms());
+            }
+            std::thread::sleep(pause);
+        }
+    }
+
+    /// Archives a complete point. If `is_forced`, it does so even if all logs are idle, and checks these.
+    fn archive_point(
+        &mut self,
+        client: &mut Client,
+        (point, is_forced): (&Point, bool),
+        points: &mut Points,
+        watch: &mut Watch<'_>,
+    ) -> anyhow::Result<()> {
+        let make_room = &mut |archive: &Archive| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?);
+        points.logs.reach(point, is_forced, &mut NodeLogs { client, patience: CATCH_UP_WITHIN, make_room })?;
+        let was_partial = points.logs.behind().is_some();
+        if is_forced || was_partial || points.is_due(point.at_ms) {
+            points.logs.add_point(point.at_ms)?;
+        }
+        if was_partial {
+            (self.show)(&Progress::CaughtUp);
+        }
+        self.store(&mut points.logs.sequence.archive, watch)
+    }
+
+    /// Archives a partial point. False if the node reaches no leader at all.
+    fn archive_tips(
+        &mut self,
+        client: &mut Client,
+        points: &mut Points,
+        watch: &mut Watch<'_>,
+    ) -> anyhow::Result<bool> {
+        let now_ms = time(client)?;
+        let make_room = &mut |archive: &Archive| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?);
+        let lag = points.logs.reach_tips(&mut NodeLogs { client, patience: Duration::ZERO, make_room })?;
+        if lag.as_ref().is_none_or(|lag| lag.has_all_leaders()) {
+            points.retry_at = Instant::now();
+        }
+        let Some(lag) = lag else { return Ok(false) };
+        let (is_news, is_first) = (points.logs.is_news(&lag), points.logs.behind().is_none());
+        if is_news || points.is_due(now_ms) {
+            points.logs.add_partial_point(now_ms, &lag)?;
+        }
+        if let Some(behind) = points.logs.behind().filter(|behind| is_first || (is_news && !behind.is_empty())) {
+            (self.show)(&Progress::Behind(behind));
+        }
+        self.store(&mut points.logs.sequence.archive, watch).map(|()| true)
+    }
+
+    fn store(&mut self, archive: &mut Archive, watch: &mut Watch<'_>) -> anyhow::Result<()> {
+        if archive.is_due() {
+            archive.flush();
+        }
+        self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?;
+        self.progressed = Instant::now();
+        Ok(())
+    }
+}

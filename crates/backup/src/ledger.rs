@@ -1,0 +1,174 @@
+//! [`Ledger`]: the transactions across ranges that are open where the archived logs end. It begins empty at a complete point.
+//!
+//! Only a finished part proves a commit: a transaction can be revoked although all its parts were prepared. Every Prepare is committed
+//! before the first Finish is logged. So a range that is read later has its part of each transaction that another range has finished.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use dstore_range::Entry;
+use dstore_storage::layout::{key, local};
+use dstore_storage::{RangeId, WriteOp};
+use dstore_transaction::messages::{Id, Part, Record};
+use prost::Message as _;
+
+/// What a restore to a partial [point](crate::Point) must do, and what it lacks.
+#[derive(Debug, Default)]
+pub struct Settlement {
+    /// The time of the last complete point before it, in milliseconds since the Unix epoch.
+    pub complete_ms: u64,
+    /// The ranges whose logs end earlier, each with the time until which it is archived.
+    pub behind: BTreeMap<u64, u64>,
+    /// The parts of committed transactions that are only prepared. The restore writes their changes.
+    pub unfinished: Vec<(RangeId, Part)>,
+    /// The transactions that no archived log has finished. They are left out as a whole.
+    pub undecided: Vec<OpenTransaction>,
+    /// The committed transactions with a part that is not archived.
+    pub torn: Vec<OpenTransaction>,
+}
+
+/// A transaction that a restore does not have in all its ranges.
+#[derive(Debug, PartialEq, Eq)]
+pub struct OpenTransaction {
+    /// Its id.
+    pub id: Id,
+    /// The data keys that its archived parts write. A flush has the start of the span that it empties.
+    pub keys: BTreeSet<Bytes>,
+    /// The ranges whose parts are not archived.
+    pub missing: Vec<u64>,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    open: BTreeMap<Id, Parts>,
+    /// For each range, the committed transactions of which it has shown nothing yet.
+    awaited: BTreeMap<u64, BTreeSet<Id>>,
+    /// The first keys that each prepared part writes. They are locked, so a write shows that a Finish of several entries has begun.
+    first_keys: BTreeMap<u64, BTreeMap<Bytes, Id>>,
+}
+
+/// What the logs have shown of one transaction.
+#[derive(Debug, Default)]
+struct Parts {
+    unseen: BTreeSet<u64>,
+    prepared: BTreeMap<u64, Part>,
+    keys: BTreeSet<Bytes>,
+    is_committed: bool,
+}
+
+/// Flushes come first in a part, and log nothing if the range has no such keys.
+fn first_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
+    let keys = part.changes.iter().map(|change| &change.key);
+    let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
+    keys.take(flushes + 1)
+}
+
+impl Ledger {
+    /// Takes in the next entry of a range. The error says what is wrong with it.
+    pub(crate) fn note(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
+        let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.writer_of(range, op)));
+        for op in &entry.ops {
+            let Some([node, incarnation, number]) = op.key().and_then(|key| local::decode_transaction(key)) else {
+                continue;
+            };
+            let id = Id { node, incarnation, number };
+            self.unprepare(range, id);
+            if let WriteOp::Put { value, .. } = op {
+                // A slice would keep the whole frame in memory.
+                let record = Record::decode(Bytes::copy_from_slice(value));
+                self.add(range, id, record.map_err(|error| format!("transaction {id} is malformed: {error}"))?);
+            }
+            self.close_if_done(id);
+        }
+        for id in written {
+            if self.open.get(&id).is_some_and(|parts| parts.prepared.contains_key(&range)) {
+                self.commit(id);
+            }
+        }
+        Ok(())
+    }
+
+    fn writer_of(&self, range: u64, op: &WriteOp) -> Option<Id> {
+        let locked = self.first_keys.get(&range)?;
+        match op {
+            WriteOp::Put { key, .. } | WriteOp::Delete { key } => locked.get(key).copied(),
+            WriteOp::DeleteRange { start, .. } => (1..=2).find_map(|bytes| locked.get(start.get(..bytes)?)).copied(),
+        }
+    }
+
+    fn unprepare(&mut self, range: u64, id: Id) {
+        let Some(part) = self.open.get_mut(&id).and_then(|parts| parts.prepared.remove(&range)) else { return };
+        let locked = self.first_keys.entry(range).or_default();
+        for key in first_keys(&part) {
+            locked.remove(key);
+        }
+    }
+
+    fn add(&mut self, range: u64, id: Id, Record { part, is_committed, .. }: Record) {
+        let parties = part.parties.iter().map(|party| party.range);
+        let parts = self.open.entry(id).or_insert_with(|| Parts { unseen: parties.collect(), ..Parts::default() });
+        parts.unseen.remove(&range);
+        self.awaited.entry(range).or_default().remove(&id);
+        if is_committed {
+            return self.commit(id);
+        }
+        let heads = part.changes.iter().map(|change| key::head(&change.key).unwrap_or(&change.key));
+        parts.keys.extend(heads.map(Bytes::copy_from_slice));
+        self.first_keys.entry(range).or_default().extend(first_keys(&part).map(|key| (key.clone(), id)));
+        parts.prepared.insert(range, part);
+        if parts.is_committed {
+            self.commit(id);
+        }
+    }
+
+    fn commit(&mut self, id: Id) {
+        let Some(parts) = self.open.get_mut(&id) else { return };
+        parts.is_committed = true;
+        // Parts that only read cannot tear it. They may outlast a complete point that has all its writes.
+        for range in parts.unseen.iter().filter(|_| !parts.keys.is_empty()) {
+            self.awaited.entry(*range).or_default().insert(id);
+        }
+    }
+
+    fn close_if_done(&mut self, id: Id) {
+        let is_done = |parts: &Parts| parts.prepared.is_empty() && (!parts.is_committed || parts.unseen.is_empty());
+        if self.open.get(&id).is_some_and(is_done) {
+            self.open.remove(&id);
+        }
+    }
+
+    /// Whether the log of a range must be read on, so that no transaction is torn.
+    pub(crate) fn awaits(&self, range: u64) -> bool {
+        self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
+    }
+
+    /// All such ranges.
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = u64> {
+        self.awaited.keys().copied().filter(|range| self.awaits(*range))
+    }
+
+    /// Stops waiting for a range whose log cannot be read on. Its transactions would pile up.
+    pub(crate) fn give_up(&mut self, range: u64) {
+        for id in self.awaited.remove(&range).unwrap_or_default() {
+            if let Some(parts) = self.open.get_mut(&id) {
+                parts.unseen.remove(&range);
+            }
+            self.close_if_done(id);
+        }
+    }
+
+    pub(crate) fn settle(self, complete_ms: u64, behind: BTreeMap<u64, u64>) -> Settlement {
+        let mut settlement = Settlement { complete_ms, behind, ..Settlement::default() };
+        for (id, parts) in self.open.into_iter().filter(|(_, parts)| !parts.keys.is_empty()) {
+            let open = OpenTransaction { id, keys: parts.keys, missing: Vec::from_iter(parts.unseen) };
+            if parts.is_committed {
+                settlement.unfinished.extend(parts.prepared.into_iter().map(|(range, part)| (RangeId(range), part)));
+                settlement.torn.extend((!open.missing.is_empty()).then_some(open));
+            } else {
+                settlement.undecided.push(open);
+            }
+        }
+        settlement
+    }
+}

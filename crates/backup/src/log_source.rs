@@ -1,0 +1,107 @@
+//! [`LogSource`]: where the logs of several ranges come from, and how a node is asked for them.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use bytes::Bytes;
+use dstore_import::Client;
+use dstore_resp::Reply;
+
+use crate::archive::Archive;
+use crate::take::{RETRY_INTERVAL, has_code, number, numbers};
+
+/// The code with which a node says that its log begins later.
+pub(crate) const GONE: &str = "GONE";
+/// The code with which a node says that a range has gone on without an archived entry.
+pub(crate) const DIVERGED: &str = "DIVERGED";
+
+/// No node that answers has applied the next entries.
+#[derive(Debug, thiserror::Error)]
+#[error("it does not have all data yet")]
+pub(crate) struct NotYet;
+
+/// The last archived entry of a range.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogEnd {
+    pub(crate) range: u64,
+    pub(crate) index: u64,
+    /// 0 if it is unknown.
+    pub(crate) term: u64,
+}
+
+/// The last entry of a range that is known to be committed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tip {
+    pub(crate) index: u64,
+    /// Whether the range's leader says so. Otherwise lost nodes may have more.
+    pub(crate) is_led: bool,
+}
+
+/// A node, or the model of a test. Both questions may fail with [`DIVERGED`].
+pub(crate) trait LogSource {
+    /// The next entries for an archive, and their term; 0 if that is unknown.
+    fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)>;
+
+    /// How far a log goes on.
+    fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip>;
+}
+
+/// Asks a node. A node of an older release knows neither terms nor tips, and answers `ERR`.
+pub(crate) struct NodeLogs<'a> {
+    pub(crate) client: &'a mut Client,
+    /// How long to wait for entries that no node has applied yet.
+    pub(crate) patience: Duration,
+    /// Waits until the archive can take more.
+    pub(crate) make_room: &'a mut dyn FnMut(&Archive) -> anyhow::Result<()>,
+}
+
+impl LogSource for NodeLogs<'_> {
+    fn entries(&mut self, archive: &Archive, LogEnd { range, index, term }: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+        (self.make_room)(archive)?;
+        match entries(self.client, "ENTRIES", &[range, index, term], self.patience) {
+            Err(error) if has_code(&error, "ERR") => entries(self.client, "ENTRIES", &[range, index], self.patience),
+            entries => entries,
+        }
+    }
+
+    fn tip(&mut self, LogEnd { range, index, term }: LogEnd) -> anyhow::Result<Tip> {
+        match call(self.client, "TIP", &[range, index, term]) {
+            Err(error) if has_code(&error, "ERR") => Ok(Tip::default()),
+            reply => numbers(reply?).map(|[index, is_led]| Tip { index, is_led: is_led == 1 }),
+        }
+    }
+}
+
+fn call(client: &mut Client, subcommand: &str, numbers: &[u64]) -> anyhow::Result<Reply> {
+    let words = ["KV.BACKUP", subcommand].map(str::to_owned);
+    client.call(&Vec::from_iter(words.into_iter().chain(numbers.iter().map(u64::to_string))))
+}
+
+/// Asks for entries. Returns their term too; 0 if the reply has none.
+pub(crate) fn entries(
+    client: &mut Client,
+    subcommand: &str,
+    numbers: &[u64],
+    patience: Duration,
+) -> anyhow::Result<(u64, Bytes)> {
+    let until = Instant::now() + patience;
+    loop {
+        match call(client, subcommand, numbers)? {
+            Reply::Bulk(entries) => return Ok((0, entries)),
+            Reply::Array(parts) => match &parts[..] {
+                [term, Reply::Bulk(entries)] => return Ok((number(term)?, entries.clone())),
+                other => bail!("log entries are described by {other:?}"),
+            },
+            Reply::Null if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
+            Reply::Null => bail!(NotYet),
+            other => bail!("log entries are described by {other:?}"),
+        }
+    }
+}
+
+/// Whether the node has answered, so that its connection is still of use.
+pub(crate) fn is_answer(error: &anyhow::Error) -> bool {
+    let text = error.root_cause().to_string();
+    let has_any_code = text.split_once(' ').is_some_and(|(code, _)| code.bytes().all(|byte| byte.is_ascii_uppercase()));
+    error.is::<NotYet>() || (has_any_code && !error.is::<std::io::Error>())
+}

@@ -1,0 +1,60 @@
+//! [`Standby`]: a spare connection to each node.
+//!
+//! While the library has no quorum, nodes admit no new clients, but go on serving those that they have. So the program can change to
+//! another node then only if it has logged in there before.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::thread;
+use std::time::Duration;
+
+use dstore_import::{Client, Target};
+
+use crate::files::lock;
+use crate::take::dial;
+
+/// Interval at which a connection is tested, or opened again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The connection to one node, if there is any. It is locked while it is in use.
+pub(crate) type Slot = Mutex<Option<Client>>;
+
+/// See the [module](self). Each node has a thread, so that a silent one delays nothing. The thread ends with its slot.
+#[derive(Default)]
+pub(crate) struct Standby {
+    slots: BTreeMap<String, Arc<Slot>>,
+}
+
+impl Standby {
+    /// Keeps connections to these nodes and to those of the target, and to no others.
+    pub(crate) fn keep(&mut self, target: &Target, mut nodes: Vec<String>) {
+        nodes.extend_from_slice(&target.addresses);
+        self.slots.retain(|node, _| nodes.contains(node));
+        for node in nodes {
+            self.slots.entry(node.clone()).or_insert_with(|| {
+                let slot = Arc::default();
+                let (weak, target) = (Arc::downgrade(&slot), target.clone());
+                thread::spawn(move || maintain(&weak, &target, &node));
+                slot
+            });
+        }
+    }
+
+    /// The connected node with the fewest failures.
+    pub(crate) fn best(&self, failures: &BTreeMap<String, usize>) -> Option<(String, Arc<Slot>)> {
+        let ready = self.slots.iter().filter(|(_, slot)| slot.try_lock().is_ok_and(|client| client.is_some()));
+        ready.min_by_key(|(node, _)| failures.get(*node)).map(|(node, slot)| (node.clone(), slot.clone()))
+    }
+}
+
+fn maintain(slot: &Weak<Slot>, target: &Target, node: &str) {
+    while let Some(slot) = slot.upgrade() {
+        let mut client = lock(&slot);
+        if client.as_mut().is_none_or(|client| client.call(&["PING"]).is_err()) {
+            *client = dial(target, node).ok();
+        }
+        drop(client);
+        drop(slot);
+        thread::sleep(CHECK_INTERVAL);
+    }
+}

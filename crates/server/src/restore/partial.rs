@@ -1,0 +1,101 @@
+//! A restore to a partial point: finishes the transactions that are known to be committed, and says what the state lacks.
+
+use std::ops::Range;
+
+use anyhow::ensure;
+use bytes::Bytes;
+use dstore_backup::{OpenTransaction, Settlement};
+use dstore_node::LIBRARY_RANGE;
+use dstore_storage::RangeId;
+use dstore_storage::date::time;
+use dstore_storage::layout::{Stamp, tag};
+
+use super::Failure;
+use super::merge::Merged;
+use crate::debug::describe;
+
+/// Writes the prepared parts of committed transactions.
+pub(super) fn finish(settlement: &Settlement, merged: &mut Merged<'_>) -> Result<(), Failure> {
+    for (range, part) in &settlement.unfinished {
+        let staged_at = (part.portions > 0).then(|| Stamp::from_u64(part.basis.stamp));
+        for change in &part.changes {
+            let change = change.to_change().ok_or_else(|| Failure::Damaged("a transaction is malformed".to_owned()))?;
+            merged.write_change(*range, change, staged_at)?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a state with torn transactions, unless the user accepts them.
+pub(super) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Result<()> {
+    ensure!(
+        accepts_torn || settlement.torn.is_empty(),
+        "the archive has only a part of at least one transaction, so nothing was restored.\n{}\n\
+         To keep the later writes, accept the damage with --i-know-that-transactions-are-torn",
+        report(settlement, |_| None)
+    );
+    Ok(())
+}
+
+/// Says what the state lacks. `span_of` gives the keys of a range, if they are known.
+pub(super) fn report(settlement: &Settlement, span_of: impl Fn(RangeId) -> Option<Range<Bytes>>) -> String {
+    let mut lines = vec!["The ranges of this state do not end at one moment.".to_owned()];
+    for (&range, &end_ms) in &settlement.behind {
+        let keys = match span_of(RangeId(range)) {
+            _ if range == LIBRARY_RANGE.0 => " (users, scripts and settings)".to_owned(),
+            Some(span) => format!(" (from {} to {})", bound(&span.start), bound(&span.end)),
+            None => String::new(),
+        };
+        lines.push(format!("  range {range}{keys} ends earlier: it may lack writes after {} UTC", time(end_ms)));
+    }
+    for open in &settlement.undecided {
+        lines.push(format!("  transaction {} was not finished, and is left out: {}", open.id, keys(open)));
+    }
+    for open in &settlement.torn {
+        let missing = Vec::from_iter(open.missing.iter().map(|range| format!("range {range}"))).join(", ");
+        lines.push(format!("  TORN: transaction {} lacks its part in {missing}, and wrote {}", open.id, keys(open)));
+    }
+    if settlement.torn.is_empty() {
+        lines.push("  No transaction is torn.".to_owned());
+    }
+    lines.push(format!("For the last moment of all ranges, use --to '{}'", time(settlement.complete_ms)));
+    lines.join("\n")
+}
+
+fn bound(key: &[u8]) -> String {
+    match key {
+        [tag::USER] => "the start".to_owned(),
+        [tag::USER, db, name @ ..] => format!("db{db} {}", describe::quoted(name, usize::MAX)),
+        _ => "the end".to_owned(),
+    }
+}
+
+fn keys(open: &OpenTransaction) -> String {
+    let name = |key: &Bytes| match key[..] {
+        [tag::USER] => "all keys".to_owned(),
+        [tag::USER, db] => format!("all keys of db{db}"),
+        _ => describe::key(key),
+    };
+    Vec::from_iter(open.keys.iter().map(name)).join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::layout::key;
+
+    use super::*;
+
+    #[test]
+    fn a_torn_transaction_is_named_and_needs_consent() {
+        let mut settlement = Settlement { complete_ms: 1000, behind: [(4, 2000)].into(), ..Settlement::default() };
+        check(&settlement, false).unwrap();
+        let keys = [Bytes::copy_from_slice(&key::encode(0, b"account"))].into();
+        settlement.torn.push(OpenTransaction { id: Default::default(), keys, missing: vec![4] });
+        check(&settlement, true).unwrap();
+        let refusal = check(&settlement, false).unwrap_err().to_string();
+        for words in ["range 4 ends earlier", "lacks its part in range 4", "account", "--to '1970-01-01 00:00:01.000'"]
+        {
+            assert!(refusal.contains(words), "{refusal}");
+        }
+    }
+}
